@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from actors.actor_names import GATEWAY, LEADER, TOPOLOGY
-from actors.handles import ActorClient, CallsOf
+from actors.handles import ActorClient, RemoteMethodFactory
 from services.model.keys import InstanceKey
 
 if TYPE_CHECKING:
@@ -21,10 +21,10 @@ if TYPE_CHECKING:
 
 __all__ = ["GatewayClient", "LeaderClient", "ProbeClient", "TopologyClient"]
 
-_topology: CallsOf[TopologyActor] = CallsOf()
-_leader: CallsOf[LeaderActor] = CallsOf()
-_gateway: CallsOf[Gateway] = CallsOf()
-_probe: CallsOf[Probe] = CallsOf()
+_topology: RemoteMethodFactory[TopologyActor] = RemoteMethodFactory()
+_leader: RemoteMethodFactory[LeaderActor] = RemoteMethodFactory()
+_gateway: RemoteMethodFactory[Gateway] = RemoteMethodFactory()
+_probe: RemoteMethodFactory[Probe] = RemoteMethodFactory()
 
 
 class TopologyClient(ActorClient["TopologyActor"]):

@@ -37,7 +37,7 @@ class EventQueue:
         self._run = ""
         self._has_events = asyncio.Event()
 
-    def topology_is(self, run: str) -> None:
+    def set_topology_run(self, run: str) -> None:
         """Record Topology's current run id, and resend recent events if Topology has restarted."""
         if self._run and run != self._run:
             self._waiting = deque((*self._sent, *self._waiting), EVENTS_KEPT)

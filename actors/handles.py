@@ -32,15 +32,15 @@ from services.model.request_errors import NodeError, RequestUnconfirmedError, Un
 
 __all__ = [
     "ActorClient",
-    "CallsOf",
-    "NoAnswerError",
-    "ask_ray",
+    "ActorTimeoutError",
+    "RemoteMethodFactory",
     "best_effort",
+    "call_ray",
     "create",
-    "end",
-    "end_and_wait",
     "in_lease_group",
-    "names_in_use",
+    "kill_actor",
+    "kill_actor_and_wait",
+    "list_actor_names",
 ]
 
 _GCS_SECONDS = 5.0  # timeout for looking up, creating or killing an actor
@@ -48,11 +48,11 @@ _THREADS = ThreadPoolExecutor(max_workers=8, thread_name_prefix="ask-ray")
 """Threads reserved for calls to Ray, so that a hung Ray head does not block any other work."""
 
 
-class NoAnswerError(RequestUnconfirmedError):
+class ActorTimeoutError(RequestUnconfirmedError):
     """The actor exists but did not respond in time, because it is hung or busy."""
 
 
-class Pinged(Protocol):
+class Pingable(Protocol):
     """The liveness check that every actor implements."""
 
     async def ping(self) -> str: ...
@@ -61,7 +61,7 @@ class Pinged(Protocol):
 P = ParamSpec("P")
 R = TypeVar("R")
 F = TypeVar("F")
-Actor = TypeVar("Actor", bound=Pinged)
+Actor = TypeVar("Actor", bound=Pingable)
 Method = Callable[[Actor], Callable[P, Coroutine[Any, Any, R]]]
 """Selects an actor's method, e.g. ``lambda topology: topology.view_of``, with parameters P and result R."""
 
@@ -85,7 +85,7 @@ class ActorClient(Generic[Actor]):
             reference = cast(Any, method(handle)).remote(*arguments, **named)
             return cast(R, await wait_for(asyncio.wrap_future(reference.future()), seconds))
         except asyncio.TimeoutError:
-            raise NoAnswerError(f"{self.name} did not respond within {seconds:g} s") from None
+            raise ActorTimeoutError(f"{self.name} did not respond within {seconds:g} s") from None
         except (ActorDiedError, ActorUnschedulableError):  # unschedulable: its Ray node is gone
             self._handle = None
             raise UnavailableError(f"{self.name} is not running") from None
@@ -104,7 +104,7 @@ class ActorClient(Generic[Actor]):
     async def _get_handle(self) -> Any:
         if self._handle is None:
             try:
-                self._handle = await ask_ray(
+                self._handle = await call_ray(
                     partial(ray.get_actor, self.name, NAMESPACE), f"find {self.name}"
                 )
             except ValueError:
@@ -112,7 +112,7 @@ class ActorClient(Generic[Actor]):
         return self._handle
 
 
-class CallsOf(Generic[Actor]):
+class RemoteMethodFactory(Generic[Actor]):
     """Builds client methods, as in ``view_of = _topology(lambda topology: topology.view_of, seconds=2)``.
 
     Each client method has the signature of the actor's method, so the type checker can verify every call.
@@ -141,21 +141,21 @@ def in_lease_group(method: F) -> F:
 
 
 async def create(
-    actor_class: Callable[P, Pinged], options: dict[str, Any], /, *arguments: P.args, **named: P.kwargs
+    actor_class: Callable[P, Pingable], options: dict[str, Any], /, *arguments: P.args, **named: P.kwargs
 ) -> None:
     """Start a named actor unless it is already running. Does not wait for the actor's constructor."""
     options = dict(options)
     groups = options.pop("concurrency_groups", None)  # Ray accepts them only with the class
     remote = ray.remote(concurrency_groups=groups)(actor_class).options(**options)
-    await ask_ray(partial(remote.remote, *arguments, **named), f"start {options['name']}")
+    await call_ray(partial(remote.remote, *arguments, **named), f"start {options['name']}")
 
 
-async def names_in_use() -> list[str]:
+async def list_actor_names() -> list[str]:
     """Return the names of this node's actors that are running or starting."""
-    return [str(name) for name in await ask_ray(ray.util.list_named_actors, "list the actors")]
+    return [str(name) for name in await call_ray(ray.util.list_named_actors, "list the actors")]
 
 
-async def end(name: str, *, restart: bool = False) -> None:
+async def kill_actor(name: str, *, restart: bool = False) -> None:
     """Kill an actor if it exists. If ``restart`` is set, Ray restarts the actor."""
 
     def kill() -> None:
@@ -164,20 +164,20 @@ async def end(name: str, *, restart: bool = False) -> None:
         except ValueError:
             return
 
-    await ask_ray(kill, f"kill {name}")
+    await call_ray(kill, f"kill {name}")
 
 
-async def end_and_wait(name: str) -> None:
+async def kill_actor_and_wait(name: str) -> None:
     """Kill an actor permanently and wait until its name is released. Raises UnavailableError on timeout."""
-    await end(name)
+    await kill_actor(name)
     deadline = time.monotonic() + _GCS_SECONDS
-    while name in await names_in_use():
+    while name in await list_actor_names():
         if time.monotonic() > deadline:
             raise UnavailableError(f"Ray did not kill {name} within {_GCS_SECONDS:g} s")
         await asyncio.sleep(0.05)
 
 
-async def ask_ray(work: Callable[[], Any], what: str) -> Any:
+async def call_ray(work: Callable[[], Any], what: str) -> Any:
     """Run a blocking Ray call in a thread. Raises UnavailableError, or any non-Ray error from ``work``."""
     loop, context = asyncio.get_running_loop(), contextvars.copy_context()  # Ray tracks the caller in it
     try:

@@ -9,19 +9,19 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from services.host.clock import boot_id, boottime
-from services.leadership.election.election import Election, Holder, Leadership
+from services.leadership.election.election import Election, Leadership, LeaseHolder
 from services.leadership.election.node_heartbeat import NodeHeartbeat
 from services.leadership.raft.status import MemberStatus
 from services.model.keys import InstanceKey
 from services.store.nodes import NodeRow
 
-__all__ = ["Clock", "ElectionMandate", "Lead", "LeaderClock", "clock_here", "lead_of"]
+__all__ = ["Clock", "ElectionMandate", "Lead", "LeaderClock", "build_election_state", "read_local_clock"]
 
 Clock = tuple[str, float]
 """A clock reading: the host's boot id and the number of seconds since that boot."""
 
 
-def clock_here() -> Clock:
+def read_local_clock() -> Clock:
     return boot_id(), boottime()
 
 
@@ -82,9 +82,9 @@ class Lead:
     """The other live nodes that share the store."""
 
 
-def lead_of(
+def build_election_state(
     held: Leadership | None,
-    holder: Holder | None,
+    holder: LeaseHolder | None,
     raft: MemberStatus | None,
     heartbeat: NodeHeartbeat | None,
     error: str,
@@ -118,6 +118,6 @@ class LeaderClock:
         boot, leader_time = answer
         self._boot, self._ahead_seconds = boot, 0.0 if boot == boot_id() else leader_time - sent_at
 
-    def here(self, lead: Lead) -> float:
+    def local_deadline(self, lead: Lead) -> float:
         """Return the deadline in local time (possibly slightly early), or 0 if the offset is unknown."""
         return lead.deadline - self._ahead_seconds if lead.boot == self._boot else 0.0

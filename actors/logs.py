@@ -13,14 +13,14 @@ import time
 import structlog
 from structlog.typing import EventDict
 
-__all__ = ["Repetitions", "configure_logging"]
+__all__ = ["RepeatFilter", "configure_logging"]
 
 _TRACKED_LINES_MAX = 200
 _PERIOD_SECONDS = 60.0
 _DURATION = re.compile(r"\d+(?:\.\d+)?(?= ?m?s\b)")
 
 
-class Repetitions:
+class RepeatFilter:
     """Drops warnings and errors that were already logged within the last minute.
 
     Failed work is retried about once a second, which would flood the log. Lines that differ only in a
@@ -53,7 +53,7 @@ def configure_logging() -> None:
             structlog.contextvars.merge_contextvars,
             structlog.processors.add_log_level,
             structlog.processors.format_exc_info,
-            Repetitions(),
+            RepeatFilter(),
             structlog.processors.TimeStamper(fmt="iso", utc=True),
             structlog.dev.ConsoleRenderer(exception_formatter=structlog.dev.plain_traceback)
             if terminal

@@ -24,7 +24,7 @@ from actors.actor_names import (
     is_probe,
 )
 from actors.clients import GatewayClient, LeaderClient, TopologyClient
-from actors.handles import ActorClient, best_effort, create, end, names_in_use
+from actors.handles import ActorClient, best_effort, create, kill_actor, list_actor_names
 from actors.predecessor import await_predecessor
 from actors.spec import Configuration, NodeSpec
 from actors.tasks import StartFailure
@@ -79,7 +79,7 @@ async def up(
     refuse_unsupported(settings)
     imported: tuple[str, ...] = ()
     deadline = LoadAwareDeadline(ready_seconds)
-    missing = set(_SINGLETONS) - set(await _retry(names_in_use, deadline))
+    missing = set(_SINGLETONS) - set(await _retry(list_actor_names, deadline))
     if missing:
         spec = NodeSpec.make(settings.node_directory(), strict)
         if len(missing) == len(_SINGLETONS):
@@ -164,7 +164,7 @@ async def _await_ready(deadline: LoadAwareDeadline) -> None:
 
 async def status() -> tuple[ActorState, ...]:
     """Return the states of the three actors on the head node and of the gateways on worker nodes."""
-    workers = sorted(name for name in await names_in_use() if is_gateway(name) and name != GATEWAY)
+    workers = sorted(name for name in await list_actor_names() if is_gateway(name) and name != GATEWAY)
     return await _states((*_SINGLETONS, *workers))
 
 
@@ -193,17 +193,19 @@ async def down() -> None:
     Raises NodeNotReadyError if an actor does not stop.
     """
     # Notify all actors before killing any, so that they do not restart each other.
-    gateways = {GATEWAY, *(name for name in await names_in_use() if is_gateway(name))}
+    gateways = {GATEWAY, *(name for name in await list_actor_names() if is_gateway(name))}
     stops = (TopologyClient().stop(), LeaderClient().stop(), *(GatewayClient(gw).stop() for gw in gateways))
     await asyncio.gather(*map(best_effort, stops))
     deadline = time.monotonic() + _SHUTDOWN_SECONDS
     while True:
         left = [
-            name for name in await names_in_use() if name in _SINGLETONS or is_gateway(name) or is_probe(name)
+            name
+            for name in await list_actor_names()
+            if name in _SINGLETONS or is_gateway(name) or is_probe(name)
         ]
         if not left:
             return
         if time.monotonic() > deadline:
             raise NodeNotReadyError(f"these actors did not stop: {', '.join(sorted(left))}")
-        await asyncio.gather(*(end(name) for name in left))
+        await asyncio.gather(*(kill_actor(name) for name in left))
         await asyncio.sleep(0.05)

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from actors.actor_names import LOCKS
-from services.host.process_lock import holder_of
+from services.host.process_lock import read_lock_holder
 from services.host.processor_time import LoadAwareDeadline
 
 __all__ = ["await_predecessor"]
@@ -25,7 +25,7 @@ def await_predecessor(
     """
     deadline = LoadAwareDeadline(_EXIT_SECONDS)
     locks = [node_directory / name for name in LOCKS]
-    while holders := tuple(holder[0] for lock in locks if (holder := holder_of(lock))):
+    while holders := tuple(holder[0] for lock in locks if (holder := read_lock_holder(lock))):
         if deadline.is_over or is_cancelled():
             return holders
         time.sleep(_POLL_SECONDS)

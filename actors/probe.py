@@ -19,14 +19,14 @@ import structlog
 
 from actors.clients import TopologyClient
 from actors.logs import configure_logging
-from actors.probe_figures import PUBLISHED_SECONDS, ProbeFigures, are_collected
+from actors.probe_figures import PUBLISHED_SECONDS, ProbeMetrics, metrics_enabled
 from actors.ray_nodes import own_node_id
-from actors.tasks import Periodic, until_started
+from actors.tasks import Periodic, retry_until_started
 from services.model.instance import Observation
 from services.model.keys import InstanceKey
-from services.model.poll_reports import News
+from services.model.poll_reports import ChangeLevel
 from services.model.request_errors import NodeError
-from services.monitoring.transport.report_exchange import ReportSender, encoded
+from services.monitoring.transport.report_exchange import ReportSender, encode_reports
 from services.mysql.connection import Login
 from services.mysql.watcher import DEAD_AT_ONCE, Watcher, WatchPolicy
 
@@ -82,10 +82,10 @@ class Probe:
         self._assigning = asyncio.Lock()
         self._periodic = Periodic()
         self._periodic.run(self._send)
-        self._figures = ProbeFigures(label) if are_collected() else None
+        self._figures = ProbeMetrics(label) if metrics_enabled() else None
         if self._figures is not None:
             self._periodic.every(PUBLISHED_SECONDS, self._figures.publish)
-        self._periodic.spawn(until_started(self._get_assignment, lambda _: None))
+        self._periodic.spawn(retry_until_started(self._get_assignment, lambda _: None))
 
     def __repr__(self) -> str:
         return f"Probe({self._label})"
@@ -112,7 +112,7 @@ class Probe:
         await asyncio.gather(*(watcher.stop() for watcher in ended))
         self._reports.keep(wanted)
         if self._figures is not None:
-            self._figures.watches(wanted, assignment.policy.poll)
+            self._figures.set_servers(wanted, assignment.policy.poll)
         for key, phase in zip(assignment.keys, self._phases(assignment), strict=True):
             if key not in self._watchers:
                 self._watchers[key] = Watcher(
@@ -120,7 +120,7 @@ class Probe:
                 )
                 self._watchers[key].start()
             self._watchers[key].align(phase)
-            self._watchers[key].redial(key in assignment.deposed)
+            self._watchers[key].set_fast_reconnect(key in assignment.deposed)
 
     def _phases(self, assignment: Assignment) -> Iterator[float]:
         """Yield each server's polling phase. Servers are polled in groups spread evenly over the interval."""
@@ -151,8 +151,8 @@ class Probe:
             self._figures.polled(observation)
         news = self._reports.add(observation, time.monotonic())
         # There is no reason to wait once the whole polling group has reported.
-        is_complete = self._reports.number_waiting >= self._group_size
-        if news is News.STATE or observation.is_awaited or is_complete:
+        is_complete = self._reports.queue_length >= self._group_size
+        if news is ChangeLevel.STATE or observation.is_awaited or is_complete:
             self._due.set()
         elif self._batch_timer is None:
             self._batch_timer = asyncio.get_running_loop().call_later(_BATCH_SECONDS, self._due.set)
@@ -169,7 +169,7 @@ class Probe:
                 continue
             number = self._assigned.number if self._assigned is not None else 0
             try:
-                lacking = await self._topology.report(self._name, encoded(reports), number)
+                lacking = await self._topology.report(self._name, encode_reports(reports), number)
             except Exception as error:
                 self._reports.failed()
                 self._due.set()
@@ -177,5 +177,5 @@ class Probe:
                     raise
                 await asyncio.sleep(_RETRY_SECONDS)
             else:
-                if self._reports.taken_over(lacking):
+                if self._reports.confirm_delivery(lacking):
                     self._due.set()

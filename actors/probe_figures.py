@@ -20,7 +20,7 @@ from services.model.keys import InstanceKey
 if TYPE_CHECKING:
     from ray.util.metrics import Gauge
 
-__all__ = ["PUBLISHED_SECONDS", "ProbeFigures", "are_collected"]
+__all__ = ["PUBLISHED_SECONDS", "ProbeMetrics", "metrics_enabled"]
 
 PUBLISHED_SECONDS = 10.0
 """The publishing interval, which matches Ray's default reporting interval."""
@@ -29,12 +29,12 @@ _RAY_METRICS_VARIABLE = "RAY_enable_metrics_collection"
 _log = structlog.get_logger(__name__)
 
 
-def are_collected() -> bool:
+def metrics_enabled() -> bool:
     """Return whether Ray collects metrics on this node."""
     return os.environ.get(_RAY_METRICS_VARIABLE, "1").lower() not in ("0", "false")
 
 
-class ProbeFigures:
+class ProbeMetrics:
     """The metrics of one probe. ``label`` identifies the probe; there are few probes, so few series."""
 
     def __init__(self, label: str) -> None:
@@ -48,7 +48,7 @@ class ProbeFigures:
         self._logged_at = time.monotonic()
         self._gauges: dict[str, Gauge] = {}
 
-    def watches(self, keys: Collection[InstanceKey], interval: float) -> None:
+    def set_servers(self, keys: Collection[InstanceKey], interval: float) -> None:
         """Set the polling interval, and drop the data of servers that are not in ``keys``."""
         self._interval = interval
         for key in self._began.keys() - set(keys):

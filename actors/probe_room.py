@@ -14,7 +14,7 @@ from zlib import crc32
 
 from services.model.keys import InstanceKey
 
-__all__ = ["ProbeRoom"]
+__all__ = ["ProbeCapacity"]
 
 _DEDICATED_PER_CPU = 4
 _NODE_MEMORY_MIB = 350
@@ -25,14 +25,14 @@ _MAX_IMBALANCE = 1.25  # a probe may poll up to this multiple of the average num
 
 
 @dataclass(frozen=True, slots=True)
-class ProbeRoom:
+class ProbeCapacity:
     """The probe capacity of one Ray node: up to ``own`` dedicated probes, or else ``shared`` shared ones."""
 
     own: int
     shared: int
 
     @classmethod
-    def of_host(cls, processors: float, memory_mib: float) -> ProbeRoom:
+    def of_host(cls, processors: float, memory_mib: float) -> ProbeCapacity:
         """Return the capacity of a host or container with the given CPU count and memory."""
         fit = int((memory_mib - _NODE_MEMORY_MIB) * _PROBE_MEMORY_SHARE / _PROBE_MEMORY_MIB)
         own, shared = int(_DEDICATED_PER_CPU * processors), int(processors)

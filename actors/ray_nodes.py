@@ -13,21 +13,21 @@ from typing import Any
 
 import ray
 
-from actors.handles import ask_ray
-from actors.probe_room import ProbeRoom
+from actors.handles import call_ray
+from actors.probe_room import ProbeCapacity
 from actors.processes.launch import RAYLET_VARIABLE
 from services.host.signals import signal_if
 
 __all__ = [
     "RayNode",
     "addresses",
-    "choose",
-    "end_abandoned_raylet",
-    "living",
+    "host_probe_capacity",
+    "kill_abandoned_raylet",
+    "least_loaded_node",
+    "live_nodes",
     "own_node_id",
+    "probes_to_move",
     "ray_nodes",
-    "room_of_host",
-    "surplus",
 ]
 
 _HEAD = "node:__internal_head__"
@@ -45,11 +45,11 @@ class RayNode:
 
 async def ray_nodes() -> list[Listed]:
     """Return Ray's node list, including dead nodes. Raises UnavailableError."""
-    listed: list[Listed] = await ask_ray(ray.nodes, "list its nodes")
+    listed: list[Listed] = await call_ray(ray.nodes, "list its nodes")
     return listed
 
 
-def living(listed: Iterable[Listed]) -> tuple[RayNode, ...]:
+def live_nodes(listed: Iterable[Listed]) -> tuple[RayNode, ...]:
     """Return the live nodes, head first. If a dead node is still listed as alive, the last entry wins."""
     by_address = {
         entry["NodeManagerAddress"]: RayNode(
@@ -66,7 +66,7 @@ def own_node_id() -> str:
     return str(ray.get_runtime_context().get_node_id())
 
 
-def end_abandoned_raylet(listed: Iterable[Listed]) -> bool:
+def kill_abandoned_raylet(listed: Iterable[Listed]) -> bool:
     """Kill the local raylet if Ray has declared this Ray node dead, and return whether that is the case.
 
     Ray treats a hung raylet as dead and fails all calls to its actors. Their processes keep running, because
@@ -80,7 +80,7 @@ def end_abandoned_raylet(listed: Iterable[Listed]) -> bool:
     return True
 
 
-def room_of_host() -> ProbeRoom:
+def host_probe_capacity() -> ProbeCapacity:
     """Return the probe capacity of this host or container, based on the limits that Ray detects."""
     try:
         from ray._common.utils import get_system_memory
@@ -95,7 +95,7 @@ def room_of_host() -> ProbeRoom:
             len(os.sched_getaffinity(0)),
             os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"),
         )
-    return ProbeRoom.of_host(processors, memory / 2**20)
+    return ProbeCapacity.of_host(processors, memory / 2**20)
 
 
 def _kill_own_raylet() -> None:
@@ -104,7 +104,7 @@ def _kill_own_raylet() -> None:
         signal_if(pid, signal.SIGKILL, lambda: Path(f"/proc/{pid}/comm").read_text().strip() == "raylet")
 
 
-def choose(nodes: Sequence[RayNode], placed: Mapping[str, str]) -> RayNode | None:
+def least_loaded_node(nodes: Sequence[RayNode], placed: Mapping[str, str]) -> RayNode | None:
     """Return the Ray node with the fewest probes, preferring workers on a tie, or None if there is no node.
 
     ``placed`` maps each probe name to the id of its Ray node.
@@ -113,7 +113,7 @@ def choose(nodes: Sequence[RayNode], placed: Mapping[str, str]) -> RayNode | Non
     return min(nodes, key=lambda node: (load[node.id], node.is_head, node), default=None)
 
 
-def surplus(nodes: Sequence[RayNode], placed: Mapping[str, str], most: int) -> tuple[str, ...]:
+def probes_to_move(nodes: Sequence[RayNode], placed: Mapping[str, str], most: int) -> tuple[str, ...]:
     """Return up to ``most`` probes to move so that probe counts per Ray node differ by at most one.
 
     Probes on unknown or dead Ray nodes are ignored, because Ray moves them itself.

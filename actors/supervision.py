@@ -16,15 +16,15 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
-from actors.handles import ActorClient, NoAnswerError
+from actors.handles import ActorClient, ActorTimeoutError
 from services.config import Settings
-from services.host.process_lock import end_holder, holder_of
-from services.host.processor_time import hangs
+from services.host.process_lock import kill_lock_holder, read_lock_holder
+from services.host.processor_time import is_process_hung
 from services.model.keys import NO_KEY
 from services.model.records.recoveries import ReportEvent
 from services.model.request_errors import RequestUnconfirmedError, UnavailableError
 
-__all__ = ["ORPHAN_SECONDS", "LifeSigns", "LockHolder", "Started", "watch_over"]
+__all__ = ["ORPHAN_SECONDS", "ActivityTracker", "LockHolder", "StartupTracker", "supervise_actor"]
 
 _START_SECONDS = 30.0
 _ACTIVITY_SECONDS = 1.2
@@ -36,7 +36,7 @@ ORPHAN_SECONDS = 10.0
 of the same actor, unknown to Ray and therefore to the rest of the node."""
 
 
-class LifeSigns:
+class ActivityTracker:
     """Tracks an actor's regular calls or replies. No liveness check is needed while they keep arriving."""
 
     def __init__(self) -> None:
@@ -55,7 +55,7 @@ async def _assume_hung() -> bool:
     return True
 
 
-async def watch_over(
+async def supervise_actor(
     actor: ActorClient[Any],
     *,
     patience: float,
@@ -74,7 +74,7 @@ async def watch_over(
         await (call or actor.ping)(patience)
     except UnavailableError:
         await start()
-    except NoAnswerError:
+    except ActorTimeoutError:
         actor.silent_since = actor.silent_since or asked_at
         if time.monotonic() - actor.silent_since > _SILENT_SECONDS or await is_hanging():
             actor.silent_since = 0.0
@@ -109,24 +109,24 @@ class LockHolder:
         start: Callable[[], Awaitable[None]],
         call: Callable[[float], Awaitable[object]] | None = None,
     ) -> bool:
-        """Run `watch_over` for the actor, killing the lock holder if it is hung."""
-        return await watch_over(
+        """Run `supervise_actor` for the actor, killing the lock holder if it is hung."""
+        return await supervise_actor(
             actor, patience=self.patience, start=start, replace=self.end, is_hanging=self.hangs, call=call
         )
 
     async def hangs(self) -> bool:
         """Return whether the lock holder is hung. Without a holder, the actor is just slow to start."""
-        holder = holder_of(self._lock)
-        return holder is not None and await hangs(holder[0])
+        holder = read_lock_holder(self._lock)
+        return holder is not None and await is_process_hung(holder[0])
 
     async def end(self) -> None:
         """Kill the lock holder, so that Ray restarts the actor."""
-        if end_holder(self._lock) is not None:
+        if kill_lock_holder(self._lock) is not None:
             message = f"{self._name} did not respond for {self.patience:g} s and was killed; Ray restarts it"
             self._event("supervision", message, NO_KEY, "")
 
 
-class Started:
+class StartupTracker:
     """Records when an actor was last started and whether it has responded since.
 
     Calls block while an actor is starting. Killing it for that reason would only repeat the startup.
@@ -137,5 +137,5 @@ class Started:
         self.worked = False
 
     @property
-    def may_be_ended(self) -> bool:
+    def may_be_killed(self) -> bool:
         return self.worked or time.monotonic() - self._at > _START_SECONDS

@@ -14,7 +14,7 @@ import structlog
 
 from services.host.tasks import TaskSet
 
-__all__ = ["Periodic", "StartFailure", "until_started"]
+__all__ = ["Periodic", "StartFailure", "retry_until_started"]
 
 _log = structlog.get_logger(__name__)
 _RESTART_SECONDS = 0.5
@@ -27,7 +27,7 @@ class StartFailure(str):
     __slots__ = ()
 
 
-async def until_started(start: Callable[[], Awaitable[None]], failed: Callable[[str], None]) -> None:
+async def retry_until_started(start: Callable[[], Awaitable[None]], failed: Callable[[str], None]) -> None:
     """Retry ``start`` until it succeeds, and call ``failed`` with the reason after each failure."""
     _inherit_raylet_oom_score()
     while True:

@@ -13,7 +13,15 @@ from dataclasses import dataclass
 
 from services.config import Secret
 
-__all__ = ["COOKIE", "OWNER_BYTES_MAX", "Token", "cookie_for", "new_token", "token_in", "token_of"]
+__all__ = [
+    "COOKIE",
+    "OWNER_BYTES_MAX",
+    "Token",
+    "cookie_for",
+    "new_token",
+    "parse_cookie_token",
+    "parse_public_token",
+]
 
 COOKIE = "access-token"
 OWNER_BYTES_MAX = 128
@@ -33,7 +41,7 @@ def new_token(key: Secret, owner: str, now: float) -> str:
     return f"{payload}.{_signature(key, 'public', payload)}"
 
 
-def token_of(key: Secret, public: str) -> Token | None:
+def parse_public_token(key: Secret, public: str) -> Token | None:
     """Verify and parse a public token. Return None if it was not signed with this key."""
     match = _PUBLIC.fullmatch(public)
     if match is None or not hmac.compare_digest(match[5], _signature(key, "public", match[1])):
@@ -45,11 +53,11 @@ def cookie_for(key: Secret, public: str) -> str:
     return f"{public}:{_signature(key, 'cookie', public)}"
 
 
-def token_in(key: Secret, cookie: str) -> Token | None:
+def parse_cookie_token(key: Secret, cookie: str) -> Token | None:
     """Verify a login cookie and return its token, or None if the cookie was not signed with this key."""
     public = cookie.partition(":")[0]
     is_valid = cookie.isascii() and hmac.compare_digest(cookie, cookie_for(key, public))
-    return token_of(key, public) if is_valid else None
+    return parse_public_token(key, public) if is_valid else None
 
 
 def _signature(key: Secret, purpose: str, text: str) -> str:

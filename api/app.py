@@ -20,11 +20,18 @@ from starlette.responses import Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from api.auth import AuthenticationMiddleware
-from api.client_certificates import ClientCertificates
+from api.client_certificates import ClientCertificateMiddleware
 from api.exposition.requests import RequestCounter
 from api.forwarding import ForwardedRequestMiddleware
-from api.open_paths import OpenPaths
-from api.replies import GZIP_FROM_BYTES, GZIP_LEVEL, crashed, envelope, not_found, times_of_mysql
+from api.open_paths import PublicPathsMiddleware
+from api.replies import (
+    GZIP_FROM_BYTES,
+    GZIP_LEVEL,
+    envelope,
+    internal_server_error,
+    mysql_timestamp_format,
+    not_found,
+)
 from api.routes import (
     audit,
     clusters,
@@ -57,7 +64,7 @@ from api.routes import (
     web,
 )
 from api.routes.call import Api, BadRequestError, TooManyChangesError, UnauthorizedError
-from api.routes.routing import reading_router, route
+from api.routes.routing import read_router, route
 from api.wire.codecs import key_to_wire
 from services.config import Settings
 from services.leadership.forwarding.client import CHALLENGE_PATH
@@ -96,7 +103,7 @@ def create_app(node_behind: Node) -> FastAPI:
     app.add_middleware(AuthenticationMiddleware, node=node_behind)
     prefixes = _monitoring_prefixes(settings)
     app.add_middleware(
-        OpenPaths,
+        PublicPathsMiddleware,
         node=node_behind,
         always=[prefix + path for prefix in prefixes for path in health.PATHS],
         metrics=[prefix + path for prefix in prefixes for path in prometheus.PATHS],
@@ -104,7 +111,7 @@ def create_app(node_behind: Node) -> FastAPI:
     status_paths = {
         path for prefix in ("", _prefix(settings.URLPrefix)) for path in _status_paths(prefix, settings)
     }
-    app.add_middleware(ClientCertificates, node=node_behind, status=status_paths)
+    app.add_middleware(ClientCertificateMiddleware, node=node_behind, status=status_paths)
     app.add_middleware(ForwardedRequestMiddleware, node=node_behind, prefix=_prefix(settings.URLPrefix))
     app.add_middleware(RequestCounter, totals=app.state.api.requests)
     app.add_middleware(GZipMiddleware, minimum_size=GZIP_FROM_BYTES, compresslevel=GZIP_LEVEL)
@@ -125,7 +132,7 @@ def _status_paths(prefix: str, settings: Settings) -> tuple[str, ...]:
 
 def _add_routes(app: FastAPI, settings: Settings) -> None:
     prefix = _prefix(settings.URLPrefix)
-    status = reading_router()
+    status = read_router()
     status_path = settings.StatusEndpoint.rstrip("/")
     if status_path == _STATUS_PATH:
         status_path = prefix + _STATUS_PATH  # any other path is used as configured, without the prefix
@@ -172,7 +179,7 @@ def _add_routes(app: FastAPI, settings: Settings) -> None:
     ):
         served.append((f"{prefix}/api", module.changes))
     for module in (instances, registrations, pools, rules, hostnames, node, raft):
-        served.append((f"{prefix}/api", module.here))
+        served.append((f"{prefix}/api", module.local_deadline))
     app.include_router(stream.reads, prefix=f"{prefix}/api")
     served += [(prefix, login.reads), (prefix, web.reads)]
     for base in _monitoring_prefixes(settings):
@@ -250,11 +257,11 @@ class _CompatibilityMiddleware:
             await send(message)
 
         try:
-            with times_of_mysql(self._times_of_mysql):
+            with mysql_timestamp_format(self._times_of_mysql):
                 await self._app(scope, receive, send_noting_start)
         except Exception:
             # Log the traceback as text: a logger that prints local variables would leak credentials.
             _log.error("request crashed", path=path, traceback=traceback.format_exc())
             if started:
                 raise
-            await crashed()(scope, receive, send)
+            await internal_server_error()(scope, receive, send)

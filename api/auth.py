@@ -30,7 +30,7 @@ from starlette.requests import cookie_parser
 from starlette.responses import PlainTextResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from api.access_tokens import COOKIE, token_in
+from api.access_tokens import COOKIE, parse_cookie_token
 from services.config import Settings
 from services.host.lookups import Lookups
 from services.host.timeouts import wait_for
@@ -43,7 +43,7 @@ __all__ = [
     "AuthenticationMiddleware",
     "Caller",
     "authenticate",
-    "why_not_change",
+    "why_change_denied",
     "why_read_only",
 ]
 
@@ -91,7 +91,7 @@ async def authenticate(node: Node, headers: Mapping[str, str], peer: str | None 
     return Caller(may_change=method == "")
 
 
-def why_not_change(
+def why_change_denied(
     settings: Settings,
     caller: Caller,
     headers: Mapping[str, str],
@@ -186,7 +186,7 @@ async def _authenticate_by_token(node: Node, headers: Mapping[str, str]) -> Call
     cookie = cookie_parser(headers.get("cookie", "")).get(COOKIE)
     try:
         keys = accepted_secrets(await node.forwarding_secret(), node.settings) if cookie else ()
-        token = next(filter(None, (token_in(key, cookie or "") for key in keys)), None)
+        token = next(filter(None, (parse_cookie_token(key, cookie or "") for key in keys)), None)
     except NodeError:
         token = None
     if token is None or time.time() - token.made_at > 60 * node.settings.AccessTokenExpiryMinutes:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import time
 from collections import OrderedDict
 
-__all__ = ["ChangeRate"]
+__all__ = ["ChangeRateLimiter"]
 
 _CALLERS_MAX = 1000
 
 
-class ChangeRate:
+class ChangeRateLimiter:
     """A token bucket per caller. It refills steadily and allows bursts of a tenth of the per-minute limit."""
 
     def __init__(self) -> None:

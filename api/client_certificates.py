@@ -9,10 +9,10 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from services.node.interface import Node
 
-__all__ = ["ClientCertificates"]
+__all__ = ["ClientCertificateMiddleware"]
 
 
-class ClientCertificates:
+class ClientCertificateMiddleware:
     """Rejects callers that have no certificate signed by the CA, or whose OU is not in ``SSLValidOUs``.
 
     The ``status`` paths require a certificate only with ``StatusOUVerify``. Forwarded requests do not require

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from urllib.parse import quote, urlencode
 
-__all__ = ["RECOVERY_BY_ID", "present_address"]
+__all__ = ["RECOVERY_BY_ID", "redirect_target"]
 
 RECOVERY_BY_ID = "recovery-id/"
 """Marks a redirect target that ends in a recovery id, which must be converted to the recovery's UID."""
@@ -72,7 +72,7 @@ _REDIRECTS: Mapping[str, Callable[[_Segments], str]] = {
 """Redirect builders, by the first path segment after ``/web/``. They return "" for a current URL."""
 
 
-def present_address(path: str) -> str:
+def redirect_target(path: str) -> str:
     """Return the redirect target, relative to ``/web/``, for an orchestrator URL, or "" if there is none."""
     first, *rest = path.split("/")
     return _REDIRECTS[first](rest) if first in _REDIRECTS else ""

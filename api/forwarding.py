@@ -21,12 +21,12 @@ from starlette.responses import Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from api.auth import Caller
-from api.replies import bare, envelope
+from api.replies import envelope, json_reply
 from services.host.clock import boottime
 from services.leadership.forwarding.challenges import Challenges
 from services.leadership.forwarding.client import (
     CHALLENGE_PATH,
-    Change,
+    ForwardedRequest,
     Reply,
     Target,
     forward,
@@ -38,23 +38,23 @@ from services.leadership.forwarding.signing import (
     REFUSED_SECRET_HEADER,
     Claims,
     InvalidSignatureError,
-    OtherSecretError,
-    digest_of,
+    UnknownSecretError,
     name_digest,
+    request_digest,
     verify,
 )
-from services.leadership.forwarding.tls import tls_of_nodes
+from services.leadership.forwarding.tls import peer_tls_context
 from services.model.request_errors import NodeError, NotLeaderError, RefusedError, UnavailableError
 from services.node.interface import Node
-from services.node.status import ActingNode
+from services.node.status import LeaderInfo
 
 __all__ = [
     "ForwardedRequestMiddleware",
-    "acting_node_is_reached",
+    "ask_leader_to_resign",
     "forward_change",
-    "have_acting_node_resign",
+    "is_leader_reachable",
     "read_body",
-    "wins_election",
+    "wait_for_leadership",
 ]
 
 _BODY_BYTES_MAX = 1024 * 1024
@@ -70,7 +70,7 @@ _log = structlog.get_logger(__name__)
 # the receiving node
 
 
-def _leader(node: Node, acting: ActingNode, prefix: str) -> Target:
+def _leader(node: Node, acting: LeaderInfo, prefix: str) -> Target:
     """Return the leader's endpoint. Raises NotLeaderError if the leader or its address is unknown."""
     if not acting.node or acting.node == acting.me:
         why = f" ({problem})" if (problem := node.status().error) else ""
@@ -80,11 +80,11 @@ def _leader(node: Node, acting: ActingNode, prefix: str) -> Target:
             f"Unauthorized: this node is not the leader, nothing was done; the leader is {acting.node}, but "
             "its HTTP address is not known"
         )
-    tls = tls_of_nodes(node.settings)
+    tls = peer_tls_context(node.settings)
     return Target(node=acting.node, uri=acting.uri.rstrip("/"), prefix=prefix, tls=tls)
 
 
-async def wins_election(node: Node) -> bool:
+async def wait_for_leadership(node: Node) -> bool:
     """Return whether this node is the leader. Waits a few seconds for a pending election, as at startup."""
     deadline = boottime() + ELECTION_SECONDS
     while not node.status().is_leader:
@@ -116,7 +116,7 @@ async def forward_change(request: Request, node: Node, prefix: str) -> Response:
     return Response(reply.body, status_code=reply.status, headers=headers)
 
 
-async def have_acting_node_resign(request: Request, node: Node, prefix: str) -> None:
+async def ask_leader_to_resign(request: Request, node: Node, prefix: str) -> None:
     """Send ``reelect`` to the leader on the caller's behalf, if another node leads. Raises NodeError."""
     if node.acting().node in ("", node.acting().me):
         return
@@ -128,9 +128,9 @@ async def have_acting_node_resign(request: Request, node: Node, prefix: str) -> 
 
 def _to_change(
     request: Request, node: Node, path: str, *, body: bytes = b"", content_type: str = ""
-) -> Change:
+) -> ForwardedRequest:
     caller: Caller = request.state.caller
-    return Change(
+    return ForwardedRequest(
         method=request.method,
         path=path,
         body=body,
@@ -143,12 +143,12 @@ def _to_change(
     )
 
 
-async def _forward(node: Node, target: Target, change: Change) -> Reply:
+async def _forward(node: Node, target: Target, change: ForwardedRequest) -> Reply:
     secrets = accepted_secrets(await node.forwarding_secret(), node.settings)
     return await forward(target, change, secrets, still_acts=lambda: node.acting().node == target.node)
 
 
-async def acting_node_is_reached(node: Node, prefix: str) -> bool:
+async def is_leader_reachable(node: Node, prefix: str) -> bool:
     """Return whether this node can reach the leader."""
     try:
         return (await request_challenge(_leader(node, node.acting(), prefix), timeout=_CHECK_SECONDS)).acts
@@ -179,14 +179,14 @@ class ForwardedRequestMiddleware:
                 except (InvalidSignatureError, NodeError) as error:
                     message = f"Unauthorized: the forwarded request was rejected: {error}"
                     refusal = envelope("ERROR", message)
-                    if isinstance(error, OtherSecretError):
+                    if isinstance(error, UnknownSecretError):
                         refusal.headers[REFUSED_SECRET_HEADER] = "1"
                     return await refusal(scope, receive, send)
         return await self.app(scope, receive, send)
 
     def _challenge_response(self) -> Response:
         acting, is_leader = self.node.acting(), self.node.status().is_leader
-        return bare(
+        return json_reply(
             {
                 "Node": name_digest(acting.me),
                 "Acts": is_leader,
@@ -200,7 +200,7 @@ class ForwardedRequestMiddleware:
         claims = verify(accepted_secrets(await self.node.forwarding_secret(), self.node.settings), signed)
         body = await read_body(receive, Headers(scope=scope))
         me = self.node.acting()
-        if claims.request != digest_of(scope["method"], _raw_path(scope), body):
+        if claims.request != request_digest(scope["method"], _raw_path(scope), body):
             raise InvalidSignatureError("the request does not match its signature")
         if claims.to != me.me:
             raise InvalidSignatureError(f"it is meant for {claims.to}, but this node is {me.me}")

@@ -9,10 +9,10 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from api.auth import Caller
 from services.node.interface import Node
 
-__all__ = ["OpenPaths"]
+__all__ = ["PublicPathsMiddleware"]
 
 
-class OpenPaths:
+class PublicPathsMiddleware:
     """Middleware that runs before authentication and grants read-only access to the public paths.
 
     The ``metrics`` paths reveal cluster and server names, so they require ``PrometheusWithoutPassword``.

@@ -26,15 +26,15 @@ __all__ = [
     "Body",
     "JsonText",
     "SnapshotCache",
-    "bare",
     "cached",
-    "crashed",
     "envelope",
-    "enveloped",
+    "envelope_json",
+    "internal_server_error",
+    "json_reply",
     "json_text",
+    "mysql_timestamp_format",
     "not_found",
     "plain",
-    "times_of_mysql",
 ]
 
 GZIP_FROM_BYTES = 1
@@ -53,7 +53,7 @@ _STORED_TIME = re.compile(r'"(2\d{3}-\d\d-\d\d)T(\d\d:\d\d:\d\d)Z"')
 
 
 @contextmanager
-def times_of_mysql(wanted: bool) -> Iterator[None]:
+def mysql_timestamp_format(wanted: bool) -> Iterator[None]:
     """Format stored timestamps as MySQL does (``2026-11-22 20:46:24``) within this context, if ``wanted``."""
     token = _times_of_mysql.set(wanted)
     try:
@@ -68,17 +68,17 @@ class JsonText(str):
     __slots__ = ()
 
 
-def bare(value: Any, status: int = 200) -> Response:
+def json_reply(value: Any, status: int = 200) -> Response:
     """Return a JSON response without an envelope."""
     return Response(_json_bytes(value), status_code=status, headers={"content-type": _JSON})
 
 
 def envelope(code: str, message: str, details: Any = None) -> Response:
     """Return a JSON response in an envelope, with HTTP status 200 for ``OK`` and 500 for any ``ERROR``."""
-    return bare(enveloped(code, message, details), 200 if code == "OK" else 500)
+    return json_reply(envelope_json(code, message, details), 200 if code == "OK" else 500)
 
 
-def enveloped(code: str, message: str, details: Any = None) -> JsonText:
+def envelope_json(code: str, message: str, details: Any = None) -> JsonText:
     """Serialise an envelope to JSON. If ``details`` is a `JsonText`, it is inserted unchanged."""
     inner = details if isinstance(details, JsonText) else dumps(details)
     return JsonText(f'{{"Code":"{code}","Message":{dumps(message)},"Details":{inner}}}')
@@ -92,7 +92,7 @@ def not_found() -> Response:
     return plain("404 page not found\n", 404)
 
 
-def crashed() -> Response:
+def internal_server_error() -> Response:
     return plain("500 Internal Server Error", 500)
 
 

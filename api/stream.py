@@ -18,7 +18,7 @@ import structlog
 
 from api.replies import json_text
 from api.wire.events import event_to_wire
-from api.wire.page.named import named
+from api.wire.page.named import dataclass_to_wire
 from api.wire.page.states import (
     Registered,
     cluster_state_to_wire,
@@ -32,8 +32,8 @@ from services.node.events import Event
 from services.node.interface import Node
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
-from services.views.overview import Overview, Overviews
-from services.views.recoveries import timeline_from
+from services.views.overview import Overview, OverviewCache
+from services.views.recoveries import load_timeline
 
 __all__ = ["READERS_MAX", "Broadcast", "Reader"]
 
@@ -105,7 +105,7 @@ class _WatchedCluster:
 class Broadcast:
     """Distributes updates to all readers of one application. It runs only while readers are connected."""
 
-    def __init__(self, node: Node, overviews: Overviews) -> None:
+    def __init__(self, node: Node, overviews: OverviewCache) -> None:
         self._node, self._overviews = node, overviews
         self._readers: set[Reader] = set()
         self._lock = asyncio.Lock()
@@ -254,7 +254,7 @@ class Broadcast:
                 stored = await store.recoveries.page(RecoveryFilter(uid=uid), now=utc_now())
                 running |= {recovery.uid: recovery for recovery in stored}
             for uid, recovery in running.items():
-                timeline = named(await timeline_from(store, recovery, overview.names))
+                timeline = dataclass_to_wire(await load_timeline(store, recovery, overview.names))
                 text = json_text({"UID": uid, "Timeline": timeline})
                 if self._recoveries.get(uid) != text:
                     for reader in readers:

@@ -6,13 +6,13 @@ import contextlib
 import hashlib
 from pathlib import Path
 
-__all__ = ["RELEASE", "VERSION", "build_of"]
+__all__ = ["RELEASE", "VERSION", "build_id"]
 
 RELEASE = "0.2.0"
 """The release number, which must match pyproject.toml."""
 
 
-def build_of(root: Path) -> str:
+def build_id(root: Path) -> str:
     """Return the build ID of the source in ``root``. It only reads files, as every process start calls it."""
     with contextlib.suppress(OSError, StopIteration):
         return f"g{_head_commit(root / '.git')[:7]}"
@@ -33,4 +33,4 @@ def _head_commit(git: Path) -> str:
     return next(line for line in (git / "packed-refs").read_text().splitlines() if line.endswith(f" {name}"))
 
 
-VERSION = f"{RELEASE}+{build_of(Path(__file__).resolve().parent.parent)}"
+VERSION = f"{RELEASE}+{build_id(Path(__file__).resolve().parent.parent)}"

@@ -22,20 +22,20 @@ import structlog
 from actors.actor_names import GATEWAY, GATEWAY_LOCK
 from actors.clients import TopologyClient
 from actors.gateway.api_node import ApiNode
-from actors.gateway.on_worker import follow_leader, listen_endpoint, reads_of_the_head
+from actors.gateway.on_worker import follow_leader, head_store_proxy, listen_endpoint
 from actors.gateway.push import Push
 from actors.handles import in_lease_group
 from actors.leadership import Lead, LeaderClock
 from actors.logs import configure_logging
-from actors.ray_nodes import end_abandoned_raylet, ray_nodes
+from actors.ray_nodes import kill_abandoned_raylet, ray_nodes
 from actors.spec import Configuration, NodeSpec
 from actors.supervision import ORPHAN_SECONDS
-from actors.tasks import Periodic, StartFailure, until_started
+from actors.tasks import Periodic, StartFailure, retry_until_started
 from services.config import Settings
 from services.config.addresses import parse_listen_address
 from services.host.ports import bind_unix
 from services.host.process_lock import ProcessLock
-from services.host.processor_time import hangs
+from services.host.processor_time import is_process_hung
 from services.host.timeouts import wait_for
 from services.model.request_errors import NodeError, UnavailableError
 from services.node.haproxy_agent import HAProxyAgent
@@ -70,7 +70,7 @@ class Gateway:
         self._node: ApiNode | None = None
         self._server: Any = None
         self._stopping = asyncio.Event()
-        self._main_task = asyncio.ensure_future(until_started(self._serve, self._failed_to_start))
+        self._main_task = asyncio.ensure_future(retry_until_started(self._serve, self._failed_to_start))
 
     def __repr__(self) -> str:
         return f"Gateway({self._location})"
@@ -81,7 +81,7 @@ class Gateway:
     async def _serve(self) -> None:
         import uvicorn
 
-        from actors.gateway.listener import follow_certificates, listener_options
+        from actors.gateway.listener import enable_certificate_reload, listener_options
 
         if self._name == GATEWAY:
             await self._lock.acquire(patience=ORPHAN_SECONDS)
@@ -109,7 +109,7 @@ class Gateway:
             )
             config.load()
             if config.ssl is not None:
-                follow_certificates(config.ssl, settings)
+                enable_certificate_reload(config.ssl, settings)
             self._server = uvicorn.Server(config)
             self._server.capture_signals = contextlib.nullcontext  # signals belong to Ray's worker
             self._server.main_loop = partial(_wait_until_stopped, self._server, self._stopping)
@@ -139,11 +139,11 @@ class Gateway:
         self._periodic = Periodic()
         self._periodic.run(partial(follow_leader, self._name, clock))
         self._periodic.every(_RAYLET_CHECK_SECONDS, self._watch_own_ray_node)
-        return ApiNode(self._spec, self._name, snapshot, reads_of_the_head(), clock)
+        return ApiNode(self._spec, self._name, snapshot, head_store_proxy(), clock)
 
     @staticmethod
     async def _watch_own_ray_node() -> None:
-        end_abandoned_raylet(await ray_nodes())  # Topology does this on the head
+        kill_abandoned_raylet(await ray_nodes())  # Topology does this on the head
 
     async def _first_snapshot(self) -> Push:
         topology = TopologyClient()
@@ -182,7 +182,7 @@ class Gateway:
 
     async def hangs(self, pid: int) -> bool:
         """Return whether a process on this host is hung. Topology calls this from another host."""
-        return await hangs(pid)
+        return await is_process_hung(pid)
 
     async def push(self, push: Push) -> int:
         """Apply a push, and return the number of the gateway's latest applied push.

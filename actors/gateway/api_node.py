@@ -15,8 +15,8 @@ import structlog
 from actors.clients import LeaderClient, TopologyClient
 from actors.events import EVENTS_KEPT, EventRecord
 from actors.gateway.node_status import STALE_SECONDS, StatusTracker
-from actors.gateway.push import Push, shown_after
-from actors.handles import NoAnswerError
+from actors.gateway.push import Push, apply_push
+from actors.handles import ActorTimeoutError
 from actors.leadership import Lead, LeaderClock
 from actors.spec import NodeSpec
 from services.analysis import ReplicationAnalysis
@@ -24,16 +24,16 @@ from services.analysis.changelog import AnalysisChangelog
 from services.config import Secret, Settings
 from services.host.clock import boottime
 from services.host.times import utc_now
-from services.integrations.publish.masters import masters_of
+from services.integrations.publish.masters import masters_to_publish
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.request_errors import NodeError, NotLeaderError, RequestUnconfirmedError, UnavailableError
 from services.model.topology.tree import Cluster, Topology
-from services.monitoring.measuring.past import Past
+from services.monitoring.measuring.past import ReplicationHistory
 from services.monitoring.measuring.samples import Samples
 from services.monitoring.transport.topology_difference import TopologyDifference
 from services.node.events import EventLog
-from services.node.status import ActingNode, NodeStatus
+from services.node.status import LeaderInfo, NodeStatus
 from services.node.store_reads import StoreReads
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
@@ -59,7 +59,7 @@ class ApiNode:
         self, spec: NodeSpec, name: str, snapshot: Push, store: StoreReads, clock: LeaderClock
     ) -> None:
         """``name`` is the gateway's Ray actor name. ``snapshot`` must be a full push."""
-        shown = shown_after(snapshot, None)
+        shown = apply_push(snapshot, None)
         assert shown is not None, "the first push has no base"
         self._shown, self._pushed_at = shown, boottime()
         self._spec = spec
@@ -72,7 +72,7 @@ class ApiNode:
         self._received: deque[EventRecord] = deque(maxlen=EVENTS_KEPT)
         self._changelog = AnalysisChangelog()
         self._measured = Samples()
-        self._past = Past()
+        self._past = ReplicationHistory()
         self._past.note(shown.topology.instances.values(), time.time(), utc_now())
         if isinstance(store, Store):  # on a worker node, the store is a proxy for the head's
             store.database.on_transaction = self._measured.query
@@ -86,7 +86,7 @@ class ApiNode:
         """Apply a push. Return the current push number, or 0 if the state is from another Topology run."""
         before = self._shown
         if before.run != push.run or before.number < push.number:
-            shown = shown_after(push, before)
+            shown = apply_push(push, before)
             if shown is not None:
                 self._shown, self._pushed_at = shown, boottime()
                 self._record_history(push.topology)
@@ -167,11 +167,11 @@ class ApiNode:
             problems.append(self._shown.store_error)
         return self._status.status(problems, self._shown.warnings)
 
-    def acting(self) -> ActingNode:
+    def acting(self) -> LeaderInfo:
         return self._status.acting()
 
     @property
-    def past(self) -> Past:
+    def past(self) -> ReplicationHistory:
         return self._past
 
     # request forwarding
@@ -261,7 +261,7 @@ class ApiNode:
         _log.info("operate", request=str(request), dry_run=dry_run)
         try:
             result = await self._leader.operate(request, dry_run)
-        except NoAnswerError:
+        except ActorTimeoutError:
             raise RequestUnconfirmedError(f"{request} is still running: see /api/operations") from None
         if not dry_run:
             await self._catch_up()
@@ -301,7 +301,7 @@ class ApiNode:
 
     async def submit_masters(self, cluster_ids: tuple[str, ...]) -> Mapping[str, str]:
         wanted = set(cluster_ids)
-        masters = tuple(master for master in masters_of(self.topology) if master.cluster_id in wanted)
+        masters = tuple(master for master in masters_to_publish(self.topology) if master.cluster_id in wanted)
         return await self._leader.submit_masters(masters)
 
     async def raft_snapshot(self) -> None:

@@ -19,9 +19,9 @@ import h11
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from services.config import Settings
-from services.host.tls_files import current_context, stamp_of
+from services.host.tls_files import current_context, file_stamp
 
-__all__ = ["follow_certificates", "listener_options"]
+__all__ = ["enable_certificate_reload", "listener_options"]
 
 _WAIT_SECONDS = 10.0
 _READ_SECONDS = 30
@@ -49,7 +49,7 @@ def listener_options(settings: Settings) -> dict[str, Any]:
     return options
 
 
-def follow_certificates(listening: ssl.SSLContext, settings: Settings) -> None:
+def enable_certificate_reload(listening: ssl.SSLContext, settings: Settings) -> None:
     """Make each TLS handshake use the current contents of the certificate files."""
     files = settings.SSLCertFile, settings.SSLPrivateKeyFile, settings.SSLCAFile * settings.UseMutualTLS
 
@@ -114,7 +114,7 @@ class _Connection(H11Protocol):
         certificate = transport.get_extra_info("peercert") or {}
         names = [pair for name in certificate.get("subject", ()) for pair in name]
         units = frozenset(value for kind, value in names if kind == "organizationalUnitName")
-        own = _own_certificate(self.certificate_file, stamp_of(self.certificate_file))
+        own = _own_certificate(self.certificate_file, file_stamp(self.certificate_file))
         is_own = bool(certificate) and transport.get_extra_info("ssl_object").getpeercert(True) == own
         return {"units": units if certificate else None, "is_own": is_own}
 

@@ -12,7 +12,7 @@ from services.host.clock import boottime
 from services.host.times import utc_now
 from services.leadership.raft.from_settings import raft_config
 from services.leadership.raft.status import CANDIDATE, Member, MemberStatus
-from services.node.status import ActingNode, NodeIdentity, NodeStatus
+from services.node.status import LeaderInfo, NodeIdentity, NodeStatus
 from services.store.backend import backend_of
 from services.store.nodes import NodeRow
 from services.version import VERSION
@@ -54,7 +54,7 @@ class StatusTracker:
 
     @property
     def acts(self) -> bool:
-        return boottime() < self._clock.here(self._lead)
+        return boottime() < self._clock.local_deadline(self._lead)
 
     @property
     def _is_leader_actor_reporting(self) -> bool:
@@ -84,16 +84,16 @@ class StatusTracker:
             return raft.unready
         return "this raft member has not found a leader since it started"
 
-    def acting(self) -> ActingNode:
+    def acting(self) -> LeaderInfo:
         raft = self.raft()
         me = raft.advertise if raft is not None else self._spec.node_id
-        lease_seconds = self._clock.here(self._lead) - boottime()
+        lease_seconds = self._clock.local_deadline(self._lead) - boottime()
         if lease_seconds > 0:
-            return ActingNode(me=me, node=me, term=self._lead.term, lease_seconds=lease_seconds)
+            return LeaderInfo(me=me, node=me, term=self._lead.term, lease_seconds=lease_seconds)
         if not self._is_leader_actor_reporting:
-            return ActingNode(me=me, term=self._lead.holder_term)
+            return LeaderInfo(me=me, term=self._lead.holder_term)
         node = raft.leader if raft is not None else self._lead.holder
-        return ActingNode(me=me, node=node, uri=self._lead.uri, term=self._lead.holder_term)
+        return LeaderInfo(me=me, node=node, uri=self._lead.uri, term=self._lead.holder_term)
 
     def raft(self) -> MemberStatus | None:
         """Return the status of this node's raft member, or None without raft."""

@@ -15,7 +15,7 @@ from services.model.request_errors import NodeError
 from services.node.store_reads import StoreReads
 from services.store.errors import StoreUnavailableError
 
-__all__ = ["follow_leader", "listen_endpoint", "reads_of_the_head"]
+__all__ = ["follow_leader", "head_store_proxy", "listen_endpoint"]
 
 _CLOCK_SECONDS = 1.0
 _WILDCARD_HOSTS = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - only compared with the configured address
@@ -58,7 +58,7 @@ class _StoreProxy:
         return _StorePartProxy(self._head, part)
 
 
-def reads_of_the_head() -> StoreReads:
+def head_store_proxy() -> StoreReads:
     """Return a proxy that reads the store through the head's gateway, as the store may be a file there."""
     return cast(StoreReads, _StoreProxy(GatewayClient()))
 

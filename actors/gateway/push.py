@@ -7,14 +7,14 @@ from dataclasses import dataclass
 
 from actors.events import EventRecord
 from services.analysis import ReplicationAnalysis
-from services.analysis.report import in_order
+from services.analysis.report import sort_findings
 from services.config import LoadedConfiguration
 from services.model.keys import InstanceKey
 from services.model.topology.tree import Topology
 from services.monitoring.measuring.samples import Samples
-from services.monitoring.transport.topology_difference import TopologyDifference, with_difference
+from services.monitoring.transport.topology_difference import TopologyDifference, apply_difference
 
-__all__ = ["Push", "Shown", "shown_after"]
+__all__ = ["GatewayState", "Push", "apply_push"]
 
 _Findings = Mapping[str, tuple[ReplicationAnalysis, ...]]
 """Findings keyed by cluster name."""
@@ -48,7 +48,7 @@ class Push:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Shown:
+class GatewayState:
     """The state that a gateway serves. Fields that a push does not change keep their object identity."""
 
     run: str
@@ -63,7 +63,7 @@ class Shown:
     warnings: tuple[str, ...]
 
 
-def shown_after(push: Push, before: Shown | None) -> Shown | None:
+def apply_push(push: Push, before: GatewayState | None) -> GatewayState | None:
     """Apply a push and return the new state, or None if the push is not based on ``before``."""
     if isinstance(push.topology, Topology):
         assert push.configuration is not None, "a complete push has the configuration"
@@ -71,14 +71,14 @@ def shown_after(push: Push, before: Shown | None) -> Shown | None:
     elif before is None or (before.run, before.number) != (push.run, push.base):
         return None
     else:
-        topology = with_difference(before.topology, push.topology)
+        topology = apply_difference(before.topology, push.topology)
         findings = _merge_findings(before.findings, push.findings)
         configuration = push.configuration or before.configuration
     if before is not None and findings is before.findings and push.not_acted_upon == before.not_acted_upon:
         analysis = before.analysis
     else:
-        analysis = in_order(_with_block_reasons(findings.values(), push.not_acted_upon))
-    return Shown(
+        analysis = sort_findings(_with_block_reasons(findings.values(), push.not_acted_upon))
+    return GatewayState(
         run=push.run,
         number=push.number,
         topology=topology,
@@ -103,4 +103,4 @@ def _with_block_reasons(
     """Yield the findings, annotated with the Leader's reasons for not starting a recovery."""
     for finding in (finding for group in findings for finding in group):
         why = not_acted_upon.get(finding.analyzed_instance_key) if finding.actionable else None
-        yield finding if why is None else finding.held_back_by(why)
+        yield finding if why is None else finding.with_obstacle(why)

@@ -21,7 +21,7 @@ from actors.leadership import Clock
 from actors.logs import configure_logging
 from actors.spec import Configuration, NodeSpec
 from actors.supervision import ORPHAN_SECONDS
-from actors.tasks import Periodic, until_started
+from actors.tasks import Periodic, retry_until_started
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError, TryAgainError
 from services.changes.reasons import OBSERVING
@@ -50,7 +50,7 @@ from services.registrations import Request, RequestContext
 from services.store.errors import StoreError, StoreTimeoutError
 from services.store.recoveries import RecoveryFilter
 
-__all__ = ["LeaderActor", "stored"]
+__all__ = ["LeaderActor", "translate_store_errors"]
 
 T = TypeVar("T")
 
@@ -71,7 +71,7 @@ class LeaderActor:
         self._configuration: Configuration | None = None
         self._started: RunningLeader | None = None
         self._operations = TaskSet()
-        self._main_task = asyncio.ensure_future(until_started(self._start, self._failed_to_start))
+        self._main_task = asyncio.ensure_future(retry_until_started(self._start, self._failed_to_start))
 
     def __repr__(self) -> str:
         return "Leader"
@@ -180,11 +180,13 @@ class LeaderActor:
 
         if kind_of(request.name).driver is Driver.REBUILD:
             operation = running.healing.rebuilds.request(request, mandate, dry_run=dry_run)
-        elif await stored(running.healing.returning.is_about_one(request)):
+        elif await translate_store_errors(running.healing.returning.handles_request(request)):
             operation = running.healing.returning.rejoin(request, mandate, dry_run=dry_run)
         else:
             operation = running.operations.run(request, mandate, view_of, dry_run=dry_run)
-        work = self._operations.start(stored(operation))  # continues even if the caller disconnects
+        work = self._operations.start(
+            translate_store_errors(operation)
+        )  # continues even if the caller disconnects
         try:
             result = await asyncio.shield(work)
         except ChangeRefusedError as error:
@@ -198,12 +200,12 @@ class LeaderActor:
     async def cancel_operation(self, uid: str, by: str) -> None:
         """Cancel a running operation (see ``Coordinator.cancel``). Raises RefusedError."""
         running = self._require_leader()
-        if not await stored(running.coordinator.cancel(uid, by)):
+        if not await translate_store_errors(running.coordinator.cancel(uid, by)):
             raise RefusedError(f"no running operation has the uid {uid}")
 
     async def acknowledge(self, which: RecoveryFilter, comment: str, owner: str) -> int:
         running = self._require_leader()
-        number = await stored(
+        number = await translate_store_errors(
             running.store.recoveries.acknowledge(which, owner=owner, comment=comment, at=utc_now())
         )
         running.coordinator.acknowledged()
@@ -236,11 +238,11 @@ class LeaderActor:
         """Apply a registration request, such as a downtime, to the store. Raises RefusedError."""
         running = self._require_leader()
         context = RequestContext(running.store, running.settings)
-        result = await stored(request.carry_out(context))
+        result = await translate_store_errors(request.carry_out(context))
         if request.affects_recoveries:
-            await stored(running.coordinator.synchronise())
+            await translate_store_errors(running.coordinator.synchronise())
         for entry in context.events:
-            about = f"{entry.instance}: " if entry.instance.names_a_server else ""
+            about = f"{entry.instance}: " if entry.instance.is_server_address else ""
             self._links.events.report(entry.type, f"{about}{entry.message}", entry.instance, "")
         if request.affects_topology:
             await best_effort(self._links.topology.synchronise())
@@ -249,14 +251,16 @@ class LeaderActor:
     async def end_deposal(self, key: InstanceKey, owner: str) -> None:
         """Stop fencing a deposed master. Raises RefusedError."""
         store = self._require_leader().store
-        deposed = await stored(store.clusters.deposed_masters())
+        deposed = await translate_store_errors(store.clusters.deposed_masters())
         clusters = [master.cluster_id for master in deposed if master.key == key]
         if not clusters:
             raise RefusedError(f"{key} is not deposed", key)
         for cluster_id in clusters:
-            await stored(store.clusters.rejoined(cluster_id, key))
+            await translate_store_errors(store.clusters.rejoined(cluster_id, key))
         message = f"{key} is no longer deposed, requested by {owner or 'an operator'}"
-        await stored(store.audit.add(AuditEntry(at=utc_now(), type="deposed", instance=key, message=message)))
+        await translate_store_errors(
+            store.audit.add(AuditEntry(at=utc_now(), type="deposed", instance=key, message=message))
+        )
         self._links.events.report("deposed", message, key, "")
         await best_effort(self._links.topology.changed([key]))
 
@@ -303,7 +307,7 @@ class LeaderActor:
         await self._raft_election().node.snapshot()
 
 
-async def stored(work: Awaitable[T]) -> T:
+async def translate_store_errors(work: Awaitable[T]) -> T:
     """Await a store call. Raises UnavailableError if it failed, or RequestUnconfirmedError on a timeout."""
     try:
         return await work

@@ -5,7 +5,7 @@ from __future__ import annotations
 from actors.leadership import Lead
 from services.host.clock import boottime
 
-__all__ = ["ElectionEvents", "acting_node"]
+__all__ = ["ElectionEvents", "other_leader"]
 
 _MIN_PROBLEM_SECONDS = 2.0
 """Problems that clear sooner than this are normal during an election and are not reported."""
@@ -14,7 +14,7 @@ ElectionEvent = tuple[str, str]
 """The kind and message of an event."""
 
 
-def acting_node(lead: Lead, node_id: str) -> str:
+def other_leader(lead: Lead, node_id: str) -> str:
     """Return the leader's name if another node is known to be the leader, otherwise an empty string."""
     raft = lead.raft
     if raft is not None:
@@ -38,7 +38,7 @@ class ElectionEvents:
         return (*self._leader_events(lead), *self._raft_events(lead))
 
     def _leader_events(self, lead: Lead) -> list[ElectionEvent]:
-        other = (acting_node(lead, self._node_id), lead.holder_term)
+        other = (other_leader(lead, self._node_id), lead.holder_term)
         before, self._term = self._term, lead.term
         if lead.term:
             self._other = ("", 0)

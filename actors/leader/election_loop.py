@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from actors.leader.election_events import ElectionEvents
 from actors.leader.links import LeaderLinks
-from actors.leadership import ElectionMandate, lead_of
+from actors.leadership import ElectionMandate, build_election_state
 from services.config import Settings
 from services.host.timeouts import wait_for
 from services.leadership.election.election import Election, Leadership
@@ -20,7 +20,7 @@ from services.leadership.election.raft_election import RaftElection
 from services.model.keys import NO_KEY
 from services.model.request_errors import UnavailableError
 from services.mysql.session import Mandate
-from services.node.other_leaders import OtherLeaders
+from services.node.other_leaders import SecondLeaderDetector
 
 __all__ = ["ElectionLoop"]
 
@@ -49,7 +49,7 @@ class ElectionLoop:
         self._links = links
         self._election_events = ElectionEvents(node_id)
         self._holder = secrets.token_hex(4)
-        self.other_leaders = OtherLeaders()
+        self.other_leaders = SecondLeaderDetector()
         self._term = 0
         self._is_leader = asyncio.Event()  # reflects the last election step
 
@@ -74,14 +74,14 @@ class ElectionLoop:
         before, self._term = self._term, held.term if held is not None else 0
         if held is not None and held.term != before:
             self._elected(held)
-        self.tell_gateways(error=self.election.last_error)
+        self.notify_gateways(error=self.election.last_error)
         if self._term != before:
             self._links.send(self.report())
 
-    def tell_gateways(self, *, error: str) -> None:
+    def notify_gateways(self, *, error: str) -> None:
         held = self.election.leadership() if self._term else None
         raft = self.election.status() if isinstance(self.election, RaftElection) else None
-        lead = lead_of(held, self.election.current_holder(), raft, self._heartbeat, error)
+        lead = build_election_state(held, self.election.current_holder(), raft, self._heartbeat, error)
         lead = replace(lead, warnings=self.other_leaders.warnings)
         for kind, message in self._election_events.of(lead):
             self._links.events.report(kind, message, NO_KEY, "")
@@ -91,13 +91,13 @@ class ElectionLoop:
     async def report(self, seconds: float = _REPORT_SECONDS) -> None:
         """Send this node's leader status to Topology. Repeated every second in case Topology restarted."""
         acts = self.mandate() is not None
-        self._links.events.topology_is(await self._links.topology.leading(acts, seconds=seconds))
+        self._links.events.set_topology_run(await self._links.topology.leading(acts, seconds=seconds))
 
     async def stand(self) -> bool:
         """Try to acquire the lease now, as it may have been released. Return whether this node holds it."""
         if not isinstance(self.election, LeaseElection):
             raise UnavailableError("cannot acquire the lease: this node does not use lease-based election")
-        self.election.hurry()
+        self.election.wake_up()
         with contextlib.suppress(asyncio.TimeoutError):
             await wait_for(self._is_leader.wait(), _ACQUIRE_SECONDS)
         return self.mandate() is not None

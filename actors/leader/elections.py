@@ -17,14 +17,14 @@ from services.leadership.election.lease_election import LeaseElection
 from services.leadership.election.node_heartbeat import NodeHeartbeat
 from services.leadership.election.raft_election import RaftElection
 from services.leadership.raft.from_settings import http_uri, raft_config, shared_http_uri
-from services.leadership.replicated_store.store import agreed_store
-from services.recovery.silent_master.member_views import Disputed, MemberViews
+from services.leadership.replicated_store.store import make_replicated_store
+from services.recovery.silent_master.member_views import Disputed, FailureQuorum
 from services.store.backend import backend_of
 from services.store.nodes import NodeRow
 from services.store.store import Store
 from services.version import VERSION
 
-__all__ = ["heartbeat_of", "join_election", "member_views_of"]
+__all__ = ["create_heartbeat", "create_member_views", "join_election"]
 
 
 async def join_election(
@@ -52,12 +52,12 @@ async def join_election(
         answer=callbacks.answer,
     )
     await election.start()
-    return election, agreed_store(store, election.propose)
+    return election, make_replicated_store(store, election.propose)
 
 
-def member_views_of(
+def create_member_views(
     election: Election, settings: Callable[[], Settings], disputed: Disputed
-) -> MemberViews | None:
+) -> FailureQuorum | None:
     """Return an object that asks all raft members for their view of a master, or None without raft."""
     if not isinstance(election, RaftElection):
         return None
@@ -66,10 +66,10 @@ def member_views_of(
     async def ask(question: bytes, seconds: float, heard: Callable[[str, bytes], bool]) -> None:
         await node.query(question, seconds=seconds, on_reply=heard)
 
-    return MemberViews(lambda: node.voters, node.config.node_id, ask, settings, disputed)
+    return FailureQuorum(lambda: node.voters, node.config.node_id, ask, settings, disputed)
 
 
-def heartbeat_of(spec: NodeSpec, settings: Settings, store: Store) -> NodeHeartbeat:
+def create_heartbeat(spec: NodeSpec, settings: Settings, store: Store) -> NodeHeartbeat:
     """Create the heartbeat that announces this node to the other nodes that share the store."""
     me = NodeRow(
         node_id=spec.node_id,

@@ -7,7 +7,7 @@ from typing import Any
 
 from actors.clients import GatewayClient, TopologyClient
 from actors.events import EventQueue
-from actors.leadership import Clock, clock_here
+from actors.leadership import Clock, read_local_clock
 from actors.tasks import Periodic
 from services.host.clock import boottime
 from services.model.request_errors import NodeError
@@ -33,7 +33,7 @@ class LeaderLinks:
         """Renew a worker gateway's subscription to election updates (each second), and return the clock."""
         _, client = self._followers.get(gateway, (0.0, GatewayClient(gateway)))
         self._followers[gateway] = boottime(), client
-        return clock_here()
+        return read_local_clock()
 
     def gateways(self) -> list[GatewayClient]:
         """Return the clients for the head's gateway and for all subscribed worker gateways."""

@@ -17,7 +17,7 @@ from services.leadership.raft.node import RaftNode
 from services.model.keys import InstanceKey
 from services.monitoring.discovered_servers import DISCOVERED_QUERY, decode_discovered, encode_discovered
 from services.policies.polling import login
-from services.recovery.silent_master.own_view import answer_with
+from services.recovery.silent_master.own_view import handle_quorum_query
 
 __all__ = ["RaftCallbacks"]
 
@@ -53,9 +53,9 @@ class RaftCallbacks:
         """Reply to another member's query. If this raises ValueError or NodeError, no reply is sent."""
         if question == DISCOVERED_QUERY:
             return encode_discovered(await self._topology.found_here())
-        return await answer_with(login(self._settings()), question)
+        return await handle_quorum_query(login(self._settings()), question)
 
-    async def learn_found(self, node: RaftNode) -> None:
+    async def collect_discovered(self, node: RaftNode) -> None:
         """Add the servers that only other members know to Topology, which then commits them through raft."""
         discovered: set[InstanceKey] = set()
 

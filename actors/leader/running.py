@@ -9,7 +9,7 @@ from functools import partial
 from actors.actor_names import TOPOLOGY, TOPOLOGY_LOCK, head_options
 from actors.handles import create
 from actors.leader.election_loop import ElectionLoop
-from actors.leader.elections import heartbeat_of, join_election, member_views_of
+from actors.leader.elections import create_heartbeat, create_member_views, join_election
 from actors.leader.links import LeaderLinks
 from actors.leader.raft_callbacks import RaftCallbacks
 from actors.leader.recovery_observer import RecoveryObserver
@@ -29,7 +29,7 @@ from services.leadership.raft.from_settings import raft_config
 from services.leadership.replicated_store.applied_index import leave_raft
 from services.model.instance import Instance
 from services.model.keys import NO_KEY
-from services.model.records.audit_messages import TermBegun
+from services.model.records.audit_messages import TermStartedMessage
 from services.model.records.recoveries import AuditEntry
 from services.node.incidents import IncidentReporter
 from services.node.publishing import Publishing
@@ -97,7 +97,7 @@ class RunningLeader:
         self._raft = raft
         self._is_store_ready = True
         self._heartbeat = (
-            None if isinstance(election, RaftElection) else heartbeat_of(spec, settings(), store)
+            None if isinstance(election, RaftElection) else create_heartbeat(spec, settings(), store)
         )
         self.election_loop = ElectionLoop(
             spec.node_id, election, self._heartbeat, links, settings=settings, elected=self._on_elected
@@ -109,7 +109,7 @@ class RunningLeader:
             report=lambda text: links.events.report("masters", text, NO_KEY, ""),
         )
         self.observer = RecoveryObserver(links, settings, self.consider, self.publishing.proxysql.promoted)
-        self._member_views = member_views_of(election, settings, self.observer.disputed)
+        self._member_views = create_member_views(election, settings, self.observer.disputed)
         self.coordinator = Coordinator(
             store,
             settings,
@@ -208,7 +208,7 @@ class RunningLeader:
         name = self._spec.hostname
         if isinstance(self.election, RaftElection):
             name = self.election.status().advertise
-        message = TermBegun(name, term).encode()
+        message = TermStartedMessage(name, term).encode()
         with contextlib.suppress(StoreError):
             await self.store.audit.add(AuditEntry(at=utc_now(), type="leader", message=message))
 
@@ -222,7 +222,7 @@ class RunningLeader:
 
     async def _run_election(self) -> None:
         while not self._is_store_ready:
-            self.election_loop.tell_gateways(error=self.store.database.last_error)
+            self.election_loop.notify_gateways(error=self.store.database.last_error)
             self._is_store_ready = await _prepare_store(self.store, self._settings(), is_late=True)
             await asyncio.sleep(0 if self._is_store_ready else 1)
         await self.election_loop.run()
@@ -246,7 +246,7 @@ class RunningLeader:
 
     async def _collect_discovered_servers(self, election: RaftElection) -> None:
         if self._is_leader:
-            await self._raft.learn_found(election.node)
+            await self._raft.collect_discovered(election.node)
 
     async def _resume_unfinished_changes(self) -> None:
         with contextlib.suppress(StoreError):

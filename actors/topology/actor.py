@@ -19,7 +19,7 @@ from actors.logs import configure_logging
 from actors.probe import Assignment, Place
 from actors.spec import NodeSpec
 from actors.supervision import ORPHAN_SECONDS
-from actors.tasks import Periodic, until_started
+from actors.tasks import Periodic, retry_until_started
 from actors.topology.findings import view_of
 from actors.topology.running import RunningTopology
 from services.changes.cluster_view import ClusterView
@@ -27,7 +27,7 @@ from services.host.process_lock import ProcessLock
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.request_errors import UnavailableError, UnknownInstanceError
-from services.monitoring.transport.report_exchange import decoded
+from services.monitoring.transport.report_exchange import decode_reports
 
 __all__ = ["TopologyActor"]
 
@@ -45,7 +45,7 @@ class TopologyActor:
         self._lock = ProcessLock(spec.folder / TOPOLOGY_LOCK)
         self._periodic = Periodic()
         self._started: RunningTopology | None = None
-        self._main_task = asyncio.ensure_future(until_started(self._start, self._failed_to_start))
+        self._main_task = asyncio.ensure_future(retry_until_started(self._start, self._failed_to_start))
 
     def __repr__(self) -> str:
         return "Topology"
@@ -91,8 +91,8 @@ class TopologyActor:
         """
         servers = self._running.servers
         servers.polling.probes.reported(name, number)
-        changes, lacking = servers.merge(decoded(reports))
-        await servers.act_on(changes)
+        changes, lacking = servers.merge(decode_reports(reports))
+        await servers.handle_changes(changes)
         return lacking
 
     # for the Leader
@@ -172,7 +172,7 @@ class TopologyActor:
 
     async def found_here(self) -> list[InstanceKey]:
         """Return the servers that only this node knows, for the raft leader to collect."""
-        return sorted(self._running.servers.store_sync.known_only_here)
+        return sorted(self._running.servers.store_sync.unreplicated_servers)
 
     async def learn(self, keys: list[InstanceKey]) -> None:
         """Add servers that other raft members have discovered."""

@@ -10,9 +10,9 @@ from typing import Any
 from actors.clients import LeaderClient
 from actors.packed import packed
 from services.analysis import AnalysisCode, AnalysisPolicy, ReplicationAnalysis
-from services.analysis.excluded_clusters import uncovered
+from services.analysis.excluded_clusters import excluded_clusters_warning
 from services.changes.cluster_view import ClusterView
-from services.model.durability_policy import awaits_reopening
+from services.model.durability_policy import is_pending_writable
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.durability_record import NO_RECORD
@@ -21,10 +21,10 @@ from services.model.request_errors import NodeError
 from services.model.topology.tree import Cluster, Topology
 from services.monitoring.earlier_failover import possible_successors
 from services.monitoring.inventory import Inventory
-from services.planning.cluster_record_updates import strays_of
+from services.planning.cluster_record_updates import stray_members
 from services.planning.rejoin.rebuild import is_master_again
 from services.planning.rejoin.rejoin import stranded_replicas
-from services.planning.semi_sync.commit_holders import still_connected
+from services.planning.semi_sync.commit_holders import absent_but_connected_replicas
 from services.planning.semi_sync.policy_changes import due_plans
 
 __all__ = ["Findings", "view_of"]
@@ -42,7 +42,7 @@ _WHILE_CONNECTING = frozenset({"MasterSingleReplicaNotReplicating", "AllMasterRe
 _CONNECTING_SECONDS = 1.0
 
 
-class Lasting:
+class Debouncer:
     """Debounces a text per server: a change is reported only after it has been stable for ``seconds``."""
 
     def __init__(self, seconds: float) -> None:
@@ -88,7 +88,7 @@ class Findings:
         self._urgent: dict[str, tuple[float, _Urgent]] = {}  # by cluster: time and content of last report
         self._urgent_since: dict[str, float] = {}
         self._codes: dict[InstanceKey, str] = {}
-        self._semi_sync = Lasting(_GAP_SECONDS)
+        self._semi_sync = Debouncer(_GAP_SECONDS)
         self._waiting: set[str] = set()  # clusters with a change that has not lasted long enough yet
         self._connecting_since: dict[InstanceKey, float] = {}
         self._reported = -1  # last reported position in the inventory's log of findings
@@ -142,13 +142,13 @@ class Findings:
         can_wait: set[tuple[InstanceKey, str]] = {
             (f.analyzed_instance_key, f.analysis) for f in problems if not f.actionable
         }
-        silent = master is not None and master.last_check_outcome.is_silence
+        silent = master is not None and master.last_check_outcome.is_connection_failure
         if master is not None and silent and (replicas := topology.replicas_of(master.key)):
             urgent = (*urgent, (master.key, master.last_check_outcome.value))
-            if all(replica.last_check_outcome.is_silence for replica in replicas):
+            if all(replica.last_check_outcome.is_connection_failure for replica in replicas):
                 can_wait.add(urgent[-1])
         if master is not None and master.departures:
-            absent = still_connected(master, topology.replicas_of(master.key))
+            absent = absent_but_connected_replicas(master, topology.replicas_of(master.key))
             urgent = (*urgent, *((replica.key, "absent") for replica in absent))
             can_wait.update((replica.key, "absent") for replica in absent)  # handled only once
         urgent = (*urgent, *_healing_needs(cluster, topology, inventory.policy.analysis))
@@ -170,7 +170,7 @@ class Findings:
             self._uncovered_at = now + _UNCOVERED_SECONDS
         if self._uncovered_at and now >= self._uncovered_at:
             self._uncovered_at = 0.0
-            message = uncovered(topology, policy)
+            message = excluded_clusters_warning(topology, policy)
             if message:
                 self._event("analysis", message, NO_KEY, "")
 
@@ -261,9 +261,9 @@ def _healing_needs(
         yield master.key, "restored"
     if not (durability.is_managed or master.durability != NO_RECORD):
         return
-    if awaits_reopening(master):
+    if is_pending_writable(master):
         yield master.key, "restarted"
-    servers = (*topology.instances_of(cluster), *strays_of(cluster, topology))
+    servers = (*topology.instances_of(cluster), *stray_members(cluster, topology))
     yield from ((master.key, plan.name) for plan in due_plans(master, servers, durability))
 
 
@@ -287,10 +287,10 @@ def _view(
     return ClusterView(
         cluster=cluster,
         instances=topology.instances_of(cluster),
-        side_replicas=topology.side_replicas_of(cluster.master_key),
-        strays=strays_of(cluster, topology),
+        side_replicas=topology.multi_source_replicas_of(cluster.master_key),
+        strays=stray_members(cluster, topology),
         findings=findings,
-        unread=inventory.polls.awaiting_first(cluster, topology, now) if findings else (),
+        unread=inventory.polls.awaiting_first_poll(cluster, topology, now) if findings else (),
         relatives=possible_successors(cluster, topology, inventory.transaction_origins(now))
         if findings and not cluster.id
         else (),

@@ -19,13 +19,13 @@ from actors.clients import GatewayClient
 from actors.events import EVENTS_KEPT, EventRecord
 from actors.gateway.actor import Gateway
 from actors.gateway.push import Push
-from actors.handles import create, end
+from actors.handles import create, kill_actor
 from actors.packed import packed
 from actors.ray_nodes import RayNode
 from actors.spec import NodeSpec
-from actors.supervision import LifeSigns, LockHolder, Started, watch_over
+from actors.supervision import ActivityTracker, LockHolder, StartupTracker, supervise_actor
 from actors.tasks import Periodic
-from actors.topology.pushes import Pushes, State
+from actors.topology.pushes import PushBuilder, State
 from services.model.request_errors import NodeError
 from services.monitoring.measuring.samples import Samples
 
@@ -41,15 +41,15 @@ _log = structlog.get_logger(__name__)
 class _Feed:
     """Queues updates for one gateway and pushes them."""
 
-    def __init__(self, gateway: GatewayClient, pushes: Pushes, gather: Callable[[], None]) -> None:
+    def __init__(self, gateway: GatewayClient, pushes: PushBuilder, gather: Callable[[], None]) -> None:
         self.gateway = gateway
         self.measured = Samples()
         self.pushes = pushes
         self._collect_samples = gather
         self._events: deque[EventRecord] = deque(maxlen=EVENTS_KEPT)
         self._dirty = asyncio.Event()
-        self.started = Started()
-        self.signs = LifeSigns()
+        self.started = StartupTracker()
+        self.signs = ActivityTracker()
 
     def changed(self, *events: EventRecord) -> None:
         self._events.extend(events)
@@ -89,9 +89,9 @@ async def _is_silent_for(gateway: GatewayClient, seconds: float) -> bool:
 
 
 async def _restart_unless_starting(feed: _Feed) -> None:
-    if feed.started.may_be_ended:
-        feed.started = Started()
-        await end(feed.gateway.name, restart=True)
+    if feed.started.may_be_killed:
+        feed.started = StartupTracker()
+        await kill_actor(feed.gateway.name, restart=True)
 
 
 class GatewaySet:
@@ -113,14 +113,14 @@ class GatewaySet:
         self._workers: dict[str, tuple[RayNode, _Feed, asyncio.Task[None]]] = {}
 
     def _create_feed(self, gateway: str) -> _Feed:
-        pushes = Pushes(self._run, self._numbers, self._state)
+        pushes = PushBuilder(self._run, self._numbers, self._state)
         return _Feed(GatewayClient(gateway), pushes, self._collect_samples)
 
     def snapshot(self, gateway: str, number: int) -> Push:
         """Return the push that updates a gateway from push ``number``, or a full snapshot if that is 0."""
         feed = next((feed for feed in self._feeds() if feed.gateway.name == gateway), None)
         if feed is None:  # its Ray node has only just joined
-            return Pushes(self._run, self._numbers, self._state).next()
+            return PushBuilder(self._run, self._numbers, self._state).next()
         feed.pushes.confirm(number)
         return feed.pushes.next()
 
@@ -186,11 +186,11 @@ class GatewaySet:
         name = feed.gateway.name
 
         async def start() -> None:
-            feed.started = Started()
+            feed.started = StartupTracker()
             await create(Gateway, gateway_options(name, node_id), self._spec, name)
 
         try:
-            if await watch_over(
+            if await supervise_actor(
                 feed.gateway, patience=patience, start=start, replace=replace, is_hanging=is_hanging
             ):
                 feed.started.worked = True

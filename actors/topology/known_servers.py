@@ -16,12 +16,12 @@ from actors.topology.polling import Polling
 from actors.topology.single_checks import check_once, locate_errant
 from services.config import Settings
 from services.host.timeouts import wait_for
-from services.host.times import shifted, utc_now
+from services.host.times import add_seconds, utc_now
 from services.model.instance import Instance, Observation
 from services.model.keys import NO_KEY, InstanceKey, InvalidInstanceKeyError
-from services.model.poll_reports import Report, WholeReport
+from services.model.poll_reports import FullReport, Report
 from services.model.records.recoveries import ReportEvent
-from services.model.rejoin_state import errant_or_extra
+from services.model.rejoin_state import errant_or_extra_gtids
 from services.model.request_errors import (
     NodeError,
     RefusedError,
@@ -33,9 +33,9 @@ from services.model.topology.tree import Topology
 from services.monitoring.inventory import Inventory
 from services.monitoring.poll_changes import Changes
 from services.monitoring.store_sync import StoreSync
-from services.node.hostnames import keep_names, look_up
+from services.node.hostnames import look_up, refresh_hostnames
 from services.policies.polling import login
-from services.registrations import RegularSnapshots, SnapshotCluster
+from services.registrations import PeriodicSnapshots, SnapshotCluster
 from services.store.errors import StoreError
 
 __all__ = ["KnownServers"]
@@ -81,7 +81,7 @@ class KnownServers:
         """Return the current topology."""
         return self.inventory.topology(time.monotonic())
 
-    def take_seeds(self) -> None:
+    def add_seeds(self) -> None:
         settings, seeds = self._settings(), []
         for seed in settings.DiscoverySeeds:
             try:
@@ -98,7 +98,7 @@ class KnownServers:
         """Merge a probe's reports. Return the changes, and the servers for which a full report is needed."""
         changes, lacking = self.inventory.read(reports, now=time.monotonic(), utc=utc_now())
         for key, report in reports:
-            seen = report.observation if isinstance(report, WholeReport) else report
+            seen = report.observation if isinstance(report, FullReport) else report
             known = self.inventory.instances.get(key)
             self.store_sync.measured.check(
                 key,
@@ -125,7 +125,7 @@ class KnownServers:
             with contextlib.suppress(asyncio.TimeoutError):
                 await wait_for(self._polled.wait(), left)
 
-    async def act_on(self, changes: Changes) -> None:
+    async def handle_changes(self, changes: Changes) -> None:
         self.store_sync.save((*changes.polled, *changes.tracked), moved=changes.moved)
         for key, note in changes.messages:
             cluster = self.now().cluster_of(key)
@@ -146,7 +146,7 @@ class KnownServers:
                 self._event("discovered", f"found {key}", key, "")
             self._spawn(self.polling.arrange())
             await self.store_sync.identify(self.now())
-        if changes.has_news:  # other changes can wait for the push after the next analysis
+        if changes.has_significant_changes:  # other changes can wait for the push after the next analysis
             self._show()
 
     def _analyse_soon(self, changes: Changes) -> None:
@@ -190,7 +190,9 @@ class KnownServers:
     # periodic tasks
 
     async def keep_names(self) -> None:
-        await self._announce_discovered(await keep_names(self.inventory, lambda: login(self._settings())))
+        await self._announce_discovered(
+            await refresh_hostnames(self.inventory, lambda: login(self._settings()))
+        )
         await self._handle_renamed_and_dropped(Changes(renamed=self.inventory.take_renames()))
 
     async def _announce_discovered(self, keys: frozenset[InstanceKey]) -> None:
@@ -207,15 +209,15 @@ class KnownServers:
         if not self.store_sync.acts:
             await self.store_sync.clusters.forget_empty(time.monotonic(), 3600.0 * hours)  # resets the timers
             return
-        limit = shifted(utc_now(), -3600.0 * hours)
-        keys = self.inventory.polls.long_unseen(time.monotonic(), limit, 3600.0 * hours)
+        limit = add_seconds(utc_now(), -3600.0 * hours)
+        keys = self.inventory.polls.long_unseen_servers(time.monotonic(), limit, 3600.0 * hours)
         if keys:
             _log.info("forgetting unseen instances", hours=hours, instances=[str(key) for key in keys])
             await self.forget(list(keys))
         with contextlib.suppress(StoreError):  # retried on the next run
             await self.store_sync.clusters.forget_empty(time.monotonic(), 3600.0 * hours)
 
-    async def take_snapshots(self, regular: RegularSnapshots) -> None:
+    async def take_snapshots(self, regular: PeriodicSnapshots) -> None:
         async def register(snapshot: SnapshotCluster) -> None:
             await self._leader.register(snapshot)
 
@@ -223,7 +225,7 @@ class KnownServers:
             now = time.monotonic()
             await regular.take_if_due(self.inventory.topology(now), self._settings(), now, register)
 
-    async def follow_deposed(self) -> None:
+    async def update_deposed(self) -> None:
         """Return deposed masters to normal polling once they have rejoined their cluster."""
         ended = await self.store_sync.clusters.record_external_changes(self.now())
         if ended:
@@ -269,7 +271,7 @@ class KnownServers:
         if background:
             self._in_background.add(key)
             return None
-        if not inventory.names.is_settled(key):
+        if not inventory.names.is_resolved(key):
             await self._announce_discovered(await look_up(inventory, key.hostname))
         key = inventory.names.resolve(key)
         observation = await check_once(key, self._settings())
@@ -298,7 +300,7 @@ class KnownServers:
             await self.polling.probes.poll([observation.key], burst=True)
             raise _check_failed_error(observation)
         changes = self.inventory.observe_on_request([observation], now=time.monotonic(), utc=utc_now())
-        await self.act_on(changes)
+        await self.handle_changes(changes)
         return changes
 
     def _resolve_known(self, key: InstanceKey) -> InstanceKey:
@@ -318,7 +320,7 @@ class KnownServers:
             for cluster in topology.clusters
             if cluster.id and cluster.id == known.cluster_id and not cluster.is_fragment
         )
-        if not (errant := errant_or_extra(known, next(masters, None))):
+        if not (errant := errant_or_extra_gtids(known, next(masters, None))):
             raise RefusedError(f"{key}: no errant-gtid", None)
         return await locate_errant(known, errant, self._settings())
 
@@ -342,7 +344,7 @@ class KnownServers:
         await self.forget([key for key in cluster.instance_keys if key in topology.instances])
         if not cluster.is_fragment:
             try:
-                await self.store_sync.clusters.end_deposals(cluster.id)
+                await self.store_sync.clusters.clear_deposed_masters(cluster.id)
             except StoreError as error:
                 raise RequestUnconfirmedError(f"the old masters are still marked deposed: {error}") from None
 
@@ -361,6 +363,6 @@ class KnownServers:
 
 
 def _check_failed_error(observation: Observation) -> RefusedError:
-    words = observation.outcome.compared_words
+    words = observation.outcome.orchestrator_error_text
     reason = observation.error or observation.outcome.value
     return RefusedError(f"{observation.key}: {reason}{f' ({words})' if words else ''}")

@@ -8,7 +8,7 @@ import secrets
 from actors.clients import LeaderClient
 from services.config import Settings
 from services.integrations.proxies.proxysql_settings import uses_proxysql
-from services.integrations.publish.masters import PublishedMaster, masters_of
+from services.integrations.publish.masters import PublishedMaster, masters_to_publish
 from services.model.request_errors import NodeError
 from services.model.topology.tree import Topology
 from services.policies.integrations import publishes_masters
@@ -30,7 +30,7 @@ class MasterReports:
         if not publishes_masters(settings) and not uses_proxysql(settings):
             self.problems = ()
             return
-        masters = masters_of(topology, with_servers=uses_proxysql(settings))
+        masters = masters_to_publish(topology, with_servers=uses_proxysql(settings))
         with contextlib.suppress(NodeError):
             problems = await self._leader.masters(self._version, None) if masters == self._masters else None
             if problems is None:

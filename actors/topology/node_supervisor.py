@@ -9,9 +9,9 @@ from functools import partial
 from actors.actor_names import GATEWAY, GATEWAY_LOCK, LEADER, LEADER_LOCK, head_options
 from actors.clients import LeaderClient
 from actors.handles import create
-from actors.ray_nodes import end_abandoned_raylet, living, ray_nodes
+from actors.ray_nodes import kill_abandoned_raylet, live_nodes, ray_nodes
 from actors.spec import NodeSpec
-from actors.supervision import LifeSigns, LockHolder
+from actors.supervision import ActivityTracker, LockHolder
 from actors.tasks import Periodic
 from actors.topology.gateway_set import GatewaySet
 from actors.topology.polling import Polling
@@ -40,7 +40,7 @@ class NodeSupervisor:
         self._leader = LeaderClient()
         self._leader_process = LockHolder(LEADER, spec.folder / LEADER_LOCK, settings, event)
         self._gateway_process = LockHolder(GATEWAY, spec.folder / GATEWAY_LOCK, settings, event)
-        self.leader_signs = LifeSigns()
+        self.leader_signs = ActivityTracker()
         self._is_adopted = True
 
     def start(self, periodic: Periodic) -> None:
@@ -70,10 +70,10 @@ class NodeSupervisor:
     async def _watch_ray_nodes(self) -> None:
         """Check the Ray nodes. A new worker node gets a gateway and adds capacity for probes."""
         listed = await ray_nodes()
-        if end_abandoned_raylet(listed):
+        if kill_abandoned_raylet(listed):
             message = "Ray declared this host dead: its raylet was killed so that all its actors restart"
             self._event("supervision", message, NO_KEY, "")
-        nodes = living(listed)
+        nodes = live_nodes(listed)
         self._gateways.found(nodes)
         if self._polling.probes.found(nodes):
             await self._polling.arrange()

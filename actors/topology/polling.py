@@ -8,8 +8,8 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from actors.probe import Assignment
-from actors.probe_room import ProbeRoom
-from actors.ray_nodes import living, ray_nodes, room_of_host
+from actors.probe_room import ProbeCapacity
+from actors.ray_nodes import host_probe_capacity, live_nodes, ray_nodes
 from actors.topology.probe_set import ProbeSet
 from services.config import Settings
 from services.host.times import utc_now
@@ -42,26 +42,26 @@ class Polling:
         self._event = event
         self._missed: frozenset[InstanceKey] = frozenset()
         self._stopping = False
-        self._host_capacity = room_of_host()
+        self._host_capacity = host_probe_capacity()
 
     def _policy(self) -> WatchPolicy:
         settings = self._settings()
         allowed = self._inventory.policy.analysis.hung_check_seconds - settings.InstancePollSeconds
         return replace(watch_policy(settings), late_after=float(allowed))
 
-    def _capacity(self) -> ProbeRoom:
+    def _capacity(self) -> ProbeCapacity:
         most = self._settings().ProbeActorsMax
-        return ProbeRoom(own=most, shared=most) if most else self._host_capacity
+        return ProbeCapacity(own=most, shared=most) if most else self._host_capacity
 
     def _assignment(self, keys: tuple[InstanceKey, ...]) -> Assignment:
-        deposed = self._store_sync.clusters.redialled(utc_now()) & frozenset(keys)
+        deposed = self._store_sync.clusters.deposed_to_recheck(utc_now()) & frozenset(keys)
         return Assignment(login(self._settings()), self._policy(), keys, deposed)
 
     async def adopt(self) -> None:
         """Adopt the running probes and poll all servers, because the age of stored state is unknown."""
         with contextlib.suppress(NodeError):
-            self.probes.found(living(await ray_nodes()))
-        await self.probes.end_unwanted(self._inventory.watched, self._capacity())
+            self.probes.found(live_nodes(await ray_nodes()))
+        await self.probes.kill_leftover_probes(self._inventory.watched, self._capacity())
         await self.arrange()
         await self.probes.poll(self._inventory.watched, burst=False)
 
@@ -78,7 +78,7 @@ class Polling:
     async def check(self) -> None:
         """Report servers that are not being polled, and update outdated assignments. Called every second."""
         self._report_missed()
-        await self.probes.correct()
+        await self.probes.resend_outdated()
 
     def _report_missed(self) -> None:
         settings, now = self._settings(), time.monotonic()
@@ -93,4 +93,4 @@ class Polling:
     async def stop(self) -> None:
         """Kill all probes and prevent new ones from starting."""
         self._stopping = True
-        await self.probes.end_all()
+        await self.probes.kill_all()

@@ -21,12 +21,12 @@ import structlog
 
 from actors.actor_names import gateway_name, is_probe, probe_options
 from actors.clients import GatewayClient, ProbeClient
-from actors.handles import create, end, end_and_wait, names_in_use
+from actors.handles import create, kill_actor, kill_actor_and_wait, list_actor_names
 from actors.probe import Assignment, Place, Probe
-from actors.probe_room import ProbeRoom
-from actors.ray_nodes import RayNode, choose, own_node_id, surplus
-from actors.supervision import Started, watch_over
-from services.host.processor_time import hangs
+from actors.probe_room import ProbeCapacity
+from actors.ray_nodes import RayNode, least_loaded_node, own_node_id, probes_to_move
+from actors.supervision import StartupTracker, supervise_actor
+from services.host.processor_time import is_process_hung
 from services.model.keys import InstanceKey
 from services.model.request_errors import NodeError
 
@@ -51,8 +51,8 @@ def _labelled_probe_class(label: str) -> type[Probe]:
 class ProbeSet:
     """The probes of a node. ``assignment`` builds a probe's assignment from its server keys.
 
-    Failed calls are retried later: ``watch`` handles probes that have stopped reporting, and ``correct``
-    handles probes with an outdated assignment.
+    Failed calls are retried later: ``watch`` handles probes that have stopped reporting, and
+    ``resend_outdated`` handles probes with an outdated assignment.
     """
 
     def __init__(self, assignment: Callable[[tuple[InstanceKey, ...]], Assignment]) -> None:
@@ -65,7 +65,7 @@ class ProbeSet:
         self._unwanted: set[str] = set()  # probes that reported but should not exist
         self._clients: dict[str, ProbeClient] = {}
         self._reported_at: dict[str, float] = {}
-        self._started: dict[str, Started] = {}
+        self._started: dict[str, StartupTracker] = {}
         self._leaving: dict[str, tuple[float, frozenset[InstanceKey]]] = {}
         self._nodes: tuple[RayNode, ...] = ()
         self._since: dict[str, float] = {}  # by Ray node id: when the node was first seen
@@ -113,7 +113,7 @@ class ProbeSet:
     def _host_count(self) -> int:
         return max(1, len(self._seen_at))
 
-    async def arrange(self, keys: Iterable[InstanceKey], room: ProbeRoom) -> None:
+    async def arrange(self, keys: Iterable[InstanceKey], room: ProbeCapacity) -> None:
         """Start and kill probes so that exactly the given servers are polled.
 
         When servers are reassigned, their previous probes keep running until the new probes report.
@@ -161,11 +161,11 @@ class ProbeSet:
                 self._places.pop(name, None)
                 await self._kill(name)
 
-    async def end_unwanted(self, keys: Iterable[InstanceKey], room: ProbeRoom) -> None:
+    async def kill_leftover_probes(self, keys: Iterable[InstanceKey], room: ProbeCapacity) -> None:
         """Kill unneeded probes left over from an earlier Topology run."""
         wanted = room.assignments(keys, self._host_count)
         with contextlib.suppress(NodeError):
-            unwanted = [name for name in await names_in_use() if is_probe(name) and name not in wanted]
+            unwanted = [name for name in await list_actor_names() if is_probe(name) and name not in wanted]
             await asyncio.gather(*(self._kill(name) for name in unwanted))
 
     def _has_reported(self, name: str) -> bool:
@@ -177,7 +177,7 @@ class ProbeSet:
         if name not in self._watched:
             return
         self._reported_at[name] = time.monotonic()
-        self._started[name] = Started()
+        self._started[name] = StartupTracker()
         self._clients.setdefault(name, ProbeClient(name))
         place = self._choose_node(name)
         try:
@@ -197,7 +197,7 @@ class ProbeSet:
         ids = {node.id for node in self._nodes}
         if self._places.get(name) not in ids:
             others = {other: place for other, place in self._places.items() if other != name}
-            node = choose(self._nodes, others)
+            node = least_loaded_node(self._nodes, others)
             assert node is not None
             self._places[name] = node.id
         return self._places[name]
@@ -205,13 +205,13 @@ class ProbeSet:
     @staticmethod
     async def _kill(name: str) -> None:
         try:
-            await end(name)
+            await kill_actor(name)
         except NodeError as error:
             _log.warning("failed to kill a probe", probe=name, reason=str(error))
 
-    async def end_all(self) -> None:
+    async def kill_all(self) -> None:
         names = (*self._watched, *self._leaving)
-        await asyncio.gather(*(end(name) for name in names), return_exceptions=True)
+        await asyncio.gather(*(kill_actor(name) for name in names), return_exceptions=True)
 
     # assignments
 
@@ -236,7 +236,7 @@ class ProbeSet:
             if name in self._watched:
                 self._record_location(name, place)
                 self._numbers_in_use[name] = wanted.number
-        except NodeError as error:  # `correct` or `watch` retries it
+        except NodeError as error:  # `resend_outdated` or `watch` retries it
             _log.info("failed to send an assignment to a probe", probe=name, reason=str(error))
         finally:
             self._assigning.discard(name)
@@ -263,7 +263,7 @@ class ProbeSet:
         if name in self._started:
             self._started[name].worked = True
 
-    async def correct(self) -> None:
+    async def resend_outdated(self) -> None:
         """Send the current assignment to every probe that is using an outdated one."""
         await self._assign(
             [
@@ -290,7 +290,7 @@ class ProbeSet:
 
     async def _check(self, name: str, patience: float) -> None:
         try:
-            await watch_over(
+            await supervise_actor(
                 self._clients[name],
                 patience=patience,
                 start=partial(self._start, name),
@@ -307,7 +307,7 @@ class ProbeSet:
         if place is None:
             return False
         if place.ray_node == own_node_id():
-            return await hangs(place.pid)
+            return await is_process_hung(place.pid)
         address = next((node.address for node in self._nodes if node.id == place.ray_node), None)
         if address is None:
             return False
@@ -325,15 +325,15 @@ class ProbeSet:
         await asyncio.gather(*(self._kill(name) for name in unwanted - expected))
 
     async def _replace(self, name: str) -> None:
-        if name in self._started and self._started[name].may_be_ended:
-            self._started[name] = Started()
-            await end(name, restart=True)
+        if name in self._started and self._started[name].may_be_killed:
+            self._started[name] = StartupTracker()
+            await kill_actor(name, restart=True)
 
     async def _rebalance(self) -> None:
         async with self._arranging:
             if len(self._nodes) < 2 or not all(map(self._has_reported, self._watched)):
                 return
-            moved = surplus(self._nodes, self._places, _MOVE_BATCH_SIZE)
+            moved = probes_to_move(self._nodes, self._places, _MOVE_BATCH_SIZE)
             if moved:
                 _log.info("probes move to other Ray nodes", probes=moved)
             await asyncio.gather(*(self._move(name) for name in moved))
@@ -341,7 +341,7 @@ class ProbeSet:
     async def _move(self, name: str) -> None:
         self._started.pop(name, None)
         try:
-            await end_and_wait(name)
+            await kill_actor_and_wait(name)
         except NodeError as error:
             _log.warning("failed to move a probe", probe=name, reason=str(error))
             return

@@ -15,7 +15,7 @@ from services.model.topology.tree import Topology
 from services.monitoring.measuring.samples import Samples
 from services.monitoring.transport.topology_difference import difference
 
-__all__ = ["Pushes", "State"]
+__all__ = ["PushBuilder", "State"]
 
 _SENT_STATES_MAX = 8
 
@@ -44,7 +44,7 @@ class _SentState:
     clusters: int
 
 
-class Pushes:
+class PushBuilder:
     """Builds one gateway's pushes from ``state``. The ``numbers`` sequence is shared by all gateways."""
 
     def __init__(self, run: str, numbers: Iterator[int], state: Callable[[], State]) -> None:

@@ -22,18 +22,18 @@ from actors.topology.pushes import State
 from actors.topology.standby_replicas import StandbyReplicas
 from services.config import ConfigurationError, Settings, changed_keys
 from services.host.times import utc_now
-from services.leadership.replicated_store.store import Propose, agreed_store
+from services.leadership.replicated_store.store import Propose, make_replicated_store
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.request_errors import NodeError, RefusedError, RequestUnconfirmedError, UnavailableError
-from services.monitoring.fast_polling import UndecidedServers
+from services.monitoring.fast_polling import FastPollSelector
 from services.monitoring.inventory import Inventory
 from services.monitoring.store_sync import StoreSync
-from services.node.health_warnings import warnings_of
-from services.node.log_copies import LogCopies
+from services.node.health_warnings import collect_warnings
+from services.node.log_copies import LogForwarder
 from services.node.recovery_totals import RecoveryTotals
 from services.node.startup_checks import refuse_unusable_raft_files
 from services.policies.polling import inventory_policy
-from services.registrations import RegularSnapshots
+from services.registrations import PeriodicSnapshots
 from services.store.backend import backend_of
 from services.store.errors import StoreError, StoreTimeoutError, StoreUnavailableError
 from services.store.store import Store
@@ -51,12 +51,12 @@ class RunningTopology:
     ) -> None:
         self._spec, self._store = spec, store
         self._warnings: tuple[str, ...] = ()
-        self._undecided = UndecidedServers()
+        self._undecided = FastPollSelector()
         self._masters = MasterReports()
         self._standby = StandbyReplicas()
         self._configuration = configuration
         self._periodic = periodic
-        self._copies = LogCopies(
+        self._copies = LogForwarder(
             store.audit, lambda: self.settings, spec.folder / "audit-copied", self._cluster_name
         )
         settings = configuration.settings
@@ -85,7 +85,7 @@ class RunningTopology:
         configuration = Configuration(spec)
         store = await Store.open_when_reached(backend_of(configuration.settings))
         if configuration.settings.RaftEnabled:
-            store = agreed_store(store, _proposer_through(LeaderClient()))
+            store = make_replicated_store(store, _proposer_through(LeaderClient()))
         running = cls(spec, run, configuration, store, periodic)
         try:
             await running.servers.store_sync.load()
@@ -98,7 +98,7 @@ class RunningTopology:
 
     def start(self) -> None:
         servers, every = self.servers, self._periodic.every
-        servers.take_seeds()
+        servers.add_seeds()
         self._update_warnings()
         self.gateways.changed()
         self._periodic.spawn(servers.polling.adopt())
@@ -108,7 +108,7 @@ class RunningTopology:
         every(1.0, self._copy_audit)
         every(0.5, servers.keep_names)
         every(60.0, servers.forget_unseen)
-        every(60.0, partial(servers.take_snapshots, RegularSnapshots(time.monotonic())))
+        every(60.0, partial(servers.take_snapshots, PeriodicSnapshots(time.monotonic())))
         every(1.0, servers.polling.check)
         every(2.0, servers.polling.watch_probes)
         every(5.0, servers.synchronise)
@@ -135,7 +135,7 @@ class RunningTopology:
         self.gateways.changed()
         self._periodic.spawn(self._poll_undecided())
         self._periodic.spawn(servers.store_sync.identify(servers.now()))
-        self._periodic.spawn(servers.follow_deposed())
+        self._periodic.spawn(servers.update_deposed())
         self._periodic.spawn(servers.store_sync.save_memberships())
 
     async def _report_masters(self) -> None:
@@ -190,7 +190,7 @@ class RunningTopology:
         )
 
     def _update_warnings(self) -> None:
-        own = warnings_of(self.servers.inventory, self.settings, time.monotonic())
+        own = collect_warnings(self.servers.inventory, self.settings, time.monotonic())
         self._warnings = (
             *own,
             *self._masters.problems,
@@ -212,7 +212,7 @@ class RunningTopology:
         self.event("reload", f"configuration reloaded, changed: {changed}{waiting}", NO_KEY, "")
         servers = self.servers
         servers.inventory.policy = inventory_policy(self.settings, self._spec.hostname, self._spec.token)
-        servers.take_seeds()
+        servers.add_seeds()
         self._supervisor.reloaded()
         await servers.polling.arrange()
         await servers.polling.probes.renew()

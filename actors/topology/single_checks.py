@@ -14,7 +14,7 @@ from services.mysql.binlog_gtids import LocateError, locate_in_binary_logs
 from services.mysql.classification import Classifier
 from services.mysql.errors import MySQLError
 from services.mysql.poll import PartialPollError, PolledServer
-from services.mysql.server_identity import OwnName
+from services.mysql.server_identity import ReportedNameVerifier
 from services.policies.polling import login, watch_policy
 
 __all__ = ["check_once", "locate_errant"]
@@ -37,7 +37,7 @@ async def check_once(key: InstanceKey, settings: Settings) -> Observation:
         finally:
             server.connection.abort()
         own_key, queries = await asyncio.gather(
-            OwnName(key, login(settings), policy.names, timeout=bound).of(instance),
+            ReportedNameVerifier(key, login(settings), policy.names, timeout=bound).of(instance),
             _run_detection_queries(key, settings, bound),
         )
         instance, detected = queries.applied(instance), queries.detected_fields

@@ -14,12 +14,12 @@ from pathlib import Path
 from urllib.error import HTTPError
 
 from actors.predecessor import await_predecessor
-from api.cli.own_node import OwnNode
+from api.cli.own_node import LocalNodeClient
 from api.cli.preflight import NodeLock, PreflightError
 from services.config import ConfigurationError, Settings, load
 from services.leadership.raft.errors import RaftError
 from services.leadership.replicated_store.backup import BackupError, read_backup
-from services.model.plurals import many
+from services.model.plurals import pluralize
 from services.node.disaster_recovery import back_up, recover_raft, restore
 from services.store.errors import StoreError
 
@@ -86,7 +86,7 @@ def _why_stale(settings: Settings) -> str:
     deadline = time.monotonic() + _HEALTH_SECONDS
     while True:
         try:
-            OwnNode(settings).get("api/raft-health", _HEALTH_SECONDS)
+            LocalNodeClient(settings).get("api/raft-health", _HEALTH_SECONDS)
         except HTTPError as error:
             if time.monotonic() > deadline:
                 return f"is not healthy ({settings.own_url}/api/raft-health returns {error.code})"
@@ -107,12 +107,12 @@ def _back_up(args: argparse.Namespace) -> str:
             "--even-if-stale"
         )
     backup, checksum = asyncio.run(back_up(settings, args.file))
-    return f"wrote {args.file}: {many(backup.servers, 'server')}, sha256 of the state {checksum}"
+    return f"wrote {args.file}: {pluralize(backup.servers, 'server')}, sha256 of the state {checksum}"
 
 
 def _restore(args: argparse.Namespace) -> str:
     backup = read_backup(args.file)
-    contents = f"the state as of {backup.made_at}, with {many(backup.servers, 'server')}"
+    contents = f"the state as of {backup.made_at}, with {pluralize(backup.servers, 'server')}"
     if args.verify:
         return f"{args.file} is intact: {contents}"
     settings = _load_settings(args)

@@ -24,9 +24,9 @@ from services.node.startup_checks import refuse_unsupported
 from services.node.survey import survey
 from services.planning.rejoin.copy_checks import SHOW_TABLES_GRANT
 from services.policies.polling import login
-from services.recovery.failover.outlook import Holding, hindrances, suppose_death
-from services.views.readiness import gaps_in, notes_on
-from services.views.words import many
+from services.recovery.failover.outlook import RecoveryBlockers, build_outlook, simulate_master_failure
+from services.views.readiness import readiness_issues, readiness_notes
+from services.views.words import pluralize
 
 __all__ = ["run"]
 
@@ -74,8 +74,10 @@ def _cluster_reports(inventory: Inventory, settings: Settings) -> Iterator[dict[
     now = time.monotonic()
     topology, findings = inventory.topology(now), inventory.findings(now)
     for cluster in sorted(topology.clusters, key=lambda cluster: cluster.alias):
-        outlook = hindrances(suppose_death(cluster, topology, settings), settings, Holding(acting="check"))
-        gaps, master = gaps_in(outlook, topology, findings.of(cluster.name)), outlook.supposed.master
+        outlook = build_outlook(
+            simulate_master_failure(cluster, topology, settings), settings, RecoveryBlockers(acting="check")
+        )
+        gaps, master = readiness_issues(outlook, topology, findings.of(cluster.name)), outlook.supposed.master
         summary: dict[str, Any] = {**cluster_outlook_to_wire(outlook)}
         if master is None or not master.seen_at:
             summary["Summary"] = "unknown, because the master cannot be read"
@@ -84,7 +86,10 @@ def _cluster_reports(inventory: Inventory, settings: Settings) -> Iterator[dict[
         yield {
             **summary,
             "Problems": [{"Message": gap.message, "Fixes": list(gap.fixes)} for gap in gaps],
-            "Notes": [*notes_on(outlook, topology), *asyncio.run(_rebuild_notes(cluster, master, settings))],
+            "Notes": [
+                *readiness_notes(outlook, topology),
+                *asyncio.run(_rebuild_notes(cluster, master, settings)),
+            ],
         }
 
 
@@ -114,7 +119,8 @@ def _as_text(report: dict[str, Any]) -> Iterator[str]:
     yield from (f"warning: {text}" for text in report["Warnings"])
     for cluster in report["Clusters"]:
         name, alias = cluster["ClusterName"], cluster["ClusterAlias"]
-        yield f"{name if alias == name else f'{alias} ({name})'}, {many(cluster['CountInstances'], 'server')}"
+        title = name if alias == name else f"{alias} ({name})"
+        yield f"{title}, {pluralize(cluster['CountInstances'], 'server')}"
         yield f"  if the master died: {cluster['Summary']}"
         for problem in cluster["Problems"]:
             yield f"  problem: {problem['Message']}"
@@ -122,6 +128,6 @@ def _as_text(report: dict[str, Any]) -> Iterator[str]:
         yield from (f"  note: {note}" for note in cluster["Notes"])
         yield ""
     count = report["CountProblems"]
-    yield f"{many(count, 'problem')}." if count else "No problems."
+    yield f"{pluralize(count, 'problem')}." if count else "No problems."
     if report["Clusters"]:
         yield ("Registered downtimes and promotion rules are not included: see `orchestray -c outlook`.")

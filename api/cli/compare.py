@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from api.cli.client.http import Api, api_of, masked
+from api.cli.client.http import Api, mask_credentials, parse_endpoint
 from api.cli.client.options import ClientError
 
 __all__ = ["differences", "run"]
@@ -47,14 +47,19 @@ def run(words: Sequence[str]) -> int:
         return int(stop.code or 0)
     own = args.api or os.environ.get("ORCHESTRATOR_API") or "http://localhost:3000"
     try:
-        here, there = api_of(own.split()[0], auth=args.auth), api_of(args.other, auth=args.with_auth)
+        here, there = (
+            parse_endpoint(own.split()[0], auth=args.auth),
+            parse_endpoint(args.other, auth=args.with_auth),
+        )
         lines = list(differences(_fetch_state(here), _fetch_state(there)))
     except ClientError as error:
         print(f"orchestray: {error}", file=sys.stderr)
         return 2
     for line in lines:
         print(line)
-    print(f"{len(lines) or 'no'} difference{'' if len(lines) == 1 else 's'} from {masked(there.url)}")
+    print(
+        f"{len(lines) or 'no'} difference{'' if len(lines) == 1 else 's'} from {mask_credentials(there.url)}"
+    )
     return 1 if lines else 0
 
 
@@ -62,7 +67,7 @@ def _fetch_state(api: Api) -> tuple[list[Instance], list[Mapping[str, Any]]]:
     """Fetch all instances, each with its cluster alias, and the replication analysis."""
     instances, analysis = api.get("all-instances"), api.get("replication-analysis")
     if not isinstance(instances, list) or not isinstance(analysis, dict):
-        raise ClientError(f"{masked(api.url)} is not an orchestrator API")
+        raise ClientError(f"{mask_credentials(api.url)} is not an orchestrator API")
     aliases = {info["ClusterName"]: info["ClusterAlias"] for info in api.get("clusters-info") or ()}
     named: list[Instance] = [
         {**server, "ClusterAlias": aliases.get(server["ClusterName"], "")} for server in instances

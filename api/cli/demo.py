@@ -8,7 +8,7 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from api.cli.own_node import OwnNode
+from api.cli.own_node import LocalNodeClient
 from services.config import Settings
 
 __all__ = ["DemoSummary"]
@@ -21,7 +21,7 @@ class DemoSummary:
     """Builds a summary of each sandbox failover. ``event`` is called from the event polling thread."""
 
     def __init__(self, settings: Settings) -> None:
-        self._node, self._url = OwnNode(settings), settings.own_url
+        self._node, self._url = LocalNodeClient(settings), settings.own_url
         self._due: float | None = None
         self._summarized_uids: set[str] = set()
 

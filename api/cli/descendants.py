@@ -9,7 +9,7 @@ import signal
 import time
 from pathlib import Path
 
-__all__ = ["adopt_orphans", "end_descendants"]
+__all__ = ["adopt_orphans", "kill_descendants"]
 
 _PR_SET_CHILD_SUBREAPER = 36
 
@@ -19,7 +19,7 @@ def adopt_orphans() -> None:
     ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 
 
-def end_descendants(limit_seconds: float) -> bool:
+def kill_descendants(limit_seconds: float) -> bool:
     """Kill all descendants and reap the children. Return False if any remain after ``limit_seconds``."""
     deadline = time.monotonic() + limit_seconds
     while remaining := _descendants(os.getpid()):

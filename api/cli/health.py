@@ -11,17 +11,17 @@ import sys
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from api.cli.own_node import OwnNode
+from api.cli.own_node import LocalNodeClient
 from services.config import ConfigurationError, load
 
-__all__ = ["note_sources", "run"]
+__all__ = ["record_config_sources", "run"]
 
 _SOURCES_FILE = "ORCHESTRAY_SOURCES_FILE"
 """The container image sets this variable, because its health check cannot see the node's command line."""
 _TIMEOUT_SECONDS = 2.0
 
 
-def note_sources(sources: Iterable[Path]) -> None:
+def record_config_sources(sources: Iterable[Path]) -> None:
     if file := os.environ.get(_SOURCES_FILE):
         with contextlib.suppress(OSError):  # the health check will report the missing file
             Path(file).write_text(json.dumps([str(source.absolute()) for source in sources]))
@@ -35,7 +35,7 @@ def run(words: Sequence[str]) -> int:
     try:
         sources_file = os.environ.get(_SOURCES_FILE)
         files = args.config or (json.loads(Path(sources_file).read_text()) if sources_file else None)
-        node = OwnNode(load(files and [Path(file) for file in files]).settings)
+        node = LocalNodeClient(load(files and [Path(file) for file in files]).settings)
         print(node.get("health/ready" if args.ready else "health/live", _TIMEOUT_SECONDS)["status"])
     except (ConfigurationError, OSError, ValueError, http.client.HTTPException) as error:
         print(f"orchestray: the node is not healthy: {error}", file=sys.stderr)

@@ -18,9 +18,9 @@ from services.config import ConfigurationError, Settings, load
 from services.host.times import utc_now
 from services.store.backend import Backend, SQLiteBackend, backend_of
 from services.store.errors import StoreError
-from services.store.orchestrator_import import report_of
-from services.store.orchestrator_rows import Tables, converted
-from services.store.orchestrator_tables import Found, read_backend
+from services.store.orchestrator_import import import_report
+from services.store.orchestrator_rows import Tables, convert_tables
+from services.store.orchestrator_tables import OrchestratorData, read_backend
 
 __all__ = ["run"]
 
@@ -74,15 +74,15 @@ def _backend_from_file(file: Path) -> Backend:
     return backend_of(settings)
 
 
-def _dry_run_report(contents: Found) -> tuple[str, ...]:
-    rows, unreadable = converted(contents.tables, Settings(), utc_now())
+def _dry_run_report(contents: OrchestratorData) -> tuple[str, ...]:
+    rows, unreadable = convert_tables(contents.tables, Settings(), utc_now())
     counts = {name: len(table_rows) for name, table_rows in rows.items()}
-    return "dry run; an import into an empty node would report:", *report_of(
+    return "dry run; an import into an empty node would report:", *import_report(
         counts, unreadable.items(), contents.left
     )
 
 
-def _send_to_node(contents: Found, api: Api) -> tuple[str, ...]:
+def _send_to_node(contents: OrchestratorData, api: Api) -> tuple[str, ...]:
     added, unreadable = Counter[str](), Counter[str]()
     for batch in _batches(contents.tables):
         try:
@@ -93,7 +93,7 @@ def _send_to_node(contents: Found, api: Api) -> tuple[str, ...]:
             ) from None
         added.update(details["Added"])
         unreadable.update(details["Unreadable"])
-    return report_of(added, unreadable.items(), contents.left)
+    return import_report(added, unreadable.items(), contents.left)
 
 
 def _batches(tables: Tables) -> Iterator[Tables]:

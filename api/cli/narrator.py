@@ -8,19 +8,19 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from api.cli.own_node import OwnNode
+from api.cli.own_node import LocalNodeClient
 from services.config import Settings
 
-__all__ = ["Narrator"]
+__all__ = ["EventPoller"]
 
 _WAIT_SECONDS = 20
 
 
-class Narrator:
+class EventPoller:
     """Polls for events in a daemon thread, which runs until the process exits."""
 
     def __init__(self, settings: Settings, print_event: Callable[[Mapping[str, Any]], None]) -> None:
-        self._node = OwnNode(settings)
+        self._node = LocalNodeClient(settings)
         self._print_event = print_event
         self._last_seq = 0
 

@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Protocol
 
 from actors.processes.launch import send
-from services.host.dying_child import dying_with_us
+from services.host.dying_child import with_parent_death_signal
 
-__all__ = ["Command", "ForkedCommand", "OwnCommand"]
+__all__ = ["Command", "ForkedCommand", "SubprocessCommand"]
 
 _CONNECT_SECONDS = 5.0
 _MODULE = "api.cli.main"
@@ -74,12 +74,14 @@ class ForkedCommand:
         return None
 
 
-class OwnCommand:
+class SubprocessCommand:
     """A command that runs in a new Python interpreter."""
 
     def __init__(self, words: Sequence[str], environment: Mapping[str, str], output: int) -> None:
         self._process = subprocess.Popen(
-            dying_with_us(signal.SIGKILL, sys.executable, "-c", _LAUNCH_SCRIPT, str(_PACKAGE_ROOT), *words),
+            with_parent_death_signal(
+                signal.SIGKILL, sys.executable, "-c", _LAUNCH_SCRIPT, str(_PACKAGE_ROOT), *words
+            ),
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,

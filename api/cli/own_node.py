@@ -13,7 +13,7 @@ from api.cli.client.unix_socket import SCHEME, UnixConnection
 from services.config import Settings
 from services.host.tls_files import current_context
 
-__all__ = ["OwnNode"]
+__all__ = ["LocalNodeClient"]
 
 _MAX_REPLY_BYTES = 16 * 1024 * 1024
 
@@ -25,7 +25,7 @@ class _UnixHandler(urllib.request.AbstractHTTPHandler):
     handler_order = 0
 
 
-class OwnNode:
+class LocalNodeClient:
     """An HTTP client for the local node. It bypasses proxies, which must not see the node's password."""
 
     def __init__(self, settings: Settings) -> None:

@@ -16,7 +16,7 @@ from services.config.addresses import parse_listen_address
 from services.host.ports import bind_unix
 from services.node.startup_checks import refuse_moved_member, refuse_unsupported
 
-__all__ = ["NodeLock", "PreflightError", "check_place", "check_settings"]
+__all__ = ["NodeLock", "PreflightError", "check_host_ready", "check_settings"]
 
 
 class PreflightError(Exception):
@@ -29,7 +29,7 @@ def check_settings(settings: Settings) -> None:
     refuse_moved_member(settings)
 
 
-def check_place(settings: Settings, stop: threading.Event) -> None:
+def check_host_ready(settings: Settings, stop: threading.Event) -> None:
     """Wait for the previous run's actors to exit, then raise PreflightError unless the ports are free."""
     await_predecessor(settings.node_directory(), stop.is_set)
     addresses = {"ListenAddress": settings.ListenAddress, "HAProxyAgentAddress": settings.HAProxyAgentAddress}

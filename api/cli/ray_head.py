@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import IO
 
 from actors.processes import head
-from api.cli.node_command import Command, ForkedCommand, OwnCommand
-from services.host.dying_child import dying_with_us
+from api.cli.node_command import Command, ForkedCommand, SubprocessCommand
+from services.host.dying_child import with_parent_death_signal
 from services.host.ports import LOOPBACK, free_port
 from services.host.processor_time import LoadAwareDeadline
 
@@ -114,7 +114,7 @@ class RayHead:
         log = directory / "head.log"
         with log.open("wb") as output:
             self._child = subprocess.Popen(
-                dying_with_us(signal.SIGTERM, sys.executable, *self._head_arguments(directory)),
+                with_parent_death_signal(signal.SIGTERM, sys.executable, *self._head_arguments(directory)),
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=subprocess.STDOUT,
@@ -169,7 +169,7 @@ class RayHead:
         with contextlib.suppress(OSError):
             return ForkedCommand(self._forks, words, self._environment, output.fileno())
         # The fork server is gone, perhaps because orchestray was upgraded.
-        return OwnCommand(words, self._environment, output.fileno())
+        return SubprocessCommand(words, self._environment, output.fileno())
 
     def exit_code(self) -> int | None:
         """Return the head's exit status, or None if it is running or has not been started."""

@@ -7,7 +7,7 @@ import argparse
 from services.sandbox.containers import DEFAULT_IMAGE
 from services.sandbox.topology import TopologySpec
 
-__all__ = ["add_sandbox_options", "given_options", "sandbox_image", "sandbox_spec"]
+__all__ = ["add_sandbox_options", "passed_sandbox_options", "sandbox_image", "sandbox_spec"]
 
 _REPLICAS = 3
 _OPTION_NAMES = ("replicas", "intermediate", "semi_sync", "self_healing", "server_version", "image")
@@ -42,7 +42,7 @@ def add_sandbox_options(parser: argparse._ActionsContainer) -> None:
     )
 
 
-def given_options(arguments: argparse.Namespace) -> list[str]:
+def passed_sandbox_options(arguments: argparse.Namespace) -> list[str]:
     """Return the sandbox options that were passed, in their command-line spelling."""
     return [f"--{name.replace('_', '-')}" for name in _OPTION_NAMES if getattr(arguments, name) is not None]
 

@@ -21,19 +21,19 @@ from types import FrameType
 from typing import Any
 
 from api.cli.demo import DemoSummary
-from api.cli.descendants import adopt_orphans, end_descendants
-from api.cli.health import note_sources
-from api.cli.narrator import Narrator
+from api.cli.descendants import adopt_orphans, kill_descendants
+from api.cli.health import record_config_sources
+from api.cli.narrator import EventPoller
 from api.cli.output import Output
-from api.cli.preflight import NodeLock, PreflightError, check_place, check_settings
+from api.cli.preflight import NodeLock, PreflightError, check_host_ready, check_settings
 from api.cli.ray_head import HeadFailedError, RayHead
-from api.cli.sandbox_options import add_sandbox_options, given_options, sandbox_image, sandbox_spec
+from api.cli.sandbox_options import add_sandbox_options, passed_sandbox_options, sandbox_image, sandbox_spec
 from api.cli.work_directory import work_directory
 from services.config import ConfigurationError, LoadedConfiguration, Settings, load, settings_for_demo
 from services.host.ports import NoFreePortError
 from services.host.processor_time import LoadAwareDeadline
 from services.sandbox.errors import SandboxError
-from services.sandbox.kinds import DEFAULT_KIND, KINDS, program_for
+from services.sandbox.kinds import DEFAULT_KIND, KINDS, find_server_binary
 
 __all__ = ["run"]
 
@@ -84,7 +84,7 @@ def _parse_port(text: str) -> int:
 def _parse(argv: Sequence[str]) -> argparse.Namespace:
     parser = _parser()
     arguments = parser.parse_args(argv)
-    if not arguments.sandbox and (stray := given_options(arguments)):
+    if not arguments.sandbox and (stray := passed_sandbox_options(arguments)):
         parser.error(f"{', '.join(stray)}: only valid with --sandbox")
     if arguments.image and arguments.sandbox != "docker":
         parser.error("--image: only valid with --sandbox docker")
@@ -141,8 +141,8 @@ class _Supervisor:
         check_settings(settings)
         directory = settings.node_directory()
         with NodeLock(directory):
-            check_place(settings, self._stop)
-            note_sources(loaded.sources)
+            check_host_ready(settings, self._stop)
+            record_config_sources(loaded.sources)
             url = settings.own_url
             self._output.say(f"starting on {url}, state in {directory.absolute().parent}")
             self._head = RayHead(
@@ -197,7 +197,7 @@ class _Supervisor:
             note = {"mysql": ", downloaded on first use", "docker": " in containers"}.get(kind, "")
             self._output.say(f"starting a sandbox of {spec.servers} servers ({kind}{note})")
             with self._allow_interrupt():
-                program = program_for(
+                program = find_server_binary(
                     kind, sandbox_image(self._arguments), self._arguments.server_version or ""
                 )
                 self._sandbox = start_for_serve(work / "s", spec, program)
@@ -223,7 +223,7 @@ class _Supervisor:
             if self._sandbox is not None:
                 summary.event(event)
 
-        Narrator(settings, print_event).start()
+        EventPoller(settings, print_event).start()
         while not self._stop.wait(_WATCH_SECONDS):
             for line in summary.lines():
                 self._output.say(line)
@@ -255,7 +255,7 @@ class _Supervisor:
             if self._sandbox is not None:
                 self._sandbox.stop()
         finally:
-            end_descendants(_KILL_SECONDS)
+            kill_descendants(_KILL_SECONDS)
 
 
 def _demo_settings(state: Path) -> dict[str, Any]:

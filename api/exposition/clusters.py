@@ -116,6 +116,6 @@ def _has_writable_master(cluster: Cluster, topology: Topology) -> float:
 def _lag_beyond_delay(instance: Instance) -> float | None:
     """Return a replica's lag beyond its configured delay, or None if the server is not replicating."""
     seconds = instance.replication_lag_seconds
-    if seconds is None or not instance.master_key.names_a_server:
+    if seconds is None or not instance.master_key.is_server_address:
         return None
     return float(max(0, seconds - instance.sql_delay_seconds))

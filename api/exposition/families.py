@@ -18,7 +18,7 @@ from prometheus_client.registry import Collector
 
 from services.monitoring.measuring.totals import Histogram
 
-__all__ = ["CONTENT_TYPE", "counter", "gauge", "gauges", "histogram", "summary", "text_of"]
+__all__ = ["CONTENT_TYPE", "counter", "gauge", "gauges", "histogram", "render_metrics", "summary"]
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -71,5 +71,5 @@ class _StaticCollector(Collector):
         yield from self._families
 
 
-def text_of(families: Iterable[Metric]) -> bytes:
+def render_metrics(families: Iterable[Metric]) -> bytes:
     return generate_latest(_StaticCollector(families))

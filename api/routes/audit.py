@@ -6,10 +6,10 @@ from collections.abc import Callable
 
 from starlette.responses import Response
 
-from api.replies import bare
+from api.replies import json_reply
 from api.routes.call import Call, ToCall
 from api.routes.descriptions import Bare, Parameter
-from api.routes.routing import reading_router, route
+from api.routes.routing import read_router, route
 from api.wire.audit import audit_to_wire, changelog_to_wire
 from api.wire.json_types import (
     Audit,
@@ -18,15 +18,15 @@ from api.wire.json_types import (
     TopologyRecovery,
     TopologyRecoveryStep,
 )
-from api.wire.recoveries import blocked_to_wire, detection_to_wire, recovery_to_wire, step_to_wire
-from services.host.times import shifted, utc_now
+from api.wire.recoveries import blocked_recovery_to_wire, detection_to_wire, recovery_to_wire, step_to_wire
+from services.host.times import add_seconds, utc_now
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import Recovery
 from services.store.recoveries import RecoveryFilter
 
 __all__ = ["reads"]
 
-reads = reading_router()
+reads = read_router()
 
 _RECOVERIES = Bare(list[TopologyRecovery])
 _UNACKNOWLEDGED = {"unacknowledged": Parameter("true: list only unacknowledged recoveries")}
@@ -83,7 +83,7 @@ async def recoveries_of_alias(call: ToCall, alias: str) -> Response:
 @route(reads, "audit-recovery-steps/:uid", reply=Bare(list[TopologyRecoveryStep]))
 async def recovery_steps(call: ToCall, uid: str) -> Response:
     """List the steps of a recovery, oldest first."""
-    return bare([step_to_wire(step) for step in await call.node.store.journal.steps(uid)])
+    return json_reply([step_to_wire(step) for step in await call.node.store.journal.steps(uid)])
 
 
 @route(reads, "audit-failure-detection", "audit-failure-detection/:page", reply=_RECOVERIES)
@@ -114,7 +114,7 @@ async def active_recoveries(call: ToCall, cluster_name: str) -> Response:
     """List the running recoveries of a cluster."""
     criteria = RecoveryFilter(cluster_name=cluster_name)
     records = await call.node.store.recoveries.page(criteria, now=utc_now())
-    return bare([recovery_to_wire(recovery) for recovery in records if recovery.is_running])
+    return json_reply([recovery_to_wire(recovery) for recovery in records if recovery.is_running])
 
 
 @route(reads, "recently-active-cluster-recovery/:cluster_name", reply=_RECOVERIES)
@@ -134,14 +134,14 @@ async def recent_recoveries_of_successor(call: ToCall, host: str, port: str) -> 
 async def blocked(call: ToCall) -> Response:
     """List the recoveries that were blocked by another recovery, newest first."""
     attempts = await call.node.store.recoveries.blocked(utc_now())
-    return bare([blocked_to_wire(attempt) for attempt in attempts])
+    return json_reply([blocked_recovery_to_wire(attempt) for attempt in attempts])
 
 
 @route(reads, "blocked-recoveries/cluster/:cluster_name", reply=Bare(list[BlockedTopologyRecovery]))
 async def blocked_of_cluster(call: ToCall, cluster_name: str) -> Response:
     """List the blocked recoveries of a cluster, newest first."""
     attempts = await call.node.store.recoveries.blocked(utc_now(), cluster_name)
-    return bare([blocked_to_wire(attempt) for attempt in attempts])
+    return json_reply([blocked_recovery_to_wire(attempt) for attempt in attempts])
 
 
 @route(reads, "audit", "audit/:page", reply=Bare(list[Audit]))
@@ -158,21 +158,21 @@ async def audit_of_instance(call: ToCall, host: str, port: str) -> Response:
 
 async def _audit_page(call: Call, key: InstanceKey | None) -> Response:
     if not call.settings.AuditToBackendDB:
-        return bare([])
+        return json_reply([])
     records = await call.node.store.audit.page(page=call.page(call.param("page")), instance=key)
-    return bare([audit_to_wire(entry) for entry in records])
+    return json_reply([audit_to_wire(entry) for entry in records])
 
 
 @route(reads, "replication-analysis-changelog", reply=Bare(list[Changelog]))
 async def changelog(call: ToCall) -> Response:
     """List the changes in each server's analysis since this node started."""
-    return bare([changelog_to_wire(key, lines) for key, lines in call.node.changelog.lines()])
+    return json_reply([changelog_to_wire(key, lines) for key, lines in call.node.changelog.lines()])
 
 
 async def _recovery_page(call: Call, criteria: RecoveryFilter) -> Response:
     page = call.page(call.param("page"))
     records = await call.node.store.recoveries.page(criteria, page=page, now=utc_now())
-    return bare([recovery_to_wire(recovery) for recovery in records])
+    return json_reply([recovery_to_wire(recovery) for recovery in records])
 
 
 async def _detections_page(
@@ -184,13 +184,13 @@ async def _detections_page(
         detection_id=detection_id,
         cluster_alias=cluster_alias,
     )
-    return bare([detection_to_wire(detection) for detection in records])
+    return json_reply([detection_to_wire(detection) for detection in records])
 
 
 async def _recently_ended(call: Call, criteria: RecoveryFilter, keep: Callable[[Recovery], bool]) -> Response:
     """Return the recoveries that ended in the last five minutes, regardless of when they started."""
     now = utc_now()
-    since, recent = shifted(now, -_RECENT_SECONDS), []
+    since, recent = add_seconds(now, -_RECENT_SECONDS), []
     for page in range(_RECENT_PAGES):
         recoveries = await call.node.store.recoveries.page(criteria, page=page, now=now)
         recent += [
@@ -200,4 +200,4 @@ async def _recently_ended(call: Call, criteria: RecoveryFilter, keep: Callable[[
         ]
         if not recoveries:
             break
-    return bare(recent)
+    return json_reply(recent)

@@ -15,10 +15,10 @@ from typing import Annotated, Any
 from fastapi import APIRouter, Depends, Request
 from starlette.responses import Response
 
-from api.auth import Caller, why_not_change
-from api.change_rate import ChangeRate
+from api.auth import Caller, why_change_denied
+from api.change_rate import ChangeRateLimiter
 from api.exposition.requests import RequestTotals
-from api.replies import JsonText, SnapshotCache, cached, envelope, enveloped
+from api.replies import JsonText, SnapshotCache, cached, envelope, envelope_json
 from api.routes.descriptions import DESCRIPTIONS
 from api.stream import Broadcast
 from api.web_files import WebFiles
@@ -35,9 +35,9 @@ from services.model.topology.lookup import (
 )
 from services.model.topology.tree import Cluster, Topology
 from services.node.interface import Node
-from services.recovery.failover.outlooks import Outlooks
-from services.views.overview import Overviews
-from services.views.recoveries import RecoveryLines
+from services.recovery.failover.outlooks import OutlookCache
+from services.views.overview import OverviewCache
+from services.views.recoveries import RecoveryLineBuilder
 
 __all__ = ["Api", "BadRequestError", "Call", "ToCall", "TooManyChangesError", "UnauthorizedError"]
 
@@ -67,20 +67,20 @@ class Api:
     """The text prepended to every envelope message (PrependMessagesWithOrcIdentity)."""
     cache: SnapshotCache = field(default_factory=SnapshotCache)
     texts: InstanceJsonCache = field(default_factory=InstanceJsonCache)
-    outlooks: Outlooks = field(default_factory=Outlooks)
-    overviews: Overviews = field(init=False)
+    outlooks: OutlookCache = field(default_factory=OutlookCache)
+    overviews: OverviewCache = field(init=False)
     broadcast: Broadcast = field(init=False)
     files: WebFiles = field(init=False)
-    recovery_lines: RecoveryLines = field(default_factory=RecoveryLines)
+    recovery_lines: RecoveryLineBuilder = field(default_factory=RecoveryLineBuilder)
     served: list[tuple[str, APIRouter]] = field(default_factory=list)
     """The registered routers, each with its path prefix."""
     requests: RequestTotals = field(default_factory=RequestTotals)
-    change_rate: ChangeRate = field(default_factory=ChangeRate)
+    change_rate: ChangeRateLimiter = field(default_factory=ChangeRateLimiter)
     waiting: int = 0
     """The number of requests that are waiting for events."""
 
     def __post_init__(self) -> None:
-        self.overviews = Overviews(self.outlooks)
+        self.overviews = OverviewCache(self.outlooks)
         self.broadcast = Broadcast(self.node, self.overviews)
         self.files = WebFiles(self.url_prefix)
 
@@ -145,7 +145,7 @@ class Call:
     def cached_ok(self, key: Hashable, message: str, build: Callable[[], Any]) -> Response:
         """Return a cached response in an ``OK`` envelope. A given key must always have the same message."""
         message = self.api.message_prefix + message
-        return self.cached(key, lambda: enveloped("OK", message, build()))
+        return self.cached(key, lambda: envelope_json("OK", message, build()))
 
     def instances(self, instances: Iterable[Instance]) -> JsonText:
         """Serialise instances from the current snapshot as a JSON list."""
@@ -214,7 +214,7 @@ class Call:
     def why_not_change(self) -> str:
         client = self.request.client
         listen_host, _ = self.settings.listen_endpoint
-        return why_not_change(
+        return why_change_denied(
             self.settings,
             self.caller,
             self.request.headers,

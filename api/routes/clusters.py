@@ -9,10 +9,10 @@ from typing import Protocol
 
 from starlette.responses import Response
 
-from api.replies import JsonText, bare
+from api.replies import JsonText, json_reply
 from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.descriptions import Bare, Enveloped, list_of
-from api.routes.routing import changing_router, reading_router, route
+from api.routes.routing import change_router, read_router, route
 from api.wire.clusters import cluster_to_wire
 from api.wire.instances import INSTANCE_TYPE
 from api.wire.json_types import ClusterInfo
@@ -22,12 +22,12 @@ from services.model.topology.control_replicas import control_replicas
 from services.model.topology.render import RenderPolicy, topology_tabulated, topology_text
 from services.model.topology.tree import Cluster
 from services.policies.analysis import render_policy
-from services.registrations import snapshots_of
+from services.registrations import snapshot_requests
 
 __all__ = ["changes", "reads"]
 
-reads = reading_router()
-changes = changing_router()
+reads = read_router()
+changes = change_router()
 
 
 class Render(Protocol):
@@ -54,13 +54,13 @@ async def clusters_info(call: ToCall) -> Response:
 @route(reads, "cluster-info/:hint", reply=Bare(ClusterInfo))
 async def cluster_info(call: ToCall, hint: str) -> Response:
     """Return summary information for a cluster."""
-    return bare(cluster_to_wire(call.cluster(hint), call.settings))
+    return json_reply(cluster_to_wire(call.cluster(hint), call.settings))
 
 
 @route(reads, "cluster-info/alias/:alias", reply=Bare(ClusterInfo))
 async def cluster_info_by_alias(call: ToCall, alias: str) -> Response:
     """Return summary information for the cluster with this alias."""
-    return bare(cluster_to_wire(call.cluster_by_alias(alias), call.settings))
+    return json_reply(cluster_to_wire(call.cluster_by_alias(alias), call.settings))
 
 
 @route(reads, "cluster/:hint", reply=Bare(list_of(INSTANCE_TYPE)))
@@ -100,7 +100,7 @@ async def master(call: ToCall, hint: str) -> Response:
     instance = call.topology.instances.get(cluster.master_key)
     if instance is None:
         raise BadRequestError(f"No masters found for cluster {cluster.name}")
-    return bare(call.instance(instance))
+    return json_reply(call.instance(instance))
 
 
 @route(
@@ -114,7 +114,7 @@ async def osc_replicas(call: ToCall, hint: str) -> Response:
     ignored = call.settings.OSCIgnoreHostnameFilters
     members = call.topology.instances_of(call.cluster(hint))
     replicas = control_replicas(members, partial(endpoint_matches, ignored))
-    return bare(call.instances(replicas))
+    return json_reply(call.instances(replicas))
 
 
 @route(reads, "topology/:hint", reply=Enveloped(str))
@@ -145,7 +145,7 @@ async def tabulated_of_instance(call: ToCall, host: str, port: str) -> Response:
 async def snapshot(call: ToCall) -> Response:
     """Write the current topology of every cluster to the audit log, and return the elapsed time."""
     began = time.monotonic()
-    for request in snapshots_of(call.topology, call.settings, by=call.by):
+    for request in snapshot_requests(call.topology, call.settings, by=call.by):
         await call.node.register(request)
     took = f"{(time.monotonic() - began) * 1000:.3f}ms"
     return call.ok(f"Topology snapshot of {len(call.topology.clusters)} clusters taken", took)

@@ -6,9 +6,9 @@ import contextlib
 
 from starlette.responses import Response
 
-from api.replies import bare
+from api.replies import json_reply
 from api.routes.call import ToCall
-from api.routes.routing import reading_router, route
+from api.routes.routing import read_router, route
 from services.host.times import utc_now
 from services.model.instance import CheckOutcome
 from services.model.records.recoveries import OPERATION
@@ -17,7 +17,7 @@ from services.store.errors import StoreError
 
 __all__ = ["reads"]
 
-reads = reading_router()
+reads = read_router()
 
 _FAILURES = {
     "dead_master": "DeadMaster",
@@ -51,7 +51,7 @@ async def counters(call: ToCall) -> Response:
     with contextlib.suppress(StoreError):
         holding = await call.node.store.recoveries.holding(utc_now())
         values["recover.pending"] = sum(row.is_running and row.recovery_type != OPERATION for row in holding)
-    return bare(values)
+    return json_reply(values)
 
 
 def _count_recoveries(totals: Totals, code: str, result: str) -> int:

@@ -11,10 +11,10 @@ import math
 
 from starlette.responses import Response
 
-from api.replies import bare
+from api.replies import json_reply
 from api.routes.call import BadRequestError, ToCall
 from api.routes.descriptions import Bare, Parameter
-from api.routes.routing import reading_router, route
+from api.routes.routing import read_router, route
 from api.wire import json_types
 from api.wire.events import event_to_wire
 
@@ -24,7 +24,7 @@ WAIT_MAX_SECONDS = 30.0
 WAITING_MAX = 200
 """Once this many requests are waiting, further requests return immediately."""
 
-reads = reading_router()
+reads = read_router()
 
 
 @route(
@@ -47,7 +47,7 @@ async def events(call: ToCall) -> Response:
         new_events = await call.node.events.wait(since, wait_seconds)
     finally:
         call.api.waiting -= 1
-    return bare([event_to_wire(event) for event in new_events])
+    return json_reply([event_to_wire(event) for event in new_events])
 
 
 def _parse_since(text: str) -> int:

@@ -7,31 +7,31 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
-from api.replies import bare
+from api.replies import json_reply
 from api.routes.call import ToCall
-from api.routes.routing import reading_router, route
+from api.routes.routing import read_router, route
 
 __all__ = ["PATHS", "reads"]
 
-reads = reading_router()
+reads = read_router()
 PATHS = ("/health/live", "/health/ready", "/health/leader")
 
 
 @route(reads, "health/live")
 async def live(_call: ToCall) -> Response:
     """Report that this process is serving requests."""
-    return bare({"status": "alive"})
+    return json_reply({"status": "alive"})
 
 
 @route(reads, "health/ready")
 async def ready(call: ToCall) -> Response:
     """Report whether this node is healthy and knows a leader."""
     is_ready = call.node.status().healthy
-    return bare({"status": "ready" if is_ready else "not ready"}, 200 if is_ready else 503)
+    return json_reply({"status": "ready" if is_ready else "not ready"}, 200 if is_ready else 503)
 
 
 @route(reads, "health/leader")
 async def leader(call: ToCall) -> Response:
     """Report whether this node is the leader."""
     is_leader = call.node.status().is_leader
-    return bare({"status": "leader" if is_leader else "not leader"}, 200 if is_leader else 503)
+    return json_reply({"status": "leader" if is_leader else "not leader"}, 200 if is_leader else 503)

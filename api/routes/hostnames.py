@@ -6,14 +6,14 @@ from starlette.responses import Response
 
 from api.routes.call import ToCall
 from api.routes.descriptions import Enveloped, mapping_of
-from api.routes.routing import changing_router, reading_router, route
+from api.routes.routing import change_router, read_router, route
 from api.wire.json_types import Resolved
 
 __all__ = ["changes", "here", "reads"]
 
-reads = reading_router()
-changes = changing_router()
-here = changing_router(here=True)
+reads = read_router()
+changes = change_router()
+here = change_router(here=True)
 
 
 @route(reads, "hostname-resolve-cache", reply=Enveloped(mapping_of(Resolved)))

@@ -9,13 +9,13 @@ from typing_extensions import TypedDict
 from api.forwarding import read_body
 from api.routes.call import BadRequestError, ToCall
 from api.routes.descriptions import Enveloped
-from api.routes.routing import changing_router, route
+from api.routes.routing import change_router, route
 from services.registrations.importing import Import
 from services.store.orchestrator_rows import Tables
 
 __all__ = ["changes"]
 
-changes = changing_router(audits=False)
+changes = change_router(audits=False)
 
 
 class Imported(TypedDict):

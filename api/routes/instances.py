@@ -9,10 +9,10 @@ from collections.abc import Callable
 
 from starlette.responses import Response
 
-from api.replies import JsonText, bare
+from api.replies import JsonText, json_reply
 from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.descriptions import Bare, Enveloped, Parameter, list_of
-from api.routes.routing import changing_router, reading_router, route
+from api.routes.routing import change_router, read_router, route
 from api.wire.codecs import key_to_wire
 from api.wire.instances import INSTANCE_TYPE
 from api.wire.json_types import Key
@@ -30,9 +30,9 @@ from services.model.request_errors import UnknownInstanceError
 
 __all__ = ["changes", "here", "reads"]
 
-reads = reading_router()
-changes = changing_router()
-here = changing_router(here=True, audits=False)
+reads = read_router()
+changes = change_router()
+here = change_router(here=True, audits=False)
 
 _WAIT_SECONDS, _PAUSE_SECONDS = 60.0, 0.2
 """The timeout and polling interval of ``master-pos-wait``."""
@@ -55,13 +55,13 @@ async def instance(call: ToCall, host: str, port: str) -> Response:
     server = call.topology.instances.get(key)
     if server is None:
         raise BadRequestError(f"Cannot read instance: {key}")
-    return bare(call.instance(server))
+    return json_reply(call.instance(server))
 
 
 @route(reads, "instance-replicas/:host/:port", reply=Bare(list_of(INSTANCE_TYPE)))
 async def instance_replicas(call: ToCall, host: str, port: str) -> Response:
     """List the known direct replicas of an instance."""
-    return bare(call.instances(call.topology.replicas_of(call.key(host, port))))
+    return json_reply(call.instances(call.topology.replicas_of(call.key(host, port))))
 
 
 @route(
@@ -96,7 +96,7 @@ async def search(call: ToCall) -> Response:
     def build_results() -> JsonText:
         return call.instances(sorted(_filter_instances(call, matches), key=sort_key))
 
-    return bare(build_results()) if folded else call.cached("search", build_results)
+    return json_reply(build_results()) if folded else call.cached("search", build_results)
 
 
 @route(reads, "problems", "problems/:cluster_name", reply=Bare(list_of(INSTANCE_TYPE)))
@@ -113,7 +113,7 @@ async def problems(call: ToCall) -> Response:
             and (not pattern or _matches_like_pattern(candidate.cluster_name, pattern))
         )
 
-    return bare(call.instances(_filter_instances(call, matches)))
+    return json_reply(call.instances(_filter_instances(call, matches)))
 
 
 @route(reads, "downtimed", "downtimed/:hint", reply=Bare(list_of(INSTANCE_TYPE)))
@@ -127,7 +127,7 @@ async def downtimed(call: ToCall) -> Response:
     def sort_key(server: Instance) -> tuple[str, int, InstanceKey]:
         return server.cluster_name, server.replication_depth, server.key
 
-    return bare(call.instances(sorted(_filter_instances(call, matches), key=sort_key)))
+    return json_reply(call.instances(sorted(_filter_instances(call, matches), key=sort_key)))
 
 
 _LOOKUPS = Lookups("resolve-api", threads=4)

@@ -6,12 +6,12 @@ from starlette.responses import Response
 
 from api.routes.call import Call, ToCall
 from api.routes.descriptions import Enveloped
-from api.routes.routing import changing_router, route
+from api.routes.routing import change_router, route
 from api.wire.json_types import KVPair
 
 __all__ = ["changes"]
 
-changes = changing_router()
+changes = change_router()
 
 
 @route(changes, "submit-masters-to-kv-stores", reply=Enveloped(list[KVPair]))

@@ -6,15 +6,15 @@ import time
 
 from starlette.responses import RedirectResponse, Response
 
-from api.access_tokens import COOKIE, cookie_for, token_of
-from api.forwarding import forward_change, wins_election
+from api.access_tokens import COOKIE, cookie_for, parse_public_token
+from api.forwarding import forward_change, wait_for_leadership
 from api.routes.call import ToCall, UnauthorizedError
-from api.routes.routing import reading_router, route
+from api.routes.routing import read_router, route
 from services.registrations.callers import UseToken
 
 __all__ = ["reads"]
 
-reads = reading_router()
+reads = read_router()
 
 
 @route(reads, "web/access-token")
@@ -24,14 +24,14 @@ async def log_in(call: ToCall) -> Response:
     if settings.AuthenticationMethod != "token" or call.request.method != "GET":
         return reply
     key = await call.node.forwarding_secret()
-    token = token_of(key, public)
+    token = parse_public_token(key, public)
     if token is None:
         raise _token_error("was not issued by this installation")
     if time.time() - token.made_at > settings.AccessTokenUseExpirySeconds:
         raise _token_error(
             f"is older than {settings.AccessTokenUseExpirySeconds} s (AccessTokenUseExpirySeconds)"
         )
-    if not await wins_election(call.node):  # only the leader knows whether the token has been used
+    if not await wait_for_leadership(call.node):  # only the leader knows whether the token has been used
         leader_reply = await forward_change(call.request, call.node, call.api.url_prefix)
         if leader_reply.status_code != reply.status_code:
             return leader_reply

@@ -11,10 +11,10 @@ from collections.abc import Callable, Sequence
 
 from starlette.responses import Response
 
-from api.replies import bare
+from api.replies import json_reply
 from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.descriptions import Bare
-from api.routes.routing import reading_router, route
+from api.routes.routing import read_router, route
 from api.wire import json_types
 from api.wire.metrics import (
     check_to_wire,
@@ -30,7 +30,7 @@ from services.monitoring.measuring.samples import CheckSample
 
 __all__ = ["reads"]
 
-reads = reading_router()
+reads = read_router()
 
 _QUEUES: dict[str, Callable[[CheckSample], bool]] = {
     "DEFAULT": lambda check: not check.error,
@@ -53,13 +53,13 @@ def _recent_checks(call: Call) -> list[CheckSample]:
 @route(reads, "discovery-metrics-raw/:seconds", reply=Bare(list[json_types.DiscoveryMetric]))
 async def checks(call: ToCall) -> Response:
     """List all polls in the last ``seconds`` seconds."""
-    return bare([check_to_wire(check) for check in _recent_checks(call)])
+    return json_reply([check_to_wire(check) for check in _recent_checks(call)])
 
 
 @route(reads, "discovery-metrics-aggregated/:seconds", reply=Bare(json_types.AggregatedDiscoveryMetrics))
 async def checks_aggregated(call: ToCall) -> Response:
     """Return statistics on the polls in the last ``seconds`` seconds."""
-    return bare(checks_to_wire(_recent_checks(call)))
+    return json_reply(checks_to_wire(_recent_checks(call)))
 
 
 @route(
@@ -70,7 +70,7 @@ async def checks_aggregated(call: ToCall) -> Response:
 )
 async def queue(call: ToCall) -> Response:
     """List the number of polls in each second of the period. DEADINSTANCES counts only failed polls."""
-    return bare([{"Active": count, "Queued": 0} for count in _polls_per_second(call)])
+    return json_reply([{"Active": count, "Queued": 0} for count in _polls_per_second(call)])
 
 
 @route(
@@ -81,7 +81,7 @@ async def queue(call: ToCall) -> Response:
 )
 async def queue_aggregated(call: ToCall) -> Response:
     """Return statistics on the number of polls per second."""
-    return bare(queue_to_wire(_polls_per_second(call)))
+    return json_reply(queue_to_wire(_polls_per_second(call)))
 
 
 def _polls_per_second(call: Call) -> Sequence[int]:
@@ -98,21 +98,21 @@ def _polls_per_second(call: Call) -> Sequence[int]:
 async def queries(call: ToCall) -> Response:
     """List all store transactions in the last ``seconds`` seconds."""
     since, _ = _requested_period(call)
-    return bare([query_to_wire(query) for query in call.node.measured.queries if query.at >= since])
+    return json_reply([query_to_wire(query) for query in call.node.measured.queries if query.at >= since])
 
 
 @route(reads, "backend-query-metrics-aggregated/:seconds", reply=Bare(json_types.AggregatedBackendMetrics))
 async def queries_aggregated(call: ToCall) -> Response:
     """Return statistics on store transactions."""
     since, _ = _requested_period(call)
-    return bare(queries_to_wire([query for query in call.node.measured.queries if query.at >= since]))
+    return json_reply(queries_to_wire([query for query in call.node.measured.queries if query.at >= since]))
 
 
 @route(reads, "write-buffer-metrics-raw/:seconds", reply=Bare(list[json_types.WriteMetric]))
 async def flushes(call: ToCall) -> Response:
     """List all writes of instances to the store in the last ``seconds`` seconds."""
     since, _ = _requested_period(call)
-    return bare([flush_to_wire(flush) for flush in call.node.measured.flushes if flush.at >= since])
+    return json_reply([flush_to_wire(flush) for flush in call.node.measured.flushes if flush.at >= since])
 
 
 @route(reads, "write-buffer-metrics-aggregated/:seconds", reply=Bare(json_types.AggregatedWriteMetrics))
@@ -120,4 +120,4 @@ async def flushes_aggregated(call: ToCall) -> Response:
     """Return statistics on the writes of instances to the store."""
     since, _ = _requested_period(call)
     recent = [flush for flush in call.node.measured.flushes if flush.at >= since]
-    return bare(flushes_to_wire(recent, call.settings))
+    return json_reply(flushes_to_wire(recent, call.settings))

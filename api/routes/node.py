@@ -7,19 +7,19 @@ from typing import Literal
 
 from starlette.responses import Response
 
-from api.forwarding import acting_node_is_reached, have_acting_node_resign
-from api.replies import bare
+from api.forwarding import ask_leader_to_resign, is_leader_reachable
+from api.replies import json_reply
 from api.routes.call import BadRequestError, ToCall
 from api.routes.descriptions import Bare, Enveloped, Parameter, mapping_of
-from api.routes.routing import changing_router, reading_router, route
+from api.routes.routing import change_router, read_router, route
 from api.wire.json_types import HealthStatus
 from api.wire.node_status import status_to_wire
 
 __all__ = ["STATUS", "changes", "here", "reads", "status"]
 
-reads = reading_router()
-changes = changing_router()
-here = changing_router(here=True)
+reads = read_router()
+changes = change_router()
+here = change_router(here=True)
 
 _STATUS_CODE = re.compile("[2-5][0-9]{2}")
 _BODILESS = frozenset({204, 205, 304})
@@ -44,15 +44,15 @@ route(reads, "health", reply=STATUS)(status)
 @route(reads, "lb-check", "_ping", reply=Bare(Literal["OK"]))
 async def lb_check(call: ToCall) -> Response:
     """Return OK, to show that this node is reachable."""
-    return bare("OK")
+    return json_reply("OK")
 
 
 @route(reads, "routed-leader-check", reply=_CHECK)
 async def routed_leader_check(call: ToCall) -> Response:
     """Report whether this node is the leader or can reach the leader."""
-    if call.node.status().is_leader or await acting_node_is_reached(call.node, call.api.url_prefix):
-        return bare("OK")
-    return bare("Not leader", 404)
+    if call.node.status().is_leader or await is_leader_reachable(call.node, call.api.url_prefix):
+        return json_reply("OK")
+    return json_reply("Not leader", 404)
 
 
 @route(
@@ -64,12 +64,12 @@ async def routed_leader_check(call: ToCall) -> Response:
 async def leader_check(call: ToCall) -> Response:
     """Report whether this node is the leader."""
     if call.node.status().is_leader:
-        return bare("OK")
+        return json_reply("OK")
     wanted = call.param("status_code")
     status_code = int(wanted) if _STATUS_CODE.fullmatch(wanted) else 404
     if status_code in _BODILESS:
         return Response(status_code=status_code)
-    return bare("Not leader", status_code)
+    return json_reply("Not leader", status_code)
 
 
 @route(reads, "headers", reply=Bare(mapping_of(list[str])))
@@ -80,7 +80,7 @@ async def headers(call: ToCall) -> Response:
         if name != "host":
             shown = "***" if name in _SECRET_HEADERS else value
             echoed.setdefault(_canonical_header_name(name), []).append(shown)
-    return bare(echoed)
+    return json_reply(echoed)
 
 
 def _canonical_header_name(name: str) -> str:
@@ -116,7 +116,7 @@ async def grab_election(call: ToCall) -> Response:
     if status.raft is not None:
         raise BadRequestError("grab-election: not supported with raft; use raft-yield or reelect")
     if not status.is_leader:
-        await have_acting_node_resign(call.request, call.node, call.api.url_prefix)
+        await ask_leader_to_resign(call.request, call.node, call.api.url_prefix)
         if not await call.node.stand():
             raise BadRequestError("This node was not elected: another node won, or the store is unavailable")
     return call.ok("Node grabbed as leader")

@@ -17,15 +17,15 @@ from fastapi.routing import APIRoute
 from pydantic import TypeAdapter
 from starlette.responses import Response
 
-from api.replies import bare
+from api.replies import json_reply
 from api.routes.call import ToCall
 from api.routes.descriptions import DESCRIPTIONS, Bare, Description, Reply, path_parameter
-from api.routes.routing import reading_router, route
+from api.routes.routing import read_router, route
 from services.version import VERSION
 
 __all__ = ["document", "reads"]
 
-reads = reading_router()
+reads = read_router()
 
 Served = Sequence[tuple[str, APIRouter]]
 """A list of routers, each with its path prefix."""
@@ -42,7 +42,7 @@ async def openapi(call: ToCall) -> Response:
     app: FastAPI = call.request.app
     if app.openapi_schema is None:
         app.openapi_schema = await asyncio.to_thread(document, call.api.served, call.api.url_prefix)
-    return bare(app.openapi_schema)
+    return json_reply(app.openapi_schema)
 
 
 def document(served: Served, url_prefix: str = "") -> dict[str, Any]:

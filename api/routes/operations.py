@@ -13,7 +13,7 @@ from starlette.responses import Response
 
 from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.descriptions import Enveloped, Parameter, list_of
-from api.routes.routing import changing_router, route
+from api.routes.routing import change_router, route
 from api.wire.codecs import COORDINATES, key_to_wire
 from api.wire.instances import INSTANCE_TYPE
 from api.wire.json_types import InstanceCoordinates, Key, TopologyRecovery
@@ -22,7 +22,7 @@ from api.wire.recoveries import recovery_to_wire
 from services.model.coordinates import BinlogCoordinates
 from services.model.gtid import GtidSet
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.topology.equivalent_places import equivalent_places
+from services.model.topology.equivalent_places import equivalent_coordinates
 from services.model.topology.tree import Cluster
 from services.planning.operations.control import CONTROLS
 from services.planning.operations.kinds import TAKEOVERS, kind_of
@@ -31,12 +31,12 @@ from services.planning.operations.result import OperationResult
 from services.planning.operations.takeover import ACCEPT_LOSS, END_TRANSACTIONS
 from services.planning.rejoin.rebuild import ACCEPTS_LOSS, REBUILD
 from services.planning.step_kinds import MOVING
-from services.views.overview import names_of
-from services.views.plans import in_words
+from services.views.overview import build_short_names
+from services.views.plans import describe_for_dialog
 
 __all__ = ["changes"]
 
-changes = changing_router()
+changes = change_router()
 
 _ONE, _PAIR = ":host/:port", ":host/:port/:below_host/:below_port"
 _SIBLING = ":host/:port/:sibling_host/:sibling_port"
@@ -68,7 +68,7 @@ async def _run_operation(call: Call, request: OperationRequest, reply: _Reply) -
     if not dry_run:
         return reply(call, request, result)
     plan = result.plan
-    words = in_words(request, plan, call.topology.instances, names_of(call.node))
+    words = describe_for_dialog(request, plan, call.topology.instances, build_short_names(call.node))
     return call.ok(f"{request}: {len(plan.steps)} steps, none executed (dry run)", plan_to_wire(plan, words))
 
 
@@ -203,7 +203,7 @@ for _name, _path, _reply, _type, _title in (
 async def master_equivalent(call: ToCall, host: str, port: str, log_file: str, log_pos: str) -> Response:
     """List the equivalent coordinates in other servers' binary logs, as derived from stopped replicas."""
     position = BinlogCoordinates(log_file, call.number(log_pos, "a position"))
-    matches = equivalent_places(call.topology.instances.values(), (call.key(host, port), position))
+    matches = equivalent_coordinates(call.topology.instances.values(), (call.key(host, port), position))
     details = [{"Key": key_to_wire(key), "Coordinates": COORDINATES.encode(at)} for key, at in matches]
     return call.ok(f"Found {len(matches)} equivalent coordinates", details)
 
@@ -260,7 +260,7 @@ def _takeover_reply(call: Call, request: OperationRequest, result: OperationResu
 async def _run_takeover(call: Call, name: str, cluster: Cluster) -> Response:
     host = call.param("designated_host")
     designated = call.key(host, call.param("designated_port")) if host else NO_KEY
-    if not cluster.master_key.names_a_server:
+    if not cluster.master_key.is_server_address:
         raise BadRequestError(f"No masters found for cluster {cluster.name}")
     argument = END_TRANSACTIONS if call.query(END_TRANSACTIONS) == "true" else ""
     request = OperationRequest(

@@ -9,35 +9,35 @@ import asyncio
 
 from starlette.responses import Response
 
-from api.replies import bare
+from api.replies import json_reply
 from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.descriptions import Bare, Parameter
-from api.routes.routing import reading_router, route
+from api.routes.routing import read_router, route
 from api.wire.explanations import RecoveryExplanation, explanation_to_wire
 from api.wire.rehearsals import ClusterOutlook, Rehearsal, cluster_outlook_to_wire, rehearsal_to_wire
-from services.changes.journal.explanation import record_from
+from services.changes.journal.explanation import read_explanation
 from services.host.times import utc_now
 from services.model.keys import InstanceKey, host_and_port
-from services.recovery.failover.outlook import hindrances, suppose_death
+from services.recovery.failover.outlook import build_outlook, simulate_master_failure
 from services.recovery.failover.outlooks import MANY_SERVERS
 from services.store.recoveries import RecoveryFilter
-from services.views.outcomes import sequel_of
-from services.views.overview import holding_of
-from services.views.rehearsal import without
-from services.views.timeline import timeline_of
+from services.views.outcomes import describe_aftermath
+from services.views.overview import read_recovery_blockers
+from services.views.rehearsal import with_failed_servers
+from services.views.timeline import build_timeline
 
 __all__ = ["reads"]
 
-reads = reading_router()
+reads = read_router()
 
 
 @route(reads, "v2/clusters", reply=Bare(list[ClusterOutlook]))
 async def clusters(call: ToCall) -> Response:
     """List all clusters, each with the predicted outcome if its master died now."""
-    holding = await holding_of(call.node)
-    cases = await call.api.outlooks.all_of(call.topology, call.settings)
-    outlooks = [cluster_outlook_to_wire(hindrances(case, call.settings, holding)) for case in cases]
-    return bare(outlooks)
+    holding = await read_recovery_blockers(call.node)
+    cases = await call.api.outlooks.predict_all(call.topology, call.settings)
+    outlooks = [cluster_outlook_to_wire(build_outlook(case, call.settings, holding)) for case in cases]
+    return json_reply(outlooks)
 
 
 @route(
@@ -49,14 +49,14 @@ async def clusters(call: ToCall) -> Response:
 async def rehearsal(call: ToCall, hint: str) -> Response:
     """Simulate the failure of a cluster's master, and return the analysis, candidates, steps and loss."""
     cluster = call.cluster(hint)
-    topology = without(call.topology, _parse_dead_keys(call, call.query("dead")))
+    topology = with_failed_servers(call.topology, _parse_dead_keys(call, call.query("dead")))
     if len(cluster.instance_keys) <= MANY_SERVERS:
-        scenario = suppose_death(cluster, topology, call.settings)
+        scenario = simulate_master_failure(cluster, topology, call.settings)
     else:
-        scenario = await asyncio.to_thread(suppose_death, cluster, topology, call.settings)
+        scenario = await asyncio.to_thread(simulate_master_failure, cluster, topology, call.settings)
     overview = await call.api.overviews.of(call.node)
-    outlook = hindrances(scenario, call.settings, overview.holding)
-    return bare(rehearsal_to_wire(outlook, topology, overview.names))
+    outlook = build_outlook(scenario, call.settings, overview.holding)
+    return json_reply(rehearsal_to_wire(outlook, topology, overview.names))
 
 
 def _parse_dead_keys(call: Call, texts: str) -> list[InstanceKey]:
@@ -79,12 +79,17 @@ async def recovery(call: ToCall, uid: str) -> Response:
         raise BadRequestError(f"No recovery has the UID {uid}: see audit-recovery")
     try:
         journal = await store.journal.entries(uid)
-        explained = record_from(journal)
+        explained = read_explanation(journal)
     except (ValueError, KeyError, TypeError) as error:
         raise BadRequestError(f"The record of {uid} was written by another version: {error!r}") from None
     messages = await store.journal.steps(uid)
     names = (await call.api.overviews.of(call.node)).names
-    timeline = timeline_of(
-        matches[0], explained, journal, messages, names, sequel=sequel_of(matches[0], call.topology, names)
+    timeline = build_timeline(
+        matches[0],
+        explained,
+        journal,
+        messages,
+        names,
+        sequel=describe_aftermath(matches[0], call.topology, names),
     )
-    return bare(explanation_to_wire(matches[0], explained, messages, timeline))
+    return json_reply(explanation_to_wire(matches[0], explained, messages, timeline))

@@ -5,10 +5,10 @@ from __future__ import annotations
 from starlette.responses import Response
 
 from api.auth import why_read_only
-from api.replies import bare
+from api.replies import json_reply
 from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.descriptions import Bare
-from api.routes.routing import reading_router, route
+from api.routes.routing import read_router, route
 from api.wire.page import clusters, sessions, trees
 from api.wire.page.states import (
     Registered,
@@ -18,11 +18,11 @@ from api.wire.page.states import (
 )
 from services.host.times import utc_now
 from services.version import VERSION
-from services.views.nodes import shown_names
+from services.views.nodes import node_display_names
 
 __all__ = ["reads"]
 
-reads = reading_router()
+reads = read_router()
 
 
 @route(reads, "v2/session", reply=Bare(sessions.Session))
@@ -35,7 +35,7 @@ async def session(call: ToCall) -> Response:
         "User": call.caller.user,
         "MayChange": not why_not,
         "WhyNot": why_not,
-        "Node": shown_names(call.node.status(), call.node.acting())[0],
+        "Node": node_display_names(call.node.status(), call.node.acting())[0],
         "Version": VERSION,
         "URLPrefix": call.api.url_prefix,
         "Time": utc_now(),
@@ -43,7 +43,7 @@ async def session(call: ToCall) -> Response:
         "IsAuditKept": call.settings.AuditToBackendDB,
         "Message": call.settings.WebMessage,
     }
-    return bare(details)
+    return json_reply(details)
 
 
 @route(reads, "v2/overview", reply=Bare(clusters.Overview))
@@ -51,7 +51,7 @@ async def overview(call: ToCall) -> Response:
     """List all clusters, each with its state and the predicted outcome if its master died now."""
     current = await call.api.overviews.of(call.node)
     states = list(map(cluster_state_to_wire, current.lines))
-    return bare({"Standing": standing_to_wire(call.node, current), "Clusters": states})
+    return json_reply({"Standing": standing_to_wire(call.node, current), "Clusters": states})
 
 
 @route(reads, "v2/clusters/:hint/tree", reply=Bare(trees.Tree))
@@ -62,10 +62,10 @@ async def tree(call: ToCall, hint: str) -> Response:
     line = current.line_of(cluster)
     if line is None:
         raise BadRequestError(f"Cluster {cluster.name} has just changed: try again")
-    servers = server_states_to_wire(line, call.node, await registered(call))
-    return bare({"Cluster": cluster_state_to_wire(line), "Servers": servers})
+    servers = server_states_to_wire(line, call.node, await read_tags_and_pools(call))
+    return json_reply({"Cluster": cluster_state_to_wire(line), "Servers": servers})
 
 
-async def registered(call: Call) -> Registered:
+async def read_tags_and_pools(call: Call) -> Registered:
     store = call.node.store
     return Registered.of(await store.tags.tags(), await store.pools.members(utc_now()))

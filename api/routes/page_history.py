@@ -4,23 +4,23 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
-from api.replies import bare
+from api.replies import json_reply
 from api.routes.call import BadRequestError, ToCall
 from api.routes.descriptions import Bare, Parameter
-from api.routes.routing import reading_router, route
+from api.routes.routing import read_router, route
 from api.wire.page import history, nodes, timelines, trees
-from api.wire.page.named import named
-from services.host.times import checked, shifted, utc_now
+from api.wire.page.named import dataclass_to_wire
+from services.host.times import add_seconds, utc_now, validate_timestamp
 from services.store.history import HistoryFilter
 from services.store.recoveries import RecoveryFilter
 from services.store.rows import PAGE_SIZE
-from services.views.history import KINDS, filter_of, history_of
-from services.views.nodes import nodes_of, terms_of
-from services.views.targets import targets_of
+from services.views.history import KINDS, build_history_filter, build_history_page
+from services.views.nodes import describe_nodes, terms_from_audit
+from services.views.targets import list_move_targets
 
 __all__ = ["reads"]
 
-reads = reading_router()
+reads = read_router()
 
 _WEEK_SECONDS = 7 * 86_400.0
 _TIME = {"type": "string", "format": "date-time"}
@@ -41,8 +41,8 @@ async def targets(call: ToCall, host: str, port: str) -> Response:
     if server is None or line is None:
         raise BadRequestError(f"Cannot read instance: {key}")
     replicas = call.query("replicas") == "true"
-    possible = await targets_of(server, line, call.settings, overview.names, replicas=replicas)
-    return bare({"InstanceKey": named(key), "Targets": named(possible)})
+    possible = await list_move_targets(server, line, call.settings, overview.names, replicas=replicas)
+    return json_reply({"InstanceKey": dataclass_to_wire(key), "Targets": dataclass_to_wire(possible)})
 
 
 @route(
@@ -61,7 +61,7 @@ async def recoveries(call: ToCall) -> Response:
     store, names = call.node.store, (await call.api.overviews.of(call.node)).names
     records = await store.recoveries.page(criteria, page=call.page(call.query("page")), now=utc_now())
     lines = [await call.api.recovery_lines.of(store, record, call.topology, names) for record in records]
-    return bare({"Recoveries": named(lines), "IsLast": len(records) < PAGE_SIZE})
+    return json_reply({"Recoveries": dataclass_to_wire(lines), "IsLast": len(records) < PAGE_SIZE})
 
 
 @route(
@@ -92,15 +92,15 @@ async def audit(call: ToCall) -> Response:
     )
     before = call.query("before")
     _parse_time(before.partition("+")[0], "before")
-    criteria = filter_of(criteria, kind, before)
+    criteria = build_history_filter(criteria, kind, before)
     rows = await call.node.store.audit.history(criteria)
     names = (await call.api.overviews.of(call.node)).names
-    return bare(named(history_of(rows, call.topology, names, criteria)))
+    return json_reply(dataclass_to_wire(build_history_page(rows, call.topology, names, criteria)))
 
 
 def _parse_time(text: str, parameter: str) -> str:
     try:
-        return checked(text.replace(" ", "T").removesuffix("Z") + "Z") if text else ""
+        return validate_timestamp(text.replace(" ", "T").removesuffix("Z") + "Z") if text else ""
     except ValueError as error:
         raise BadRequestError(f"{parameter}: {error}") from None
 
@@ -108,6 +108,6 @@ def _parse_time(text: str, parameter: str) -> str:
 @route(reads, "v2/nodes", reply=Bare(nodes.Nodes))
 async def all_nodes(call: ToCall) -> Response:
     """List the orchestray nodes, this node's polling health, and the leaders of the last 7 days."""
-    criteria = filter_of(HistoryFilter(since=shifted(utc_now(), -_WEEK_SECONDS)), "node", "")
-    terms = terms_of(await call.node.store.audit.history(criteria))
-    return bare(named(nodes_of(call.node, terms)))
+    criteria = build_history_filter(HistoryFilter(since=add_seconds(utc_now(), -_WEEK_SECONDS)), "node", "")
+    terms = terms_from_audit(await call.node.store.audit.history(criteria))
+    return json_reply(dataclass_to_wire(describe_nodes(call.node, terms)))

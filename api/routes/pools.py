@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
-from api.replies import bare
+from api.replies import json_reply
 from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.descriptions import Bare, Enveloped, Parameter, list_of, mapping_of
-from api.routes.routing import changing_router, reading_router, route
+from api.routes.routing import change_router, read_router, route
 from api.wire.codecs import key_to_wire
 from api.wire.instances import INSTANCE_TYPE
 from api.wire.json_types import Key
@@ -21,9 +21,9 @@ from services.registrations import SubmitPool
 
 __all__ = ["changes", "here", "reads"]
 
-reads = reading_router()
-changes = changing_router(audits=False)
-here = changing_router(here=True, audits=False)
+reads = read_router()
+changes = change_router(audits=False)
+here = change_router(here=True, audits=False)
 
 
 @route(
@@ -90,7 +90,7 @@ async def every(call: ToCall) -> Response:
     pools: dict[str, list[object]] = {}
     for member in await call.node.store.pools.members(utc_now()):
         pools.setdefault(member.pool, []).append(key_to_wire(member.key))
-    return bare(pools)
+    return json_reply(pools)
 
 
 def _parse_member(call: Call, text: str) -> InstanceKey:

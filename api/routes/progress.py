@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
-from api.replies import bare
+from api.replies import json_reply
 from api.routes.call import BadRequestError, ToCall
 from api.routes.descriptions import Bare, Enveloped, Parameter
-from api.routes.routing import changing_router, reading_router, route
+from api.routes.routing import change_router, read_router, route
 from api.wire.operations import Operation, operation_to_wire
 from services.host.times import utc_now
 from services.operations.progress import progress_of
 
 __all__ = ["changes", "reads"]
 
-reads = reading_router()
-changes = changing_router()
+reads = read_router()
+changes = change_router()
 
 _PAGE = Parameter("page number, starting at 0; 20 operations per page", {"type": "integer", "minimum": 0})
 
@@ -24,7 +24,7 @@ _PAGE = Parameter("page number, starting at 0; 20 operations per page", {"type":
 async def operations(call: ToCall) -> Response:
     """List running and finished operations with their progress, newest first."""
     records = await call.node.store.operations.page(page=call.page(call.query("page")), now=utc_now())
-    return bare([operation_to_wire(progress_of(record)) for record in records])
+    return json_reply([operation_to_wire(progress_of(record)) for record in records])
 
 
 @route(reads, "operations/:uid", reply=Bare(Operation))
@@ -33,7 +33,7 @@ async def operation(call: ToCall, uid: str) -> Response:
     records = await call.node.store.operations.page(uid=uid, now=utc_now())
     if not records:
         raise BadRequestError(f"No operation has the uid {uid}")
-    return bare(operation_to_wire(progress_of(records[0])))
+    return json_reply(operation_to_wire(progress_of(records[0])))
 
 
 @route(changes, "cancel-operation/:uid", reply=Enveloped(str))

@@ -8,14 +8,14 @@ from starlette.responses import Response
 
 from api.replies import not_found
 from api.routes.call import Call, ToCall
-from api.routes.routing import reading_router, route
+from api.routes.routing import read_router, route
 from services.host.timeouts import wait_for
-from services.recovery.failover.outlook import Outlook, hindrances
-from services.views.overview import holding_of
+from services.recovery.failover.outlook import Outlook, build_outlook
+from services.views.overview import read_recovery_blockers
 
 __all__ = ["PATHS", "reads"]
 
-reads = reading_router()
+reads = read_router()
 PATHS = ("/metrics",)
 
 _STORE_SECONDS = 1.0
@@ -29,7 +29,7 @@ async def metrics(call: ToCall) -> Response:
         return not_found()
     # Import on the first scrape, so that a node that is never scraped does not load these modules.
     from api.exposition.clusters import cluster_families
-    from api.exposition.families import CONTENT_TYPE, text_of
+    from api.exposition.families import CONTENT_TYPE, render_metrics
     from api.exposition.node import node_families
     from api.exposition.requests import request_families
 
@@ -39,16 +39,16 @@ async def metrics(call: ToCall) -> Response:
         *cluster_families(call.node, outlooks),
         *request_families(call.api.requests),
     ]
-    return Response(text_of(families), headers={"content-type": CONTENT_TYPE})
+    return Response(render_metrics(families), headers={"content-type": CONTENT_TYPE})
 
 
 async def _failover_outlooks(call: Call) -> tuple[Outlook, ...]:
     """Return the failover predictions. If the store is unavailable, return none rather than wrong ones."""
     try:
-        holding = await wait_for(holding_of(call.node), _STORE_SECONDS)
+        holding = await wait_for(read_recovery_blockers(call.node), _STORE_SECONDS)
     except asyncio.TimeoutError:
         return ()
     if holding.store_error:
         return ()
-    scenarios = await call.api.outlooks.all_of(call.topology, call.settings)
-    return tuple(hindrances(scenario, call.settings, holding) for scenario in scenarios)
+    scenarios = await call.api.outlooks.predict_all(call.topology, call.settings)
+    return tuple(build_outlook(scenario, call.settings, holding) for scenario in scenarios)

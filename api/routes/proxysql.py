@@ -8,17 +8,17 @@ from contextlib import closing
 from starlette.responses import Response
 from typing_extensions import TypedDict
 
-from api.replies import bare
+from api.replies import json_reply
 from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.descriptions import Bare, Enveloped
-from api.routes.routing import reading_router, route
+from api.routes.routing import read_router, route
 from services.integrations.proxies.proxysql_admin import ProxySQLAdmin, ProxySQLError
 from services.integrations.proxies.proxysql_settings import all_proxies
 from services.model.keys import InstanceKey
 
 __all__ = ["reads"]
 
-reads = reading_router()
+reads = read_router()
 
 
 class ProxySQLServer(TypedDict):
@@ -73,11 +73,11 @@ async def servers_as_fork(call: ToCall) -> Response:
     if not by_proxy:
         return _fork_error("PROXYSQL_ERROR", failures, 500)
     reply = ForkReply(status="ok", data=[row for rows in by_proxy.values() for row in rows])
-    return bare({**reply, "message": failures} if failures else reply)
+    return json_reply({**reply, "message": failures} if failures else reply)
 
 
 def _fork_error(code: str, message: str, status: int) -> Response:
-    return bare(ForkReply(status="error", error=ForkError(code=code, message=message)), status)
+    return json_reply(ForkReply(status="error", error=ForkError(code=code, message=message)), status)
 
 
 @route(reads, "proxysql/test", reply=Enveloped(list[str]))

@@ -6,18 +6,18 @@ from typing import Literal
 
 from starlette.responses import Response
 
-from api.replies import bare
+from api.replies import json_reply
 from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.descriptions import Bare, Enveloped
-from api.routes.routing import changing_router, reading_router, route
+from api.routes.routing import change_router, read_router, route
 from api.wire.json_types import RaftMembers, RaftStatus
 from services.leadership.raft.status import FOLLOWER, LEADER, MemberStatus
 
 __all__ = ["changes", "here", "reads"]
 
-reads = reading_router()
-changes = changing_router()
-here = changing_router(here=True)
+reads = read_router()
+changes = change_router()
+here = change_router(here=True)
 
 
 def _require_raft(call: Call) -> MemberStatus:
@@ -36,19 +36,19 @@ def _is_healthy(raft: MemberStatus) -> bool:
 @route(reads, "raft-state", reply=Bare(str))
 async def state(call: ToCall) -> Response:
     """Return this node's raft state: Leader, Follower, Candidate or Shutdown."""
-    return bare(_require_raft(call).state)
+    return json_reply(_require_raft(call).state)
 
 
 @route(reads, "raft-leader", reply=Bare(str))
 async def leader(call: ToCall) -> Response:
     """Return the leader's raft address, or an empty string if there is no leader."""
-    return bare(_require_raft(call).leader)
+    return json_reply(_require_raft(call).leader)
 
 
 @route(reads, "raft-peers", reply=Bare(list[str]))
 async def peers(call: ToCall) -> Response:
     """List the raft addresses of all members."""
-    return bare(list(_require_raft(call).peers))
+    return json_reply(list(_require_raft(call).peers))
 
 
 @route(reads, "raft-health", reply=Bare(Literal["healthy"]))
@@ -56,7 +56,7 @@ async def health(call: ToCall) -> Response:
     """Return ``healthy`` if this node has a leader, holds the raft state and can vote, or else an error."""
     raft = _require_raft(call)
     if _is_healthy(raft):
-        return bare("healthy")
+        return json_reply("healthy")
     why = call.node.status().error or "; ".join(raft.notes)
     return call.error(f"unhealthy: {why}" if why else "unhealthy")
 
@@ -65,7 +65,7 @@ async def health(call: ToCall) -> Response:
 async def status(call: ToCall) -> Response:
     """Return this node's raft status."""
     raft = _require_raft(call)
-    return bare(
+    return json_reply(
         {
             "RaftBind": raft.bind,
             "RaftAdvertise": raft.advertise,
@@ -87,7 +87,7 @@ async def members(call: ToCall) -> Response:
         {"Address": row.address, "IsReached": row.is_reached, "Version": row.version, "Problem": row.problem}
         for row in raft.members
     ]
-    return bare(
+    return json_reply(
         {
             "Cluster": raft.cluster,
             "Self": raft.advertise,
@@ -124,7 +124,7 @@ async def remove_peer(call: ToCall) -> Response:
 
 async def _change_membership(call: Call, *, is_member: bool) -> Response:
     _require_raft(call)
-    return bare(await call.node.raft_change_member(call.param("addr"), is_member))
+    return json_reply(await call.node.raft_change_member(call.param("addr"), is_member))
 
 
 @route(changes, "raft-yield/:node", reply=Enveloped(None))
@@ -153,7 +153,7 @@ async def snapshot(call: ToCall) -> Response:
     """Take a snapshot of the raft log."""
     _require_raft(call)
     await call.node.raft_snapshot()
-    return bare("snapshot created")
+    return json_reply("snapshot created")
 
 
 def _find_member(raft: MemberStatus, name: str, default_port: int) -> str:

@@ -11,25 +11,25 @@ from starlette.responses import Response
 
 from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.descriptions import Enveloped, Parameter, list_of
-from api.routes.routing import changing_router, reading_router, route
+from api.routes.routing import change_router, read_router, route
 from api.wire.analyses import ANALYSIS_TYPE, analysis_to_wire
 from api.wire.codecs import key_to_wire
 from api.wire.instances import INSTANCE_TYPE
 from api.wire.json_types import Filters, Key
 from services.analysis import ReplicationAnalysis
-from services.host.times import shifted, utc_now
+from services.host.times import add_seconds, utc_now
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import Recovery
 from services.model.request_errors import RefusedError, UnknownInstanceError
 from services.model.topology.tree import Cluster
 from services.registrations import SwitchRecoveriesOff, SwitchRecoveriesOn
-from services.registrations.durations import InvalidDurationError, seconds_of
+from services.registrations.durations import InvalidDurationError, parse_duration_seconds
 from services.store.recoveries import RecoveryFilter
 
 __all__ = ["changes", "reads"]
 
-reads = reading_router()
-changes = changing_router()
+reads = read_router()
+changes = change_router()
 
 _SKIP = {"skipProcesses": Parameter("true: do not run hooks")}
 _COMMENT = {"comment": Parameter("reason for the acknowledgement; must not be blank")}
@@ -147,7 +147,7 @@ async def _find_recent_recovery(call: Call, key: InstanceKey) -> Recovery | None
     newest = recoveries[0] if recoveries else None
     if newest is None or not newest.is_successful:
         return None
-    return newest if newest.recovery_end_timestamp >= shifted(now, -_RETRY_WINDOW_SECONDS) else None
+    return newest if newest.recovery_end_timestamp >= add_seconds(now, -_RETRY_WINDOW_SECONDS) else None
 
 
 # acknowledgements
@@ -296,7 +296,7 @@ def _disable_request(call: Call) -> SwitchRecoveriesOff:
     """Build a request to disable recoveries from the owner, reason and duration query parameters."""
     duration = call.query("duration")
     try:
-        seconds = seconds_of(duration) if duration else 0
+        seconds = parse_duration_seconds(duration) if duration else 0
     except InvalidDurationError as error:
         raise BadRequestError(str(error)) from None
     owner = call.query("owner") or call.owner

@@ -11,11 +11,11 @@ from starlette.responses import Response
 
 from api.routes.call import ToCall
 from api.routes.descriptions import Reply
-from api.routes.routing import changing_router, route
+from api.routes.routing import change_router, route
 
 __all__ = ["REFUSED", "changes"]
 
-changes = changing_router(here=True, audits=False)
+changes = change_router(here=True, audits=False)
 
 _PAIR = ":host/:port/:below_host/:below_port"
 _ONE = ":host/:port"

@@ -10,10 +10,10 @@ from typing import Literal
 
 from starlette.responses import Response
 
-from api.replies import bare
+from api.replies import json_reply
 from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.descriptions import Bare, Enveloped, Parameter
-from api.routes.routing import changing_router, reading_router, route
+from api.routes.routing import change_router, read_router, route
 from api.wire.codecs import key_to_wire
 from api.wire.json_types import CandidateDatabaseInstance, HostAttributes, Key, Maintenance
 from api.wire.registrations import attribute_to_wire, candidate_to_wire, maintenance_to_wire
@@ -28,19 +28,19 @@ from services.registrations import (
     DeregisterUnresolve,
     EndDowntime,
     EndMaintenance,
-    EndMaintenanceNumbered,
+    EndMaintenanceById,
     PutAttribute,
     RegisterCandidate,
     RegisterUnresolve,
     SetClusterAlias,
 )
-from services.registrations.durations import InvalidDurationError, seconds_of
+from services.registrations.durations import InvalidDurationError, parse_duration_seconds
 
 __all__ = ["changes", "here", "reads"]
 
-reads = reading_router()
-changes = changing_router(audits=False)
-here = changing_router(here=True, audits=False)
+reads = read_router()
+changes = change_router(audits=False)
+here = change_router(here=True, audits=False)
 
 _OWNER = {"owner": Parameter("defaults to the caller"), "reason": Parameter("reason for the change")}
 """Unlike path segments, these query parameters may contain /, # and ?."""
@@ -68,7 +68,7 @@ async def begin_downtime(call: ToCall, host: str, port: str) -> Response:
     """Downtime an instance, which temporarily excludes it from problem reports and recoveries."""
     key, owner, reason, duration = call.key(host, port), *(_argument(call, name) for name in _DOWNTIME)
     try:
-        seconds = seconds_of(duration) if duration else 0
+        seconds = parse_duration_seconds(duration) if duration else 0
     except InvalidDurationError as error:
         raise BadRequestError(str(error)) from None
     await call.node.register(
@@ -118,7 +118,7 @@ async def end_maintenance(call: ToCall, host: str, port: str) -> Response:
 async def end_maintenance_numbered(call: ToCall, maintenance_key: str) -> Response:
     """End a maintenance period by its id."""
     number = call.number(maintenance_key, "a maintenance key")
-    await call.node.register(EndMaintenanceNumbered(number=number, by=call.by))
+    await call.node.register(EndMaintenanceById(number=number, by=call.by))
     return call.ok(f"Maintenance ended: {number}", number)
 
 
@@ -135,7 +135,7 @@ async def in_maintenance(call: ToCall, host: str, port: str) -> Response:
 async def maintenance(call: ToCall) -> Response:
     """List all instances that are in maintenance."""
     entries = await call.node.store.registrations.maintenances(utc_now())
-    return bare([maintenance_to_wire(entry) for entry in entries])
+    return json_reply([maintenance_to_wire(entry) for entry in entries])
 
 
 # promotion rules
@@ -163,7 +163,7 @@ async def bulk_promotion_rules(call: ToCall) -> Response:
     expiry_seconds = call.settings.CandidateInstanceExpireMinutes * 60.0
     detected = detected_rules(call.topology.instances.values(), expiry_seconds)
     rules = {rule.key: rule for rule in (*registered, *detected)}
-    return bare([candidate_to_wire(rules[key]) for key in sorted(rules)])
+    return json_reply([candidate_to_wire(rules[key]) for key in sorted(rules)])
 
 
 # names
@@ -222,7 +222,7 @@ async def deregister_unresolve(call: ToCall, host: str, port: str) -> Response:
 async def put_attribute(call: ToCall, host: str, attribute: str, value: str) -> Response:
     """Set an attribute of a host."""
     await call.node.register(PutAttribute(hostname=host, name=attribute, value=value, by=call.by))
-    return bare(True)
+    return json_reply(True)
 
 
 @route(
@@ -235,4 +235,4 @@ async def attributes_named(call: ToCall, attribute: str) -> Response:
     """List the hosts that have an attribute, with its values."""
     wanted = call.query("valueMatch")
     entries = await call.node.store.attributes.named(attribute.strip())
-    return bare([attribute_to_wire(entry) for entry in entries if wanted in entry.value])
+    return json_reply([attribute_to_wire(entry) for entry in entries if wanted in entry.value])

@@ -17,7 +17,7 @@ from fastapi.routing import APIRoute
 from starlette.convertors import StringConvertor, register_url_convertor
 from starlette.responses import Response
 
-from api.forwarding import forward_change, wins_election
+from api.forwarding import forward_change, wait_for_leadership
 from api.routes.call import Call, ToCall, TooManyChangesError, UnauthorizedError
 from api.routes.descriptions import DESCRIPTIONS, Description, Parameter, Reply
 from services.host.timeouts import wait_for
@@ -26,7 +26,7 @@ from services.model.request_errors import NodeError
 from services.registrations.callers import AuditRequest
 from services.store.errors import StoreError
 
-__all__ = ["changing_router", "reading_router", "route"]
+__all__ = ["change_router", "read_router", "route"]
 
 _PARAMETER = re.compile(r":([a-z_]+)")
 _AUDIT_SECONDS = 1.0
@@ -90,18 +90,18 @@ class _ForwardedRoute(APIRoute):
             if call.node.status().is_leader:
                 return await local_handler(request)
             await _authorize_change(call)
-            if await wins_election(call.node):
+            if await wait_for_leadership(call.node):
                 return await local_handler(request)
             return await forward_change(request, call.node, call.api.url_prefix)
 
         return handler
 
 
-def reading_router() -> APIRouter:
+def read_router() -> APIRouter:
     return APIRouter()
 
 
-def changing_router(*, here: bool = False, audits: bool = True) -> APIRouter:
+def change_router(*, here: bool = False, audits: bool = True) -> APIRouter:
     """Create a router that rejects callers without write permission before the handler runs.
 
     Requests are forwarded to the leader unless ``here`` is set, for routes that concern the local node. Turn

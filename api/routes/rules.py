@@ -6,19 +6,23 @@ from starlette.responses import Response
 
 from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.descriptions import Enveloped, Parameter
-from api.routes.routing import changing_router, reading_router, route
+from api.routes.routing import change_router, read_router, route
 from api.wire.codecs import key_to_wire
 from api.wire.json_types import Key
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.mysql.dialect import dialect_for
-from services.planning.compatibility import ReplicationPolicy, why_not_replicate, why_not_replicate_by_gtid
+from services.planning.compatibility import (
+    ReplicationPolicy,
+    why_cannot_auto_position,
+    why_settings_incompatible,
+)
 
 __all__ = ["changes", "here", "reads"]
 
-reads = reading_router()
-changes = changing_router()
-here = changing_router(here=True, audits=False)
+reads = read_router()
+changes = change_router()
+here = change_router(here=True, audits=False)
 
 
 @route(reads, "can-replicate-from/:host/:port/:below_host/:below_port", reply=Enveloped(Key))
@@ -41,7 +45,7 @@ async def can_replicate_from_by_gtid(
     replica, source = _check_pair(call, host, port, below_host, below_port)
     if not replica.is_replica:  # as in orchestrator: a master does not use GTID to replicate
         raise BadRequestError(f"Instances {replica.key}, {source.key} not GTID compatible or not using GTID")
-    return call.ok("false" if why_not_replicate_by_gtid(replica, source) else "true", key_to_wire(source.key))
+    return call.ok("false" if why_cannot_auto_position(replica, source) else "true", key_to_wire(source.key))
 
 
 def _check_pair(
@@ -55,7 +59,7 @@ def _check_pair(
         lower_version_allowed=settings.LowerReplicaVersionAllowed,
         reasonable_maintenance_lag_seconds=settings.ReasonableMaintenanceReplicationLagSeconds,
     )
-    reason = why_not_replicate(replica, source, policy)
+    reason = why_settings_incompatible(replica, source, policy)
     if reason:
         raise BadRequestError(reason)
     return replica, source
@@ -91,9 +95,9 @@ async def restart_statements(call: ToCall, host: str, port: str) -> Response:
     if not instance.is_replica:
         raise BadRequestError(f"instance is not a replica: {instance.key}")
     dialect, stop, start = dialect_for(instance.version), [], []
-    if instance.must_name_channel:
+    if instance.needs_channel_name:
         try:
-            dialect = dialect.of_channel(instance.channel_name)
+            dialect = dialect.with_channel_name(instance.channel_name)
         except ValueError as error:
             raise BadRequestError(f"{instance.key}: {error}") from None
     if instance.receiver_state is ThreadState.RUNNING:

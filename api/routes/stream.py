@@ -6,11 +6,11 @@ from starlette.responses import Response, StreamingResponse
 
 from api.replies import plain
 from api.routes.call import ToCall
-from api.routes.routing import reading_router, route
+from api.routes.routing import read_router, route
 
 __all__ = ["reads"]
 
-reads = reading_router()
+reads = read_router()
 """This router is left out of the OpenAPI document, which covers only finite responses."""
 
 _HEADERS = {"cache-control": "no-store", "x-accel-buffering": "no"}  # stop nginx from buffering

@@ -8,23 +8,23 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
-from api.replies import bare
+from api.replies import json_reply
 from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.descriptions import Bare, Enveloped, Parameter
-from api.routes.routing import changing_router, reading_router, route
+from api.routes.routing import change_router, read_router, route
 from api.wire.codecs import key_to_wire
 from api.wire.json_types import Key
 from api.wire.registrations import tag_to_wire
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.tags import InvalidTagError, TagTerm, matching, parse_expression, parse_term
+from services.model.tags import InvalidTagError, TagTerm, matching_servers, parse_expression, parse_term
 from services.model.topology.render import RenderPolicy, topology_tags
 from services.model.topology.tree import Cluster
 from services.registrations import PutTag, RemoveTag
 
 __all__ = ["changes", "reads"]
 
-reads = reading_router()
-changes = changing_router(audits=False)
+reads = read_router()
+changes = change_router(audits=False)
 
 _TAG = {"tag": Parameter("name or name=value, if the tag is not in the path")}
 
@@ -32,7 +32,7 @@ _TAG = {"tag": Parameter("name or name=value, if the tag is not in the path")}
 @route(reads, "tags/:host/:port", reply=Bare(list[str]))
 async def tags(call: ToCall, host: str, port: str) -> Response:
     """List the tags of an instance as name=value, sorted by name."""
-    return bare([tag_to_wire(tag) for tag in await call.node.store.tags.tags(call.key(host, port))])
+    return json_reply([tag_to_wire(tag) for tag in await call.node.store.tags.tags(call.key(host, port))])
 
 
 @route(reads, "tag-value/:host/:port", "tag-value/:host/:port/:tag_name", reply=Bare(str), query=_TAG)
@@ -41,7 +41,7 @@ async def tag_value(call: ToCall, host: str, port: str) -> Response:
     key, name = call.key(host, port), _parse_tag(call).name
     for tag in await call.node.store.tags.tags(key):
         if tag.name == name:
-            return bare(tag.value)
+            return json_reply(tag.value)
     raise BadRequestError(f"Tag {name} not found for {key}")
 
 
@@ -57,7 +57,9 @@ async def tagged(call: ToCall) -> Response:
         terms = parse_expression(call.query("tag"))
     except InvalidTagError as error:
         raise BadRequestError(str(error)) from None
-    return bare([key_to_wire(key) for key in matching(await call.node.store.tags.tags(), terms)])
+    return json_reply(
+        [key_to_wire(key) for key in matching_servers(await call.node.store.tags.tags(), terms)]
+    )
 
 
 @route(reads, "topology-tags/:hint", reply=Enveloped(str))

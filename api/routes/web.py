@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from starlette.responses import RedirectResponse, Response
 
-from api.former_addresses import RECOVERY_BY_ID, present_address
+from api.former_addresses import RECOVERY_BY_ID, redirect_target
 from api.replies import not_found, plain
 from api.routes.call import BadRequestError, Call, ToCall
-from api.routes.routing import reading_router, route
+from api.routes.routing import read_router, route
 from services.host.times import utc_now
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
 
 __all__ = ["home", "reads"]
 
-reads = reading_router()
+reads = read_router()
 
 
 @route(reads, "web")
@@ -41,7 +41,7 @@ async def view(call: ToCall) -> Response:
     file_reply = call.api.files.reply(path, call.request.headers)
     if file_reply is not None:
         return file_reply
-    target = present_address(path)
+    target = redirect_target(path)
     if target.startswith(RECOVERY_BY_ID):
         target = await _recovery_url(call, target.removeprefix(RECOVERY_BY_ID))
     if target:

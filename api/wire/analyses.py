@@ -19,7 +19,7 @@ from api.wire.codecs import (
     WHOLE,
     Codec,
     dumps,
-    not_decoded,
+    unsupported_decode,
 )
 from api.wire.fields import AgeField, DerivedField, Field
 from services.analysis.report import ReplicationAnalysis, seconds_after_downtime
@@ -48,8 +48,8 @@ def _seconds_after_downtime(analysis: ReplicationAnalysis, unix_now: float | Non
     return 0 if unix_now is None else seconds_after_downtime(analysis, unix_now)
 
 
-_DETAILS = Codec(cluster_details_to_wire, not_decoded, json_types.ClusterInfo, dumps)
-_CODES = Codec(TEXT.encode, not_decoded, list[str] | None, dumps)
+_DETAILS = Codec(cluster_details_to_wire, unsupported_decode, json_types.ClusterInfo, dumps)
+_CODES = Codec(TEXT.encode, unsupported_decode, list[str] | None, dumps)
 
 _FIELDS: tuple[Field | DerivedField | AgeField, ...] = (
     Field("AnalyzedInstanceKey", KEY, "analyzed_instance_key"),

@@ -18,7 +18,7 @@ from api.wire.codecs import (
     Codec,
     MismatchError,
     key_to_wire,
-    not_decoded,
+    unsupported_decode,
 )
 from api.wire.json_types import ReplicationChannel
 from services.model.channel import Channel, ThreadState
@@ -95,7 +95,7 @@ def _channel_text(channel: Channel) -> str:
 
 CHANNELS = Codec(
     lambda channels: [_channel_to_wire(channel) for channel in channels],
-    not_decoded,
+    unsupported_decode,
     list[ReplicationChannel],
     lambda channels: f"[{','.join(map(_channel_text, channels))}]",
 )

@@ -43,7 +43,7 @@ __all__ = [
     "MismatchError",
     "dumps",
     "key_to_wire",
-    "not_decoded",
+    "unsupported_decode",
 ]
 
 
@@ -189,7 +189,7 @@ def _identity(value: Any) -> Any:
     return value
 
 
-def not_decoded(_value: object) -> object:
+def unsupported_decode(_value: object) -> object:
     """Raise AssertionError. Codecs for output-only fields use this function as their ``decode``."""
     raise AssertionError("there is no decoder for this field")
 
@@ -226,8 +226,8 @@ QUOTED = Codec(
     str,
     lambda text: _long_text_json(quote(text)) if text else '""',
 )
-TEXTS = Codec(list, not_decoded, list[str], lru_cache(maxsize=1024)(lambda texts: dumps(list(texts))))
-NOTHING = Codec(_identity, not_decoded, json_types.Nothing, dumps)
+TEXTS = Codec(list, unsupported_decode, list[str], lru_cache(maxsize=1024)(lambda texts: dumps(list(texts))))
+NOTHING = Codec(_identity, unsupported_decode, json_types.Nothing, dumps)
 KEY = Codec(key_to_wire, _decode_key, json_types.Key, _key_json)
 KEYS = Codec(
     lambda keys: [key_to_wire(key) for key in sorted(keys)],

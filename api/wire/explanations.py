@@ -9,15 +9,15 @@ from typing_extensions import TypedDict
 
 from api.wire.codecs import key_to_wire
 from api.wire.json_types import Key
-from api.wire.page.named import named
+from api.wire.page.named import dataclass_to_wire
 from api.wire.page.timelines import RecoveryTimeline
-from api.wire.rehearsals import CandidateRank, LostReplica, lost_to_wire, ranking_to_wire
-from services.changes.journal.explanation import Explained, RecordedDecision, replay
+from api.wire.rehearsals import CandidateRank, LostReplica, lost_replicas_to_wire, ranking_to_wire
+from services.changes.journal.explanation import RecordedDecision, StoredExplanation, replay
 from services.changes.journal.recovery_record import StepRun
 from services.model.instance import Instance
 from services.model.records.recoveries import Recovery, RecoveryStep
-from services.planning.failover.frozen_cluster import Frozen
-from services.planning.failover.loss import loss_of
+from services.planning.failover.frozen_cluster import FrozenCluster
+from services.planning.failover.loss import estimate_loss
 from services.views.timeline import Timeline
 
 __all__ = ["RecoveryExplanation", "explanation_to_wire"]
@@ -85,7 +85,7 @@ class RecoveryExplanation(TypedDict):
 
 
 def explanation_to_wire(
-    recovery: Recovery, explained: Explained, messages: Iterable[RecoveryStep], timeline: Timeline
+    recovery: Recovery, explained: StoredExplanation, messages: Iterable[RecoveryStep], timeline: Timeline
 ) -> RecoveryExplanation:
     entry = recovery.analysis_entry
     return {
@@ -104,7 +104,7 @@ def explanation_to_wire(
         "Decisions": list(map(_decision_to_wire, explained.decisions)),
         "Steps": list(map(_step_to_wire, explained.steps)),
         "Messages": [message.message for message in messages],
-        "Timeline": named(timeline),
+        "Timeline": dataclass_to_wire(timeline),
     }
 
 
@@ -113,16 +113,18 @@ def _decision_to_wire(recorded: RecordedDecision) -> RecoveryDecision:
     return {
         "SuccessorKey": key_to_wire(recorded.candidate),
         "Refusal": recorded.refusal,
-        "AtLeastTransactionsLost": loss_of(frozen.failed, frozen.reachable, recorded.abandoned).at_least,
+        "AtLeastTransactionsLost": estimate_loss(
+            frozen.failed, frozen.reachable, recorded.abandoned
+        ).at_least,
         "Candidates": ranking_to_wire(recorded.ranking),
-        "LostReplicas": lost_to_wire(recorded.lost),
+        "LostReplicas": lost_replicas_to_wire(recorded.lost),
         "Notes": list(recorded.notes),
         "Servers": list(_servers_to_wire(frozen)),
         "ReplayDiffers": replay(recorded)[1],
     }
 
 
-def _servers_to_wire(frozen: Frozen) -> Iterator[RecordedServer]:
+def _servers_to_wire(frozen: FrozenCluster) -> Iterator[RecordedServer]:
     yield _server_to_wire(frozen.failed, "failed")
     for server in frozen.reachable:
         yield _server_to_wire(server, "reachable")

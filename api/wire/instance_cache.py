@@ -40,7 +40,7 @@ class _InstanceTexts:
                 lasting = INSTANCE_JSON.lasting(instance)
             moved = INSTANCE_JSON.moved(lasting, instance)
             self._pieces[key] = instance, lasting, moved
-        return INSTANCE_JSON.joined(moved, instance, self._topology.now)
+        return INSTANCE_JSON.add_time_fields(moved, instance, self._topology.now)
 
 
 class InstanceJsonCache:

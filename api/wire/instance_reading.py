@@ -56,7 +56,7 @@ def instance_from_wire(value: object, index: int | None = None) -> Instance:
     if not isinstance(value, dict):
         raise WireError(f"{label}: expected an object, found {_excerpt(value)}")
     key = _decode_field("Key", KEY, value.get("Key"), label) if value.get("Key") is not None else None
-    if key is None or not key.names_a_server:
+    if key is None or not key.is_server_address:
         raise WireError(f"{label}: Key: expected a hostname and a port, found {_excerpt(value.get('Key'))}")
     label = f"{label} ({key})"
     attributes: dict[str, Any] = {}
@@ -66,7 +66,7 @@ def instance_from_wire(value: object, index: int | None = None) -> Instance:
             attributes[field.attribute] = _decode_field(field.name, field.codec, member, label)
     attributes.setdefault("last_check_partial_success", attributes.get("is_last_check_valid", False))
     attributes.setdefault("replication_lag_seconds", attributes.get("seconds_behind_master"))
-    is_replica = "master_key" in attributes and attributes["master_key"].names_a_server
+    is_replica = "master_key" in attributes and attributes["master_key"].is_server_address
     for attribute, names in _THREADS:
         attributes[attribute] = _thread_state(value, names, is_replica, label)
     return Instance(**attributes)

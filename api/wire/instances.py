@@ -54,7 +54,7 @@ def instance_to_wire(instance: Instance, now: float | None = None) -> dict[str, 
 def instance_text(instance: Instance, now: float | None = None) -> str:
     """Return the JSON text of an instance, seven times faster than through `instance_to_wire`."""
     moved = INSTANCE_JSON.moved(INSTANCE_JSON.lasting(instance), instance)
-    return INSTANCE_JSON.joined(moved, instance, now)
+    return INSTANCE_JSON.add_time_fields(moved, instance, now)
 
 
 def _io_thread_running(instance: Instance) -> bool:

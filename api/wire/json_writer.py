@@ -75,7 +75,7 @@ class JsonWriter:
             texts += (field.text(source), piece)
         return "".join(texts).split(_AGE)
 
-    def joined(self, moved: Sequence[str], source: object, now: float | None = None) -> str:
+    def add_time_fields(self, moved: Sequence[str], source: object, now: float | None = None) -> str:
         """Insert the time-dependent fields, and return the complete JSON text."""
         texts = [moved[0]]
         for field, piece in zip(self._ages, moved[1:], strict=True):

@@ -9,7 +9,7 @@ from typing import Any, cast
 from api.wire import json_types
 from api.wire.codecs import ZERO_TIME
 from services.config import Settings
-from services.monitoring.measuring.distribution import Spread, spread_of
+from services.monitoring.measuring.distribution import SummaryStats, summary_stats
 from services.monitoring.measuring.samples import CheckSample, FlushSample, QuerySample
 
 __all__ = [
@@ -57,8 +57,8 @@ def checks_to_wire(checks: Sequence[CheckSample]) -> json_types.AggregatedDiscov
         "FailedDiscoveries": len(failed),
         "SuccessfulDiscoveries": len(succeeded),
     }
-    spreads = [("", spread_of([check.seconds for check in succeeded]))]
-    spreads.append(("Failed", spread_of([check.seconds for check in failed])))
+    spreads = [("", summary_stats([check.seconds for check in succeeded]))]
+    spreads.append(("Failed", summary_stats([check.seconds for check in failed])))
     for name, attribute in (("Mean", "mean"), ("Max", "most"), ("Median", "median"), ("P95", "p95")):
         for prefix, spread in spreads:
             value = getattr(spread, attribute)
@@ -69,7 +69,7 @@ def checks_to_wire(checks: Sequence[CheckSample]) -> json_types.AggregatedDiscov
 
 
 def queue_to_wire(counts: Sequence[int]) -> json_types.AggregatedQueueMetrics:
-    active = spread_of([float(count) for count in counts])
+    active = summary_stats([float(count) for count in counts])
     least = active.least if counts else _MIN_WITHOUT_SAMPLES
     return {
         "ActiveMinEntries": least,
@@ -97,8 +97,8 @@ def query_to_wire(query: QuerySample) -> json_types.BackendMetric:
 def queries_to_wire(queries: Sequence[QuerySample]) -> json_types.AggregatedBackendMetrics:
     wire = {
         "Count": len(queries),
-        **_statistics_to_wire("LatencySeconds", spread_of([query.execute_seconds for query in queries])),
-        **_statistics_to_wire("WaitSeconds", spread_of([query.wait_seconds for query in queries])),
+        **_statistics_to_wire("LatencySeconds", summary_stats([query.execute_seconds for query in queries])),
+        **_statistics_to_wire("WaitSeconds", summary_stats([query.wait_seconds for query in queries])),
     }
     return cast(json_types.AggregatedBackendMetrics, wire)
 
@@ -117,14 +117,14 @@ def flushes_to_wire(flushes: Sequence[FlushSample], settings: Settings) -> json_
         "InstanceWriteBufferSize": settings.InstanceWriteBufferSize,
         "InstanceFlushIntervalMilliseconds": settings.InstanceFlushIntervalMilliseconds,
         "CountInstances": sum(flush.instances for flush in flushes),
-        **_statistics_to_wire("Instances", spread_of([float(flush.instances) for flush in flushes])),
-        **_statistics_to_wire("WaitSeconds", spread_of([flush.wait_seconds for flush in flushes])),
-        **_statistics_to_wire("WriteSeconds", spread_of([flush.write_seconds for flush in flushes])),
+        **_statistics_to_wire("Instances", summary_stats([float(flush.instances) for flush in flushes])),
+        **_statistics_to_wire("WaitSeconds", summary_stats([flush.wait_seconds for flush in flushes])),
+        **_statistics_to_wire("WriteSeconds", summary_stats([flush.write_seconds for flush in flushes])),
     }
     return cast(json_types.AggregatedWriteMetrics, wire)
 
 
-def _statistics_to_wire(suffix: str, spread: Spread) -> dict[str, float]:
+def _statistics_to_wire(suffix: str, spread: SummaryStats) -> dict[str, float]:
     return {
         f"Max{suffix}": spread.most,
         f"Mean{suffix}": spread.mean,

@@ -11,7 +11,7 @@ from api.wire.json_types import Key
 from services.operations.progress import OperationProgress, StepProgress
 from services.planning.plan import Plan as OperationPlan
 from services.planning.plan import Step
-from services.views.plans import PlanInWords
+from services.views.plans import PlanDescription
 
 __all__ = ["Operation", "Plan", "PlanStep", "operation_to_wire", "plan_step_to_wire", "plan_to_wire"]
 
@@ -79,7 +79,7 @@ class Operation(TypedDict):
     Steps: list[OperationStep]
 
 
-def plan_to_wire(plan: OperationPlan, words: PlanInWords) -> Plan:
+def plan_to_wire(plan: OperationPlan, words: PlanDescription) -> Plan:
     return {
         "Id": plan.id,
         "Title": words.title,

@@ -20,7 +20,7 @@ from services.model.records.recoveries import (
     RecoveryStep,
 )
 
-__all__ = ["blocked_to_wire", "detection_to_wire", "recovery_to_wire", "step_to_wire"]
+__all__ = ["blocked_recovery_to_wire", "detection_to_wire", "recovery_to_wire", "step_to_wire"]
 
 
 def _keys_to_wire(keys: Iterable[InstanceKey]) -> list[json_types.Key]:
@@ -94,7 +94,7 @@ def step_to_wire(step: RecoveryStep) -> json_types.TopologyRecoveryStep:
     }
 
 
-def blocked_to_wire(attempt: BlockedRecovery) -> json_types.BlockedTopologyRecovery:
+def blocked_recovery_to_wire(attempt: BlockedRecovery) -> json_types.BlockedTopologyRecovery:
     return {
         "FailedInstanceKey": key_to_wire(attempt.failed_instance_key),
         "ClusterName": attempt.cluster_name,

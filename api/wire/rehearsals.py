@@ -12,7 +12,7 @@ from api.wire.codecs import key_to_wire
 from api.wire.json_types import Key
 from api.wire.operations import PlanStep, plan_step_to_wire
 from api.wire.page.clusters import Successor
-from api.wire.page.named import named
+from api.wire.page.named import dataclass_to_wire
 from api.wire.page.states import succession_to_wire
 from services.host.times import seconds_until, utc_now
 from services.model.instance import Instance
@@ -20,13 +20,13 @@ from services.model.keys import InstanceKey
 from services.model.records.durability_record import NO_RECORD
 from services.model.topology.tree import Topology
 from services.planning.failover.loss import Loss
-from services.planning.plan import FailoverPlan, Ranked, Refusal
-from services.recovery.failover.outlook import Hindrance, Outlook
+from services.planning.plan import FailoverPlan, RankingEntry, Refusal
+from services.recovery.failover.outlook import Obstacle, Outlook
 from services.views.expected_times import expected_ms
-from services.views.rehearsal import improvements, losing, verdict
-from services.views.steps import in_brief
-from services.views.succession import succession_of
-from services.views.words import Names
+from services.views.rehearsal import describe_data_loss, describe_verdict, suggest_improvements
+from services.views.steps import step_label
+from services.views.succession import predict_failover
+from services.views.words import ShortNames
 
 __all__ = [
     "CandidateRank",
@@ -36,7 +36,7 @@ __all__ = [
     "Rehearsal",
     "cluster_outlook_to_wire",
     "loss_to_wire",
-    "lost_to_wire",
+    "lost_replicas_to_wire",
     "ranking_to_wire",
     "rehearsal_to_wire",
 ]
@@ -156,12 +156,12 @@ class ClusterOutlook(TypedDict):
     Summary: str
 
 
-def rehearsal_to_wire(outlook: Outlook, topology: Topology, names: Names) -> Rehearsal:
+def rehearsal_to_wire(outlook: Outlook, topology: Topology, names: ShortNames) -> Rehearsal:
     """Serialize a rehearsal. ``topology`` must be the snapshot that the outlook was computed from."""
     supposed = outlook.supposed
     record = supposed.master.durability if supposed.master is not None else NO_RECORD
-    short = succession_of(outlook, topology, names, utc_now())
-    requested = succession_of(replace(outlook, hindrances=()), topology, names, utc_now())
+    short = predict_failover(outlook, topology, names, utc_now())
+    requested = predict_failover(replace(outlook, hindrances=()), topology, names, utc_now())
     cluster, rehearsal = supposed.cluster, supposed.rehearsal
     decided = rehearsal.decided if rehearsal is not None else None
     plan = decided if isinstance(decided, FailoverPlan) else None
@@ -178,21 +178,21 @@ def rehearsal_to_wire(outlook: Outlook, topology: Topology, names: Names) -> Reh
         "Loss": loss_to_wire(rehearsal.loss if rehearsal is not None else None, supposed.master),
         "HeldBackBy": list(map(_hindrance_to_wire, outlook.hindrances)),
         "Candidates": ranking_to_wire(decided.ranking if decided is not None else ()),
-        "LostReplicas": lost_to_wire(plan.left_out if plan is not None else {}),
+        "LostReplicas": lost_replicas_to_wire(plan.left_out if plan is not None else {}),
         "Steps": [
             {
                 **plan_step_to_wire(step),
-                "Text": in_brief(step, names),
+                "Text": step_label(step, names),
                 "ExpectedMs": expected_ms(step, topology.instances),
             }
             for step in (rehearsal.steps if rehearsal is not None else ())
         ],
         "Notes": [*(plan.notes if plan is not None else ()), *(rehearsal.caveats if rehearsal else ())],
         "Successor": succession_to_wire(short),
-        "Headline": verdict(short),
-        "LossSentence": losing(outlook, short),
-        "OnRequest": f"{verdict(requested)} {losing(outlook, requested)}",
-        "Better": named(tuple(improvements(outlook, short, topology, names))),
+        "Headline": describe_verdict(short),
+        "LossSentence": describe_data_loss(outlook, short),
+        "OnRequest": f"{describe_verdict(requested)} {describe_data_loss(outlook, requested)}",
+        "Better": dataclass_to_wire(tuple(suggest_improvements(outlook, short, topology, names))),
         "Survival": [
             {
                 "Kind": scenario.kind,
@@ -232,7 +232,7 @@ def cluster_outlook_to_wire(outlook: Outlook) -> ClusterOutlook:
 def summary(outlook: Outlook) -> str:
     """Summarize in one line which replica would be promoted and what would be lost, or why none would be."""
     supposed, prevented_by = outlook.supposed, outlook.prevented_by
-    rehearsal, has_successor = supposed.rehearsal, outlook.successor.names_a_server
+    rehearsal, has_successor = supposed.rehearsal, outlook.successor.is_server_address
     decided = rehearsal.decided if rehearsal is not None else None
     if prevented_by:
         more = f" (and {len(prevented_by) - 1} more)" if len(prevented_by) > 1 else ""
@@ -267,7 +267,7 @@ def _describe_loss(loss: Loss | None, ago: int) -> str:
     return f"no transactions as of {ago} s ago; newer writes can be lost ({loss.unprotected})"
 
 
-def ranking_to_wire(ranking: tuple[Ranked, ...]) -> list[CandidateRank]:
+def ranking_to_wire(ranking: tuple[RankingEntry, ...]) -> list[CandidateRank]:
     return [
         {
             "Rank": rank,
@@ -279,11 +279,11 @@ def ranking_to_wire(ranking: tuple[Ranked, ...]) -> list[CandidateRank]:
     ]
 
 
-def lost_to_wire(lost: Mapping[InstanceKey, str]) -> list[LostReplica]:
+def lost_replicas_to_wire(lost: Mapping[InstanceKey, str]) -> list[LostReplica]:
     return [{"InstanceKey": key_to_wire(key), "Reason": why} for key, why in sorted(lost.items())]
 
 
-def _hindrance_to_wire(hindrance: Hindrance) -> RecoveryHindrance:
+def _hindrance_to_wire(hindrance: Obstacle) -> RecoveryHindrance:
     until = hindrance.until
     return {
         "Effect": hindrance.effect.value,
@@ -297,4 +297,4 @@ def _hindrance_to_wire(hindrance: Hindrance) -> RecoveryHindrance:
 
 def _is_master_dead(outlook: Outlook) -> bool:
     master = outlook.supposed.master
-    return master is not None and master.last_check_outcome.is_silence
+    return master is not None and master.last_check_outcome.is_connection_failure

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from services.analysis.codes import AnalysisCode, Emergency, Evidence, RecoveryKind
 from services.analysis.living_masters import LIVING_MASTER_PROBLEMS
-from services.analysis.majority import Agreement, MemberView, Opinion, judge
+from services.analysis.majority import Agreement, MemberView, Opinion, tally_votes
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.problems import PROBLEMS, Problem
 from services.analysis.report import ClusterDetails, ReplicationAnalysis, analyze
@@ -31,5 +31,5 @@ __all__ = [
     "RecoveryKind",
     "ReplicationAnalysis",
     "analyze",
-    "judge",
+    "tally_votes",
 ]

@@ -4,13 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from services.model.durability_policy import DurabilityPolicy, is_remote, is_unprotected, why_not_acknowledge
+from services.model.durability_policy import (
+    DurabilityPolicy,
+    is_remote,
+    is_unprotected,
+    why_cannot_acknowledge,
+)
 from services.model.instance import Instance
 
-__all__ = ["policy_gap", "unprotected"]
+__all__ = ["unmet_policy_warning", "unprotected_master_warning"]
 
 
-def unprotected(master: Instance) -> str:
+def unprotected_master_warning(master: Instance) -> str:
     if not is_unprotected(master):
         return ""
     return (
@@ -19,7 +24,7 @@ def unprotected(master: Instance) -> str:
     )
 
 
-def policy_gap(master: Instance, replicas: Sequence[Instance], policy: DurabilityPolicy) -> str:
+def unmet_policy_warning(master: Instance, replicas: Sequence[Instance], policy: DurabilityPolicy) -> str:
     """Explain why the durability policy is not met and how to fix it. Return "" if it is met."""
     why = _why_impossible(master, replicas, policy) or _why_pending(master, replicas, policy)
     return f"DurabilityPolicy {policy.name} is not met for {master.key}: {why}" if why else ""
@@ -30,9 +35,11 @@ def _why_impossible(master: Instance, replicas: Sequence[Instance], policy: Dura
         return "it is a Group Replication member; set the policy to unmanaged for this cluster"
     if not master.semi_sync_available:
         return "it lacks the semi-sync plugins; load the source and the replica plugin on every server"
-    eligible = [replica for replica in replicas if not why_not_acknowledge(replica, policy)]
+    eligible = [replica for replica in replicas if not why_cannot_acknowledge(replica, policy)]
     if not eligible:
-        reasons = ", ".join(f"{replica.key} {why_not_acknowledge(replica, policy)}" for replica in replicas)
+        reasons = ", ".join(
+            f"{replica.key} {why_cannot_acknowledge(replica, policy)}" for replica in replicas
+        )
         return f"no replica is eligible for semi-sync ({reasons or 'it has no replicas'}); add or fix one"
     if policy.is_cross_zone and not master.data_center:
         return "its data centre is unknown; set DataCenterPattern or DetectDataCenterQuery"
@@ -59,7 +66,7 @@ def _why_pending(master: Instance, replicas: Sequence[Instance], policy: Durabil
         )
     for replica in replicas:
         is_local = policy.is_cross_zone and not is_remote(replica, master)
-        why = "is in the master's data centre" if is_local else why_not_acknowledge(replica, policy)
+        why = "is in the master's data centre" if is_local else why_cannot_acknowledge(replica, policy)
         if why and replica.is_last_check_valid and replica.semi_sync_replica_status:
             return f"{replica.key} {why}, and acknowledges until a suitable replica replaces it"
     return ""

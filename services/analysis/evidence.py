@@ -23,7 +23,7 @@ from services.analysis.problems import Problem
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 
-__all__ = ["Verdict", "as_reason", "weigh"]
+__all__ = ["Verdict", "evaluate_evidence", "format_obstacle"]
 
 _MAX_NAMES = 5
 
@@ -35,12 +35,12 @@ class Verdict:
     obstacles: tuple[str, ...]
 
 
-def as_reason(obstacle: str) -> str:
+def format_obstacle(obstacle: str) -> str:
     """Format an obstacle to recovery as an entry in a finding's list of reasons."""
     return f"no recovery started: {obstacle}"
 
 
-def weigh(problem: Problem, facts: Facts, failed_witness: bool, is_fragment: bool) -> Verdict:
+def evaluate_evidence(problem: Problem, facts: Facts, failed_witness: bool, is_fragment: bool) -> Verdict:
     """Decide whether the problem is actionable, and list the obstacles that prevent a recovery."""
     missing = tuple(_missing_evidence(problem, facts, failed_witness))
     if is_fragment:
@@ -52,7 +52,7 @@ def weigh(problem: Problem, facts: Facts, failed_witness: bool, is_fragment: boo
         )
     calls_for_recovery = problem.recovery is not RecoveryKind.NONE
     obstacles = missing if calls_for_recovery else problem.obstacles
-    reasons = (*_observations(facts, failed_witness), *map(as_reason, obstacles))
+    reasons = (*_observations(facts, failed_witness), *map(format_obstacle, obstacles))
     return Verdict(calls_for_recovery and not missing, reasons, obstacles)
 
 
@@ -74,7 +74,7 @@ def _missing_death_evidence(facts: Facts) -> Iterator[str]:
     outcome = facts.instance.last_check_outcome
     if facts.answers_with_error:
         yield "the server is reachable"
-    elif not outcome.is_silence:
+    elif not outcome.is_connection_failure:
         yield f"no refused or timed-out connection was seen (last check: {outcome.value})"
 
 

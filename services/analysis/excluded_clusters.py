@@ -5,12 +5,12 @@ from __future__ import annotations
 from services.analysis.policy import AnalysisPolicy
 from services.model.topology.tree import Topology
 
-__all__ = ["uncovered"]
+__all__ = ["excluded_clusters_warning"]
 
 _MAX_NAMES = 5
 
 
-def uncovered(topology: Topology, policy: AnalysisPolicy) -> str:
+def excluded_clusters_warning(topology: Topology, policy: AnalysisPolicy) -> str:
     """Return one warning for all such clusters, or "". Masters without replicas cannot fail over anyway."""
     names = [
         cluster.alias or cluster.name

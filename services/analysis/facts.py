@@ -17,7 +17,7 @@ from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.network_errors import NETWORK_ERRNOS
 from services.model.versions import Version
 
-__all__ = ["Facts", "has_just_started", "observe", "receiver_in_network_error"]
+__all__ = ["Facts", "collect_facts", "has_just_started", "receiver_in_network_error"]
 
 _REJECTION_ERRNOS = frozenset(
     {
@@ -93,11 +93,11 @@ class Facts:
     recover_non_writeable_master: bool
 
     @property
-    def is_lost_master(self) -> bool:
+    def is_unreachable_master(self) -> bool:
         return self.is_master and not self.is_valid
 
     @property
-    def is_seen_master(self) -> bool:
+    def is_reachable_master(self) -> bool:
         return self.is_master and self.is_valid
 
     @property
@@ -110,19 +110,19 @@ class Facts:
         return is_top and self.instance.read_only and all(peer.read_only for peer in others)
 
     @property
-    def is_lost_co_master(self) -> bool:
+    def is_unreachable_co_master(self) -> bool:
         return self.is_co_master and not self.is_valid
 
     @property
-    def is_seen_co_master(self) -> bool:
+    def is_reachable_co_master(self) -> bool:
         return self.is_co_master and self.is_valid
 
     @property
-    def is_lost_intermediate(self) -> bool:
+    def is_unreachable_intermediate(self) -> bool:
         return not self.is_master and not self.is_valid
 
     @property
-    def is_seen_intermediate(self) -> bool:
+    def is_reachable_intermediate(self) -> bool:
         return not self.is_master and self.is_valid
 
     @property
@@ -135,20 +135,20 @@ class Facts:
         return 0 < self.count_valid < self.count_replicas
 
     @property
-    def some_replicate(self) -> bool:
+    def any_replicating(self) -> bool:
         return self.count_replicating > 0 and not self.is_refuted
 
     @property
-    def none_replicates(self) -> bool:
+    def none_replicating(self) -> bool:
         return self.count_replicating == 0 or self.is_refuted
 
     @property
-    def all_lag(self) -> bool:
+    def all_lagging(self) -> bool:
         """Whether all replicas lag, and at least one of them is not a delayed replica."""
         return self.count_lagging == self.count_replicas and self.count_delayed < self.count_replicas
 
 
-def observe(
+def collect_facts(
     instance: Instance,
     replicas: tuple[Instance, ...],
     policy: AnalysisPolicy,
@@ -168,9 +168,9 @@ def observe(
         is_group_member=instance.is_group_member,
         is_binlog_server=instance.is_binlog_server,
         is_valid=instance.is_last_check_valid,
-        answers_with_error=outcome.is_answer and outcome is not CheckOutcome.OK,
+        answers_with_error=outcome.has_replied and outcome is not CheckOutcome.OK,
         is_failing_to_connect=_is_failing_to_connect(instance),
-        is_refuted=failed_witness and outcome.is_silence,
+        is_refuted=failed_witness and outcome.is_connection_failure,
         is_stale=instance.binlog_coordinates_stale_seconds > policy.locked_semi_sync_seconds,
         stuck=wait if wait is not None and wait.seconds >= policy.stuck_commit_seconds else None,
         has_just_started=has_just_started(instance),
@@ -216,7 +216,7 @@ def _is_master(instance: Instance) -> bool:
     """Return whether the server has no source and is not a Group Replication secondary."""
     belongs_to_group = bool(instance.replication_group_name)
     may_be = not belongs_to_group or instance.replication_group_member_role == "PRIMARY"
-    return may_be and not instance.master_key.names_a_server
+    return may_be and not instance.master_key.is_server_address
 
 
 def _is_replicating(replica: Instance) -> bool:

@@ -3,25 +3,30 @@
 from __future__ import annotations
 
 from services.analysis.codes import AnalysisCode
-from services.analysis.durability_warnings import policy_gap, unprotected
+from services.analysis.durability_warnings import unmet_policy_warning, unprotected_master_warning
 from services.analysis.facts import Facts
-from services.analysis.outages import read_only_ring, unfinished_promotion
+from services.analysis.outages import read_only_ring_warning, unfinished_promotion_warning
 from services.analysis.policy import AnalysisPolicy
-from services.analysis.restored_masters import lost_data_gap
-from services.analysis.semi_sync import blocked_applier, blocked_commits, semi_sync_gap
-from services.analysis.stranded_servers import detached_members, lost_replica, master_of, replicas_first
+from services.analysis.restored_masters import lost_data_warning
+from services.analysis.semi_sync import blocked_applier_warning, blocked_commits_warning, semi_sync_gap
+from services.analysis.stranded_servers import (
+    detached_members_warning,
+    lost_replica_warning,
+    master_of,
+    rebuild_prerequisite,
+)
 from services.analysis.structure import lacks_gtid
-from services.model.durability_policy import UNMANAGED, awaits_reopening
+from services.model.durability_policy import UNMANAGED, is_pending_writable
 from services.model.instance import Instance
-from services.model.rejoin_state import rebuild_advice, way_back
+from services.model.rejoin_state import rebuild_advice, rejoin_advice
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import Topology
-from services.planning.lost_data import is_second_writer, lost_data
+from services.planning.lost_data import describe_data_loss, is_second_writer
 
-__all__ = ["gaps_of", "second_writers"]
+__all__ = ["collect_warnings", "second_writer_warning"]
 
 
-def gaps_of(facts: Facts, topology: Topology, policy: AnalysisPolicy) -> dict[AnalysisCode, str]:
+def collect_warnings(facts: Facts, topology: Topology, policy: AnalysisPolicy) -> dict[AnalysisCode, str]:
     instance, cluster, is_live = facts.instance, topology.cluster_of(facts.instance.key), topology.is_live
     # A deposed master is excluded, because its commits must stay blocked.
     is_master = (
@@ -39,20 +44,22 @@ def gaps_of(facts: Facts, topology: Topology, policy: AnalysisPolicy) -> dict[An
         AnalysisCode.WRITABLE_REPLICA: _writable_replica_warning(instance, topology, policy),
         AnalysisCode.DEPOSED_MASTER: deposed,
         AnalysisCode.LOST_REPLICA: (
-            unfinished_promotion(instance, topology) or lost_replica(instance, topology)
+            unfinished_promotion_warning(instance, topology) or lost_replica_warning(instance, topology)
         )
         if is_live and not deposed
         else "",
-        AnalysisCode.COMMITS_BLOCKED: blocked_commits(facts) if is_master else "",
-        AnalysisCode.UNPROTECTED_MASTER: unprotected(instance) if is_managed else "",
-        AnalysisCode.DURABILITY_POLICY_NOT_MET: policy_gap(instance, facts.replicas, durability)
+        AnalysisCode.COMMITS_BLOCKED: blocked_commits_warning(facts) if is_master else "",
+        AnalysisCode.UNPROTECTED_MASTER: unprotected_master_warning(instance) if is_managed else "",
+        AnalysisCode.DURABILITY_POLICY_NOT_MET: unmet_policy_warning(instance, facts.replicas, durability)
         if is_managed
         else "",
-        AnalysisCode.DETACHED_MEMBER: detached_members(facts, topology, durability) if is_master else "",
-        AnalysisCode.NO_WRITEABLE_MASTER: read_only_ring(instance, topology) if is_master else "",
-        AnalysisCode.SECOND_WRITER: second_writers(instance, topology) if is_master else "",
-        AnalysisCode.MASTER_LOST_DATA: lost_data_gap(facts) if is_master else "",
-        AnalysisCode.APPLIER_BLOCKED: blocked_applier(facts) if is_live and not is_master else "",
+        AnalysisCode.DETACHED_MEMBER: detached_members_warning(facts, topology, durability)
+        if is_master
+        else "",
+        AnalysisCode.NO_WRITEABLE_MASTER: read_only_ring_warning(instance, topology) if is_master else "",
+        AnalysisCode.SECOND_WRITER: second_writer_warning(instance, topology) if is_master else "",
+        AnalysisCode.MASTER_LOST_DATA: lost_data_warning(facts) if is_master else "",
+        AnalysisCode.APPLIER_BLOCKED: blocked_applier_warning(facts) if is_live and not is_master else "",
         AnalysisCode.EVENTS_ON_REPLICA: "" if is_master else _events_warning(instance),
     }
     return {code: text for code, text in messages.items() if text}
@@ -129,14 +136,16 @@ def _deposed_master_warning(instance: Instance, topology: Topology, policy: Anal
     cluster = topology.cluster_of(master.key)
     if not is_needed and not (cluster and policy.reports_deposed(cluster.name, cluster.alias)):
         return ""
-    is_in_doubt = master.read_only and (not awaits_reopening(master) or lost_data(master, ()))
+    is_in_doubt = master.read_only and (not is_pending_writable(master) or describe_data_loss(master, ()))
     if is_in_doubt and instance.downtime_reason != REBUILDING:
         return f"{instance.key} is deposed, and can rejoin once its cluster has a writable master"
     rebuild = rebuild_advice(instance)
-    return way_back(instance, master).replace(rebuild, rebuild + replicas_first(instance, master, topology))
+    return rejoin_advice(instance, master).replace(
+        rebuild, rebuild + rebuild_prerequisite(instance, master, topology)
+    )
 
 
-def second_writers(master: Instance, topology: Topology) -> str:
+def second_writer_warning(master: Instance, topology: Topology) -> str:
     """Warn about members that accept writes alongside a master that was made writable in their absence."""
     if master.read_only:
         return ""

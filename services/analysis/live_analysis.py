@@ -14,7 +14,7 @@ from typing import Any
 from services.analysis.codes import RecoveryKind
 from services.analysis.facts import has_just_started, receiver_in_network_error
 from services.analysis.policy import AnalysisPolicy
-from services.analysis.report import ReplicationAnalysis, analyze_instances, in_order
+from services.analysis.report import ReplicationAnalysis, analyze_instances, sort_findings
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.poll_reports import MOVING_FIELDS
@@ -102,7 +102,10 @@ class LiveAnalysis:
     def all(self) -> tuple[ReplicationAnalysis, ...]:
         """All findings, sorted with masters first, then cluster roots, then by number of replicas."""
         if self._all[0] != self.clusters.number:
-            self._all = self.clusters.number, in_order(f for group in self._findings.values() for f in group)
+            self._all = (
+                self.clusters.number,
+                sort_findings(f for group in self._findings.values() for f in group),
+            )
         return self._all[1]
 
     def update(

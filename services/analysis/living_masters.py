@@ -15,9 +15,9 @@ from services.analysis.problems import Problem
 from services.model.commit_wait import WaitCause
 from services.model.instance import ThreadState
 from services.model.network_errors import NETWORK_ERRNOS
-from services.model.plurals import many
+from services.model.plurals import pluralize
 
-__all__ = ["LIVING_MASTER_PROBLEMS", "more_exact"]
+__all__ = ["LIVING_MASTER_PROBLEMS", "refine_problem"]
 
 _Code = AnalysisCode
 _TOO_MANY_CONNECTIONS = 1040  # 1203 and 1226 are per-account limits; other accounts can still connect
@@ -61,7 +61,7 @@ def _refuses_connections(f: Facts) -> bool:
 def _is_cut_off(f: Facts) -> bool:
     """Return whether no replica can reach the master. Right after a restart, their errors are outdated."""
     return (
-        f.is_seen_master
+        f.is_reachable_master
         and not f.has_just_started
         and f.count_replicas > 0
         and all(
@@ -74,7 +74,7 @@ def _is_cut_off(f: Facts) -> bool:
 
 
 def _waiters_text(f: Facts) -> str:
-    return "" if f.stuck is None else many(f.stuck.sessions, "connection waits", "connections wait")
+    return "" if f.stuck is None else pluralize(f.stuck.sessions, "connection waits", "connections wait")
 
 
 _STUCK = Problem(
@@ -147,7 +147,7 @@ _RULES = (
 LIVING_MASTER_PROBLEMS = tuple(rule.problem for rule in _RULES)
 
 
-def more_exact(found: Problem, facts: Facts) -> Problem:
+def refine_problem(found: Problem, facts: Facts) -> Problem:
     """Return a more specific problem than ``found`` if one of these rules matches, otherwise ``found``."""
     for rule in _RULES:
         if found.code in rule.instead_of and rule.problem.condition(facts):

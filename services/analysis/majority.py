@@ -18,7 +18,7 @@ from enum import Enum
 
 from services.model.instance import CheckOutcome
 
-__all__ = ["Agreement", "MemberView", "Opinion", "judge"]
+__all__ = ["Agreement", "MemberView", "Opinion", "tally_votes"]
 
 
 class Opinion(Enum):
@@ -43,9 +43,9 @@ class MemberView:
 
     @property
     def opinion(self) -> Opinion:
-        if self.outcome.is_answer:
+        if self.outcome.has_replied:
             return Opinion.ALIVE
-        if not self.outcome.is_silence:
+        if not self.outcome.is_connection_failure:
             return Opinion.UNKNOWN
         return Opinion.BLIND if self.dialled and not self.reached else Opinion.DEAD
 
@@ -60,7 +60,7 @@ class Agreement:
     """One line per member with its observation and the time."""
 
 
-def judge(members: Collection[str], views: Mapping[str, MemberView]) -> Agreement:
+def tally_votes(members: Collection[str], views: Mapping[str, MemberView]) -> Agreement:
     """Count the votes. ``views`` maps members to their replies; keys that are not members are ignored."""
     voters = sorted(set(members))
     answered = {member: views[member] for member in voters if member in views}
@@ -83,6 +83,6 @@ def _describe_view(view: MemberView | None) -> str:
 
 def _replica_clause(view: MemberView) -> str:
     """Say whether the member reached any replica. The check stops at the first, so no count is given."""
-    if not view.dialled or view.outcome.is_answer:
+    if not view.dialled or view.outcome.has_replied:
         return ""
     return "; it can reach replicas" if view.reached else f"; it reached none of {view.dialled} replicas"

@@ -3,43 +3,48 @@
 from __future__ import annotations
 
 from services.analysis.facts import Facts
-from services.analysis.restored_masters import gate_of, is_above_recorded_master
-from services.analysis.stranded_servers import broken_replicas
-from services.model.durability_policy import awaits_reopening
+from services.analysis.restored_masters import check_write_gate, is_upstream_of_recorded_master
+from services.analysis.stranded_servers import broken_replicas_advice
+from services.model.durability_policy import is_pending_writable
 from services.model.instance import Instance, ThreadState
 from services.model.records.cluster_record import Role
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import LOST_IN_RECOVERY, Topology
-from services.planning.write_gate import Claim
+from services.planning.write_gate import WriteReason
 
-__all__ = ["read_only_ring", "unfinished_promotion", "way_out"]
+__all__ = ["outage_advice", "read_only_ring_warning", "unfinished_promotion_warning"]
 
 
-def way_out(facts: Facts, topology: Topology) -> str:
+def outage_advice(facts: Facts, topology: Topology) -> str:
     """Advise on a master whose finding is not actionable. Return "" if it may still be accepting writes."""
     master = facts.instance
     if master.is_downtimed and master.downtime_reason == REBUILDING:
         return ""  # its data is incomplete
     is_lost = master.is_downtimed and master.downtime_reason == LOST_IN_RECOVERY
-    is_lost = is_lost and not is_above_recorded_master(master, topology)
+    is_lost = is_lost and not is_upstream_of_recorded_master(master, topology)
     if facts.is_valid and facts.is_read_only_master and not is_lost and not master.master_key.is_detached:
         return _read_only_advice(master, topology)
     if facts.is_valid:
-        return broken_replicas(facts, topology)
-    if master.last_check_outcome.is_answer or master.maintenance or master.in_group or not facts.count_valid:
+        return broken_replicas_advice(facts, topology)
+    if (
+        master.last_check_outcome.has_replied
+        or master.maintenance
+        or master.in_group
+        or not facts.count_valid
+    ):
         return ""
     is_connected = any(
         r.is_last_check_valid and r.receiver_state is ThreadState.RUNNING for r in facts.replicas
     )
-    if is_connected and not master.last_check_outcome.is_unanswered:
+    if is_connected and not master.last_check_outcome.is_timeout:
         return ""  # every crash looks like this for the first few milliseconds
     return f"if it is really down, run `orchestray -c force-master-failover -i {master.key}`"
 
 
 def _read_only_advice(master: Instance, topology: Topology) -> str:
-    if refusal := gate_of(Claim.REQUEST, master, topology).refusal:
+    if refusal := check_write_gate(WriteReason.REQUEST, master, topology).refusal:
         return f"{master.key} stays read-only: {refusal}"
-    if awaits_reopening(master):
+    if is_pending_writable(master):
         why = "is waiting for a replica" if master.durability.is_held else "started read-only"
         return f"{master.key} {why}: DurabilityPolicy makes it writable once that is safe"
     return (
@@ -48,7 +53,7 @@ def _read_only_advice(master: Instance, topology: Topology) -> str:
     )
 
 
-def unfinished_promotion(server: Instance, topology: Topology) -> str:
+def unfinished_promotion_warning(server: Instance, topology: Topology) -> str:
     """Warn about a recorded master that has a replication channel to the server that it replaced."""
     record = server.membership
     if record.master != server.key or not server.is_replica or not server.is_last_check_valid:
@@ -74,7 +79,7 @@ def unfinished_promotion(server: Instance, topology: Topology) -> str:
     )
 
 
-def read_only_ring(master: Instance, topology: Topology) -> str:
+def read_only_ring_warning(master: Instance, topology: Topology) -> str:
     """Warn about a read-only master that replicates from an indirect replica, as after a partial restore."""
     source = topology.instances.get(master.master_key)
     is_ring = source is not None and source.cluster_name == master.cluster_name and not master.is_co_master

@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 from services.analysis.codes import AnalysisCode, Emergency, Evidence, RecoveryKind
 from services.analysis.facts import Facts
 
-__all__ = ["NO_PROBLEM", "PROBLEMS", "Problem", "as_disputed", "problem_of"]
+__all__ = ["NO_PROBLEM", "PROBLEMS", "Problem", "as_disputed", "match_problem"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,7 @@ def _too_few_semi_sync_clients(f: Facts) -> bool:
         f.is_master
         and i.semi_sync_master_enabled
         and i.semi_sync_master_status
-        and 0 < i.awaited_acknowledgements > i.semi_sync_master_clients
+        and 0 < i.required_ack_count > i.semi_sync_master_clients
     )
 
 
@@ -63,13 +63,13 @@ def _too_many_semi_sync_clients(f: Facts) -> bool:
         and f.is_master
         and i.semi_sync_master_enabled
         and i.semi_sync_master_status
-        and 0 < i.awaited_acknowledgements < i.semi_sync_master_clients
+        and 0 < i.required_ack_count < i.semi_sync_master_clients
     )
 
 
 _UNREACHABLE_MASTER = Problem(
     _Code.UNREACHABLE_MASTER,
-    lambda f: f.is_lost_master and not f.instance.last_check_partial_success and f.some_replicate,
+    lambda f: f.is_unreachable_master and not f.instance.last_check_partial_success and f.any_replicating,
     "The master cannot be checked, but it has replicas that are still replicating",
     emergency=Emergency.REREAD_MASTER_AND_REPLICAS,
     is_detected=True,
@@ -78,13 +78,13 @@ _UNREACHABLE_MASTER = Problem(
 _MASTER_PROBLEMS = (
     Problem(
         _Code.DEAD_MASTER_WITHOUT_REPLICAS,
-        lambda f: f.is_lost_master and f.count_replicas == 0,
+        lambda f: f.is_unreachable_master and f.count_replicas == 0,
         "The master cannot be reached and has no replica",
         is_doubted=True,
     ),
     Problem(
         _Code.DEAD_MASTER,
-        lambda f: f.is_lost_master and f.all_valid and f.none_replicates,
+        lambda f: f.is_unreachable_master and f.all_valid and f.none_replicating,
         "The master cannot be reached and none of its replicas is replicating",
         is_detected=True,
         recovery=RecoveryKind.DEAD_MASTER,
@@ -93,7 +93,7 @@ _MASTER_PROBLEMS = (
     ),
     Problem(
         _Code.DEAD_MASTER_AND_REPLICAS,
-        lambda f: f.is_lost_master and f.count_replicas > 0 and f.count_valid == 0,
+        lambda f: f.is_unreachable_master and f.count_replicas > 0 and f.count_valid == 0,
         "Neither the master nor any of its replicas can be reached",
         emergency=Emergency.REREAD_SOURCE,
         is_detected=True,
@@ -102,7 +102,7 @@ _MASTER_PROBLEMS = (
     ),
     Problem(
         _Code.DEAD_MASTER_AND_SOME_REPLICAS,
-        lambda f: f.is_lost_master and f.some_valid and f.none_replicates,
+        lambda f: f.is_unreachable_master and f.some_valid and f.none_replicating,
         "The master and some of its replicas cannot be reached; none of the others is replicating",
         is_detected=True,
         recovery=RecoveryKind.DEAD_MASTER,
@@ -111,7 +111,7 @@ _MASTER_PROBLEMS = (
     ),
     Problem(
         _Code.UNREACHABLE_MASTER_WITH_LAGGING_REPLICAS,
-        lambda f: f.is_lost_master and f.all_lag and f.some_replicate,
+        lambda f: f.is_unreachable_master and f.all_lagging and f.any_replicating,
         "The master cannot be checked and all its replicas lag",
         emergency=Emergency.RESTART_RECEIVERS,
         is_detected=True,
@@ -121,10 +121,10 @@ _MASTER_PROBLEMS = (
     Problem(
         _Code.UNREACHABLE_MASTER,
         lambda f: (
-            f.is_lost_master
+            f.is_unreachable_master
             and f.instance.last_check_partial_success
             and f.count_failing > 0
-            and f.some_replicate
+            and f.any_replicating
         ),
         "The master responds only partly, and some of its replicas cannot connect to it",
         emergency=Emergency.REREAD_MASTER_AND_REPLICAS,
@@ -153,7 +153,10 @@ _MASTER_PROBLEMS = (
     Problem(
         _Code.NO_WRITEABLE_MASTER,
         lambda f: (
-            f.recover_non_writeable_master and f.is_seen_master and f.instance.read_only and f.some_replicate
+            f.recover_non_writeable_master
+            and f.is_reachable_master
+            and f.instance.read_only
+            and f.any_replicating
         ),
         "The master has replicas and is read-only",
         is_detected=True,
@@ -161,18 +164,20 @@ _MASTER_PROBLEMS = (
     ),
     Problem(
         _Code.MASTER_SINGLE_REPLICA_NOT_REPLICATING,
-        lambda f: f.is_seen_master and f.count_replicas == 1 and f.count_valid == 1 and f.none_replicates,
+        lambda f: (
+            f.is_reachable_master and f.count_replicas == 1 and f.count_valid == 1 and f.none_replicating
+        ),
         "The only replica of the master is not replicating",
     ),
     Problem(
         _Code.MASTER_SINGLE_REPLICA_DEAD,
-        lambda f: f.is_seen_master and f.count_replicas == 1 and f.count_valid == 0,
+        lambda f: f.is_reachable_master and f.count_replicas == 1 and f.count_valid == 0,
         "The only replica of the master cannot be reached",
         is_skipped_with_replicas=True,
     ),
     Problem(
         _Code.ALL_MASTER_REPLICAS_NOT_REPLICATING,
-        lambda f: f.is_seen_master and f.count_replicas > 1 and f.all_valid and f.none_replicates,
+        lambda f: f.is_reachable_master and f.count_replicas > 1 and f.all_valid and f.none_replicating,
         "The master can be reached, but none of its replicas is replicating",
         emergency=Emergency.REREAD_MASTER,
         is_detected=True,
@@ -180,7 +185,7 @@ _MASTER_PROBLEMS = (
     ),
     Problem(
         _Code.ALL_MASTER_REPLICAS_NOT_REPLICATING_OR_DEAD,
-        lambda f: f.is_seen_master and f.count_replicas > 1 and f.some_valid and f.none_replicates,
+        lambda f: f.is_reachable_master and f.count_replicas > 1 and f.some_valid and f.none_replicating,
         "The master can be reached, but its replicas are unreachable or not replicating",
         emergency=Emergency.REREAD_MASTER,
         is_detected=True,
@@ -190,14 +195,14 @@ _MASTER_PROBLEMS = (
 
 _UNREACHABLE_CO_MASTER = Problem(
     _Code.UNREACHABLE_CO_MASTER,
-    lambda f: f.is_lost_co_master and not f.instance.last_check_partial_success and f.some_replicate,
+    lambda f: f.is_unreachable_co_master and not f.instance.last_check_partial_success and f.any_replicating,
     "The co-master cannot be checked, but it has replicas that are still replicating",
 )
 
 _CO_MASTER_PROBLEMS = (
     Problem(
         _Code.DEAD_CO_MASTER,
-        lambda f: f.is_lost_co_master and f.count_replicas > 0 and f.all_valid and f.none_replicates,
+        lambda f: f.is_unreachable_co_master and f.count_replicas > 0 and f.all_valid and f.none_replicating,
         "The co-master cannot be reached and none of its replicas is replicating",
         is_detected=True,
         recovery=RecoveryKind.DEAD_CO_MASTER,
@@ -206,7 +211,7 @@ _CO_MASTER_PROBLEMS = (
     ),
     Problem(
         _Code.DEAD_CO_MASTER_AND_SOME_REPLICAS,
-        lambda f: f.is_lost_co_master and f.some_valid and f.none_replicates,
+        lambda f: f.is_unreachable_co_master and f.some_valid and f.none_replicating,
         "The co-master and some of its replicas cannot be reached; none of the others is replicating",
         is_detected=True,
         recovery=RecoveryKind.DEAD_CO_MASTER,
@@ -216,7 +221,7 @@ _CO_MASTER_PROBLEMS = (
     _UNREACHABLE_CO_MASTER,
     Problem(
         _Code.ALL_CO_MASTER_REPLICAS_NOT_REPLICATING,
-        lambda f: f.is_seen_co_master and f.count_replicas > 0 and f.none_replicates,
+        lambda f: f.is_reachable_co_master and f.count_replicas > 0 and f.none_replicating,
         "The co-master can be reached, but none of its replicas is replicating",
         is_skipped_with_replicas=True,
     ),
@@ -224,7 +229,9 @@ _CO_MASTER_PROBLEMS = (
 
 _UNREACHABLE_INTERMEDIATE_MASTER = Problem(
     _Code.UNREACHABLE_INTERMEDIATE_MASTER,
-    lambda f: f.is_lost_intermediate and not f.instance.last_check_partial_success and f.some_replicate,
+    lambda f: (
+        f.is_unreachable_intermediate and not f.instance.last_check_partial_success and f.any_replicating
+    ),
     "The intermediate master cannot be checked, but it has replicas that are still replicating",
 )
 
@@ -232,11 +239,11 @@ _INTERMEDIATE_MASTER_PROBLEMS = (
     Problem(
         _Code.DEAD_INTERMEDIATE_MASTER_WITH_SINGLE_REPLICA_FAILING_TO_CONNECT,
         lambda f: (
-            f.is_lost_intermediate
+            f.is_unreachable_intermediate
             and f.count_replicas == 1
             and f.count_valid == 1
             and f.count_failing == 1
-            and f.none_replicates
+            and f.none_replicating
         ),
         "The intermediate master cannot be reached, and its only replica cannot connect to it",
         is_detected=True,
@@ -248,7 +255,10 @@ _INTERMEDIATE_MASTER_PROBLEMS = (
     Problem(
         _Code.DEAD_INTERMEDIATE_MASTER_WITH_SINGLE_REPLICA,
         lambda f: (
-            f.is_lost_intermediate and f.count_replicas == 1 and f.count_valid == 1 and f.none_replicates
+            f.is_unreachable_intermediate
+            and f.count_replicas == 1
+            and f.count_valid == 1
+            and f.none_replicating
         ),
         "The intermediate master cannot be reached, and its only replica is not replicating",
         is_doubted=True,
@@ -256,7 +266,9 @@ _INTERMEDIATE_MASTER_PROBLEMS = (
     ),
     Problem(
         _Code.DEAD_INTERMEDIATE_MASTER,
-        lambda f: f.is_lost_intermediate and f.count_replicas > 1 and f.all_valid and f.none_replicates,
+        lambda f: (
+            f.is_unreachable_intermediate and f.count_replicas > 1 and f.all_valid and f.none_replicating
+        ),
         "The intermediate master cannot be reached and none of its replicas is replicating",
         is_detected=True,
         recovery=RecoveryKind.DEAD_INTERMEDIATE_MASTER,
@@ -265,7 +277,7 @@ _INTERMEDIATE_MASTER_PROBLEMS = (
     ),
     Problem(
         _Code.DEAD_INTERMEDIATE_MASTER_AND_SOME_REPLICAS,
-        lambda f: f.is_lost_intermediate and f.some_valid and f.none_replicates,
+        lambda f: f.is_unreachable_intermediate and f.some_valid and f.none_replicating,
         "The intermediate master and some of its replicas cannot be reached; no other is replicating",
         is_detected=True,
         recovery=RecoveryKind.DEAD_INTERMEDIATE_MASTER,
@@ -275,7 +287,7 @@ _INTERMEDIATE_MASTER_PROBLEMS = (
     ),
     Problem(
         _Code.DEAD_INTERMEDIATE_MASTER_AND_REPLICAS,
-        lambda f: f.is_lost_intermediate and f.count_replicas > 0 and f.count_valid == 0,
+        lambda f: f.is_unreachable_intermediate and f.count_replicas > 0 and f.count_valid == 0,
         "Neither the intermediate master nor any of its replicas can be reached",
         is_detected=True,
         is_doubted=True,
@@ -283,7 +295,7 @@ _INTERMEDIATE_MASTER_PROBLEMS = (
     ),
     Problem(
         _Code.UNREACHABLE_INTERMEDIATE_MASTER_WITH_LAGGING_REPLICAS,
-        lambda f: f.is_lost_intermediate and f.all_lag and f.some_replicate,
+        lambda f: f.is_unreachable_intermediate and f.all_lagging and f.any_replicating,
         "The intermediate master cannot be checked and all its replicas lag",
         emergency=Emergency.RESTART_RECEIVERS,
         is_detected=True,
@@ -293,9 +305,9 @@ _INTERMEDIATE_MASTER_PROBLEMS = (
     Problem(
         _Code.ALL_INTERMEDIATE_MASTER_REPLICAS_FAILING_TO_CONNECT_OR_DEAD,
         lambda f: (
-            f.is_seen_intermediate
+            f.is_reachable_intermediate
             and f.count_replicas > 1
-            and f.none_replicates
+            and f.none_replicating
             and f.count_failing > 0
             and f.count_failing == f.count_valid
         ),
@@ -307,7 +319,9 @@ _INTERMEDIATE_MASTER_PROBLEMS = (
     ),
     Problem(
         _Code.ALL_INTERMEDIATE_MASTER_REPLICAS_NOT_REPLICATING,
-        lambda f: f.is_seen_intermediate and f.count_replicas > 0 and f.count_valid > 0 and f.none_replicates,
+        lambda f: (
+            f.is_reachable_intermediate and f.count_replicas > 0 and f.count_valid > 0 and f.none_replicating
+        ),
         "The intermediate master can be reached, but none of its replicas is replicating",
         is_skipped_with_replicas=True,
     ),
@@ -330,7 +344,7 @@ _REPLICA_PROBLEMS = (
 _GROUP_PROBLEMS = (
     Problem(
         _Code.DEAD_REPLICATION_GROUP_MEMBER_WITH_REPLICAS,
-        lambda f: not f.is_valid and f.count_replicas > 0 and f.none_replicates,
+        lambda f: not f.is_valid and f.count_replicas > 0 and f.none_replicating,
         "The group member cannot be reached and none of its replicas is replicating",
         is_detected=True,
         recovery=RecoveryKind.DEAD_GROUP_MEMBER,
@@ -342,7 +356,7 @@ PROBLEMS = (*_MASTER_PROBLEMS, *_CO_MASTER_PROBLEMS, *_INTERMEDIATE_MASTER_PROBL
 """The problems of servers outside Group Replication, in the order of evaluation."""
 
 
-def problem_of(facts: Facts) -> Problem:
+def match_problem(facts: Facts) -> Problem:
     """Return the first row that matches the facts, or `NO_PROBLEM`."""
     rows = _GROUP_PROBLEMS if facts.is_group_member else PROBLEMS
     problem = next((row for row in rows if row.condition(facts)), NO_PROBLEM)

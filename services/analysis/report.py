@@ -7,13 +7,13 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timezone
 
 from services.analysis.codes import AnalysisCode, Emergency, RecoveryKind
-from services.analysis.evidence import as_reason, weigh
-from services.analysis.facts import Facts, observe
-from services.analysis.gaps import gaps_of
-from services.analysis.living_masters import more_exact
-from services.analysis.outages import way_out
+from services.analysis.evidence import evaluate_evidence, format_obstacle
+from services.analysis.facts import Facts, collect_facts
+from services.analysis.gaps import collect_warnings
+from services.analysis.living_masters import refine_problem
+from services.analysis.outages import outage_advice
 from services.analysis.policy import AnalysisPolicy
-from services.analysis.problems import NO_PROBLEM, Problem, as_disputed, problem_of
+from services.analysis.problems import NO_PROBLEM, Problem, as_disputed, match_problem
 from services.analysis.restored_masters import with_write_gate
 from services.analysis.severity import Severity, severity_of
 from services.analysis.structure import advice_for, structure_problems_of
@@ -21,9 +21,9 @@ from services.model.coordinates import BinlogCoordinates
 from services.model.fast_pickle import fast_pickle
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
-from services.model.records.cluster_record import Writes
+from services.model.records.cluster_record import WriteState
 from services.model.topology.aliases import REBUILDING
-from services.model.topology.ancestry import is_unread
+from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Topology
 
 __all__ = [
@@ -31,8 +31,8 @@ __all__ = [
     "ReplicationAnalysis",
     "analyze",
     "analyze_instances",
-    "in_order",
     "seconds_after_downtime",
+    "sort_findings",
 ]
 
 _SEMI_SYNC_CODES = (
@@ -139,9 +139,9 @@ class ReplicationAnalysis:
     advice: tuple[tuple[AnalysisCode, str], ...] = ()
     """The cause and the fix of each structure warning."""
 
-    def held_back_by(self, obstacle: str) -> ReplicationAnalysis:
+    def with_obstacle(self, obstacle: str) -> ReplicationAnalysis:
         return replace(
-            self, reasons=(*self.reasons, as_reason(obstacle)), obstacles=(*self.obstacles, obstacle)
+            self, reasons=(*self.reasons, format_obstacle(obstacle)), obstacles=(*self.obstacles, obstacle)
         )
 
     @property
@@ -167,7 +167,7 @@ def analyze(
     ``include_no_problem`` also lists servers without a finding, except those that
     ``ReduceReplicationAnalysisCount`` omits.
     """
-    return in_order(
+    return sort_findings(
         analyze_instances(
             topology.instances.values(),
             topology,
@@ -179,7 +179,7 @@ def analyze(
     )
 
 
-def in_order(findings: Iterable[ReplicationAnalysis]) -> tuple[ReplicationAnalysis, ...]:
+def sort_findings(findings: Iterable[ReplicationAnalysis]) -> tuple[ReplicationAnalysis, ...]:
     return tuple(sorted(findings, key=_sort_key))
 
 
@@ -200,11 +200,11 @@ def analyze_instances(
             replica for replica in topology.replicas_of(instance.key) if not _is_unpolled(replica, topology)
         )
         failed_witness = instance.key in failed_witnesses
-        facts = observe(instance, replicas, policy, failed_witness=failed_witness)
-        gaps = gaps_of(facts, topology, policy)
+        facts = collect_facts(instance, replicas, policy, failed_witness=failed_witness)
+        gaps = collect_warnings(facts, topology, policy)
         if policy.reduce_analysis_count and not gaps and _can_skip_analysis(facts):
             continue
-        problem, structure = more_exact(problem_of(facts), facts), structure_problems_of(facts)
+        problem, structure = refine_problem(match_problem(facts), facts), structure_problems_of(facts)
         problem = with_write_gate(problem, facts, topology)
         if instance.is_downtimed and instance.downtime_reason == REBUILDING and not replicas:
             # During the copy, the server has no source and restarts, so it looks like a failed master.
@@ -231,13 +231,13 @@ def _is_unpolled(instance: Instance, topology: Topology) -> bool:
     """Return whether no check has completed yet, or none ever succeeded and the server has no replicas."""
     if not topology.is_live:
         return False
-    is_only_a_name = is_unread(instance) and not topology.replicas_of(instance.key)
+    is_only_a_name = was_never_polled(instance) and not topology.replicas_of(instance.key)
     return is_only_a_name or instance.last_check_outcome is CheckOutcome.UNKNOWN
 
 
 def _can_skip_analysis(facts: Facts) -> bool:
     record = facts.instance.membership
-    if facts.is_read_only_master and (record.writes is Writes.WRITABLE or len(record.members) > 1):
+    if facts.is_read_only_master and (record.writes is WriteState.WRITABLE or len(record.members) > 1):
         return False  # a master that started or was promoted read-only is an outage even without replicas
     if any(member.is_unconfirmed for member in record.members):
         return False  # its only replica may have become a second writer
@@ -261,14 +261,14 @@ def _build_finding(
 ) -> ReplicationAnalysis:
     instance = facts.instance
     details = _cluster_details(instance, topology, policy)
-    verdict = weigh(problem, facts, failed_witness, details.is_fragment)
+    verdict = evaluate_evidence(problem, facts, failed_witness, details.is_fragment)
     is_top = str(instance.key) == details.cluster_name and not details.is_fragment
     # A semi-sync repair does not make a read-only master writable.
     is_handled = verdict.actionable and problem.recovery is not RecoveryKind.LOCKED_SEMI_SYNC
-    remedy = way_out(facts, topology) if is_top and not is_handled and not facts.is_group_member else ""
+    remedy = outage_advice(facts, topology) if is_top and not is_handled and not facts.is_group_member else ""
     is_replicas_downtimed = problem.is_skipped_with_replicas and facts.count_downtimed == facts.count_replicas
     advice = {code: gaps.get(code) or advice_for(code, facts) for code in structure}
-    # Only `way_out` checks whether the server may be made writable.
+    # Only `outage_advice` checks whether the server may be made writable.
     if not details.is_fragment and AnalysisCode.NO_WRITEABLE_MASTER not in gaps:
         advice.pop(AnalysisCode.NO_WRITEABLE_MASTER, None)
     # Structure advice would distract from a failure, or from the remedy for an outage.

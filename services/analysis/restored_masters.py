@@ -11,11 +11,16 @@ from services.model.instance import Instance
 from services.model.records.cluster_record import Role
 from services.model.rejoin_state import rebuild_command
 from services.model.topology.tree import Topology
-from services.planning.cluster_record_updates import strays_of
-from services.planning.lost_data import held_by, left_ahead, lost_data, parsed_for
-from services.planning.write_gate import Claim, Verdict, write_gate
+from services.planning.cluster_record_updates import stray_members
+from services.planning.lost_data import (
+    describe_data_loss,
+    parse_gtids_for,
+    replicas_with_lost_data,
+    transactions_on,
+)
+from services.planning.write_gate import Verdict, WriteReason, write_gate
 
-__all__ = ["gate_of", "is_above_recorded_master", "lost_data_gap", "with_write_gate"]
+__all__ = ["check_write_gate", "is_upstream_of_recorded_master", "lost_data_warning", "with_write_gate"]
 
 _LOST_DATA = Problem(
     AnalysisCode.DEAD_MASTER,
@@ -26,9 +31,11 @@ _LOST_DATA = Problem(
 )
 
 
-def gate_of(claim: Claim, master: Instance, topology: Topology) -> Verdict:
+def check_write_gate(claim: WriteReason, master: Instance, topology: Topology) -> Verdict:
     cluster = topology.cluster_of(master.key)
-    servers = (*topology.instances_of(cluster), *strays_of(cluster, topology)) if cluster is not None else ()
+    servers = (
+        (*topology.instances_of(cluster), *stray_members(cluster, topology)) if cluster is not None else ()
+    )
     return write_gate(claim, master, master, servers)
 
 
@@ -36,17 +43,21 @@ def with_write_gate(problem: Problem, facts: Facts, topology: Topology) -> Probl
     """Treat a master that has lost data as dead, and do not offer a repair that the write gate refuses."""
     master = facts.instance
     own = master.membership.member(master.key)
-    if not facts.is_seen_master or not master.read_only:
+    if not facts.is_reachable_master or not master.read_only:
         return problem
-    if own is None and not is_above_recorded_master(master, topology):
+    if own is None and not is_upstream_of_recorded_master(master, topology):
         return problem
     if own is not None and own.role is Role.MASTER and (loss := _describe_loss(facts)):
         return replace(_LOST_DATA, facts=(f"{master.key} has lost data: {loss}",))
     is_repair = problem.recovery is RecoveryKind.SET_WRITEABLE
-    return NO_PROBLEM if is_repair and gate_of(Claim.READ_ONLY_ROOT, master, topology).refusal else problem
+    return (
+        NO_PROBLEM
+        if is_repair and check_write_gate(WriteReason.READ_ONLY_ROOT, master, topology).refusal
+        else problem
+    )
 
 
-def is_above_recorded_master(root: Instance, topology: Topology) -> bool:
+def is_upstream_of_recorded_master(root: Instance, topology: Topology) -> bool:
     """Return whether the recorded master replicates from this root, as after a restore of an old backup."""
     cluster = topology.cluster_of(root.key)
     servers = topology.instances_of(cluster) if cluster is not None else ()
@@ -58,19 +69,21 @@ def _describe_loss(facts: Facts) -> str:
     master = facts.instance
     # A replica that was polled later may hold new writes, made after a DBA set the master writable.
     earlier = [r for r in facts.replicas if r.seen_at <= master.seen_at or not r.replication_running]
-    loss = lost_data(master, earlier)
+    loss = describe_data_loss(master, earlier)
     if not loss:
         return ""
-    executed, recorded = (parsed_for(master, text) for text in (master.executed, master.membership.gtid_set))
-    held = [held_by(replica, master) for replica in facts.replicas if replica.is_last_check_valid]
+    executed, recorded = (
+        parse_gtids_for(master, text) for text in (master.executed, master.membership.gtid_set)
+    )
+    held = [transactions_on(replica, master) for replica in facts.replicas if replica.is_last_check_valid]
     wanted = recorded - executed
     return loss if any(gtids & wanted if wanted else gtids and gtids >= recorded for gtids in held) else ""
 
 
-def lost_data_gap(facts: Facts) -> str:
+def lost_data_warning(facts: Facts) -> str:
     """Warn about a master that accepts writes although it has lost transactions that its replicas have."""
     master = facts.instance
-    ahead, are_all = left_ahead(master.membership)
+    ahead, are_all = replicas_with_lost_data(master.membership)
     if not ahead or not facts.is_valid or master.read_only:
         return ""
     names = ", ".join(str(member.key) for member in ahead)

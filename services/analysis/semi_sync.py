@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from services.analysis.facts import Facts
 from services.model.instance import CheckOutcome
-from services.model.lossless import shortcomings, too_few_acknowledge
-from services.model.plurals import many
+from services.model.lossless import too_few_acks_warning, unsafe_settings
+from services.model.plurals import pluralize
 from services.model.topology.merging import has_lossless_settings
 
-__all__ = ["blocked_applier", "blocked_commits", "semi_sync_gap"]
+__all__ = ["blocked_applier_warning", "blocked_commits_warning", "semi_sync_gap"]
 
 _DEFAULT_TIMEOUT_MS = 10_000
 
@@ -16,23 +16,25 @@ _DEFAULT_TIMEOUT_MS = 10_000
 def semi_sync_gap(facts: Facts) -> str:
     """Describe the semi-sync settings that are not lossless. Return "" if there are none."""
     master, enabled = facts.instance, facts.count_semi_sync
-    if not facts.is_seen_master or not facts.count_replicas:
+    if not facts.is_reachable_master or not facts.count_replicas:
         return ""
     if not master.semi_sync_master_enabled and not enabled:
         return ""  # without any semi-sync, the cluster is assumed to be intentionally asynchronous
     gaps, fixes = [], []
     if not master.semi_sync_master_enabled:  # the other settings have no effect while it is off
-        off = next(shortcomings(master))
-        gaps.append(f"{off.text}, although semi-sync is enabled on {many(enabled, 'replica')}")
+        off = next(unsafe_settings(master))
+        gaps.append(f"{off.text}, although semi-sync is enabled on {pluralize(enabled, 'replica')}")
         fixes.append(off.fix)
     else:
-        issues = tuple(shortcomings(master))
+        issues = tuple(unsafe_settings(master))
         gaps += [issue.text for issue in issues]
         fixes += [issue.fix for issue in issues if issue.fix]
         missing = master.semi_sync_master_wait_count - enabled
         if missing > 0:
             wanted = master.semi_sync_master_wait_count
-            gaps.append(f"writes wait for {many(wanted, 'replica')}, but semi-sync is enabled on {enabled}")
+            gaps.append(
+                f"writes wait for {pluralize(wanted, 'replica')}, but semi-sync is enabled on {enabled}"
+            )
             fixes.append(f"enable it on {missing} more")
     if not gaps:
         return ""
@@ -40,7 +42,7 @@ def semi_sync_gap(facts: Facts) -> str:
     return f"a failover from {master.key} can lose committed writes: {'; '.join(gaps)}{fix}"
 
 
-def blocked_commits(facts: Facts) -> str:
+def blocked_commits_warning(facts: Facts) -> str:
     """Warn about a lossless master whose commits block because it has too few semi-sync replicas."""
     master = facts.instance
     if (
@@ -50,11 +52,11 @@ def blocked_commits(facts: Facts) -> str:
         or not master.semi_sync_master_status
     ):
         return ""
-    wanted, clients = master.awaited_acknowledgements, _max_connected_clients(facts)
-    return too_few_acknowledge(master.key, wanted, clients) if clients < wanted else ""
+    wanted, clients = master.required_ack_count, _max_connected_clients(facts)
+    return too_few_acks_warning(master.key, wanted, clients) if clients < wanted else ""
 
 
-def blocked_applier(facts: Facts) -> str:
+def blocked_applier_warning(facts: Facts) -> str:
     """Warn about a replica whose SQL thread waits for semi-sync acknowledgements that cannot arrive."""
     replica = facts.instance
     waits = replica.semi_sync_master_enabled and replica.semi_sync_master_status  # OFF after a timeout
@@ -64,7 +66,7 @@ def blocked_applier(facts: Facts) -> str:
     ):
         return ""
     is_brief = replica.semi_sync_master_timeout_ms <= _DEFAULT_TIMEOUT_MS
-    if is_brief or _max_connected_clients(facts) >= replica.awaited_acknowledgements:
+    if is_brief or _max_connected_clients(facts) >= replica.required_ack_count:
         return ""
     name = replica.semi_sync_source_names.source_enabled
     persisted = f" and run RESET PERSIST IF EXISTS {name}" if replica.can_persist else ""

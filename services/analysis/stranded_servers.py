@@ -3,30 +3,36 @@
 from __future__ import annotations
 
 from services.analysis.facts import Facts
-from services.analysis.restored_masters import gate_of
-from services.model.durability_policy import DurabilityPolicy, awaits_reopening
+from services.analysis.restored_masters import check_write_gate
+from services.model.durability_policy import DurabilityPolicy, is_pending_writable
 from services.model.instance import Instance, ThreadState
 from services.model.records.cluster_record import History, Member, Role
 from services.model.rejoin_state import (
     is_refused_by_source,
     needs_purged_logs,
-    purged_advice,
+    purged_logs_advice,
     rebuild_advice,
     rebuild_command,
     reused_gtids,
-    unfinished_rebuild,
+    unfinished_rebuild_advice,
     why_not_comparable,
 )
 from services.model.tags import INCOMPLETE_COPY
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.merging import has_lossless_settings
 from services.model.topology.tree import Topology
-from services.planning.holdings import numbered_by_others
-from services.planning.lost_data import held_by, is_recorded_server, parsed_for, shown
-from services.planning.reused_gtids import lacks_own
-from services.planning.write_gate import Claim
+from services.planning.holdings import exclude_originated_on
+from services.planning.lost_data import format_gtids, is_recorded_server, parse_gtids_for, transactions_on
+from services.planning.reused_gtids import why_cannot_catch_up
+from services.planning.write_gate import WriteReason
 
-__all__ = ["broken_replicas", "detached_members", "lost_replica", "master_of", "replicas_first"]
+__all__ = [
+    "broken_replicas_advice",
+    "detached_members_warning",
+    "lost_replica_warning",
+    "master_of",
+    "rebuild_prerequisite",
+]
 
 _MAX_NAMES = 3
 
@@ -40,7 +46,7 @@ def master_of(server: Instance, topology: Topology) -> Instance | None:
     return topology.instances.get(cluster.master_key) if cluster is not None else None
 
 
-def lost_replica(server: Instance, topology: Topology) -> str:
+def lost_replica_warning(server: Instance, topology: Topology) -> str:
     """Warn about a server whose replication was broken by a failover, by its source or by a rebuild."""
     if unfinished := _failed_rebuild_warning(server, topology):
         return unfinished
@@ -50,8 +56,8 @@ def lost_replica(server: Instance, topology: Topology) -> str:
     if not is_lost and not is_refused_by_source(server):
         return ""
     master = master_of(server, topology)
-    if purged := purged_advice(server, topology.instances.get(server.master_key)):
-        return purged + (replicas_first(server, master, topology) if master is not None else "")
+    if purged := purged_logs_advice(server, topology.instances.get(server.master_key)):
+        return purged + (rebuild_prerequisite(server, master, topology) if master is not None else "")
     if master is None or master.key == server.key or _may_be_replaced(master, topology):
         advice = ""
     else:
@@ -70,7 +76,7 @@ def _failed_rebuild_warning(server: Instance, topology: Topology) -> str:
     key, master = server.key, master_of(server, topology)
     has_members = topology.replicas_of(key) or len(server.membership.members) > 1
     if master is None or master.key != key or not has_members:
-        return unfinished_rebuild(server) if is_rebuilding else ""
+        return unfinished_rebuild_advice(server) if is_rebuilding else ""
     commands = []
     if server.has_incomplete_copy:
         commands.append(f"`orchestray -c untag -i {key} --tag {INCOMPLETE_COPY}`")
@@ -88,10 +94,13 @@ def _may_be_replaced(master: Instance, topology: Topology) -> bool:
         return True
     if not master.read_only or master.durability.is_held:
         return False
-    return not awaits_reopening(master) or not gate_of(Claim.RESTARTED, master, topology).is_granted
+    return (
+        not is_pending_writable(master)
+        or not check_write_gate(WriteReason.RESTARTED, master, topology).is_granted
+    )
 
 
-def broken_replicas(facts: Facts, topology: Topology) -> str:
+def broken_replicas_advice(facts: Facts, topology: Topology) -> str:
     """Explain how to repair the replicas' failed SQL threads if a writable master has no working replica."""
     master = facts.instance
     if facts.count_replicating or not facts.is_valid or master.read_only:
@@ -100,7 +109,7 @@ def broken_replicas(facts: Facts, topology: Topology) -> str:
     return "; ".join(_rejoin_advice(replica, master, topology) for replica in broken[:_MAX_NAMES])
 
 
-def detached_members(facts: Facts, topology: Topology, policy: DurabilityPolicy) -> str:
+def detached_members_warning(facts: Facts, topology: Topology, policy: DurabilityPolicy) -> str:
     """Explain how former replicas can rejoin a master that has no working replica."""
     master = facts.instance
     if facts.count_replicating or (master.read_only and _may_be_replaced(master, topology)):
@@ -127,7 +136,7 @@ def detached_members(facts: Facts, topology: Topology, policy: DurabilityPolicy)
 def _detached_member_advice(former: Instance, member: Member, master: Instance, topology: Topology) -> str:
     key = former.key
     if former.downtime_reason == REBUILDING:
-        return unfinished_rebuild(former)
+        return unfinished_rebuild_advice(former)
     if not is_recorded_server(former, member, master.membership):
         command = f"`orchestray -c rebuild -i {key} -d {master.key} --confirm`"
         return f"the former replica {key} has a new identity; if it is empty, {command} makes it a replica"
@@ -138,7 +147,7 @@ def _rejoin_advice(server: Instance, master: Instance, topology: Topology) -> st
     key = server.key
     if why := why_not_comparable(server, master):
         return f"{why}: compare their data, or clone {key} from {master.key}"
-    rebuild = rebuild_advice(server) + replicas_first(server, master, topology)
+    rebuild = rebuild_advice(server) + rebuild_prerequisite(server, master, topology)
     if why := _why_not_rejoin(server, master):
         return f"{why}: {rebuild}"
     start = f"`orchestray -c start-replica -i {key}`"
@@ -154,17 +163,17 @@ def _rejoin_advice(server: Instance, master: Instance, topology: Topology) -> st
 
 def _why_not_rejoin(server: Instance, master: Instance) -> str:
     """Explain why the server's data prevents it from replicating from the master, or return ""."""
-    extra = held_by(server, master) - parsed_for(master, master.executed)
+    extra = transactions_on(server, master) - parse_gtids_for(master, master.executed)
     is_receiving = server.receiver_state is ThreadState.RUNNING and server.cluster_name == master.cluster_name
     if is_receiving or not master.is_last_check_valid:  # on MariaDB, waiting commits block the polls
-        extra = numbered_by_others(extra, master, ())  # the server may have been polled after the master
+        extra = exclude_originated_on(extra, master, ())  # the server may have been polled after the master
     if extra := extra | reused_gtids(server, master):
-        return f"{server.key} has {shown(extra)}, which {master.key} lacks"
+        return f"{server.key} has {format_gtids(extra)}, which {master.key} lacks"
     if (member := master.membership.member(server.key)) and member.history is History.DIVERGED:
         return f"{server.key} has transactions that {master.key} lost in a restore"
     if needs_purged_logs(server, master):
         return f"{server.key} needs binary logs that {master.key} has purged"
-    if server.executed and (why := lacks_own(server, master)):
+    if server.executed and (why := why_cannot_catch_up(server, master)):
         return f"{server.key} cannot catch up, because {why}"
     is_empty = master.executed and not server.executed and server.master_key != master.key
     return f"{server.key} has no transactions" if is_empty else ""
@@ -174,7 +183,7 @@ def _has_applier_failed(replica: Instance) -> bool:
     return replica.applier_state is ThreadState.STOPPED and bool(replica.last_sql_error)
 
 
-def replicas_first(server: Instance, master: Instance, topology: Topology) -> str:
+def rebuild_prerequisite(server: Instance, master: Instance, topology: Topology) -> str:
     """Return a clause with the command that must precede the rebuild of a server that has replicas."""
     if master.master_key == server.key:
         command = f"`orchestray -c reset-replica -i {master.key}`"

@@ -26,7 +26,7 @@ def finding_if_dead(
     instance, cluster = topology.instances[key], topology.cluster_of(key)
     assert cluster is not None, f"{key} is in no cluster"
     replicas = topology.replicas_of(key)
-    if not instance.last_check_outcome.is_silence:
+    if not instance.last_check_outcome.is_connection_failure:
         instance = replace(
             instance,
             last_check_outcome=CheckOutcome.REFUSED,

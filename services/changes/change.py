@@ -10,10 +10,10 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from services.changes.cluster_locks import ClusterLock
-from services.changes.cluster_states import State, name_of
+from services.changes.cluster_states import State, cluster_state_key
 from services.changes.cluster_view import ClusterView, FreshViews
 from services.changes.environment import Environment
-from services.changes.hooks import HooksOfRecovery
+from services.changes.hooks import ChangeHooks
 from services.changes.journal.store_journal import StoreJournal
 from services.changes.results import ChangeResult
 from services.changes.sessions import Sessions
@@ -63,7 +63,7 @@ class ChangeRun:
     lock: ClusterLock
     journal: StoreJournal
     env: Environment
-    hooks: HooksOfRecovery | None = None
+    hooks: ChangeHooks | None = None
     is_cancellable: bool = False
     began: float = field(default_factory=time.monotonic)
 
@@ -116,7 +116,7 @@ class Change(ABC):
 
     @property
     def cluster_ids(self) -> Sequence[str]:
-        return [name_of(self.view.cluster)]
+        return [cluster_state_key(self.view.cluster)]
 
     @abstractmethod
     def scope(self) -> AbstractAsyncContextManager[None]:

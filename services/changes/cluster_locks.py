@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 from services.changes.cluster_states import TRANSITIONS, ClusterStates, Hold, State
-from services.changes.errors import ClusterHeldError
+from services.changes.errors import ClusterLockedError
 from services.changes.reasons import NoRecoveryReason
 from services.host.times import utc_now
 from services.model.keys import NO_KEY, InstanceKey
@@ -58,7 +58,7 @@ class ClusterLocks:
         assert all(cluster_ids), "cannot lock a cluster that has no id"
         for cluster_id in cluster_ids:
             if not self.is_free(cluster_id, state):
-                raise ClusterHeldError(self._why_locked(cluster_id))
+                raise ClusterLockedError(self._why_locked(cluster_id))
         lock = ClusterLock([self._states.enter(id_, state) for id_ in cluster_ids], what, utc_now())
         self._locks.update(dict.fromkeys(cluster_ids, lock))
         return lock
@@ -84,21 +84,21 @@ class ClusterLocks:
         """Return whether a change that starts in ``state`` can lock the cluster."""
         return self._states.may_enter(cluster_id, state)
 
-    def yielding(self, cluster_id: str) -> ClusterLock | None:
+    def preemptible_lock(self, cluster_id: str) -> ClusterLock | None:
         """Return the cluster's lock if an operation or a repair holds it, otherwise None."""
         lock = self._locks.get(cluster_id)
         return lock if lock is not None and lock.yields_to_failover else None
 
     def preempt(self, cluster_id: str, failed: InstanceKey) -> NoRecoveryReason | None:
         """Ask the lock holder to stop for a failover. Return why the failover must wait, or None."""
-        lock = self.yielding(cluster_id)
+        lock = self.preemptible_lock(cluster_id)
         if lock is None:
             return None
         lock.failed_master = failed
         return NoRecoveryReason("held", str(lock))
 
     def _why_locked(self, cluster_id: str) -> str:
-        if lock := self.yielding(cluster_id):
+        if lock := self.preemptible_lock(cluster_id):
             return f"the cluster is {lock}"
         if cluster_id in self._states.recovering():
             return "a recovery of the cluster is running"

@@ -25,7 +25,7 @@ from enum import Enum
 
 from services.model.topology.tree import Cluster
 
-__all__ = ["TRANSITIONS", "ClusterStates", "Hold", "State", "name_of"]
+__all__ = ["TRANSITIONS", "ClusterStates", "Hold", "State", "cluster_state_key"]
 
 
 class State(Enum):
@@ -87,7 +87,7 @@ TRANSITIONS: Mapping[State, Mapping[State, str]] = {
 """Maps each state to its next states and their causes. The states that follow WATCHED start an activity."""
 
 
-def name_of(cluster: Cluster) -> str:
+def cluster_state_key(cluster: Cluster) -> str:
     """Return the key under which a cluster's state is tracked: its id, or else its master's address."""
     return cluster.id or str(cluster.master_key)
 

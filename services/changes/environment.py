@@ -15,13 +15,13 @@ from services.changes.read_ahead import ReadAhead
 from services.changes.sessions import Sessions
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.replication_account import ChannelTemplate, ReplicationAccount, read_account
-from services.changes.wait_reports import Waits
+from services.changes.wait_reports import WaitReporter
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.durability_record import DurabilityRecord
 from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.mysql.connection import Login
-from services.mysql.session import ActingSession, Mandate
+from services.mysql.session import FencedSession, Mandate
 from services.planning.plan import Step
 from services.planning.timing import Timing
 
@@ -139,10 +139,10 @@ class Environment:
     credentials_query: str = ""
     detach_lost: bool = False
     state: ChangeState = field(default_factory=ChangeState)
-    waits: Waits = field(default_factory=Waits)
+    waits: WaitReporter = field(default_factory=WaitReporter)
     record: RecoveryRecord = field(default_factory=RecoveryRecord)
 
-    async def replication_account(self, replica: ActingSession) -> ReplicationAccount | None:
+    async def replication_account(self, replica: FencedSession) -> ReplicationAccount | None:
         """Read the account with which a replica connects to its source. Return None if it is unreadable."""
         return await read_account(replica, self.credentials_query)
 
@@ -170,7 +170,7 @@ class Environment:
         await self.journal.write([self.entry(DECIDED_KIND, text, step.number, step.instance)])
         self.state.decided[step.number] = text
 
-    async def remember(self, before: Instance, step: Step) -> None:
+    async def save_prior_state(self, before: Instance, step: Step) -> None:
         """Journal the state of a server that the plan did not expect to be up, before a step changes it."""
         if before.key not in self.state.before:
             await self.journal.write(
@@ -182,4 +182,4 @@ class Environment:
         detail = json.dumps({"name": template.name, "options": template.options})
         await self.journal.write([self.entry(CHANNEL_KIND, detail, step.number, key)])
         self.state.channels[key] = template
-        self.sessions.name_channel(key, template.name)
+        self.sessions.set_channel_name(key, template.name)

@@ -12,16 +12,16 @@ from services.changes.clients import Clients
 from services.changes.environment import ClusterStore, Environment, Journal
 from services.changes.sessions import Sessions
 from services.changes.step_errors import RecoveryInterruptedError
-from services.changes.wait_reports import Waits
+from services.changes.wait_reports import WaitReporter
 from services.config import EffectiveSettings
-from services.host.times import shifted, utc_now
+from services.host.times import add_seconds, utc_now
 from services.model.keys import InstanceKey
 from services.model.records.durability_record import DurabilityRecord
 from services.model.records.recoveries import OPERATION, DeposedMaster, JournalEntry, Recovery
 from services.model.request_errors import NodeError
 from services.mysql.session import Mandate
 from services.planning.operations.kinds import kind_of
-from services.planning.write_gate import Claim, write_gate
+from services.planning.write_gate import WriteReason, write_gate
 from services.policies.polling import login
 from services.policies.recovery import timing
 from services.store.errors import MasterChangedError
@@ -100,7 +100,7 @@ class _StoredCluster:
             cluster_id=self._id,
             key=old,
             deposed_at=now,
-            until=shifted(now, self.fence_seconds),
+            until=add_seconds(now, self.fence_seconds),
             term=self.mandate.term,
             recovery_uid=self.recovery.uid,
             executed_gtid_set=self.executed(),
@@ -123,7 +123,7 @@ class _StoredCluster:
             return f"{server} is not the master of its cluster"
         if view.unread:
             raise RecoveryInterruptedError(f"{view.unread[0]} has not been polled yet")
-        return write_gate(Claim.ROLLBACK, master, master, view.with_strays).refusal
+        return write_gate(WriteReason.ROLLBACK, master, master, view.with_strays).refusal
 
     async def store_durability(self, master: InstanceKey, record: DurabilityRecord) -> None:
         await self.store.durability.put(self._id, master, record, term=self.mandate.term)
@@ -170,5 +170,5 @@ class Environments:
             clients=self.clients,
             cluster_id=entry.cluster_id,
             detach_lost=settings.DetachLostReplicasAfterMasterFailover,
-            waits=Waits(report_wait),
+            waits=WaitReporter(report_wait),
         )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from services.changes.reasons import NoRecoveryReason
 
-__all__ = ["ChangeRefusedError", "ClusterHeldError", "TryAgainError"]
+__all__ = ["ChangeRefusedError", "ClusterLockedError", "TryAgainError"]
 
 
 class ChangeRefusedError(Exception):
@@ -22,7 +22,7 @@ class ChangeRefusedError(Exception):
         self.retry_within = retry_within
 
 
-class ClusterHeldError(ChangeRefusedError):
+class ClusterLockedError(ChangeRefusedError):
     """Raised when another change has locked the cluster."""
 
 

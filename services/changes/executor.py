@@ -71,7 +71,7 @@ class Executor:
         intents = [self._entry(step, JournalPhase.INTENT) for step in steps if step.kind not in _READ_STEPS]
         if intents:
             await self.flush(intents)
-        with self._env.waits.for_(
+        with self._env.waits.waiting_for(
             "; ".join(f"{step.instance}: {step.what}" for step in steps[:_MAX_REPORTED_STEPS])
         ):
             results = await asyncio.gather(*(self._run_step(step) for step in steps), return_exceptions=True)

@@ -25,7 +25,8 @@ from services.changes.cluster_view import ClusterView
 from services.changes.environment import Environment
 from services.changes.journal.store_journal import StoreJournal
 from services.changes.results import ChangeResult
-from services.host.times import shifted, utc_now
+from services.host.tasks import TaskSet
+from services.host.times import add_seconds, utc_now
 from services.integrations.publish.hook_context import HookContext
 from services.integrations.publish.hooks import HookKind, HookPolicy, HookRunner, Report
 from services.integrations.publish.processes import StopReason
@@ -41,10 +42,10 @@ from services.store.store import Store
 __all__ = [
     "GRACEFUL_TAKEOVER",
     "TAKE_MASTER",
-    "HooksOfRecovery",
+    "ChangeHooks",
     "RecoveryHooks",
-    "facts_of",
-    "while_leading",
+    "build_hook_context",
+    "stop_on_term_end",
 ]
 
 POST_HOOKS_KIND = "post-hooks"
@@ -85,7 +86,9 @@ def _post_hook_kinds(facts: HookContext, *, succeeded: bool) -> tuple[HookKind, 
     return _AFTER_REPAIR.get(facts.failure_type, _AFTER_FAILOVER)
 
 
-def facts_of(view: ClusterView, finding: ReplicationAnalysis, *, uid: str = "", hostname: str) -> HookContext:
+def build_hook_context(
+    view: ClusterView, finding: ReplicationAnalysis, *, uid: str = "", hostname: str
+) -> HookContext:
     """Build the hook context as it is known before any change. Without ``uid``, a new id is generated."""
     key, details = finding.analyzed_instance_key, finding.cluster_details
     kinds = (
@@ -118,7 +121,7 @@ def facts_of(view: ClusterView, finding: ReplicationAnalysis, *, uid: str = "", 
     )
 
 
-def while_leading(mandate: Mandate, stop_reason: StopReason) -> StopReason:
+def stop_on_term_end(mandate: Mandate, stop_reason: StopReason) -> StopReason:
     """Wrap ``stop_reason`` to also stop when the term ends. The next term restarts the recovery and hooks."""
     over_since = math.inf
 
@@ -131,7 +134,7 @@ def while_leading(mandate: Mandate, stop_reason: StopReason) -> StopReason:
     return reason
 
 
-class HooksOfRecovery:
+class ChangeHooks:
     """Runs the hooks of one recovery. If hooks are skipped, only required fencing runs."""
 
     def __init__(self, runner: HookRunner, facts: HookContext, env: Environment, *, skipped: bool) -> None:
@@ -163,7 +166,7 @@ class HooksOfRecovery:
                 self._with_successor(successor) if kind is HookKind.PRE_GRACEFUL_TAKEOVER else self._facts,
                 self._env.journal.note,
                 to_the_end=False,
-                stop_reason=while_leading(self._env.mandate, stop_reason),
+                stop_reason=stop_on_term_end(self._env.mandate, stop_reason),
             )
             if failures:
                 return "; ".join(failures)
@@ -185,7 +188,7 @@ class HooksOfRecovery:
             await self._runner.run(HookKind.REBUILD, facts, note, to_the_end=False, stop_reason=stop_reason)
         )
 
-    async def facts_after(self, result: ChangeResult) -> HookContext | None:
+    async def post_hook_context(self, result: ChangeResult) -> HookContext | None:
         """Return the context for the post-recovery hooks, or None if there are none or they have started."""
         kinds = _post_hook_kinds(self._facts, succeeded=result.has_successor)
         if self._skipped or self._post_hooks_started or not any(map(self._runner.has, kinds)):
@@ -226,7 +229,7 @@ class RecoveryHooks:
         """Use ``policy`` to look up the hook settings by cluster name and alias."""
         self._store = store
         self._policy = policy
-        self._background: set[asyncio.Task[str]] = set()
+        self._background = TaskSet()
         self._event = event
         self._cluster_locks: dict[str, asyncio.Lock] = {}
         self._running: dict[str, asyncio.Task[None]] = {}
@@ -240,8 +243,8 @@ class RecoveryHooks:
             partial(self._policy, facts.failure_cluster, facts.failure_cluster_alias), self._background
         )
 
-    def of(self, facts: HookContext, env: Environment, *, skipped: bool) -> HooksOfRecovery:
-        return HooksOfRecovery(self._runner_for(facts), facts, env, skipped=skipped)
+    def of(self, facts: HookContext, env: Environment, *, skipped: bool) -> ChangeHooks:
+        return ChangeHooks(self._runner_for(facts), facts, env, skipped=skipped)
 
     async def run_detection(self, facts: HookContext) -> None:
         """Run the detection hooks. They log to the events and audit log, since a recovery may not follow."""
@@ -255,7 +258,7 @@ class RecoveryHooks:
 
         await self._runner_for(facts).run(HookKind.DETECTION, facts, note, to_the_end=False)
 
-    async def intend(self, recovery: Recovery, facts: HookContext, term: int) -> None:
+    async def journal_intent(self, recovery: Recovery, facts: HookContext, term: int) -> None:
         """Journal the intent to run the post-recovery hooks. Raises StoreError."""
         await self._store.journal.write(self._entry(recovery, facts, term, JournalPhase.INTENT))
 
@@ -304,13 +307,13 @@ class RecoveryHooks:
         for pending in unfinished:
             if pending.recovery.uid not in self._running:
                 is_newest = newest[pending.recovery.analysis_entry.cluster_id] is pending
-                note = StoreJournal.of_ended(self._store, pending.recovery.uid, term).note
+                note = StoreJournal.for_ended_recovery(self._store, pending.recovery.uid, term).note
                 await self._rerun_or_skip(pending, term, note, is_newest=is_newest)
 
     async def _rerun_or_skip(self, item: OpenRecovery, term: int, note: Report, *, is_newest: bool) -> None:
         entry = item.journal[-1]
         facts = HookContext.from_json(entry.detail)
-        if is_newest and entry.at > shifted(utc_now(), -_CATCH_UP_SECONDS):
+        if is_newest and entry.at > add_seconds(utc_now(), -_CATCH_UP_SECONDS):
             await note(f"the node stopped before the hooks finished: running them again in term {term}")
             self.start(item.recovery, facts, term, note)
             return

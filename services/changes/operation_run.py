@@ -18,7 +18,7 @@ from services.changes.journal.plans import plan_entry, restore_environment
 from services.changes.results import ChangeResult
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.relay_logs import channel_of
-from services.changes.steps.source_names import names_of
+from services.changes.steps.source_names import alias_map
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalEntry, JournalPhase
@@ -58,8 +58,8 @@ class OperationRun(Supervisor):
         keys |= {server.master_key for server in touched}
         before = [server for server in cluster if server.key in keys]
         env.state.before.update({server.key: server for server in before})
-        env.state.names.update(names_of(cluster))
-        env.sessions.know(server for server in cluster if server.key not in env.state.channels)
+        env.state.names.update(alias_map(cluster))
+        env.sessions.register_instances(server for server in cluster if server.key not in env.state.channels)
         await env.sessions.prepare(touched)
         self._executor.announce(plan_entry(env, plan, before))
         return await self._run_steps(plan, plan.steps)
@@ -191,7 +191,7 @@ class OperationRun(Supervisor):
         self._stop_reason, before = _never_stop, self._env.state.before
         await self._executor.flush([self._env.entry(_ROLLBACK_KIND, why)])
         moved = (before[step.instance] for step in self._begun if step.kind in (*MOVING, StepKind.SWITCH))
-        sources = sorted({server.master_key for server in moved if server.master_key.names_a_server})
+        sources = sorted({server.master_key for server in moved if server.master_key.is_server_address})
         states = await asyncio.gather(*map(self._is_read_only, sources))
         unreachable = {key for key, state in zip(sources, states, strict=True) if state is None}
         failures = await self._executor.roll_back(self._begun, unreachable)

@@ -5,32 +5,32 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from services.changes.journal.explanation import Explained, RecordedDecision
+from services.changes.journal.explanation import RecordedDecision, StoredExplanation
 from services.changes.journal.facts import Fact
 from services.host.times import seconds_between
 from services.model.records.notes import NoteCode
 from services.planning.failover.frozen_cluster import acknowledges
-from services.planning.failover.hanging_writes import semi_sync_of
-from services.planning.failover.loss import loss_of
+from services.planning.failover.hanging_writes import planned_semi_sync
+from services.planning.failover.loss import estimate_loss
 from services.planning.step_kinds import StepKind
 
-__all__ = ["Lost", "lost_by", "outage_seconds", "seconds_before"]
+__all__ = ["LossEstimate", "detection_seconds", "lost_by", "outage_seconds"]
 
 
 @dataclass(frozen=True, slots=True)
-class Lost:
+class LossEstimate:
     at_least: int = 0
     is_none: bool = False
     """Whether it is proven that no acknowledged write was lost."""
 
 
-def lost_by(decision: RecordedDecision) -> Lost:
-    loss = loss_of(decision.frozen.failed, decision.frozen.reachable, decision.abandoned)
+def lost_by(decision: RecordedDecision) -> LossEstimate:
+    loss = estimate_loss(decision.frozen.failed, decision.frozen.reachable, decision.abandoned)
     is_doubtful = decision.policy.forced or loss.unprotected or not loss.is_known
-    return Lost(loss.at_least, not loss.at_least and not is_doubtful)
+    return LossEstimate(loss.at_least, not loss.at_least and not is_doubtful)
 
 
-def seconds_before(started_at: str, explained: Explained, facts: Sequence[Fact]) -> float:
+def detection_seconds(started_at: str, explained: StoredExplanation, facts: Sequence[Fact]) -> float:
     """Return the seconds between the last successful contact with the master and the start of recovery."""
     for fact in facts:
         if fact.code == NoteCode.LAST_CONTACT:
@@ -39,7 +39,7 @@ def seconds_before(started_at: str, explained: Explained, facts: Sequence[Fact])
     return max(0.0, seconds_between(seen, started_at)) if seen else 0.0
 
 
-def outage_seconds(started_at: str, explained: Explained, facts: Sequence[Fact]) -> float | None:
+def outage_seconds(started_at: str, explained: StoredExplanation, facts: Sequence[Fact]) -> float | None:
     """Return how long writes were unavailable (a takeover's pause), or None if no server became writable."""
     done = [run for run in explained.steps if not run.error]
     for run in done:
@@ -52,13 +52,13 @@ def outage_seconds(started_at: str, explained: Explained, facts: Sequence[Fact])
         return None
     attached = sorted(run.began + run.took for run in done if run.step.kind is StepKind.REPOINT)
     awaited = attached[: _required_replica_count(explained)]
-    return seconds_before(started_at, explained, facts) + max([writable.began + writable.took, *awaited])
+    return detection_seconds(started_at, explained, facts) + max([writable.began + writable.took, *awaited])
 
 
-def _required_replica_count(explained: Explained) -> int:
+def _required_replica_count(explained: StoredExplanation) -> int:
     """Return how many replicas must be re-pointed before semi-sync lets the new master commit."""
     decision = explained.decisions[-1] if explained.decisions else None
-    semi_sync = semi_sync_of(decision.steps) if decision is not None else None
+    semi_sync = planned_semi_sync(decision.steps) if decision is not None else None
     if decision is None or semi_sync is None or not semi_sync.wait_no_replica:
         return 0
     attached = sum(

@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 from services.changes.account_checks import AccountChecks
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
-from services.changes.steps.appliers import refuse_blocked_applier
+from services.changes.steps.appliers import check_applier_not_blocked
 from services.changes.steps.blocking_sessions import blocking_sessions
 from services.changes.steps.following import copy_channel
-from services.changes.steps.moving import check_source_has_all, wait_until_source_has
+from services.changes.steps.moving import check_source_caught_up, wait_until_source_has
 from services.changes.steps.relay_logs import executed_on
 from services.changes.steps.replication_account import NO_ACCOUNT, read_account
 from services.changes.steps.takeover_checks import predict_takeover
@@ -49,7 +49,7 @@ class Forecast:
 
 
 async def preflight(env: Environment, plan: Plan, cluster: Sequence[Instance], *, dry_run: bool) -> Forecast:
-    env.sessions.know(cluster)
+    env.sessions.register_instances(cluster)
     checks = _Checks(env, plan, cluster, dry_run=dry_run)
     last_check = [step for step in plan.steps if step.kind is StepKind.CHECK_TAKEOVER][1:]
     steps = [step for step in plan.steps if step not in last_check]
@@ -96,12 +96,12 @@ class _Checks:
     async def _check_appliers(self, step: Step) -> None:
         server, is_move = self._servers[step.instance], step.kind is StepKind.MOVE
         if step.kind in _NEED_APPLIER or (is_move and server.is_mariadb):
-            await refuse_blocked_applier(step, await self._env.sessions.on(step.instance))
+            await check_applier_not_blocked(step, await self._env.sessions.on(step.instance))
         if step.source in self._catching_up:
             return
         session = await self._env.sessions.on(step.instance)
         if is_move and step.source != server.master_key:
-            await check_source_has_all(step, self._env, session)
+            await check_source_caught_up(step, self._env, session)
         elif step.kind is StepKind.FOLLOW and server.is_mariadb and not step.by_position:
             await wait_until_source_has(step, self._env, await executed_on(session))
 

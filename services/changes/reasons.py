@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from services.analysis import ReplicationAnalysis
 from services.model.instance import Instance
 from services.model.records.recoveries import Recovery
-from services.model.records.registrations import RecoveriesOff
+from services.model.records.registrations import RecoveriesDisabled
 from services.model.topology.tree import LOST_IN_RECOVERY, Cluster
 
 __all__ = [
@@ -17,9 +17,9 @@ __all__ = [
     "NoRecoveryReason",
     "blocked_by",
     "downtimed",
-    "only_observed",
-    "switched_off",
-    "unmatched",
+    "filter_mismatch_reason",
+    "observe_only_reason",
+    "recoveries_disabled_reason",
 ]
 
 
@@ -48,12 +48,12 @@ OBSERVING = NoRecoveryReason(
 NOT_READ = NoRecoveryReason("disabled", "the global recovery switch has not been read yet", is_news=False)
 
 
-def only_observed(what: str) -> NoRecoveryReason:
+def observe_only_reason(what: str) -> NoRecoveryReason:
     """Return the reason for an action that ObserveOnly prevents. ``what`` is a verb phrase."""
     return NoRecoveryReason(OBSERVING.kind, f"{OBSERVING.text}; otherwise this node would now {what}")
 
 
-def switched_off(off: RecoveriesOff, cluster: Cluster) -> NoRecoveryReason:
+def recoveries_disabled_reason(off: RecoveriesDisabled, cluster: Cluster) -> NoRecoveryReason:
     """Return the reason for recoveries that are disabled, either globally or for this cluster."""
     if not off.cluster_id:
         return replace(DISABLED, text=f"{DISABLED.text}{off.details}")
@@ -65,7 +65,9 @@ def switched_off(off: RecoveriesOff, cluster: Cluster) -> NoRecoveryReason:
     )
 
 
-def unmatched(cluster: Cluster, filters: str = "RecoverMasterClusterFilters") -> NoRecoveryReason:
+def filter_mismatch_reason(
+    cluster: Cluster, filters: str = "RecoverMasterClusterFilters"
+) -> NoRecoveryReason:
     """Return the reason for a cluster that the recovery filters do not match."""
     alias = f" (alias {cluster.alias})" if cluster.alias != cluster.name else ""
     return NoRecoveryReason(

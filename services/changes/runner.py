@@ -31,7 +31,7 @@ from services.changes.environments import Environments
 from services.changes.errors import ChangeRefusedError
 from services.changes.hooks import RecoveryHooks
 from services.changes.journal.explanation import RECORD_KIND, record_to_json
-from services.changes.journal.plans import plans_in
+from services.changes.journal.plans import read_plans
 from services.changes.journal.store_journal import StoreJournal
 from services.changes.reasons import OBSERVING, NoRecoveryReason, blocked_by
 from services.changes.results import ChangeResult
@@ -42,7 +42,7 @@ from services.integrations.publish.hook_context import HookContext
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalPhase, Recovery
 from services.mysql.session import Mandate, MandateOverError
-from services.planning.lost_data import as_recorded, lost_data
+from services.planning.lost_data import describe_data_loss, master_before_data_loss
 from services.policies.recovery import hook_policy
 from services.store.errors import ClusterBlockedError, ClusterBusyError, StoreError, StoreTimeoutError
 from services.store.store import Store
@@ -122,7 +122,7 @@ class ChangeRunner:
     def active(self, cluster_id: str) -> ActiveChange | None:
         return self._active.get(cluster_id)
 
-    def cancellable(self, uid: str) -> ChangeRun | None:
+    def find_cancellable(self, uid: str) -> ChangeRun | None:
         runs = (active.run for active in self._active.values() if active.run is not None)
         return next((run for run in runs if run.recovery.uid == uid and run.is_cancellable), None)
 
@@ -164,7 +164,7 @@ class ChangeRunner:
             subject = change.view.instance(change.subject)
             if subject is None:
                 return ""
-            return (as_recorded(subject) if lost_data(subject, ()) else subject).executed
+            return (master_before_data_loss(subject) if describe_data_loss(subject, ()) else subject).executed
 
         async with change.scope():
             recovery = await self._register(change, await change.confirm(), mandate)
@@ -193,7 +193,7 @@ class ChangeRunner:
         if recovery.uid not in still_open:
             return recovery
         entries = still_open[recovery.uid]
-        plans = plans_in(entries)
+        plans = read_plans(entries)
         facts = next((HookContext.from_json(plan.hook_facts) for plan in plans if plan.hook_facts), None)
         executed = next((plan.executed for plan in plans if plan.executed), "")
         async with self._open_run(active, recovery, mandate, facts, lambda: executed) as run:
@@ -280,7 +280,7 @@ class ChangeRunner:
             return
         names = ", ".join(kind.value for kind in change.hooks_before if run.hooks.runs_any([kind]))
         began, was_cancellable, run.is_cancellable = time.monotonic(), run.is_cancellable, True
-        with run.env.waits.for_(
+        with run.env.waits.waiting_for(
             f"{names}; `orchestray -c cancel-operation --uid {run.recovery.uid}` cancels them"
         ):
             veto = await run.hooks.run_before(change.hooks_before, change.successor, run.lock.stop_reason)
@@ -298,10 +298,14 @@ class ChangeRunner:
 
     async def _schedule_hooks(self, run: ChangeRun, result: ChangeResult | None) -> Callable[[], None]:
         """Journal the intent to run the post-change hooks, and return a function that starts them."""
-        if run.hooks is None or result is None or (facts := await run.hooks.facts_after(result)) is None:
+        if (
+            run.hooks is None
+            or result is None
+            or (facts := await run.hooks.post_hook_context(result)) is None
+        ):
             return lambda: None
         term = run.env.mandate.term
-        await self.hooks.intend(run.recovery, facts, term)
+        await self.hooks.journal_intent(run.recovery, facts, term)
         return partial(self.hooks.start, run.recovery, facts, term, run.journal.note, ended=run.hooks.ended)
 
     async def _conclude(self, run: ChangeRun, conclusion: Conclusion) -> Recovery:

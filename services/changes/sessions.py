@@ -10,7 +10,7 @@ from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.mysql.connection import Login
 from services.mysql.errors import ConnectError, LostError
-from services.mysql.session import ActingSession, Mandate
+from services.mysql.session import FencedSession, Mandate
 from services.mysql.standby import StandbyConnections
 from services.planning.timing import Timing
 
@@ -32,11 +32,11 @@ class Sessions:
         standby: StandbyConnections | None = None,
     ) -> None:
         self._standby = standby
-        self._connect = ActingSession.open_for_reading if dry_run else ActingSession.open
+        self._connect = FencedSession.open_for_reading if dry_run else FencedSession.open
         self._login = login
         self._mandate = mandate
         self._timing = timing
-        self._open: dict[InstanceKey, ActingSession] = {}
+        self._open: dict[InstanceKey, FencedSession] = {}
         self._connect_locks: dict[InstanceKey, asyncio.Lock] = {}
         self._deferred_errors: dict[InstanceKey, ConnectError] = {}
         self._stopping: dict[InstanceKey, asyncio.Task[None]] = {}
@@ -44,16 +44,16 @@ class Sessions:
         self.is_connect_unanswered: Callable[[InstanceKey], bool] = lambda _key: False
         """Returns whether a pending connection attempt has already exceeded the timeout that `dial` uses."""
 
-    def know(self, instances: Iterable[Instance]) -> None:
+    def register_instances(self, instances: Iterable[Instance]) -> None:
         """Register servers, so that replication statements name their channels where that is required."""
         self._known.update({instance.key: instance for instance in instances})
 
-    def name_channel(self, key: InstanceKey, name: str) -> None:
+    def set_channel_name(self, key: InstanceKey, name: str) -> None:
         """Register the name of a channel that is about to be created, for use in replication statements."""
         self._known[key] = replace(self._known.get(key) or Instance(key=key), channel_name=name)
 
-    async def on(self, key: InstanceKey, *, timeout: float | None = None) -> ActingSession:
-        """Return a server's session, connecting if necessary. Raises the errors of ``ActingSession.open``."""
+    async def on(self, key: InstanceKey, *, timeout: float | None = None) -> FencedSession:
+        """Return a server's session, connecting if necessary. Raises the errors of ``FencedSession.open``."""
         async with self._connect_locks.setdefault(key, asyncio.Lock()):
             earlier_error = self._deferred_errors.pop(key, None)
             if earlier_error is not None:
@@ -67,20 +67,20 @@ class Sessions:
                 if key in self._known:
                     session.semi_sync_names = self._known[key].semi_sync_source_names
             if key in self._known:
-                session.use_channel_of(self._known[key])
+                session.select_channel(self._known[key])
             return session
 
-    async def _session_from_standby(self, key: InstanceKey) -> ActingSession | None:
+    async def _session_from_standby(self, key: InstanceKey) -> FencedSession | None:
         """Try a standby connection. A timeout proves nothing, because a firewall may have dropped it."""
         connection = self._standby.take(key, self._login) if self._standby is not None else None
         if connection is None:
             return None
         try:
-            return await ActingSession.on(connection, self._login, self._mandate, timeout=_STANDBY_SECONDS)
+            return await FencedSession.on(connection, self._login, self._mandate, timeout=_STANDBY_SECONDS)
         except (LostError, ConnectError):
             return None
 
-    def at_hand(self, key: InstanceKey) -> ActingSession | None:
+    def get_if_ready(self, key: InstanceKey) -> FencedSession | None:
         """Return a server's session if it is open and no STOP is pending on it, otherwise None."""
         session = self._open.get(key)
         return None if session is None or session.closed or key in self._stopping else session
@@ -101,10 +101,10 @@ class Sessions:
         opening = (self.on(key, timeout=timeout) for key, timeout in keys.items())
         results = await asyncio.gather(*opening, return_exceptions=True)
         for key, error in zip(keys, results, strict=True):
-            if isinstance(error, ConnectError) and error.outcome.is_silence:
+            if isinstance(error, ConnectError) and error.outcome.is_connection_failure:
                 self._deferred_errors[key] = error
 
-    async def dial(self, key: InstanceKey) -> ActingSession:
+    async def dial(self, key: InstanceKey) -> FencedSession:
         """Open a new session, with the short timeout, on a server that may be dead."""
         previous = self._open.pop(key, None)
         if previous is not None:
@@ -115,7 +115,9 @@ class Sessions:
         self._open[key] = session
         return session
 
-    def stop_beside(self, session: ActingSession, *, step: str, timeout: float) -> asyncio.Task[None]:
+    def stop_receiver_in_background(
+        self, session: FencedSession, *, step: str, timeout: float
+    ) -> asyncio.Task[None]:
         """Stop the IO thread in the background, in a second session. Use ``stopped`` to wait for it."""
 
         async def stop() -> None:

@@ -9,7 +9,7 @@ from services.planning.plan import Step
 
 __all__ = [
     "ExecutionError",
-    "MasterAnswersError",
+    "MasterReachableError",
     "NoProgressError",
     "RecoveryInterruptedError",
     "ServerFailedError",
@@ -38,7 +38,7 @@ class NoProgressError(StepFailedError):
     """Raised when a replica makes no progress on its relay log. The next candidate is then tried (rule 1)."""
 
 
-class MasterAnswersError(StepFailedError):
+class MasterReachableError(StepFailedError):
     """Raised when the recheck before a promotion finds that the failed master is up (rule 12).
 
     If the master came back read-only, ``surplus`` holds its additional transactions.

@@ -8,13 +8,13 @@ import time
 from collections.abc import Callable, Iterator
 from itertools import chain, count
 
-__all__ = ["Waits"]
+__all__ = ["WaitReporter"]
 
 _REPORT_AFTER_SECONDS = (2.0, 5.0, 15.0, 60.0)
 """The report times, counted from the start of the wait. The last value is also the repeat interval."""
 
 
-class Waits:
+class WaitReporter:
     """Reports the long waits of one recovery. Use it from a single event loop."""
 
     def __init__(
@@ -27,7 +27,7 @@ class Waits:
         self._after = after
 
     @contextlib.contextmanager
-    def for_(self, what: str) -> Iterator[None]:
+    def waiting_for(self, what: str) -> Iterator[None]:
         """Periodically report that the recovery is waiting for ``what``, until the block exits."""
         reporting = asyncio.ensure_future(self._report_loop(what)) if self._report is not None else None
         try:

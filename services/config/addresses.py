@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 import re
 
-from services.config.errors import UnfitValueError
+from services.config.errors import InvalidValueError
 from services.model.keys import InstanceKey, InvalidInstanceKeyError
 
 __all__ = [
@@ -31,15 +31,15 @@ def parse_listen_address(text: str) -> tuple[str, int]:
     """
     host, colon, port = text.rpartition(":")
     if not colon:
-        raise UnfitValueError('has no port; write ":3000", "host:3000" or "[::1]:3000"')
+        raise InvalidValueError('has no port; write ":3000", "host:3000" or "[::1]:3000"')
     if host.startswith("[") and host.endswith("]"):
         host = host[1:-1]
     elif ":" in host:
-        raise UnfitValueError('has an IPv6 address without brackets; write it as "[::1]:3000"')
+        raise InvalidValueError('has an IPv6 address without brackets; write it as "[::1]:3000"')
     if not _HOST.fullmatch(host):
-        raise UnfitValueError('has an invalid host name; write ":3000", "host:3000" or "[::1]:3000"')
+        raise InvalidValueError('has an invalid host name; write ":3000", "host:3000" or "[::1]:3000"')
     if not _PORT.fullmatch(port) or not 1 <= int(port) <= 65535:
-        raise UnfitValueError("has a port that is not a number within 1..65535")
+        raise InvalidValueError("has a port that is not a number within 1..65535")
     return host, int(port)
 
 
@@ -54,7 +54,7 @@ def check_endpoint(text: str) -> None:
     except InvalidInstanceKeyError:
         key = None
     if key is None or not _HOST.fullmatch(key.hostname):
-        raise UnfitValueError('is not a server address; write "host:port", with a port within 1..65535')
+        raise InvalidValueError('is not a server address; write "host:port", with a port within 1..65535')
 
 
 def check_network(text: str) -> None:
@@ -62,7 +62,7 @@ def check_network(text: str) -> None:
     try:
         ipaddress.ip_network(text, strict=False)
     except ValueError:
-        raise UnfitValueError(
+        raise InvalidValueError(
             'is neither an IP address nor a network; write "10.0.0.5" or "10.0.0.0/8"'
         ) from None
 
@@ -72,23 +72,23 @@ def check_advertised_url(text: str) -> None:
     scheme, separator, address = text.partition("://")
     fix = 'write "http://host:port" or "https://host:port"'
     if not separator or scheme.lower() not in ("http", "https"):
-        raise UnfitValueError(f"does not start with http:// or https://; {fix}")
+        raise InvalidValueError(f"does not start with http:// or https://; {fix}")
     if "@" in address:
-        raise UnfitValueError(f"contains a user or password; {fix}")
+        raise InvalidValueError(f"contains a user or password; {fix}")
     if any(mark in address for mark in "/?#"):
-        raise UnfitValueError(f"has extra text after the port; {fix}")
+        raise InvalidValueError(f"has extra text after the port; {fix}")
     host, _ = parse_listen_address(address)
     if not host:
-        raise UnfitValueError(f"has no host; {fix}")
+        raise InvalidValueError(f"has no host; {fix}")
 
 
 def check_url_prefix(text: str) -> None:
     """Raise UnfitValueError unless the text is a URL path. Leading and trailing slashes are optional."""
     if not _PATH.fullmatch(text):
-        raise UnfitValueError('is not a valid URL path; write it as "/prefix"')
+        raise InvalidValueError('is not a valid URL path; write it as "/prefix"')
 
 
 def check_url_path(text: str) -> None:
     """Raise UnfitValueError unless the text is an absolute URL path."""
     if not text.startswith("/") or not _PATH.fullmatch(text):
-        raise UnfitValueError('is not an absolute URL path; write it as "/path"')
+        raise InvalidValueError('is not an absolute URL path; write it as "/path"')

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
-from services.config.errors import DoubtfulValueError, UnfitValueError
-from services.config.kinds import Kind, shown
+from services.config.errors import InvalidValueError, SuspiciousValueError
+from services.config.kinds import Kind, display_value
 from services.config.values import FrozenMap
 
 __all__ = ["BY_CLUSTER", "ClusterValues"]
@@ -48,20 +48,21 @@ class ClusterValues(Kind[FrozenMap[Any]]):
 
     def read(self, value: object) -> FrozenMap[Any]:
         if not isinstance(value, Mapping):
-            raise UnfitValueError(
-                f'{shown(value)} is not an object; use one such as {{"PreFailoverProcesses": []}}'
+            raise InvalidValueError(
+                f'{display_value(value)} is not an object; use one such as {{"PreFailoverProcesses": []}}'
             )
         overrides: dict[str, Any] = {}
         for name, given in value.items():
             if name not in BY_CLUSTER:
                 why = "cannot be set per cluster" if name in self.kinds else "is not a known key"
-                raise UnfitValueError(
-                    f"{shown(name)} {why}; remove it (docs/configuration.md lists the per-cluster keys)"
+                raise InvalidValueError(
+                    f"{display_value(name)} {why}; remove it (docs/configuration.md "
+                    "lists the per-cluster keys)"
                 )
             try:
                 overrides[name] = self.kinds[name].read(given)
-            except DoubtfulValueError as error:
-                raise UnfitValueError(f"{name}: {error.notes[0]}") from None
-            except UnfitValueError as error:
-                raise UnfitValueError(f"{name}: {error}") from None
+            except SuspiciousValueError as error:
+                raise InvalidValueError(f"{name}: {error.notes[0]}") from None
+            except InvalidValueError as error:
+                raise InvalidValueError(f"{name}: {error}") from None
         return FrozenMap(overrides)

@@ -14,17 +14,17 @@ from typing import Any
 
 from services.config.credentials import read_credentials
 from services.config.environment_file import read_environment
-from services.config.errors import DEFAULT, ConfigurationError, DoubtfulValueError, UnfitValueError
+from services.config.errors import DEFAULT, ConfigurationError, InvalidValueError, SuspiciousValueError
 from services.config.files import read_json_object
 from services.config.integration_keys import OF_THE_FORK
 from services.config.key_names import canonical_name, is_ignored, nearest_key
-from services.config.kinds import Map, Texts, shown
-from services.config.raft_defaults import raft_default_remarks, raft_defaults
-from services.config.rules import RULES, adjusted, remarks
+from services.config.kinds import Map, TextList, display_value
+from services.config.raft_defaults import raft_default_warnings, raft_defaults
+from services.config.rules import RULES, settings_warnings, with_derived_values
 from services.config.settings import KEYS, OWN_KEYS, Settings
 from services.config.values import FrozenMap, Secret
 
-__all__ = ["Draft", "Layer"]
+__all__ = ["Layer", "SettingsBuilder"]
 
 _MAX_KEYS = 1000
 _VARIABLE = re.compile(r"\$\{([^{}=]+)\}")
@@ -43,7 +43,7 @@ class Layer:
     pairs: tuple[tuple[str, object], ...] = field(repr=False)
 
 
-class Draft:
+class SettingsBuilder:
     """Builds the settings. Call the steps in order, and ``settings`` last if they left no ``problems``."""
 
     def __init__(self, strict: bool) -> None:
@@ -62,12 +62,12 @@ class Draft:
         """Return the final settings. Call this only if there are no problems."""
         raw = Settings(**self._values)
         for name, text in (
-            (*raft_default_remarks(raw, self.raft_defaults), *remarks(raw, self._values.keys()))
+            (*raft_default_warnings(raw, self.raft_defaults), *settings_warnings(raw, self._values.keys()))
             if with_remarks
             else ()
         ):
             self.warnings.append(f"{self._origin(name)}: {name}: {text}")
-        return adjusted(raw, self._values.keys())
+        return with_derived_values(raw, self._values.keys())
 
     def all_problems(self) -> list[str]:
         """Return the problems plus any misspelt keys, which are a likely cause of other problems."""
@@ -107,7 +107,7 @@ class Draft:
     def _set(self, origin: str, name: str, value: object) -> None:
         kind = KEYS[name].kind
         if value is None:
-            if not isinstance(kind, (Texts, Map)):
+            if not isinstance(kind, (TextList, Map)):
                 self._warn(
                     f"{origin}: {name}: is null, which is treated as not given; remove it or give a value"
                 )
@@ -115,17 +115,17 @@ class Draft:
             value = {} if isinstance(kind, Map) else []  # orchestrator prints empty lists and maps as null
         try:
             parsed = kind.read(value)
-        except DoubtfulValueError as error:
+        except SuspiciousValueError as error:
             if name in _OWN:
                 self._add_problem(origin, name, error.notes[0])
                 return
             parsed, until = error.taken, ""
             if parsed is DEFAULT:
                 parsed = KEYS[name].default
-                until = f"; using {shown(parsed)} for now"
+                until = f"; using {display_value(parsed)} for now"
             for note in error.notes:
                 self._warn(f"{origin}: {name}: {note}{until}")
-        except UnfitValueError as error:
+        except InvalidValueError as error:
             self._add_problem(origin, name, str(error))
             return
         earlier = self._values.get(name)
@@ -167,7 +167,7 @@ class Draft:
         self.problems.append(f"{origin}: {name}: {text}")
         self._faulty.add(name)
 
-    def take_credentials(self) -> None:
+    def apply_credentials_files(self) -> None:
         """Override the configured users and passwords with those from the credentials files."""
         for file_key, user_key, password_key in _CREDENTIALS:
             path = self._values.get(file_key)
@@ -206,10 +206,15 @@ class Draft:
                 self._set(self._origin(name), name, env[variable])
                 self.from_environment[name] = variable
             elif name == "MySQLOrchestratorPassword" and self._values.get("BackendDB") == "sqlite":
-                text = f"the environment variable {shown(variable)} is not set, and SQLite does not need it"
+                text = (
+                    f"the environment variable {display_value(variable)} is not set, "
+                    "and SQLite does not need it"
+                )
                 self._warn(f"{self._origin(name)}: {name}: {text}; remove the key")
             else:
-                text = f"the environment variable {shown(variable)} is not set; set it for the service"
+                text = (
+                    f"the environment variable {display_value(variable)} is not set; set it for the service"
+                )
                 self._add_problem(self._origin(name), name, text)
 
     def _read_environment_file(self) -> dict[str, str] | None:
@@ -248,4 +253,4 @@ class Draft:
 
 
 def _display_name(name: str) -> str:
-    return name if re.fullmatch(r"[A-Za-z0-9_]{1,80}", name) else shown(name)
+    return name if re.fullmatch(r"[A-Za-z0-9_]{1,80}", name) else display_value(name)

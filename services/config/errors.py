@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-__all__ = ["DEFAULT", "ConfigurationError", "DoubtfulValueError", "PassedOverError", "UnfitValueError"]
+__all__ = ["DEFAULT", "ConfigurationError", "IgnoredValueError", "InvalidValueError", "SuspiciousValueError"]
 
 DEFAULT = object()
 """A marker for ``DoubtfulValueError.taken``: fall back to the key's default."""
@@ -29,15 +29,15 @@ class ConfigurationError(Exception):
         return "\n".join(self.problems)
 
 
-class UnfitValueError(ValueError):
+class InvalidValueError(ValueError):
     """A value is invalid. The message gives the problem and the fix; the caller adds the file and key."""
 
 
-class PassedOverError(UnfitValueError):
+class IgnoredValueError(InvalidValueError):
     """A string is invalid, but is skipped with a warning because orchestrator ignores it."""
 
 
-class DoubtfulValueError(UnfitValueError):
+class SuspiciousValueError(InvalidValueError):
     """A value is probably a mistake. ``notes`` give the problem and the fix; ``taken`` is used instead."""
 
     def __init__(self, notes: Iterable[str], taken: object) -> None:

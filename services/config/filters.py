@@ -17,7 +17,7 @@ import re
 import warnings
 from collections.abc import Iterable, Mapping
 
-from services.config.errors import PassedOverError
+from services.config.errors import IgnoredValueError
 from services.model.addresses import is_address
 from services.model.keys import InstanceKey
 
@@ -101,8 +101,10 @@ def check_pattern(text: str, groups: int = 0) -> str:
     else:
         if compiled.groups >= groups:
             return pattern
-        raise PassedOverError("has no capture group; put the part to extract in parentheses, as in ^([a-z]+)")
-    raise PassedOverError(f"is not a valid regular expression ({reason}); correct it")
+        raise IgnoredValueError(
+            "has no capture group; put the part to extract in parentheses, as in ^([a-z]+)"
+        )
+    raise IgnoredValueError(f"is not a valid regular expression ({reason}); correct it")
 
 
 def check_cluster_filter(text: str) -> str:
@@ -110,7 +112,7 @@ def check_cluster_filter(text: str) -> str:
     if text.startswith(_ALIAS_PATTERN) and text != _ALIAS_PATTERN:
         return _ALIAS_PATTERN + check_pattern(text.removeprefix(_ALIAS_PATTERN))
     if text in ("", _ALIAS_PATTERN, _EXACT_ALIAS):
-        raise PassedOverError(
+        raise IgnoredValueError(
             'matches no cluster; write a name, an alias, "alias=…", "alias~=<regex>" or "*", or remove it'
         )
     return text if text == "*" or text.startswith(_EXACT_ALIAS) else check_pattern(text)
@@ -119,7 +121,7 @@ def check_cluster_filter(text: str) -> str:
 def check_host_filter(text: str) -> str:
     """Reject a host filter that is invalid, or that is empty and would therefore match every host."""
     if not text:
-        raise PassedOverError("is empty and would match every host; write a pattern or remove it")
+        raise IgnoredValueError("is empty and would match every host; write a pattern or remove it")
     return text if is_address(text) else check_pattern(text)
 
 

@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator
 from types import MappingProxyType
 
-__all__ = ["HOOK_KEYS", "PLACEHOLDER", "PLACEHOLDERS", "hook_complaints"]
+__all__ = ["HOOK_KEYS", "PLACEHOLDER", "PLACEHOLDERS", "hook_command_warnings"]
 
 HOOK_KEYS = (
     "PreGracefulTakeoverProcesses",
@@ -67,7 +67,7 @@ PLACEHOLDER = re.compile(r"\{(" + "|".join(PLACEHOLDERS) + r")\}")
 _POSSIBLE_PLACEHOLDER = re.compile(r"(?<![$%@\\])\{([A-Za-z]+)\}")
 
 
-def hook_complaints(command: str) -> Iterator[str]:
+def hook_command_warnings(command: str) -> Iterator[str]:
     """Yield a warning for an empty hook command, and for each unknown placeholder."""
     if not command.strip().removesuffix("&").strip():
         yield "is empty and is skipped; remove it"

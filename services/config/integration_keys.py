@@ -8,7 +8,7 @@ import re
 from dataclasses import dataclass
 
 from services.config.addresses import check_endpoint, check_listen_address
-from services.config.errors import UnfitValueError
+from services.config.errors import InvalidValueError
 from services.config.keys import key
 from services.config.kinds import (
     FLAG,
@@ -20,8 +20,8 @@ from services.config.kinds import (
     TEXT,
     CheckedText,
     Choice,
-    Texts,
-    Whole,
+    TextList,
+    WholeNumber,
 )
 from services.config.recovery_keys import RecoveryKeys
 from services.config.values import Secret
@@ -68,7 +68,7 @@ class KeyValueKeys(RecoveryKeys):
         never=_ONE_TRANSACTION,
     )
     ConsulMaxKVsPerTransaction: int = key(
-        Whole(-(2**31)), 5, "keys per transaction, 5 to 64", never=_ONE_TRANSACTION
+        WholeNumber(-(2**31)), 5, "keys per transaction, 5 to 64", never=_ONE_TRANSACTION
     )
     ConsulCrossDataCenterDistribution: bool = key(FLAG, False, "write to all data centres", restart=True)
     ZkAddress: str = key(
@@ -96,7 +96,7 @@ def _check_endpoints(text: str) -> None:
 def _check_hostgroups(text: str) -> None:
     match = _PAIR.fullmatch(text)
     if match is None or (match[2] and int(match[1]) == int(match[2])):
-        raise UnfitValueError(
+        raise InvalidValueError(
             'is not a valid hostgroup entry; write "10" (writer) or "10/20" (writer/reader)'
         )
 
@@ -126,7 +126,7 @@ class ProxyKeys(KeyValueKeys):
         SIGNED, 0, "hostgroup to which former masters are moved; 0: none", unit="id", own=True
     )
     ProxySQLHostgroups: tuple[str, ...] = key(
-        Texts(_check_hostgroups),
+        TextList(_check_hostgroups),
         (),
         "entries of the form `writer` or `writer/reader`, used instead of `ProxySQLWriterHostgroup` and "
         "`ProxySQLReaderHostgroup`; here 0 is a valid hostgroup",
@@ -139,7 +139,7 @@ class ProxyKeys(KeyValueKeys):
         own=True,
     )
     ProxySQLDrainMilliseconds: int = key(
-        Whole(0, 5000),
+        WholeNumber(0, 5000),
         1000,
         "how long a takeover waits for running transactions while it holds back new writes; 0: writes are "
         "not held back",

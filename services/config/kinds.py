@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, ClassVar, Generic, TypeVar
 
-from services.config.errors import DEFAULT, DoubtfulValueError, PassedOverError, UnfitValueError
+from services.config.errors import DEFAULT, IgnoredValueError, InvalidValueError, SuspiciousValueError
 from services.config.values import FrozenMap, Secret
 
 __all__ = [
@@ -43,10 +43,10 @@ __all__ = [
     "PathText",
     "SecretText",
     "Text",
-    "Texts",
-    "Whole",
+    "TextList",
+    "WholeNumber",
+    "display_value",
     "no_check",
-    "shown",
     "state_directory",
 ]
 
@@ -77,7 +77,7 @@ def no_check(text: str) -> None:
     """Accept any string unchanged."""
 
 
-def shown(value: object) -> str:
+def display_value(value: object) -> str:
     """Format a value for an error message as truncated ASCII JSON, with credentials in URLs masked."""
     try:
         text = json.dumps(value)
@@ -98,9 +98,9 @@ def _type_name(value: object) -> str:
     return next((name for kind, name in names if isinstance(value, kind)), "null")
 
 
-def _wrong_type_error(value: object, fix: str) -> UnfitValueError:
-    what = "is null" if value is None else f"{shown(value)} is {_type_name(value)}"
-    return UnfitValueError(f"{what}; use {fix}")
+def _wrong_type_error(value: object, fix: str) -> InvalidValueError:
+    what = "is null" if value is None else f"{display_value(value)} is {_type_name(value)}"
+    return InvalidValueError(f"{what}; use {fix}")
 
 
 def _invalid_character_error(value: str) -> str | None:
@@ -119,11 +119,11 @@ def _read_string(value: object, check: Check) -> str:
         raise _wrong_type_error(value, "a string in double quotes")
     problem = _invalid_character_error(value)
     if problem:
-        raise UnfitValueError(f"{shown(value)} {problem}")
+        raise InvalidValueError(f"{display_value(value)} {problem}")
     try:
         normalised = check(value)
-    except UnfitValueError as error:
-        raise type(error)(f"{shown(value)} {error}") from None
+    except InvalidValueError as error:
+        raise type(error)(f"{display_value(value)} {error}") from None
     return value if normalised is None else normalised
 
 
@@ -136,7 +136,7 @@ class Flag(Kind[bool]):
         return value
 
 
-class Whole(Kind[int]):
+class WholeNumber(Kind[int]):
     """An integer within inclusive bounds.
 
     orchestrator has no bounds, except that unsigned keys (``signed`` is False) cannot be negative. In
@@ -156,15 +156,15 @@ class Whole(Kind[int]):
         if isinstance(value, bool) or not isinstance(value, (int, float)):
             raise _wrong_type_error(value, f"{fix}, without quotes")
         if not isinstance(value, int):
-            raise UnfitValueError(f"{shown(value)} is not written as a whole number; use {fix}")
+            raise InvalidValueError(f"{display_value(value)} is not written as a whole number; use {fix}")
         if self.minimum <= value <= self.maximum:
             return value
-        problem = f"{shown(value)} is out of range; use {fix}"
+        problem = f"{display_value(value)} is out of range; use {fix}"
         if (value < 0 and not self.signed) or abs(value) >= 2**63:
-            raise UnfitValueError(problem)
+            raise InvalidValueError(problem)
         if value > self.maximum == _INT32_MAX:
-            raise DoubtfulValueError([f"{problem}; using {_INT32_MAX} for now"], _INT32_MAX)
-        raise DoubtfulValueError([problem], DEFAULT)
+            raise SuspiciousValueError([f"{problem}; using {_INT32_MAX} for now"], _INT32_MAX)
+        raise SuspiciousValueError([problem], DEFAULT)
 
 
 class Number(Kind[float]):
@@ -182,7 +182,7 @@ class Number(Kind[float]):
         if isinstance(value, bool) or not isinstance(value, (int, float)):
             raise _wrong_type_error(value, f"{fix}, without quotes")
         if not math.isfinite(value) or not self.minimum <= value <= self.maximum:
-            raise UnfitValueError(f"{shown(value)} is out of range; use {fix}")
+            raise InvalidValueError(f"{display_value(value)} is out of range; use {fix}")
         return float(value)
 
 
@@ -206,11 +206,11 @@ class CheckedText(Kind[str]):
     def read(self, value: object) -> str:
         try:
             return "" if value == "" and not self.required else _read_string(value, self.check)
-        except PassedOverError as error:
-            raise DoubtfulValueError([f"{error}; {_IGNORED_NOTE}"], "") from None
-        except UnfitValueError as error:
+        except IgnoredValueError as error:
+            raise SuspiciousValueError([f"{error}; {_IGNORED_NOTE}"], "") from None
+        except InvalidValueError as error:
             if value == "":  # treat it as not set
-                raise DoubtfulValueError([str(error)], DEFAULT) from None
+                raise SuspiciousValueError([str(error)], DEFAULT) from None
             raise
 
 
@@ -223,10 +223,10 @@ class SecretText(Kind[Secret]):
         if isinstance(value, Secret):
             return value
         if not isinstance(value, str):
-            raise UnfitValueError(f"is {_type_name(value)}; use a string in double quotes")
+            raise InvalidValueError(f"is {_type_name(value)}; use a string in double quotes")
         problem = _invalid_character_error(value)
         if problem:
-            raise UnfitValueError(problem)
+            raise InvalidValueError(problem)
         return Secret(value)
 
 
@@ -247,8 +247,10 @@ class DataFile(PathText):
         path = super().read(value)
         if isinstance(value, str) and value.startswith((":memory:", "file:")):
             taken = str(state_directory() / "in-memory.db")
-            fix = f"use the path of a file; using {shown(taken)} for now"
-            raise DoubtfulValueError([f"{shown(value)} is lost when the process exits; {fix}"], taken)
+            fix = f"use the path of a file; using {display_value(taken)} for now"
+            raise SuspiciousValueError(
+                [f"{display_value(value)} is lost when the process exits; {fix}"], taken
+            )
         return path
 
 
@@ -276,11 +278,13 @@ class Choice(Kind[str]):
         for option in self.options:
             if option.lower() == text.lower():
                 return option
-        words = ", ".join(shown(option) for option in self.options)
-        problem = f"{shown(text)} is not a valid option; use one of {words}"
+        words = ", ".join(display_value(option) for option in self.options)
+        problem = f"{display_value(text)} is not a valid option; use one of {words}"
         if self.others_mean is None:
-            raise UnfitValueError(problem)
-        raise DoubtfulValueError([f"{problem}; using {shown(self.others_mean)} for now"], self.others_mean)
+            raise InvalidValueError(problem)
+        raise SuspiciousValueError(
+            [f"{problem}; using {display_value(self.others_mean)} for now"], self.others_mean
+        )
 
 
 class Backend(Kind[str]):
@@ -294,10 +298,10 @@ class Backend(Kind[str]):
             return "sqlite"
         if text.lower() in ("", "mysql"):
             return "mysql"
-        raise UnfitValueError(f'{shown(text)} is not a valid option; use "sqlite" or "mysql"')
+        raise InvalidValueError(f'{display_value(text)} is not a valid option; use "sqlite" or "mysql"')
 
 
-class Texts(Kind[tuple[str, ...]]):
+class TextList(Kind[tuple[str, ...]]):
     """A list of strings, each of which is validated by ``check``."""
 
     __slots__ = ("check",)
@@ -313,14 +317,14 @@ class Texts(Kind[tuple[str, ...]]):
         for number, entry in enumerate(value, 1):
             try:
                 entries.append(_read_string(entry, self.check))
-            except PassedOverError as error:
+            except IgnoredValueError as error:
                 notes.append(f"entry {number}: {error}; {_IGNORED_NOTE}")
-            except UnfitValueError as error:
+            except InvalidValueError as error:
                 if entry is not None:
-                    raise UnfitValueError(f"entry {number}: {error}") from None
+                    raise InvalidValueError(f"entry {number}: {error}") from None
                 notes.append(f"entry {number}: is null; remove it; {_IGNORED_NOTE}")
         if notes:
-            raise DoubtfulValueError(notes, tuple(entries))
+            raise SuspiciousValueError(notes, tuple(entries))
         return tuple(entries)
 
 
@@ -338,30 +342,32 @@ class Map(Kind[FrozenMap[V]]):
         if not isinstance(value, Mapping):
             raise _wrong_type_error(value, 'an object, such as {"…": …}')
         repeated: tuple[str, ...] = getattr(value, "repeated", ())
-        notes = [f"has {shown(name)} twice, so the last value is used; keep only one" for name in repeated]
+        notes = [
+            f"has {display_value(name)} twice, so the last value is used; keep only one" for name in repeated
+        ]
         result: dict[str, Any] = {}
         for name, entry in value.items():
             try:
                 result[_read_string(name, self.check)] = self.values.read(entry)
-            except PassedOverError as error:
+            except IgnoredValueError as error:
                 notes.append(f"{error}; {_IGNORED_NOTE}")
-            except UnfitValueError as error:
+            except InvalidValueError as error:
                 if entry is not None:
-                    raise UnfitValueError(f"entry {shown(name)}: {error}") from None
-                notes.append(f"entry {shown(name)}: is null; remove it; {_IGNORED_NOTE}")
+                    raise InvalidValueError(f"entry {display_value(name)}: {error}") from None
+                notes.append(f"entry {display_value(name)}: is null; remove it; {_IGNORED_NOTE}")
         if notes:
-            raise DoubtfulValueError(notes, FrozenMap(result))
+            raise SuspiciousValueError(notes, FrozenMap(result))
         return FrozenMap(result)
 
 
 FLAG = Flag()
-NATURAL = Whole(0)
-SIGNED = Whole(0, signed=True)
-POSITIVE = Whole(1)
-SIGNED_POSITIVE = Whole(1, signed=True)
-PORT = Whole(1, 65535)
+NATURAL = WholeNumber(0)
+SIGNED = WholeNumber(0, signed=True)
+POSITIVE = WholeNumber(1)
+SIGNED_POSITIVE = WholeNumber(1, signed=True)
+PORT = WholeNumber(1, 65535)
 TEXT = Text()
-TEXTS = Texts()
+TEXTS = TextList()
 PATH = PathText()
 SECRET = SecretText()
 NO_SECRET = Secret()

@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from pathlib import Path
 
-from services.config.draft import Draft, Layer
+from services.config.draft import Layer, SettingsBuilder
 from services.config.errors import ConfigurationError
 from services.config.settings import KEYS, Settings
 
@@ -74,7 +74,7 @@ def load_values(path: Path) -> LoadedConfiguration:
 
     Secrets, credentials files and the backend and raft rules are skipped. Raises ConfigurationError.
     """
-    draft = Draft(strict=False)
+    draft = SettingsBuilder(strict=False)
     draft.add_file(path.absolute())
     if draft.problems:
         raise ConfigurationError(draft.problems)
@@ -143,12 +143,12 @@ def _load_sources(
     env: Mapping[str, str],
     raft_defaults: Mapping[str, str] | None = None,
 ) -> LoadedConfiguration:
-    draft = Draft(strict)
+    draft = SettingsBuilder(strict)
     for layer in base:
         draft.add(layer)
     for path in files:
         draft.add_file(path)
-    draft.take_credentials()
+    draft.apply_credentials_files()
     draft.expand_secrets(env)
     draft.add_raft_defaults(raft_defaults)
     draft.check_rules()

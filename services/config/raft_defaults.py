@@ -19,15 +19,15 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
-from services.config.kinds import shown
-from services.config.raft_rules import is_unprotected, raft_members, raft_self
+from services.config.kinds import display_value
+from services.config.raft_rules import is_unprotected, own_raft_address, raft_members
 from services.model.addresses import is_address
 from services.model.keys import InstanceKey
 
 if TYPE_CHECKING:
     from services.config.settings import Settings
 
-__all__ = ["raft_default_remarks", "raft_defaults"]
+__all__ = ["raft_default_warnings", "raft_defaults"]
 
 _LOOKUP_SECONDS = 3.0  # total for all lookups
 _ALL_ADDRESSES = ("0.0.0.0", "::")  # noqa: S104
@@ -39,7 +39,7 @@ def raft_defaults(s: Settings) -> dict[str, str]:
     if not s.RaftEnabled or not s.RaftBind:
         return {}
     defaults = {}
-    me, members = raft_self(s), raft_members(s)
+    me, members = own_raft_address(s), raft_members(s)
     if s.RaftNodes and not s.RaftAdvertise and _binds_all_interfaces(s):
         me = InstanceKey(_own_name(), me.port)
         if me in members:
@@ -51,10 +51,10 @@ def raft_defaults(s: Settings) -> dict[str, str]:
     return defaults
 
 
-def raft_default_remarks(s: Settings, found: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+def raft_default_warnings(s: Settings, found: Mapping[str, str]) -> Iterator[tuple[str, str]]:
     """Yield a (key, message) warning for each derived raft value."""
     if "RaftAdvertise" in found and not _binds_all_interfaces(s):
-        entry = shown(found["RaftAdvertise"])
+        entry = display_value(found["RaftAdvertise"])
         problem = f"refers to the same host as {entry} in RaftNodes; set RaftAdvertise to that entry"
         yield ("RaftAdvertise" if s.RaftAdvertise != found["RaftAdvertise"] else "RaftBind"), problem
     if "RaftSecret" in found:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
 from services.config.addresses import parse_listen_address
-from services.config.kinds import shown
+from services.config.kinds import display_value
 from services.model.addresses import is_loopback
 from services.model.keys import InstanceKey
 
@@ -17,16 +17,16 @@ __all__ = [
     "RAFT_RULES",
     "SECRET_CHARACTERS_MIN",
     "is_unprotected",
+    "own_raft_address",
     "raft_members",
-    "raft_remarks",
-    "raft_self",
+    "raft_warnings",
 ]
 
 SECRET_CHARACTERS_MIN = 16
 _TLS_KEYS = ("RaftSSLCertFile", "RaftSSLPrivateKeyFile", "RaftSSLCAFile")
 
 
-def raft_self(s: Settings) -> InstanceKey:
+def own_raft_address(s: Settings) -> InstanceKey:
     """Return the address at which the other members reach this node. It is also the node's member name."""
     return InstanceKey.parse(s.RaftAdvertise or s.RaftBind, s.DefaultRaftPort)
 
@@ -34,7 +34,7 @@ def raft_self(s: Settings) -> InstanceKey:
 def raft_members(s: Settings) -> tuple[InstanceKey, ...]:
     """Return the raft members without duplicates. If RaftNodes is empty, this node is the only member."""
     members = tuple(dict.fromkeys(InstanceKey.parse(entry, s.DefaultRaftPort) for entry in s.RaftNodes))
-    return members or (raft_self(s),)
+    return members or (own_raft_address(s),)
 
 
 def _check_data_dir(s: Settings) -> str | None:
@@ -50,10 +50,11 @@ def _check_bind_address(s: Settings) -> str | None:
 
 
 def _check_node_is_member(s: Settings) -> str | None:
-    if not s.RaftEnabled or not s.RaftBind or raft_self(s) in raft_members(s):
+    if not s.RaftEnabled or not s.RaftBind or own_raft_address(s) in raft_members(s):
         return None
     return (
-        f"RaftNodes: does not list this node, {shown(str(raft_self(s)))} (RaftAdvertise, or RaftBind); add "
+        f"RaftNodes: does not list this node, {display_value(str(own_raft_address(s)))} "
+        "(RaftAdvertise, or RaftBind); add "
         "it with the same spelling on every node, or set RaftAdvertise to this node's entry"
     )
 
@@ -95,7 +96,7 @@ RAFT_RULES: tuple[tuple[tuple[str, ...], Callable[[Settings], str | None]], ...]
 """Pairs of key names and the function that checks them; see ``rules.Rule``."""
 
 
-def raft_remarks(s: Settings) -> Iterator[tuple[str, str]]:
+def raft_warnings(s: Settings) -> Iterator[tuple[str, str]]:
     if not s.RaftEnabled or not s.RaftBind:
         return
     members = raft_members(s)
@@ -116,7 +117,8 @@ def raft_remarks(s: Settings) -> Iterator[tuple[str, str]]:
         yield (
             "ListenAddress",
             (
-                f"{shown(s.ListenAddress)} is reachable only from this host, but the other RaftNodes need "
+                f"{display_value(s.ListenAddress)} is reachable only from this host, "
+                "but the other RaftNodes need "
                 'access; set ListenAddress to ":3000", or HTTPAdvertise to the URL of a proxy for this node'
             ),
         )

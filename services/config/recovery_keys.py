@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from services.config.errors import UnfitValueError
+from services.config.errors import InvalidValueError
 from services.config.filters import check_cluster_filter
 from services.config.keys import key
 from services.config.kinds import (
@@ -19,8 +19,8 @@ from services.config.kinds import (
     TEXTS,
     Choice,
     Map,
-    Texts,
-    Whole,
+    TextList,
+    WholeNumber,
 )
 from services.config.service_keys import HOST_FILTERS
 from services.config.topology_keys import TopologyKeys
@@ -31,7 +31,7 @@ __all__ = ["LIVING_MASTER_FAILURES", "RecoveryKeys"]
 _UNUSED_BY_ORCHESTRATOR = "orchestrator does not use it either"
 _POSTPONED = "the promotion never waits for a replica; all are re-pointed afterwards"
 
-_CLUSTER_FILTERS = Texts(check_cluster_filter)
+_CLUSTER_FILTERS = TextList(check_cluster_filter)
 _NO_ENTRIES: FrozenMap[int] = FrozenMap()
 
 LIVING_MASTER_FAILURES = (
@@ -44,7 +44,7 @@ LIVING_MASTER_FAILURES = (
 
 def _check_failure_code(text: str) -> str:
     if text not in LIVING_MASTER_FAILURES:
-        raise UnfitValueError(
+        raise InvalidValueError(
             f"is not a failure code for a running master; use one of {', '.join(LIVING_MASTER_FAILURES)}"
         )
     return text
@@ -308,7 +308,7 @@ class RecoveryKeys(TopologyKeys):
         POSITIVE, 3600, "timeout for background hooks (commands that end with `&`)", unit="s", own=True
     )
     HookOutputBytes: int = key(
-        Whole(256, 1_048_576),
+        WholeNumber(256, 1_048_576),
         4096,
         "how much of a hook's output is kept, half from its start and half from its end",
         unit="bytes",

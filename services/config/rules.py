@@ -1,7 +1,7 @@
 """Checks the constraints between configuration keys, and derives values from other keys.
 
-A violation of ``RULES`` rejects the configuration. ``adjusted`` fills in synonyms and derived values.
-``remarks`` warns about settings that do not have the effect they suggest.
+A violation of ``RULES`` rejects the configuration. ``with_derived_values`` fills in synonyms and derived
+values. ``settings_warnings`` warns about settings that do not have the effect they suggest.
 """
 
 from __future__ import annotations
@@ -10,12 +10,12 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
 from typing import Any
 
-from services.config.hook_commands import HOOK_KEYS, hook_complaints
-from services.config.kinds import shown
-from services.config.raft_rules import RAFT_RULES, raft_remarks
+from services.config.hook_commands import HOOK_KEYS, hook_command_warnings
+from services.config.kinds import display_value
+from services.config.raft_rules import RAFT_RULES, raft_warnings
 from services.config.settings import KEYS, Settings
 
-__all__ = ["RULES", "Rule", "adjusted", "multi_without_user", "remarks"]
+__all__ = ["RULES", "Rule", "check_multi_auth_user", "settings_warnings", "with_derived_values"]
 
 _PSEUDO_GTID_PATTERN = "drop view if exists `_pseudo_gtid_`"
 _CONSUL_BATCH = (5, 64)
@@ -80,7 +80,9 @@ def _check_lag_limit(s: Settings) -> str | None:
 
 def _check_sqlite_file(s: Settings) -> str | None:
     if s.uses_sqlite and not s.SQLite3DataFile:
-        return f"SQLite3DataFile: is empty, but BackendDB is {shown(s.BackendDB)}; set it to a file path"
+        return (
+            f"SQLite3DataFile: is empty, but BackendDB is {display_value(s.BackendDB)}; set it to a file path"
+        )
     return None
 
 
@@ -90,7 +92,7 @@ def _check_mysql_backend(s: Settings) -> str | None:
     if s.uses_sqlite or not missing or not (s.MySQLOrchestratorHost or s.MySQLOrchestratorDatabase):
         return None  # no host and no database means no backend, which is reported where one is needed
     what = _BACKEND_KEY_DESCRIPTIONS[missing[0]]
-    return f"{missing[0]}: is empty, but BackendDB is {shown(s.BackendDB)}; set it to the {what}"
+    return f"{missing[0]}: is empty, but BackendDB is {display_value(s.BackendDB)}; set it to the {what}"
 
 
 def _check_backend_certificate(s: Settings) -> str | None:
@@ -111,7 +113,7 @@ def _check_lease(s: Settings) -> str | None:
     return None
 
 
-def multi_without_user(s: Settings) -> str | None:
+def check_multi_auth_user(s: Settings) -> str | None:
     if s.AuthenticationMethod == "multi" and not s.HTTPAuthUser:
         return 'HTTPAuthUser: is empty, but AuthenticationMethod is "multi"; set a user name'
     return None
@@ -143,11 +145,11 @@ RULES = (
     ),
     *(Rule(keys, broken) for keys, broken in RAFT_RULES),
     Rule(("LeaseMilliseconds", "LeaseRenewMilliseconds"), _check_lease),
-    Rule(("HTTPAuthUser", "AuthenticationMethod"), multi_without_user),
+    Rule(("HTTPAuthUser", "AuthenticationMethod"), check_multi_auth_user),
 )
 
 
-def adjusted(s: Settings, given: Collection[str]) -> Settings:
+def with_derived_values(s: Settings, given: Collection[str]) -> Settings:
     """Return the settings with synonyms merged and derived values filled in. ``given`` keys are explicit."""
     changes: dict[str, Any] = {
         "URLPrefix": f"/{s.URLPrefix.strip('/')}" if s.URLPrefix.strip("/") else "",
@@ -203,7 +205,7 @@ def _promotion_warnings(s: Settings) -> Iterator[tuple[str, str]]:
         )
 
 
-def remarks(s: Settings, given: Collection[str]) -> Iterator[tuple[str, str]]:
+def settings_warnings(s: Settings, given: Collection[str]) -> Iterator[tuple[str, str]]:
     """Yield (key, message) warnings for settings that do not have the effect they suggest.
 
     Pass the settings before adjustment. ``given`` lists the keys that a file sets explicitly.
@@ -239,9 +241,9 @@ def remarks(s: Settings, given: Collection[str]) -> Iterator[tuple[str, str]]:
         yield "ConsulMaxKVsPerTransaction", f"{s.ConsulMaxKVsPerTransaction} is clamped to {low}..{high}"
     if s.AuthenticationMethod == "basic" and not s.HTTPAuthUser:
         yield "AuthenticationMethod", 'is "basic", but HTTPAuthUser is empty; set a user name'
-    yield from ineffective_remarks(s)
+    yield from unsupported_key_warnings(s)
     yield from _hook_warnings(s)
-    yield from raft_remarks(s)
+    yield from raft_warnings(s)
 
 
 def _backend_warnings(s: Settings) -> Iterator[tuple[str, str]]:
@@ -276,11 +278,11 @@ def _proxysql_warnings(s: Settings) -> Iterator[tuple[str, str]]:
 def _hook_warnings(s: Settings) -> Iterator[tuple[str, str]]:
     for key in HOOK_KEYS:
         for number, command in enumerate(getattr(s, key), 1):
-            for warning in hook_complaints(command):
-                yield key, f"entry {number}, {shown(command)}: {warning}"
+            for warning in hook_command_warnings(command):
+                yield key, f"entry {number}, {display_value(command)}: {warning}"
 
 
-def ineffective_remarks(s: Settings) -> Iterator[tuple[str, str]]:
+def unsupported_key_warnings(s: Settings) -> Iterator[tuple[str, str]]:
     """Yield a (key, message) warning for each setting that asks for an unsupported feature."""
     for name in _UNSUPPORTED_FEATURE_KEYS:
         entry = KEYS[name]

@@ -15,7 +15,7 @@ from services.config.addresses import (
     check_url_path,
     check_url_prefix,
 )
-from services.config.errors import UnfitValueError
+from services.config.errors import InvalidValueError
 from services.config.filters import check_host_filter
 from services.config.keys import key
 from services.config.kinds import (
@@ -33,8 +33,8 @@ from services.config.kinds import (
     CheckedText,
     Choice,
     DataFile,
-    Texts,
-    Whole,
+    TextList,
+    WholeNumber,
 )
 from services.config.values import Secret
 
@@ -44,11 +44,11 @@ _UNUSED_BY_ORCHESTRATOR = "orchestrator does not use it either"
 
 _BULK = "batches are sized by the pending writes"
 
-HOST_FILTERS = Texts(check_host_filter)
+HOST_FILTERS = TextList(check_host_filter)
 _URL_PATH = CheckedText(check_url_path, required=True)
 _LISTEN = CheckedText(check_listen_address, required=True)
 _ENDPOINT = CheckedText(check_endpoint)
-_PACKET = Whole(-1, signed=True)
+_PACKET = WholeNumber(-1, signed=True)
 _IDENTITY = Choice("", "none", "FQDN", "hostname", "custom", others_mean="none")
 _AUTHENTICATION = Choice("", "basic", "multi", "proxy", "token", "oauth")
 _SETUP_NAME = re.compile(r"[A-Za-z0-9_-]{1,32}")
@@ -56,7 +56,7 @@ _SETUP_NAME = re.compile(r"[A-Za-z0-9_-]{1,32}")
 
 def _check_setup_name(text: str) -> None:
     if not _SETUP_NAME.fullmatch(text):
-        raise UnfitValueError("is not valid in a lock name; use 1 to 32 of the characters A-Z a-z 0-9 _ -")
+        raise InvalidValueError("is not valid in a lock name; use 1 to 32 of the characters A-Z a-z 0-9 _ -")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False, eq=False, init=False)
@@ -158,7 +158,7 @@ class ServiceKeys:
     )
     AuthUserHeader: str = key(TEXT, "X-Forwarded-User", "with `proxy`: header that contains the user name")
     AuthProxies: tuple[str, ...] = key(
-        Texts(check_network),
+        TextList(check_network),
         (),
         "with `proxy`: addresses or networks from which `AuthUserHeader` is trusted; empty: any client",
         own=True,
@@ -264,7 +264,7 @@ class ServiceKeys:
         SIGNED_POSITIVE, 100, "maximum delay before a batch is written", never=_BULK
     )
     LeaseMilliseconds: int = key(
-        Whole(100),
+        WholeNumber(100),
         3000,
         "how long the leader's lease lasts without renewal; at least twice `LeaseRenewMilliseconds`",
         unit="ms",
@@ -272,7 +272,7 @@ class ServiceKeys:
         own=True,
     )
     LeaseRenewMilliseconds: int = key(
-        Whole(10), 1000, "how often the lease is renewed", unit="ms", restart=True, own=True
+        WholeNumber(10), 1000, "how often the lease is renewed", unit="ms", restart=True, own=True
     )
     SetupName: str = key(
         CheckedText(_check_setup_name, required=True),
@@ -284,7 +284,7 @@ class ServiceKeys:
 
     RaftEnabled: bool = key(FLAG, False, "run as a raft member", restart=True, group="Raft members")
     RaftNodes: tuple[str, ...] = key(
-        Texts(check_endpoint), (), "addresses of all raft members, including this node", restart=True
+        TextList(check_endpoint), (), "addresses of all raft members, including this node", restart=True
     )
     RaftBind: str = key(_ENDPOINT, "127.0.0.1:10008", "address on which this member listens", restart=True)
     RaftAdvertise: str = key(

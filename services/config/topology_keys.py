@@ -7,7 +7,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from services.config.addresses import check_endpoint
-from services.config.errors import PassedOverError, UnfitValueError
+from services.config.errors import IgnoredValueError, InvalidValueError
 from services.config.filters import check_pattern
 from services.config.keys import UNSUPPORTED, key
 from services.config.kinds import (
@@ -25,8 +25,8 @@ from services.config.kinds import (
     Choice,
     Map,
     Number,
-    Texts,
-    Whole,
+    TextList,
+    WholeNumber,
 )
 from services.config.service_keys import HOST_FILTERS, ServiceKeys
 from services.config.values import FrozenMap, Secret
@@ -43,14 +43,14 @@ def _check_location_pattern(text: str) -> str:
 def _check_seed(text: str) -> None:
     try:
         check_endpoint(text)
-    except UnfitValueError as error:
-        raise PassedOverError(str(error)) from None
+    except InvalidValueError as error:
+        raise IgnoredValueError(str(error)) from None
 
 
-_PATTERNS = Texts(check_pattern)
+_PATTERNS = TextList(check_pattern)
 _PATTERN = CheckedText(check_pattern)
 _LOCATION_PATTERN = CheckedText(_check_location_pattern)
-_PACKET = Whole(-1, signed=True)
+_PACKET = WholeNumber(-1, signed=True)
 _NO_ENTRIES: FrozenMap[str] = FrozenMap()
 _RESOLVE = Choice("none", "default", "cname", "ip", others_mean="none")
 _RESOLVE_MYSQL = Choice(
@@ -93,12 +93,16 @@ class TopologyKeys(ServiceKeys):
 
     InstancePollSeconds: int = key(POSITIVE, 5, "interval between polls of a server", group="Discovery")
     InstanceHeartbeatMilliseconds: int = key(
-        Whole(10, 60_000), 500, "ping interval and timeout for servers with replicas", unit="ms", own=True
+        WholeNumber(10, 60_000),
+        500,
+        "ping interval and timeout for servers with replicas",
+        unit="ms",
+        own=True,
     )
     ReasonableInstanceCheckSeconds: int = key(
         NATURAL, 1, "a poll counts as failed if it takes longer than `InstancePollSeconds` plus this time"
     )
-    DiscoverySeeds: tuple[str, ...] = key(Texts(_check_seed), (), "servers from which discovery starts")
+    DiscoverySeeds: tuple[str, ...] = key(TextList(_check_seed), (), "servers from which discovery starts")
     DiscoverByShowSlaveHosts: bool = key(
         FLAG, False, "find replicas with `SHOW REPLICAS`", never="always done, given the privilege"
     )

@@ -15,14 +15,14 @@ from services.config.kinds import (
     TEXT,
     TEXTS,
     CheckedText,
-    Whole,
+    WholeNumber,
 )
 
 __all__ = ["UnsupportedKeys"]
 
 
-_ANY = Whole(-(2**31))
-_INT64 = Whole(-(2**63), 2**63 - 1)
+_ANY = WholeNumber(-(2**31))
+_INT64 = WholeNumber(-(2**63), 2**63 - 1)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False, eq=False, init=False)

@@ -12,42 +12,47 @@ from services.changes.runner import ChangeRunner
 from services.changes.steps.replication_account import ReplicationAccount
 from services.healing.failover_history import FailoverRecord, promotions_since, read_failover
 from services.healing.lost_servers import Loss, read_proof
-from services.healing.saved_transactions import Saved, SaveError, TransactionSaver
+from services.healing.saved_transactions import SavedTransactions, SaveError, TransactionSaver
 from services.host.times import seconds_until, utc_now
 from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import AuditEntry
 from services.model.transactions import TransactionSet
-from services.mysql.binlog_gtids import read_log_starts
+from services.mysql.binlog_gtids import read_binlog_start_gtids
 from services.mysql.catalog import read_catalog
 from services.mysql.connection import Login
 from services.mysql.errors import MySQLError
 from services.operations.progress import requested_by
-from services.planning.rejoin.copy_checks import clone_problems, hook_problems, local_tables, uncloned_tables
+from services.planning.rejoin.copy_checks import (
+    clone_problems,
+    local_tables,
+    physical_copy_problems,
+    uncloned_tables,
+)
 from services.planning.rejoin.delete_evidence import (
-    as_recorded_replica,
+    gtids_reused_since_restore,
     identity_of,
     manual_changes,
     operator_pauses,
-    since_restore,
-    special_role,
-    with_reuse,
+    special_replica_reasons,
+    with_recorded_identity,
+    with_reused_gtids,
 )
 from services.planning.rejoin.delete_gate import Condition, DeleteFacts, Verdict, Writes, delete_gate
 from services.planning.rejoin.rebuild import REBUILD
 from services.planning.rejoin.rejoin import extra_transactions, without_relay_log
-from services.planning.reused_gtids import orphaned_on, purged_on
+from services.planning.reused_gtids import orphaned_transactions, purged_on
 from services.policies.polling import login
 
-__all__ = ["BY_POLICY", "Deletion", "Deletions", "Evidence", "HeldBackError", "UnclonableError"]
+__all__ = ["BY_POLICY", "Deletion", "Deletions", "Evidence", "RebuildPausedError", "UnclonableError"]
 
 BY_POLICY = "RejoinPolicy"
 """The requester of automatic rejoins and rebuilds."""
 _MAX_MEMBERS_TO_READ = 5
 
 
-class HeldBackError(ChangeRefusedError):
+class RebuildPausedError(ChangeRefusedError):
     """Raised when a pause or the limit on concurrent rebuilds applies. The rebuild is retried soon."""
 
 
@@ -95,7 +100,7 @@ class Deletions:
         """Raise HeldBackError if a pause applies, before any slower evidence is collected."""
         refused = delete_gate(await self._current_facts(deletion, view)).refused
         if Condition.NOT_PAUSED in refused:
-            raise HeldBackError(refused[Condition.NOT_PAUSED])
+            raise RebuildPausedError(refused[Condition.NOT_PAUSED])
 
     async def decide(self, deletion: Deletion, view: ClusterView, evidence: Evidence) -> Verdict:
         """Run the delete gate on the evidence and the latest polls. Raises ChangeRefusedError on refusal."""
@@ -116,7 +121,7 @@ class Deletions:
             reasons.append(f"to rebuild it anyway, add --accept-loss (?accept-loss=true): `{command}`")
         elif evidence.uncloned and Condition.COMPLETE_COPY in refused:
             raise UnclonableError("; ".join(reasons))
-        raise (HeldBackError if set(refused) == {Condition.NOT_PAUSED} else ChangeRefusedError)(
+        raise (RebuildPausedError if set(refused) == {Condition.NOT_PAUSED} else ChangeRefusedError)(
             "; ".join(reasons)
         )
 
@@ -158,7 +163,10 @@ class Deletions:
             has_only_relay_log = extra_transactions(target, master) and not extra_transactions(
                 without_relay_log(target), master
             )
-            pauses += [*manual_changes(target), *(() if has_only_relay_log else special_role(target))]
+            pauses += [
+                *manual_changes(target),
+                *(() if has_only_relay_log else special_replica_reasons(target)),
+            ]
             if settings.RejoinPolicy != "rebuild":
                 pauses.append(f"RejoinPolicy is {settings.RejoinPolicy}")
         facts = DeleteFacts(
@@ -192,13 +200,13 @@ class Deletions:
     ) -> Evidence:
         (target, master), facts = _target_and_master(deletion, view), evidence.facts
         recorded = failover.server(target.key) if failover is not None else None
-        recorded = recorded or as_recorded_replica(target, master)
+        recorded = recorded or with_recorded_identity(target, master)
         if recorded is not None and recorded.is_mariadb == target.is_mariadb:
             facts = replace(facts, recorded=identity_of(recorded))
         facts = replace(
             facts, has_binlog_filter=bool(target.binlog_filters or (recorded or target).binlog_filters)
         )
-        facts = with_reuse(facts, target, master, failover.decision.frozen if failover else None)
+        facts = with_reused_gtids(facts, target, master, failover.decision.frozen if failover else None)
         if failover is None or not facts.extra:
             return replace(evidence, facts=facts)
         proof = await read_proof(self._store, failover.recovery.uid)
@@ -229,9 +237,9 @@ class Deletions:
             facts = await _add_reused_gtids(facts, target, master, login(self._runner.settings_of(view)))
         wanted = facts.extra | facts.reused if facts.reused else facts.extra
         uid, executed = deletion.loss.recovery_uid if deletion.loss else "", wanted & facts.server.executed
-        parts, error = list[Saved](), ""
+        parts, error = list[SavedTransactions](), ""
 
-        async def save(server: Instance, wanted: TransactionSet) -> Saved:
+        async def save(server: Instance, wanted: TransactionSet) -> SavedTransactions:
             settings = self._runner.settings_of(view)
             directory = None if dry_run else settings.saved_transactions_directory()
             saved = await self._saver.save(
@@ -248,7 +256,7 @@ class Deletions:
                 await save_from_target(executed)
             if received := wanted - executed:
                 # A relay log cannot be dumped remotely, so read these from the old master that wrote them.
-                has_author = not received & (orphaned_on(target, master) & facts.master_executed)
+                has_author = not received & (orphaned_transactions(target, master) & facts.master_executed)
                 existing = self._saver.find(received, uid) if uid and has_author else None
                 parts.append(existing or await save(_old_master(failover if has_author else None), received))
         except SaveError as failure:
@@ -271,7 +279,7 @@ class Deletions:
             facts = replace(facts, saved=wanted, writes=writes)
         return replace(evidence, facts=facts, files=tuple(str(part.path) for part in parts if part.path))
 
-    async def _report_saved(self, saved: Saved, target: Instance, view: ClusterView) -> None:
+    async def _report_saved(self, saved: SavedTransactions, target: Instance, view: ClusterView) -> None:
         if saved.path is None:
             return
         gtids = str(saved.gtids).replace("\n", "")[:1000]
@@ -298,7 +306,7 @@ class Deletions:
         problems = (
             clone_problems(target, donor, uncloned, is_donor_master=is_master)
             if by_clone
-            else hook_problems(target, donor)
+            else physical_copy_problems(target, donor)
         )
         facts = replace(
             evidence.facts, local_tables=local_tables(target, donor), copy_problems=tuple(problems)
@@ -311,7 +319,9 @@ async def _add_reused_gtids(
 ) -> DeleteFacts:
     """Determine from the master's binary logs which GTIDs it may have reused since it was restored."""
     try:
-        candidates = since_restore(target, master, await read_log_starts(master, credentials))
+        candidates = gtids_reused_since_restore(
+            target, master, await read_binlog_start_gtids(master, credentials)
+        )
     except MySQLError:
         return facts
     if candidates is None:
@@ -330,7 +340,7 @@ async def _find_uncloned_tables(
         if server.key not in skipped
         and server.is_last_check_valid
         and server.cluster_name == view.cluster.name
-        and not special_role(server)
+        and not special_replica_reasons(server)
         and not server.has_incomplete_copy
         and (server.replication_running or server.key == view.cluster.master_key)
     ]

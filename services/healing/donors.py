@@ -29,7 +29,7 @@ class Donors:
         return donor in self._busy
 
     @asynccontextmanager
-    async def using(self, donor: InstanceKey, mandate: Mandate) -> AsyncIterator[None]:
+    async def reserve_donor(self, donor: InstanceKey, mandate: Mandate) -> AsyncIterator[None]:
         """Reserve a donor for a copy, and keep unblocking its commits in case it is or becomes the master."""
         self._busy.add(donor)
         watching = asyncio.ensure_future(self._keep_unblocked(donor, mandate))

@@ -7,16 +7,16 @@ from dataclasses import replace
 from services.changes.cluster_states import State
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError
-from services.changes.reasons import only_observed
+from services.changes.reasons import observe_only_reason
 from services.healing.attempts import Attempts
-from services.model.durability_policy import awaits_reopening
+from services.model.durability_policy import is_pending_writable
 from services.model.keys import InstanceKey
 from services.mysql.session import Mandate
 from services.operations.service import OperationService
 from services.planning.operations.request import OperationRequest
 from services.planning.plan import Plan
 from services.planning.semi_sync.policy_changes import due_plans
-from services.planning.write_gate import Claim, write_gate
+from services.planning.write_gate import WriteReason, write_gate
 from services.policies.analysis import durability_policy
 from services.recovery.coordinator import Coordinator
 from services.recovery.reason_events import NotRecovered
@@ -43,9 +43,9 @@ class DurabilityKeeper:
         elif plan is not None:
             self._attempts.start(view.cluster.id, lambda: self._converge(view, mandate))
         master = view.instance(view.cluster.master_key)
-        if master is None or not master.is_last_check_valid or not awaits_reopening(master):
+        if master is None or not master.is_last_check_valid or not is_pending_writable(master):
             return ()
-        why = write_gate(Claim.RESTARTED, master, master, view.with_strays).refusal
+        why = write_gate(WriteReason.RESTARTED, master, master, view.with_strays).refusal
         return ((master.key, f"it stays read-only: {why}"),) if why else ()
 
     def _report_skipped_plan(self, view: ClusterView, plan: Plan | None) -> None:
@@ -53,7 +53,7 @@ class DurabilityKeeper:
         if plan is not None:
             self._observed[view.cluster.id] = plan.id
             if plan.id != before:
-                message = f"DurabilityPolicy: {only_observed(plan.summary)}"
+                message = f"DurabilityPolicy: {observe_only_reason(plan.summary)}"
                 self._runner.observer.event("observe", message, plan.subject, view.cluster.name)
 
     async def make_available(self, master: InstanceKey, mandate: Mandate) -> None:
@@ -68,7 +68,7 @@ class DurabilityKeeper:
             master is None
             or cluster.is_fragment
             or view.unread
-            or not self._coordinator.knows_switches(cluster.id)
+            or not self._coordinator.has_recovery_switches(cluster.id)
         ):
             return None
         if not self._runner.locks.is_free(cluster.id, State.OPERATING):

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from services.changes.journal.explanation import RecordedDecision, record_from
+from services.changes.journal.explanation import RecordedDecision, read_explanation
 from services.healing.lost_servers import Loss
 from services.host.times import seconds_between, utc_now
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.model.lossless import lossless_settings
+from services.model.lossless import why_not_lossless
 from services.model.records.recoveries import Recovery
 from services.model.transactions import TransactionSet
 from services.planning.operations.kinds import kind_of
-from services.planning.rejoin.delete_evidence import as_known_to, may_have_lost_relay_log, was_undone
+from services.planning.rejoin.delete_evidence import may_have_lost_relay_log, state_at_failover, was_undone
 from services.planning.rejoin.delete_gate import Promotion
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
@@ -31,7 +31,7 @@ class FailoverRecord:
 
     def server(self, key: InstanceKey) -> Instance | None:
         """Return the server's state as recorded by the failover."""
-        return as_known_to(self.decision.frozen, key)
+        return state_at_failover(self.decision.frozen, key)
 
 
 async def read_failover(store: Store, loss: Loss | None) -> FailoverRecord | None:
@@ -43,7 +43,7 @@ async def read_failover(store: Store, loss: Loss | None) -> FailoverRecord | Non
 
 
 async def _read_record(store: Store, recovery: Recovery) -> FailoverRecord | None:
-    decisions = record_from(await store.journal.entries(recovery.uid)).decisions
+    decisions = read_explanation(await store.journal.entries(recovery.uid)).decisions
     return FailoverRecord(recovery, decisions[-1]) if decisions else None
 
 
@@ -61,7 +61,7 @@ async def promotions_since(
     for recovery in reversed(later):
         if recovery.analysis_entry.analyzed_instance_key != current:
             continue
-        if recovery.successor_key.names_a_server and recovery.successor_key != current:
+        if recovery.successor_key.is_server_address and recovery.successor_key != current:
             title = (
                 "the failover" if recovery.id == first.id else f"the promotion of {recovery.successor_key}"
             )
@@ -86,7 +86,7 @@ async def _read_promotion(
     return Promotion(
         title=title,
         is_forced=record.decision.policy.forced,
-        is_lossless=not lossless_settings(frozen.failed),
+        is_lossless=not why_not_lossless(frozen.failed),
         may_have_lost_relay_log=may_have_lost_relay_log(frozen, restarted, master_executed),
         was_undone=was_undone(frozen, recovery.successor_key, master_executed),
     )

@@ -13,7 +13,7 @@ from services.mysql.connection import Login
 from services.mysql.errors import MySQLError
 from services.store.store import Store
 
-__all__ = ["mark_incomplete", "note_uncloned", "trust_data", "verify_copy"]
+__all__ = ["clear_copying_tag", "mark_incomplete", "update_accept_loss_tag", "verify_copy"]
 
 _COPYING, _UNVERIFIED, _EMPTY_TABLES = "copying", "unverified", "empty-tables"
 
@@ -25,7 +25,7 @@ async def mark_incomplete(store: Store, key: InstanceKey, uncloned: tuple[str, .
     await store.tags.remove(TagTerm(NEEDS_ACCEPT_LOSS), key=key)
 
 
-async def note_uncloned(store: Store, server: Instance, uncloned: tuple[str, ...] | None) -> None:
+async def update_accept_loss_tag(store: Store, server: Instance, uncloned: tuple[str, ...] | None) -> None:
     """Tag whether a rebuild needs ``--accept-loss``, so that findings can suggest the right command."""
     if uncloned and not server.needs_accept_loss:
         await store.tags.put(InstanceTag(key=server.key, name=NEEDS_ACCEPT_LOSS, value=""))
@@ -33,7 +33,7 @@ async def note_uncloned(store: Store, server: Instance, uncloned: tuple[str, ...
         await store.tags.remove(TagTerm(NEEDS_ACCEPT_LOSS), key=server.key)
 
 
-async def trust_data(store: Store, key: InstanceKey) -> None:
+async def clear_copying_tag(store: Store, key: InstanceKey) -> None:
     """Remove the tag of an unfinished copy, but keep a tag that indicates empty tables."""
     if any((tag.name, tag.value) == (INCOMPLETE_COPY, _COPYING) for tag in await store.tags.tags(key)):
         await store.tags.remove(TagTerm(INCOMPLETE_COPY), key=key)

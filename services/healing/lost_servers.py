@@ -10,8 +10,8 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from services.changes.cluster_view import FreshViews
-from services.changes.journal.explanation import record_from
-from services.changes.steps.relay_logs import executed_on, read_text
+from services.changes.journal.explanation import read_explanation
+from services.changes.steps.relay_logs import executed_on, parse_set
 from services.host.times import utc_now
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
@@ -20,10 +20,10 @@ from services.model.records.recoveries import MASTER_RECOVERY, JournalEntry, Jou
 from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.mysql.errors import StatementError
 from services.mysql.literals import quoted_file
-from services.mysql.session import ActingSession
-from services.planning.failover.frozen_cluster import Frozen
+from services.mysql.session import FencedSession
+from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.lost_data import is_recorded_server
-from services.planning.rejoin.delete_evidence import has_restarted_since, why_not_blocked
+from services.planning.rejoin.delete_evidence import has_restarted_since, why_commits_not_blocked
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 
@@ -131,7 +131,7 @@ async def read_proof(store: Store, failover_uid: str) -> Proof:
 
 
 async def record_proof(
-    store: Store, returned: Instance, term: int, session: ActingSession, uid: str, *, views: FreshViews
+    store: Store, returned: Instance, term: int, session: FencedSession, uid: str, *, views: FreshViews
 ) -> None:
     """Journal the evidence from a deposed master's first fencing. ``returned`` is the poll before it."""
     deadline = time.monotonic() + _RECORD_WAIT_SECONDS
@@ -143,7 +143,7 @@ async def record_proof(
     if not entries:
         return  # the failover has been purged
     proof = Proof(why_not="the failover left no record")
-    if decisions := record_from(entries).decisions:
+    if decisions := read_explanation(entries).decisions:
         frozen = decisions[-1].frozen
         absent = tuple(replica.key for replica in frozen.unreachable if entries[0].term == term)
         polled = (await views.fresh_view_of(returned.key, absent)).instances if absent else ()
@@ -164,9 +164,9 @@ async def record_proof(
 
 
 async def _collect_proof(
-    session: ActingSession, frozen: Frozen, returned: Instance, absent: Sequence[Instance]
+    session: FencedSession, frozen: FrozenCluster, returned: Instance, absent: Sequence[Instance]
 ) -> Proof:
-    if why := why_not_blocked(frozen, returned, absent):
+    if why := why_commits_not_blocked(frozen, returned, absent):
         return Proof(why_not=why)
     (limit,), (used,) = await session.read_all(
         "SELECT @@global.max_connections + 1 AS connections", "SHOW GLOBAL STATUS LIKE 'Max_used_connections'"
@@ -177,11 +177,11 @@ async def _collect_proof(
         return Proof(blocked=gtids, why_not=why, max_waiting=int(limit["connections"]))
     # MySQL does not count a waiting commit as executed. MariaDB does, so only the count is checked on it.
     executed = await executed_on(session)
-    waiting = executed - read_text(session, returned.executed_gtid_set)
+    waiting = executed - parse_set(session, returned.executed_gtid_set)
     return Proof(blocked=str(executed), waiting=str(waiting), max_waiting=int(used["Value"]))
 
 
-async def _gtids_through_binlog(session: ActingSession, file: str) -> str:
+async def _gtids_through_binlog(session: FencedSession, file: str) -> str:
     """Read the GTIDs up to the end of a binary log from the header of the next one, which a restart opens."""
     base, _, number = file.rpartition(".")
     try:

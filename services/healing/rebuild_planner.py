@@ -18,18 +18,18 @@ from services.planning.plan import Plan, Refusal, Step
 from services.planning.rejoin.rebuild import REBUILD, RebuildRequest, plan_rebuild, steps_after_copy
 from services.policies.operations import operation_policy
 
-__all__ = ["RebuildPlanner", "cluster_of_slot", "slot_of"]
+__all__ = ["RebuildPlanner", "cluster_id_of_lock_key", "rebuild_lock_key"]
 
 _MAX_POLLS = 20
 _PAUSE_SECONDS = 0.25
 
 
-def slot_of(cluster_id: str, target: InstanceKey) -> str:
+def rebuild_lock_key(cluster_id: str, target: InstanceKey) -> str:
     """Return the key that a rebuild locks instead of its cluster. It fits the store's cluster id column."""
     return f"{cluster_id}/{hashlib.sha256(str(target).encode()).hexdigest()[:16]}"
 
 
-def cluster_of_slot(slot: str) -> str:
+def cluster_id_of_lock_key(slot: str) -> str:
     return slot.rpartition("/")[0]
 
 

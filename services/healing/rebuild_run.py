@@ -18,13 +18,13 @@ from services.changes.cluster_states import State
 from services.changes.environment import Supervisor
 from services.changes.errors import ChangeRefusedError
 from services.changes.executor import Executor
-from services.changes.hooks import while_leading
+from services.changes.hooks import stop_on_term_end
 from services.changes.journal.plans import plan_entry, restore_environment
 from services.changes.results import ChangeResult
 from services.changes.runner import ChangeRunner
 from services.changes.step_errors import StepFailedError
-from services.changes.steps.source_names import names_of
-from services.healing.deletions import Deletions, Evidence, HeldBackError
+from services.changes.steps.source_names import alias_map
+from services.healing.deletions import Deletions, Evidence, RebuildPausedError
 from services.healing.donors import Donors
 from services.healing.incomplete_copies import mark_incomplete, verify_copy
 from services.healing.rebuild_planner import RebuildPlanner
@@ -69,7 +69,7 @@ class RebuildRun(Supervisor):
         self._env = replace(run.env, supervisor=self)
         self._executor = Executor(self._env)
         self._cluster_lock: ClusterLock | None = None
-        self._term_is_over = while_leading(run.env.mandate, lambda: "")
+        self._term_is_over = stop_on_term_end(run.env.mandate, lambda: "")
         self._no_failover_at = time.monotonic()
         self._is_copied = False
         self._delay_seconds = 0
@@ -149,7 +149,7 @@ class RebuildRun(Supervisor):
             async with self._lock_cluster():
                 await self._prepare()
             await self._await_donor()  # the new plan may use a different donor
-            async with self._donors.using(self._planner.plan.successor, self._env.mandate):
+            async with self._donors.reserve_donor(self._planner.plan.successor, self._env.mandate):
                 await self._pass_delete_gate()
                 self._no_failover_at = time.monotonic()
                 await self._run_steps([self._step(StepKind.COPY_DATA)])
@@ -192,7 +192,7 @@ class RebuildRun(Supervisor):
             await planner.poll()
             try:
                 return await self._deletions.check_pauses(planner.deletion, planner.view)
-            except HeldBackError:
+            except RebuildPausedError:
                 if why := self._run.lock.stop_reason() or self._term_is_over():
                     raise ChangeRefusedError(why) from None
             await asyncio.sleep(_PAUSE_SECONDS)
@@ -254,8 +254,8 @@ class RebuildRun(Supervisor):
 
     def _announce_plan(self) -> None:
         servers = self._planner.view.instances
-        self._env.state.names.update(names_of(servers))
-        self._env.sessions.know(servers)
+        self._env.state.names.update(alias_map(servers))
+        self._env.sessions.register_instances(servers)
         self._executor.announce(plan_entry(self._env, self._planner.plan))
 
     def _step(self, kind: StepKind) -> Step:

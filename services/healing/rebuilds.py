@@ -19,9 +19,9 @@ from services.changes.steps.rebuilding import check_rebuild
 from services.healing.deletions import BY_POLICY, Deletion, Deletions
 from services.healing.donors import Donors
 from services.healing.durability_keeper import DurabilityKeeper
-from services.healing.incomplete_copies import note_uncloned, trust_data
+from services.healing.incomplete_copies import clear_copying_tag, update_accept_loss_tag
 from services.healing.lost_servers import find_former_cluster, find_loss
-from services.healing.rebuild_planner import RebuildPlanner, cluster_of_slot, slot_of
+from services.healing.rebuild_planner import RebuildPlanner, cluster_id_of_lock_key, rebuild_lock_key
 from services.healing.rebuild_run import REPEATABLE_KIND, RebuildRun
 from services.host.times import utc_now
 from services.integrations.publish.hook_context import HookContext
@@ -30,9 +30,9 @@ from services.model.records.recoveries import OPERATION, AnalysisEntry, AuditEnt
 from services.model.topology.aliases import REBUILDING
 from services.mysql.errors import MySQLError
 from services.mysql.session import Mandate
-from services.operations.operation_change import conclusion_of, hooks_before, recall_channels
+from services.operations.operation_change import conclusion_of, hooks_before, load_former_channels
 from services.operations.progress import request_entry, requested_by
-from services.operations.takeover_hooks import context_of
+from services.operations.takeover_hooks import takeover_hook_context
 from services.planning.operations.kinds import Driver, kind_of
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
@@ -78,7 +78,7 @@ class Rebuilds:
         view = await runner.observer.fresh_view_of(key)
         if (master := view.instance(key)) is not None and is_master_again(master, view.instances):
             why = f"{key} is the writable master again, so its failed rebuild was abandoned"
-            await trust_data(runner.store, key)
+            await clear_copying_tag(runner.store, key)
             await end_downtime(runner.store.registrations, key, why)
             runner.observer.event("downtime", why, key, view.cluster.name)
             runner.observer.changed((key,))
@@ -101,7 +101,7 @@ class Rebuilds:
         planner = await self._planner(request, is_automatic=is_automatic)
         await planner.poll()
         master = planner.view.instance(planner.view.cluster.master_key)
-        if master is not None and master.may_await_acknowledgement and request.force and not dry_run:
+        if master is not None and master.may_be_waiting_for_ack and request.force and not dry_run:
             await self.donors.unblock(master.key, mandate)
         await planner.make_plan()
         await self.deletions.check_pauses(planner.deletion, planner.view)
@@ -129,7 +129,7 @@ class Rebuilds:
             deletion, view, plan.successor, planner.account, dry_run=not deletion.is_automatic
         )
         if not dry_run and (target := view.instance(planner.target)) is not None:
-            await note_uncloned(self._runner.store, target, evidence.uncloned)
+            await update_accept_loss_tag(self._runner.store, target, evidence.uncloned)
         stated = tuple((await self.deletions.decide(deletion, view, evidence)).stated.values())
         directory = self._runner.settings_of(view).saved_transactions_directory()
         saving = [
@@ -145,7 +145,7 @@ class Rebuilds:
         loss = await find(store, target) if target is not None else None
         former = loss.cluster_id if loss is not None else ""
         if last is not None and target is not None and target.downtime_reason == REBUILDING:
-            former = cluster_of_slot(last.analysis_entry.cluster_id)
+            former = cluster_id_of_lock_key(last.analysis_entry.cluster_id)
         cluster_id = (
             former or view.cluster.id
             if request.other == NO_KEY
@@ -164,7 +164,7 @@ class Rebuilds:
     async def _check_prerequisites(self, planner: RebuildPlanner, mandate: Mandate) -> None:
         """Check the plugins, the grants and the replication account before any server is changed."""
         env = dry_run_environment(self._runner.settings_of(planner.view), mandate)
-        env.sessions.know(planner.view.instances)
+        env.sessions.register_instances(planner.view.instances)
         join = next(step for step in planner.plan.steps if step.kind is StepKind.REJOIN)
         try:
             await check_rebuild(planner.plan.steps[0], env)
@@ -176,12 +176,12 @@ class Rebuilds:
             await env.sessions.close()
 
     async def _resume(self, run: ChangeRun, entries: Sequence[JournalEntry]) -> Conclusion:
-        cluster_id, run.is_cancellable = cluster_of_slot(run.recovery.analysis_entry.cluster_id), True
+        cluster_id, run.is_cancellable = cluster_id_of_lock_key(run.recovery.analysis_entry.cluster_id), True
         deletion = Deletion(
             target=run.subject, cluster_id=cluster_id, is_automatic=requested_by(entries) == BY_POLICY
         )
         planner = RebuildPlanner(self._runner, deletion, is_former=True)
-        await recall_channels(self._runner.store, run, cluster_id)
+        await load_former_channels(self._runner.store, run, cluster_id)
         rebuild = RebuildRun(self._runner, run, planner, self.donors, self.deletions)
         return _conclusion(self._runner, run, planner, await rebuild.resume(entries), rebuild.remarks)
 
@@ -216,7 +216,7 @@ class _RebuildChange(Change):
 
     @property
     def cluster_ids(self) -> Sequence[str]:
-        return [slot_of(self._planner.cluster_id, self.subject)]
+        return [rebuild_lock_key(self._planner.cluster_id, self.subject)]
 
     def scope(self) -> AbstractAsyncContextManager[None]:
         return nullcontext()
@@ -236,7 +236,7 @@ class _RebuildChange(Change):
         target, master = view.instance(self.subject), view.instance(view.cluster.master_key)
         assert target is not None and master is not None
         facts = replace(
-            context_of(plan, view, uid=recovery.uid, hostname=self._runner.hostname),
+            takeover_hook_context(plan, view, uid=recovery.uid, hostname=self._runner.hostname),
             failure_type="Rebuild",
             failure_description="rebuild",
             instance_type="replica",
@@ -263,7 +263,7 @@ class _RebuildChange(Change):
         """Do nothing, because `RebuildRun` always makes a new plan."""
 
     async def execute(self, run: ChangeRun) -> Conclusion:
-        await recall_channels(self._runner.store, run, self._planner.cluster_id)
+        await load_former_channels(self._runner.store, run, self._planner.cluster_id)
         rebuild = RebuildRun(
             self._runner, run, self._planner, self._rebuilds.donors, self._rebuilds.deletions
         )

@@ -10,14 +10,14 @@ from services.changes.cluster_view import ClusterView
 from services.changes.environments import dry_run_environment
 from services.changes.errors import ChangeRefusedError
 from services.changes.failover.deposed import fence_deposed
-from services.changes.reasons import only_observed
+from services.changes.reasons import observe_only_reason
 from services.changes.runner import ChangeRunner
 from services.changes.steps.fencing import is_fenced
 from services.changes.steps.replication_account import ReplicationAccount
 from services.config import Settings
 from services.config.settings import values_in_use
 from services.healing.attempts import Attempts
-from services.healing.deletions import BY_POLICY, Deletion, HeldBackError, UnclonableError
+from services.healing.deletions import BY_POLICY, Deletion, RebuildPausedError, UnclonableError
 from services.healing.lost_servers import Loss, find_former_cluster, find_loss, record_proof
 from services.healing.rebuilds import Rebuilds
 from services.host.times import utc_now
@@ -26,13 +26,13 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import AuditEntry
 from services.model.rejoin_state import (
     needs_purged_logs,
-    purged_advice,
+    purged_logs_advice,
     rebuild_advice,
-    way_back,
+    rejoin_advice,
     why_not_comparable,
 )
 from services.model.topology.aliases import LOST_IN_RECOVERY
-from services.monitoring.external_changes import is_failed_back
+from services.monitoring.external_changes import has_failed_back
 from services.mysql.errors import MySQLError
 from services.mysql.session import Mandate
 from services.operations.service import OperationService
@@ -105,7 +105,7 @@ class ReturningServers:
         if (loss := await find_loss(self._store, instance)) is None:
             return False
         view = await self._observer.fresh_view_of(key, (loss.master,))
-        if not is_failed_back({server.key: server for server in view.instances}, key, loss.master):
+        if not has_failed_back({server.key: server for server in view.instances}, key, loss.master):
             return False
         await clusters.rejoined(loss.cluster_id, key)
         await self._report_once(
@@ -118,7 +118,7 @@ class ReturningServers:
         for record in await self._store.clusters.deposed_masters():
             if record.key == instance.key and not record.seen_again_at:
                 await self._store.clusters.seen_again(record.cluster_id, record.key, utc_now())
-                why = only_observed("make sure that it is read-only, and apply RejoinPolicy")
+                why = observe_only_reason("make sure that it is read-only, and apply RejoinPolicy")
                 self._observer.event(
                     "observe", f"the deposed master {record.key} is back: {why}", record.key, ""
                 )
@@ -127,7 +127,9 @@ class ReturningServers:
         """Start background attempts to rejoin the replicas that missed a failover."""
         for replica in stranded_replicas(view.cluster, view.instances) if self._policies & _AUTOMATIC else ():
             purged = None
-            if not view.cluster.is_fragment and purged_advice(replica, view.instance(replica.master_key)):
+            if not view.cluster.is_fragment and purged_logs_advice(
+                replica, view.instance(replica.master_key)
+            ):
                 purged = Loss(
                     cluster_id=view.cluster.id, master=view.cluster.master_key, recovery_uid="", at=""
                 )
@@ -145,7 +147,7 @@ class ReturningServers:
             if loss is not None and await self._apply_policy(seen, loss, mandate):
                 self._reported.pop(key, None)
         except ChangeRefusedError as error:
-            if isinstance(error, HeldBackError):
+            if isinstance(error, RebuildPausedError):
                 longest_pause = min(longest_pause, _PAUSED_RETRY_SECONDS)
             now = (await self._observer.fresh_view_of(key)).instance(key)
             if now is None or now.master_key == seen.master_key:  # else a DBA or an earlier term moved it
@@ -162,10 +164,10 @@ class ReturningServers:
         policy = self._runner.settings_of(view).RejoinPolicy
         if self._runner.observes_only:
             await self._report_once(
-                f"{server.key}: {only_observed('apply RejoinPolicy')}", server.key, view.cluster.name
+                f"{server.key}: {observe_only_reason('apply RejoinPolicy')}", server.key, view.cluster.name
             )
             return False
-        if policy in _AUTOMATIC and server.is_last_check_valid and master.may_await_acknowledgement:
+        if policy in _AUTOMATIC and server.is_last_check_valid and master.may_be_waiting_for_ack:
             await self._rebuilds.donors.unblock(master.key, mandate)  # lets the next attempt read the master
         if policy == "none" or not server.is_last_check_valid or not master.is_last_check_valid:
             return False
@@ -175,21 +177,24 @@ class ReturningServers:
         self, server: Instance, master: Instance, view: ClusterView, loss: Loss, mandate: Mandate
     ) -> bool:
         policy = self._runner.settings_of(view).RejoinPolicy
-        purged = purged_advice(server, view.instance(server.master_key))
-        advice, is_comparable = purged or way_back(server, master), not why_not_comparable(server, master)
+        purged = purged_logs_advice(server, view.instance(server.master_key))
+        advice, is_comparable = (
+            purged or rejoin_advice(server, master),
+            not why_not_comparable(server, master),
+        )
         if not purged and server.replication_running and server.cluster_name == master.cluster_name:
             return False  # the server was repaired in the meantime
         if policy in _AUTOMATIC and is_comparable:
             pauses = await self._rebuilds.deletions.pauses(loss.cluster_id, server, master)
             if pauses := [*pauses, *manual_changes(server)]:
-                raise HeldBackError(f"{'; '.join(pauses)}; {advice}")
+                raise RebuildPausedError(f"{'; '.join(pauses)}; {advice}")
             extra = extra_transactions(server, master)
             if policy == "rebuild" and (extra or purged or needs_purged_logs(server, master)):
                 try:
                     await self._delete_and_rejoin(server, master, view, loss, mandate)
                 except ChangeRefusedError as error:
                     known = replace(server, needs_accept_loss=isinstance(error, UnclonableError))
-                    advice = way_back(known, master) if extra else rebuild_advice(known)
+                    advice = rejoin_advice(known, master) if extra else rebuild_advice(known)
                     raise type(error)(f"{error}; {advice}") from None
                 return True
             if not extra and not purged:
@@ -240,7 +245,7 @@ class ReturningServers:
         await self._store.audit.add(AuditEntry(at=utc_now(), type="deposed", instance=key, message=text))
         self._observer.event("deposed", text, key, cluster)
 
-    async def is_about_one(self, request: OperationRequest) -> bool:
+    async def handles_request(self, request: OperationRequest) -> bool:
         """Return whether the request must go through ``rejoin``, not directly to ``OperationService``."""
         if request.name not in _ERRANT_GTID_OPERATIONS:
             return request.name == REJOIN
@@ -264,7 +269,7 @@ class ReturningServers:
 
         if request.name == REJOIN and not dry_run:
             master = (await self._observer.fresh_view_of(loss.master)).instance(loss.master)
-            if master is not None and master.may_await_acknowledgement:
+            if master is not None and master.may_be_waiting_for_ack:
                 await self._rebuilds.donors.unblock(master.key, mandate)
         resolved = replace(request, other=loss.master, argument=request.argument or loss.had)
         result = await self._operations.run(resolved, mandate, view_of, dry_run=dry_run)

@@ -16,13 +16,13 @@ from services.changes.steps.replication_account import ReplicationAccount
 from services.host.times import utc_now
 from services.model.instance import Instance
 from services.model.transactions import TransactionSet
-from services.mysql.binlog_dump import Dumped, DumpError, dump_transactions, prepare_dump
+from services.mysql.binlog_dump import DumpError, DumpResult, dump_transactions, prepare_dump
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import ConnectError, MySQLError
 from services.mysql.privileges import SHOW_GRANTS, is_granted
 from services.planning.rejoin.delete_evidence import has_restarted_since
 
-__all__ = ["SaveError", "Saved", "TransactionSaver"]
+__all__ = ["SaveError", "SavedTransactions", "TransactionSaver"]
 
 _MAX_BYTES = 256 * 2**20
 _CONNECT_SECONDS = 5.0
@@ -36,12 +36,12 @@ class SaveError(Exception):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Saved:
+class SavedTransactions:
     server: Instance
     """The server whose binary logs the transactions were read from."""
     failover_uid: str
     gtids: TransactionSet
-    dumped: Dumped
+    dumped: DumpResult
     path: Path | None
     """The file that holds the transactions, or None in a dry run."""
 
@@ -50,9 +50,11 @@ class TransactionSaver:
     """Saves transactions and remembers the files, so that retried rebuilds do not fill the disk."""
 
     def __init__(self) -> None:
-        self._saved: deque[Saved] = deque(maxlen=_MAX_REMEMBERED_FILES)
+        self._saved: deque[SavedTransactions] = deque(maxlen=_MAX_REMEMBERED_FILES)
 
-    def find(self, wanted: TransactionSet, failover_uid: str, server: Instance | None = None) -> Saved | None:
+    def find(
+        self, wanted: TransactionSet, failover_uid: str, server: Instance | None = None
+    ) -> SavedTransactions | None:
         """Find a file of this failover that has the wanted transactions, from ``server`` if one is given."""
         for saved in reversed(self._saved):
             is_same = server is None or (
@@ -78,7 +80,7 @@ class TransactionSaver:
         directory: Path | None,
         login: Login,
         account: ReplicationAccount | None,
-    ) -> Saved:
+    ) -> SavedTransactions:
         """Save transactions to a new file, or only read them if ``directory`` is None. Raises SaveError."""
         path = None
         try:
@@ -92,7 +94,9 @@ class TransactionSaver:
             raise SaveError(str(error)) from None
         except OSError as error:
             raise SaveError(f"SavedTransactionsDirectory: {directory}: {error.strerror}") from None
-        saved = Saved(server=server, failover_uid=failover_uid, gtids=wanted, dumped=dumped, path=path)
+        saved = SavedTransactions(
+            server=server, failover_uid=failover_uid, gtids=wanted, dumped=dumped, path=path
+        )
         if path is not None:
             self._saved.append(saved)
         return saved
@@ -101,7 +105,9 @@ class TransactionSaver:
 _Accounts = tuple[Login, ReplicationAccount | None]
 
 
-async def _dump_to_file(server: Instance, wanted: TransactionSet, accounts: _Accounts, path: Path) -> Dumped:
+async def _dump_to_file(
+    server: Instance, wanted: TransactionSet, accounts: _Accounts, path: Path
+) -> DumpResult:
     """Dump transactions to a temporary file, and rename it to ``path`` once it is complete and synced."""
     partial = path.with_suffix(".partial")
     await asyncio.to_thread(path.parent.mkdir, mode=0o700, parents=True, exist_ok=True)
@@ -135,7 +141,7 @@ async def _dump(
     accounts: _Accounts,
     write: Callable[[bytes], object],
     seconds: float,
-) -> Dumped:
+) -> DumpResult:
     login, account = accounts
     connection = await Connection.open(server.key, login, timeout=_CONNECT_SECONDS)
     try:

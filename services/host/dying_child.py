@@ -6,7 +6,7 @@ import os
 import signal
 import sys
 
-__all__ = ["dying_with_us"]
+__all__ = ["with_parent_death_signal"]
 
 # This launcher requests the signal and then executes the actual program. It is used instead of preexec_fn,
 # which can deadlock in a multithreaded process.
@@ -21,6 +21,6 @@ os.execv(sys.argv[3], sys.argv[3:])
 """
 
 
-def dying_with_us(number: signal.Signals, *command: str) -> list[str]:
+def with_parent_death_signal(number: signal.Signals, *command: str) -> list[str]:
     """Wrap a command so that it receives the signal when the *thread* that started it exits in any way."""
     return [sys.executable, "-I", "-S", "-c", _LAUNCHER, str(os.getpid()), str(int(number)), *command]

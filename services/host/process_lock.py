@@ -16,7 +16,7 @@ from pathlib import Path
 
 from services.host.signals import signal_if
 
-__all__ = ["ProcessLock", "end_holder", "holder_of"]
+__all__ = ["ProcessLock", "kill_lock_holder", "read_lock_holder"]
 
 _RETRY_SECONDS = 0.05
 
@@ -46,14 +46,14 @@ class ProcessLock:
                 break
             except BlockingIOError:
                 if deadline is not None and time.monotonic() > deadline:
-                    end_holder(self._path)
+                    kill_lock_holder(self._path)
                 await asyncio.sleep(_RETRY_SECONDS)
         self._fd = fd
         os.ftruncate(fd, 0)
         os.pwrite(fd, f"{os.getpid()} {_start_time(os.getpid())}\n".encode(), 0)
 
 
-def holder_of(path: Path) -> tuple[int, int] | None:
+def read_lock_holder(path: Path) -> tuple[int, int] | None:
     """Return the lock holder's PID and start time (clock ticks since boot), or None if it is not running."""
     try:
         pid, started = (int(part) for part in path.read_text().split())
@@ -62,9 +62,9 @@ def holder_of(path: Path) -> tuple[int, int] | None:
     return (pid, started) if _start_time(pid) == started else None
 
 
-def end_holder(path: Path) -> int | None:
+def kill_lock_holder(path: Path) -> int | None:
     """Send SIGKILL to the process that holds the lock. Returns its PID, or None if there is no holder."""
-    holder = holder_of(path)
+    holder = read_lock_holder(path)
     if holder is None:
         return None
     pid, started = holder

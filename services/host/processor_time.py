@@ -13,7 +13,7 @@ import os
 import time
 from pathlib import Path
 
-__all__ = ["LoadAwareDeadline", "hangs"]
+__all__ = ["LoadAwareDeadline", "is_process_hung"]
 
 _OBSERVED_SECONDS = 0.5
 _CHECKS = 5
@@ -23,7 +23,7 @@ _FACTOR_MAX = 10.0
 _STOPPED = frozenset("TtZX")
 
 
-async def hangs(pid: int) -> bool:
+async def is_process_hung(pid: int) -> bool:
     """Return whether a local process whose reply is overdue is hung.
 
     Returns False if it is running or waiting for a CPU, or if this process is waiting for a CPU and may have

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta, timezone
 
-__all__ = ["checked", "seconds_between", "seconds_until", "shifted", "utc_now"]
+__all__ = ["add_seconds", "seconds_between", "seconds_until", "utc_now", "validate_timestamp"]
 
 _FORMAT = "%Y-%m-%dT%H:%M:%SZ"
 
@@ -16,12 +16,12 @@ def utc_now() -> str:
     return datetime.now(timezone.utc).strftime(_FORMAT)
 
 
-def checked(text: str) -> str:
+def validate_timestamp(text: str) -> str:
     """Validate and return a timestamp. Raises ValueError if it is not in the store's format."""
     return _parse(text).strftime(_FORMAT)
 
 
-def shifted(text: str, seconds: float) -> str:
+def add_seconds(text: str, seconds: float) -> str:
     """Add ``seconds``, which may be negative, to a timestamp.
 
     Fractions are rounded up, so that a blocking period computed with this function never ends early.

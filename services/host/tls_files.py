@@ -6,13 +6,13 @@ import ssl
 from collections.abc import Callable, Hashable, Iterable
 from pathlib import Path
 
-__all__ = ["current_context", "stamp_of"]
+__all__ = ["current_context", "file_stamp"]
 
 Stamp = tuple[int, int, int] | None
 _contexts: dict[Hashable, tuple[list[Stamp], ssl.SSLContext]] = {}
 
 
-def stamp_of(file: str) -> Stamp:
+def file_stamp(file: str) -> Stamp:
     """Return a value that changes when the file is written or replaced; None if it cannot be read."""
     try:
         stat = Path(file).stat()
@@ -30,7 +30,7 @@ def current_context(
     valid context stays in use. Raises OSError if there is no such context.
     """
     names = tuple(filter(None, files))
-    stamps, known = [stamp_of(name) for name in names], _contexts.get((purpose, names))
+    stamps, known = [file_stamp(name) for name in names], _contexts.get((purpose, names))
     if known is not None and known[0] == stamps:
         return known[1]
     try:

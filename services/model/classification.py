@@ -19,8 +19,8 @@ __all__ = [
     "LOCATION_FIELDS",
     "RULES_BY_QUERY",
     "ClassificationPolicy",
-    "classified",
-    "previous_classification",
+    "apply_classification",
+    "merge_classification",
 ]
 
 LOCATION_FIELDS = ("data_center", "region", "physical_environment")
@@ -53,7 +53,7 @@ class ClassificationPolicy:
     """The `CLASSIFIED_FIELDS` that have a detection query configured."""
 
 
-def classified(instance: Instance, policy: ClassificationPolicy) -> Instance:
+def apply_classification(instance: Instance, policy: ClassificationPolicy) -> Instance:
     """Return the instance with its classification set from query results and host name patterns."""
     wanted: dict[str, Any] = {}
     for name in LOCATION_FIELDS:
@@ -69,7 +69,7 @@ def classified(instance: Instance, policy: ClassificationPolicy) -> Instance:
     return replace(instance, **changes) if changes else instance
 
 
-def previous_classification(fresh: Instance, known: Instance, detected: Collection[str]) -> dict[str, Any]:
+def merge_classification(fresh: Instance, known: Instance, detected: Collection[str]) -> dict[str, Any]:
     """Return the classification after a poll, keeping the known values of fields that were not detected."""
     return {
         name: getattr(fresh, name) if name in detected else getattr(fresh, name) or getattr(known, name)

@@ -9,7 +9,14 @@ from typing import NamedTuple
 
 from services.model.fast_pickle import fast_pickle
 
-__all__ = ["WAITING_STATES", "CommitWait", "CommitWatch", "WaitCause", "Waiting", "lacks_acknowledgement"]
+__all__ = [
+    "WAITING_STATES",
+    "CommitWait",
+    "StuckCommitDetector",
+    "WaitCause",
+    "WaitingSession",
+    "is_waiting_for_ack",
+]
 
 
 class WaitCause(str, Enum):
@@ -45,12 +52,12 @@ class CommitWait:
     seconds: int
 
 
-def lacks_acknowledgement(wait: CommitWait | None) -> bool:
+def is_waiting_for_ack(wait: CommitWait | None) -> bool:
     """Return whether commits have waited for a semi-sync ACK longer than network latency can explain."""
     return wait is not None and wait.cause is WaitCause.ACKNOWLEDGEMENT and wait.seconds >= 1
 
 
-class Waiting(NamedTuple):
+class WaitingSession(NamedTuple):
     """A waiting session in one sample of the process list."""
 
     cause: WaitCause
@@ -58,7 +65,7 @@ class Waiting(NamedTuple):
     """The running time of the session's statement, in whole seconds."""
 
 
-class CommitWatch:
+class StuckCommitDetector:
     """Detects stuck commits by comparing successive samples of a server's process list.
 
     One sample is not enough, because a busy server always has sessions that are committing.
@@ -68,7 +75,7 @@ class CommitWatch:
         self._since: dict[int, float] = {}
         self._executed = ""
 
-    def seen(self, waiting: Mapping[int, Waiting], executed: str, now: float) -> CommitWait | None:
+    def seen(self, waiting: Mapping[int, WaitingSession], executed: str, now: float) -> CommitWait | None:
         """Record the sessions in `WAITING_STATES` and the executed GTIDs, and return the current wait."""
         # Without GTIDs, the only sign of a finished commit is that its session has left the waiting states.
         has_ended = not executed and not self._since.keys() <= waiting.keys()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from services.model.instance import Instance, ThreadState
-from services.model.records.cluster_record import Writes
+from services.model.records.cluster_record import WriteState
 from services.model.records.durability_record import NO_RECORD, Protection
 from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.model.topology.merging import has_lossless_settings
@@ -13,12 +13,12 @@ from services.model.topology.merging import has_lossless_settings
 __all__ = [
     "UNMANAGED",
     "DurabilityPolicy",
-    "awaits_reopening",
     "has_restarted",
-    "is_left_alone",
+    "is_excluded_from_automation",
+    "is_pending_writable",
     "is_remote",
     "is_unprotected",
-    "why_not_acknowledge",
+    "why_cannot_acknowledge",
 ]
 
 
@@ -46,7 +46,7 @@ class DurabilityPolicy:
     def is_cross_zone(self) -> bool:
         return self.name == "cross-zone"
 
-    def insists_on_zones(self, master: Instance) -> bool:
+    def requires_remote_ack(self, master: Instance) -> bool:
         """Return whether commits must block rather than be acknowledged in the master's data centre."""
         record = master.durability
         return self.is_cross_zone and not self.may_continue and record.is_protected and record.is_cross_zone
@@ -55,7 +55,7 @@ class DurabilityPolicy:
 UNMANAGED = DurabilityPolicy()
 
 
-def why_not_acknowledge(replica: Instance, policy: DurabilityPolicy) -> str:
+def why_cannot_acknowledge(replica: Instance, policy: DurabilityPolicy) -> str:
     """Return why the replica must not acknowledge, or "" if it can pass all its commits to a new master."""
     checks = (
         (not replica.semi_sync_available, "lacks the semi-sync plugins"),
@@ -89,15 +89,15 @@ def has_restarted(master: Instance) -> bool:
     return abs(master.started_at - master.durability.started_at) > 1
 
 
-def is_left_alone(server: Instance) -> bool:
+def is_excluded_from_automation(server: Instance) -> bool:
     """Return whether an operator has excluded the server from automatic changes."""
     return bool(server.maintenance) or (server.is_downtimed and server.downtime_reason != LOST_IN_RECOVERY)
 
 
-def awaits_reopening(master: Instance) -> bool:
+def is_pending_writable(master: Instance) -> bool:
     """Return whether the master is read-only because of a restart or the policy, not by a DBA's choice."""
     if not master.read_only or master.durability == NO_RECORD:
         return False
     return master.durability.is_held or (
-        master.membership.writes is Writes.WRITABLE and has_restarted(master)
+        master.membership.writes is WriteState.WRITABLE and has_restarted(master)
     )

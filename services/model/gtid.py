@@ -89,7 +89,7 @@ class GtidSet(TransactionSet):
     def __repr__(self) -> str:
         return f"GtidSet.parse({_quote(str(self))})"
 
-    def each(self) -> Iterator[str]:
+    def iter_gtids(self) -> Iterator[str]:
         """Yield every GTID in the set, as ``uuid:5`` or ``uuid:tag:5``."""
         for source, bounds in self._runs:
             prefix = ":".join(filter(None, source))

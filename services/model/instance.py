@@ -40,27 +40,27 @@ class CheckOutcome(str, Enum):
     UNKNOWN = "unknown"  # never checked, or read from a file without this field
 
     @property
-    def is_answer(self) -> bool:
+    def has_replied(self) -> bool:
         """Return whether the MySQL server replied. Even an error proves that it is up."""
         return self in _REPLIED
 
     @property
     def is_definite(self) -> bool:
         """Return whether the server replied or its port is closed, so that no request is still in flight."""
-        return self.is_answer or self is CheckOutcome.REFUSED
+        return self.has_replied or self is CheckOutcome.REFUSED
 
     @property
-    def is_silence(self) -> bool:
+    def is_connection_failure(self) -> bool:
         """Return whether a new connection was refused or got no reply. That alone is no proof of failure."""
         return self in _CONNECTION_FAILURES
 
     @property
-    def is_unanswered(self) -> bool:
+    def is_timeout(self) -> bool:
         """Return whether a new connection hung, in which case another attempt may hang too."""
         return self in _TIMEOUTS
 
     @property
-    def compared_words(self) -> str:
+    def orchestrator_error_text(self) -> str:
         """Return the phrase that clients match in orchestrator's replies for this outcome, or ""."""
         if self is CheckOutcome.UNRESOLVED:
             return "no such host"
@@ -279,7 +279,7 @@ class Instance:
         )
 
     @property
-    def must_name_channel(self) -> bool:
+    def needs_channel_name(self) -> bool:
         """Return whether replication statements need a channel name to affect only the intended channel."""
         return len(self.channels) > 1 or bool(self.channel_name)
 
@@ -328,12 +328,12 @@ class Instance:
         return self.executed_gtid_set or ",".join(filter(None, (self.gtid_binlog_state, self.gtid_slave_pos)))
 
     @property
-    def awaited_acknowledgements(self) -> int:
+    def required_ack_count(self) -> int:
         """Return the number of semi-sync ACKs that each commit waits for. MariaDB has no such setting."""
         return self.semi_sync_master_wait_count or int(self.is_mariadb and self.semi_sync_master_enabled)
 
     @property
-    def may_await_acknowledgement(self) -> bool:
+    def may_be_waiting_for_ack(self) -> bool:
         """Return whether polls hang, as they do on MariaDB while commits wait for a semi-sync replica."""
         is_late = self.last_check_outcome in (CheckOutcome.STALLED, CheckOutcome.FAILED)
         return self.semi_sync_master_enabled and is_late and not self.last_check_errno

@@ -53,7 +53,7 @@ class InstanceKey:
         return self.hostname.startswith("//")
 
     @property
-    def names_a_server(self) -> bool:
+    def is_server_address(self) -> bool:
         """Return whether the key is a real address: not empty, detached, or ``_`` (replication was reset)."""
         return self.hostname not in ("", "_") and not self.is_detached and self.port != 0
 

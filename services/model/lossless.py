@@ -13,20 +13,20 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 
-__all__ = ["Shortcoming", "lossless_settings", "shortcomings", "too_few_acknowledge"]
+__all__ = ["UnsafeSetting", "too_few_acks_warning", "unsafe_settings", "why_not_lossless"]
 
 
 @dataclass(frozen=True, slots=True)
-class Shortcoming:
+class UnsafeSetting:
     """A semi-sync setting that is not lossless, and the statement that fixes it on the master, if any."""
 
     text: str
     fix: str = ""
 
 
-def lossless_settings(master: Instance) -> str:
+def why_not_lossless(master: Instance) -> str:
     """Return why a failover could lose acknowledged commits, or "" (rule 3 in docs/recovery.md)."""
-    worst = next(shortcomings(master), None)
+    worst = next(unsafe_settings(master), None)
     if worst is not None:
         return worst.text
     return (
@@ -34,27 +34,27 @@ def lossless_settings(master: Instance) -> str:
     )
 
 
-def shortcomings(master: Instance) -> Iterator[Shortcoming]:
+def unsafe_settings(master: Instance) -> Iterator[UnsafeSetting]:
     """Yield the settings that were not lossless at the master's last poll, most serious first."""
     names, put = master.semi_sync_source_names, "SET PERSIST" if master.can_persist else "SET GLOBAL"
     if not master.semi_sync_master_enabled:
         # Do not persist this setting: the server would hang after restarting as a replica.
-        yield Shortcoming(f"{names.source_enabled} is OFF", f"SET GLOBAL {names.source_enabled} = ON")
+        yield UnsafeSetting(f"{names.source_enabled} is OFF", f"SET GLOBAL {names.source_enabled} = ON")
     if master.semi_sync_master_wait_point != "AFTER_SYNC":
         point = master.semi_sync_master_wait_point or "unknown"
-        yield Shortcoming(f"{names.wait_point} is {point}", f"{put} {names.wait_point} = 'AFTER_SYNC'")
+        yield UnsafeSetting(f"{names.wait_point} is {point}", f"{put} {names.wait_point} = 'AFTER_SYNC'")
     if master.semi_sync_master_timeout_ms < LOSSLESS_TIMEOUT_MS:
-        yield Shortcoming(
+        yield UnsafeSetting(
             f"{names.timeout} is {master.semi_sync_master_timeout_ms} ms, not its maximum",
             f"{put} {names.timeout} = {LOSSLESS_TIMEOUT_MS}",
         )
     if not master.semi_sync_master_wait_no_replica:
-        yield Shortcoming(f"{names.wait_no_replica} is OFF", f"{put} {names.wait_no_replica} = ON")
+        yield UnsafeSetting(f"{names.wait_no_replica} is OFF", f"{put} {names.wait_no_replica} = ON")
     if not master.semi_sync_master_status:
-        yield Shortcoming(f"{names.source_status.capitalize()} was OFF when it was last seen")
+        yield UnsafeSetting(f"{names.source_status.capitalize()} was OFF when it was last seen")
 
 
-def too_few_acknowledge(master: InstanceKey, wait_count: int, replicas: int) -> str:
+def too_few_acks_warning(master: InstanceKey, wait_count: int, replicas: int) -> str:
     return (
         f"writes on {master} will hang: its semi-sync wait count is {wait_count}, and "
         f"{replicas or 'none'} of its replicas can acknowledge; add a replica, or disable semi-sync: "

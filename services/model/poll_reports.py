@@ -19,11 +19,11 @@ from services.model.instance import Instance, Observation
 
 __all__ = [
     "MOVING_FIELDS",
+    "ChangeLevel",
     "Changes",
-    "Difference",
-    "News",
+    "DeltaReport",
+    "FullReport",
     "Report",
-    "WholeReport",
     "difference",
 ]
 
@@ -55,7 +55,7 @@ Changes = tuple[tuple[int, Any], ...]
 """Pairs of an `Instance` field index and the field's new value."""
 
 
-class News(IntEnum):
+class ChangeLevel(IntEnum):
     """The extent of the change that a poll found."""
 
     NOTHING = 0
@@ -66,14 +66,14 @@ class News(IntEnum):
 
 @fast_pickle
 @dataclass(frozen=True, slots=True)
-class WholeReport:
+class FullReport:
     """A full poll result, sent for the first poll of a server and whenever its state changes."""
 
     number: int
     observation: Observation
 
 
-class Difference(NamedTuple):
+class DeltaReport(NamedTuple):
     """The changes, if any, since report number ``base``. The uptime is separate because it always changes."""
 
     base: int
@@ -84,16 +84,16 @@ class Difference(NamedTuple):
     changes: Changes
 
 
-Report = WholeReport | Difference
+Report = FullReport | DeltaReport
 
 
-def difference(before: Observation, after: Observation) -> tuple[News, Changes] | None:
+def difference(before: Observation, after: Observation) -> tuple[ChangeLevel, Changes] | None:
     """Return the changes between two polls, ignoring times, or None if a full report is required."""
     if _POLL_STATUS(before) != _POLL_STATUS(after):
         return None
     old, new = before.instance, after.instance
     if old is None or new is None:
-        return (News.NOTHING, ()) if old is new else None
+        return (ChangeLevel.NOTHING, ()) if old is new else None
     old_values, new_values = _VALUES(old), _VALUES(new)
     # Most equal values are identical objects, which need no comparison.
     changed = [
@@ -103,14 +103,14 @@ def difference(before: Observation, after: Observation) -> tuple[News, Changes] 
         and (number != _UPTIME or new.uptime_seconds < old.uptime_seconds)
     ]
     if not changed:
-        return News.NOTHING, ()
+        return ChangeLevel.NOTHING, ()
     is_moving = all(
         (number in _MOVING and number != _UPTIME)
         or (number == _CHANNELS and _only_positions_changed(old.channels, new.channels))
         for number in changed
     )
     return (
-        News.MOVED if is_moving else News.STATE,
+        ChangeLevel.MOVED if is_moving else ChangeLevel.STATE,
         tuple((number, new_values[number]) for number in changed),
     )
 

@@ -7,24 +7,24 @@ from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet
-from services.model.plurals import many
+from services.model.plurals import pluralize
 from services.model.records.cluster_record import Role
 from services.model.topology.aliases import REBUILDING
 from services.model.transactions import TransactionSet
 
 __all__ = [
-    "errant_or_extra",
-    "forgotten",
+    "errant_or_extra_gtids",
     "is_refused_by_source",
     "is_restored_master",
     "needs_purged_logs",
-    "own_transactions",
-    "purged_advice",
+    "purged_logs_advice",
     "rebuild_advice",
     "rebuild_command",
+    "rejoin_advice",
     "reused_gtids",
-    "unfinished_rebuild",
-    "way_back",
+    "transactions_missing_on_successor",
+    "unfinished_rebuild_advice",
+    "why_gtid_state_incomplete",
     "why_not_comparable",
 ]
 
@@ -42,7 +42,7 @@ def why_not_comparable(deposed: Instance, master: Instance) -> str:
     return ""
 
 
-def own_transactions(deposed: Instance, master: Instance) -> TransactionSet:
+def transactions_missing_on_successor(deposed: Instance, master: Instance) -> TransactionSet:
     """Return the deposed master's transactions that its successor lacks. Raises GtidSyntaxError."""
     theirs, ours = (parse_gtids(server.executed, mariadb=server.is_mariadb) for server in (master, deposed))
     retrieved = parse_gtids(deposed.retrieved_gtid_set or deposed.gtid_io_pos, mariadb=deposed.is_mariadb)
@@ -57,7 +57,7 @@ def reused_gtids(server: Instance, master: Instance) -> TransactionSet:
     return parse_gtids(text, mariadb=master.is_mariadb)
 
 
-def errant_or_extra(server: Instance, master: Instance | None) -> str:
+def errant_or_extra_gtids(server: Instance, master: Instance | None) -> str:
     """Return a server's errant transactions. If a failover left it behind, compare it with ``master``."""
     if master is None or master.cluster_name == server.cluster_name or why_not_comparable(server, master):
         return server.gtid_errant
@@ -86,7 +86,7 @@ def is_refused_by_source(replica: Instance) -> bool:
     return replica.last_io_errno in _CANNOT_READ_BINLOG and replica.is_last_check_valid
 
 
-def purged_advice(replica: Instance, source: Instance | None) -> str:
+def purged_logs_advice(replica: Instance, source: Instance | None) -> str:
     """Describe a replica that has stopped because its source purged binary logs; "" for any other server."""
     if not is_refused_by_source(replica) or source is None or not needs_purged_logs(replica, source):
         return ""
@@ -106,14 +106,14 @@ def rebuild_advice(server: Instance) -> str:
     return advice
 
 
-def unfinished_rebuild(server: Instance) -> str:
+def unfinished_rebuild_advice(server: Instance) -> str:
     return (
         f"the rebuild of {server.key} is not complete: see `orchestray -c operations`; if it failed, "
         f"{rebuild_advice(server)}"
     )
 
 
-def forgotten(had: TransactionSet, ours: TransactionSet, theirs: TransactionSet) -> str:
+def why_gtid_state_incomplete(had: TransactionSet, ours: TransactionSet, theirs: TransactionSet) -> str:
     """Return why a server would execute transactions twice, or "" if it would not.
 
     A reset, or a crash without ``sync_binlog``, can remove executed transactions from its GTID state. ``had``
@@ -125,14 +125,14 @@ def forgotten(had: TransactionSet, ours: TransactionSet, theirs: TransactionSet)
     return "" if ours or not (had or theirs) else "its executed GTID set is empty"
 
 
-def way_back(deposed: Instance, master: Instance) -> str:
+def rejoin_advice(deposed: Instance, master: Instance) -> str:
     """Explain to an operator whether the deposed master can replicate from its successor, and what to do."""
     key, new = deposed.key, master.key
     if deposed.downtime_reason == REBUILDING:
-        return unfinished_rebuild(deposed)
+        return unfinished_rebuild_advice(deposed)
     why = why_not_comparable(deposed, master)
     try:
-        own = None if why else own_transactions(deposed, master)
+        own = None if why else transactions_missing_on_successor(deposed, master)
     except GtidSyntaxError as error:
         own, why = None, f"the transactions of {key} and {new} cannot be compared: {error}"
     if own is None:
@@ -143,7 +143,9 @@ def way_back(deposed: Instance, master: Instance) -> str:
         command = f"`orchestray -c rejoin -i {key}`"
         return f"{key} has no transaction that {new} lacks: {command} makes it a replica of {new}"
     choices = _extra_transactions_advice(key, new, deposed)
-    return f"{key} has {many(own.count, 'transaction')} that {new} lacks: {_format_gtids(own)}; {choices}"
+    return (
+        f"{key} has {pluralize(own.count, 'transaction')} that {new} lacks: {_format_gtids(own)}; {choices}"
+    )
 
 
 def _why_rebuild_needed(deposed: Instance, master: Instance) -> str:

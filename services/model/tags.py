@@ -23,7 +23,7 @@ __all__ = [
     "NEEDS_ACCEPT_LOSS",
     "InvalidTagError",
     "TagTerm",
-    "matching",
+    "matching_servers",
     "parse_expression",
     "parse_term",
 ]
@@ -77,7 +77,7 @@ def parse_expression(text: str) -> tuple[TagTerm, ...]:
     return tuple(parse_term(term) for term in text.split(","))
 
 
-def matching(tags: Iterable[InstanceTag], terms: Iterable[TagTerm]) -> tuple[InstanceKey, ...]:
+def matching_servers(tags: Iterable[InstanceTag], terms: Iterable[TagTerm]) -> tuple[InstanceKey, ...]:
     """Return the sorted keys of the servers that match all terms. A server without tags never matches."""
     by_key: defaultdict[InstanceKey, dict[str, str]] = defaultdict(dict)
     for tag in tags:

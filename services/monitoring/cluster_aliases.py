@@ -17,7 +17,7 @@ from services.model.topology.tree import Topology
 from services.monitoring.inventory import Inventory
 from services.store.store import Store
 
-__all__ = ["ClusterAliases", "conflicts_in", "contested_aliases"]
+__all__ = ["ClusterAliases", "alias_conflicts", "alias_warnings"]
 
 _ATTRIBUTE = "cluster-alias"
 _MAX_LISTED = 5
@@ -43,7 +43,7 @@ class ClusterAliases:
         self._saved = {attribute.hostname: attribute.value for attribute in saved}
         self._current = dict(self._saved)
 
-    def write_all_again(self) -> None:
+    def mark_all_unsaved(self) -> None:
         """Mark all aliases as unsaved, because the store has lost data."""
         self._saved.clear()
 
@@ -60,7 +60,7 @@ class ClusterAliases:
         unsaved = [item for item in self._current.items() if self._saved.get(item[0], "") != item[1]]
         for cluster_id, alias in unsaved[:_SAVE_BATCH_SIZE]:
             await self._save(cluster_id, alias)
-        await self._report_conflicts(conflicts_in(topology))
+        await self._report_conflicts(alias_conflicts(topology))
 
     async def forget(self, cluster_id: str) -> None:
         """Remove a cluster's alias. Raises StoreError."""
@@ -88,7 +88,7 @@ def _alias_of(cluster: Cluster, topology: Topology, kept: str) -> str:
     return "" if master is not None and master.is_last_check_valid else kept
 
 
-def conflicts_in(topology: Topology) -> tuple[str, ...]:
+def alias_conflicts(topology: Topology) -> tuple[str, ...]:
     """Return a warning for each alias that is suggested for more than one cluster."""
     contested: dict[str, list[str]] = {}
     for cluster in topology.clusters:
@@ -110,6 +110,6 @@ def _conflict_message(alias: str, owner: str, others: Iterable[str]) -> str:
     )
 
 
-def contested_aliases(inventory: Inventory, _settings: Settings, now: float) -> tuple[str, ...]:
+def alias_warnings(inventory: Inventory, _settings: Settings, now: float) -> tuple[str, ...]:
     """Return the alias conflicts for `health_warnings`."""
-    return conflicts_in(inventory.topology(now))
+    return alias_conflicts(inventory.topology(now))

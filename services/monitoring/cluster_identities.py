@@ -15,7 +15,7 @@ from operator import attrgetter
 
 import structlog
 
-from services.host.times import shifted, utc_now
+from services.host.times import add_seconds, utc_now
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import AuditEntry, DeposedMaster, ReportEvent
@@ -25,14 +25,14 @@ from services.monitoring.cluster_aliases import ClusterAliases
 from services.monitoring.empty_clusters import EmptyClusters
 from services.monitoring.external_changes import (
     Origin,
-    another_master,
+    find_new_master,
     has_rejoined,
     is_reinstated,
     is_replaced_by,
-    origin_of,
+    tree_origin,
 )
 from services.monitoring.inventory import Inventory
-from services.planning.manual_promotions import promoted_by_hand, why_not_follow
+from services.planning.manual_promotions import find_manual_promotion, why_cannot_follow_promotion
 from services.store.clusters import ClusterRecord
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
@@ -73,7 +73,7 @@ class ClusterIdentities:
     def deposed_keys(self) -> frozenset[InstanceKey]:
         return frozenset(deposed.key for deposed in self._deposed)
 
-    def redialled(self, now: str) -> frozenset[InstanceKey]:
+    def deposed_to_recheck(self, now: str) -> frozenset[InstanceKey]:
         """Return the deposed masters to which a connection is still attempted on every heartbeat."""
         return frozenset(deposed.key for deposed in self._deposed if deposed.until > now)
 
@@ -107,10 +107,10 @@ class ClusterIdentities:
         """Apply recorded promotions to the inventory, because stored poll results may predate them."""
         self._apply_promotions(self._deposed)
 
-    def write_all_again(self) -> None:
+    def mark_all_unsaved(self) -> None:
         """Drop the cached records so that they are written again, because the store has lost data."""
         self._records = {}
-        self._aliases.write_all_again()
+        self._aliases.mark_all_unsaved()
 
     def _apply_promotions(self, deposed: Iterable[DeposedMaster]) -> None:
         for old_master in deposed:
@@ -140,7 +140,7 @@ class ClusterIdentities:
                 and topology.instances[root].seen_at
                 and root not in identified
                 and topology.instances[root].downtime_reason != REBUILDING
-                and origin_of(topology, topology.instances[root]) is not Origin.UNDECIDED
+                and tree_origin(topology, topology.instances[root]) is not Origin.UNDECIDED
             ]
             if not new:
                 return
@@ -154,7 +154,7 @@ class ClusterIdentities:
 
     async def _identify(self, topology: Topology, root: Instance) -> None:
         former = topology.cluster_of(root.former_master_key)
-        if former is not None and origin_of(topology, root) is Origin.FAILOVER:
+        if former is not None and tree_origin(topology, root) is Origin.FAILOVER:
             await self._record_failover(former.id, topology.instances[former.master_key], root.key)
         else:
             record = ClusterRecord(id=secrets.token_hex(16), master_key=root.key)
@@ -166,7 +166,7 @@ class ClusterIdentities:
         if record is None or record.master_key not in (old.key, master):
             return
         deposed = DeposedMaster(
-            cluster_id=cluster_id, key=old.key, deposed_at=now, until=shifted(now, _RECHECK_SECONDS),
+            cluster_id=cluster_id, key=old.key, deposed_at=now, until=add_seconds(now, _RECHECK_SECONDS),
             term=0, recovery_uid="", executed_gtid_set=old.executed,
         )  # fmt: skip
         if not await self._store.clusters.follow_failover(deposed, master=master, expected=record.master_key):
@@ -229,7 +229,7 @@ class ClusterIdentities:
 
     async def _record_external_changes(self, topology: Topology) -> None:
         await self._record_imported_failovers(topology)
-        for cluster_id in list(self._inventory.memberships.unsettled):
+        for cluster_id in list(self._inventory.memberships.pending_cluster_ids):
             await self._record_manual_promotion(cluster_id, topology)
         for deposed in self._deposed:
             record = self._records.get(deposed.cluster_id)
@@ -246,7 +246,7 @@ class ClusterIdentities:
                 await self._forget(record, "its master has become a replica in another cluster")
         for cluster in topology.clusters:
             record = self._records.get(cluster.id)
-            master = another_master(topology, cluster, record.master_key) if record is not None else None
+            master = find_new_master(topology, cluster, record.master_key) if record is not None else None
             if record is not None and master is not None and master not in self.deposed_keys:
                 await self._change_master(record, master)
 
@@ -254,7 +254,7 @@ class ClusterIdentities:
         """Record a manual promotion after the new master was mistaken for a separate cluster."""
         record = self._records.get(cluster_id)
         old = topology.instances.get(record.master_key) if record is not None else None
-        successor = promoted_by_hand(old, topology) if old is not None else None
+        successor = find_manual_promotion(old, topology) if old is not None else None
         if record is None or old is None or successor is None or successor in self.deposed_keys:
             return
         own = self._find_by_master(successor)
@@ -265,7 +265,7 @@ class ClusterIdentities:
         """Record a promotion confirmed by an operator, or return why it is refused. Raises StoreError."""
         async with self._changing:
             record = self._find_by_master(old.key)
-            if why := why_not_follow(old, new, topology):
+            if why := why_cannot_follow_promotion(old, new, topology):
                 return why
             if record is not None and self.acts:
                 await self._replace_master(record, old, new)
@@ -387,7 +387,7 @@ class ClusterIdentities:
         for record in self._empty.over(self._records.values(), topology, now, seconds):
             await self._forget(record, "it has no known servers")
 
-    async def end_deposals(self, cluster_id: str) -> None:
+    async def clear_deposed_masters(self, cluster_id: str) -> None:
         """Stop fencing the old masters of a cluster that an operator has removed. Raises StoreError."""
         for deposed in [deposed for deposed in self._deposed if deposed.cluster_id == cluster_id]:
             await self._store.clusters.rejoined(cluster_id, deposed.key)

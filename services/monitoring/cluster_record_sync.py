@@ -41,7 +41,7 @@ class MembershipSync:
                         _log.warning("a cluster record is unreadable", cluster=cluster_id, reason=str(error))
             self._is_current = acts
 
-    def write_all_again(self) -> None:
+    def mark_all_unsaved(self) -> None:
         self._tracker.unsaved.update(dict.fromkeys(self._tracker.records))
 
     async def write(self) -> None:

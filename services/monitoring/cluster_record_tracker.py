@@ -13,7 +13,7 @@ from services.model.records.cluster_record import NO_MEMBERSHIP, Membership, Rol
 from services.model.topology.deadlines import Deadlines
 from services.model.topology.tree import Topology
 from services.monitoring.known_instances import KnownInstances
-from services.planning.cluster_record_updates import Pending, updated, with_restored
+from services.planning.cluster_record_updates import Pending, mark_restored, update_cluster_record
 from services.planning.lost_data import has_lost_transactions
 
 __all__ = ["MembershipTracker"]
@@ -40,7 +40,7 @@ class MembershipTracker:
         self._pending_at = 0.0
 
     @property
-    def unsettled(self) -> Collection[str]:
+    def pending_cluster_ids(self) -> Collection[str]:
         """Return the ids of the clusters in which a member is detached or has just become writable."""
         return self._pending.keys()
 
@@ -49,7 +49,7 @@ class MembershipTracker:
         self._polled.add(after.key)
         if has_lost_transactions(before, after):
             for cluster_id, record in list(self.records.items()):
-                if (changed := with_restored(record, after.key)) is not record:
+                if (changed := mark_restored(record, after.key)) is not record:
                     self._put(cluster_id, changed)
                     self.unsaved[cluster_id] = None
 
@@ -107,7 +107,9 @@ class MembershipTracker:
             self._put(cluster_id, before)
             return
         role = self._former_role(master.key) if not before.members and master.read_only else Role.MASTER
-        record, pending = updated(before, master, topology, self._pending.pop(cluster_id, {}), role)
+        record, pending = update_cluster_record(
+            before, master, topology, self._pending.pop(cluster_id, {}), role
+        )
         if pending:
             self._pending[cluster_id] = pending
             self._known.analysis.again(master.key)  # its findings depend on servers in other clusters

@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from services.host.times import seconds_until, shifted
+from services.host.times import add_seconds, seconds_until
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.durability_record import NO_RECORD
@@ -26,7 +26,7 @@ def detected_rules(instances: Iterable[Instance], lasting_seconds: float) -> tup
             key=instance.key,
             promotion_rule=instance.detected_promotion_rule,
             last_suggested=instance.last_seen_timestamp,
-            expires_at=shifted(instance.last_seen_timestamp, lasting_seconds),
+            expires_at=add_seconds(instance.last_seen_timestamp, lasting_seconds),
         )
         for instance in instances
         if instance.detected_promotion_rule and instance.last_seen_timestamp

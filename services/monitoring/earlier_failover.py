@@ -12,13 +12,13 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.topology.tree import Cluster, Topology
 
-__all__ = ["origins_of", "possible_successors"]
+__all__ = ["index_by_gtid_origin", "possible_successors"]
 
 _MAX_LISTED = 5
 _NO_UUID = "No"  # the API's value for a source without a UUID (MariaDB)
 
 
-def origins_of(instances: Iterable[Instance]) -> dict[str, list[InstanceKey]]:
+def index_by_gtid_origin(instances: Iterable[Instance]) -> dict[str, list[InstanceKey]]:
     """Map each GTID origin to the instances that have executed transactions from that origin."""
     holders: defaultdict[str, list[InstanceKey]] = defaultdict(list)
     for instance in instances:

@@ -14,18 +14,22 @@ from enum import Enum, auto
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.cluster_record import ClusterKind
-from services.model.rejoin_state import is_refused_by_source, own_transactions, why_not_comparable
+from services.model.rejoin_state import (
+    is_refused_by_source,
+    transactions_missing_on_successor,
+    why_not_comparable,
+)
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import Cluster, Topology
 
 __all__ = [
     "Origin",
-    "another_master",
+    "find_new_master",
+    "has_failed_back",
     "has_rejoined",
-    "is_failed_back",
     "is_reinstated",
     "is_replaced_by",
-    "origin_of",
+    "tree_origin",
 ]
 
 _UNDECIDED_SECONDS = 30.0
@@ -40,7 +44,7 @@ class Origin(Enum):
     UNDECIDED = auto()
 
 
-def origin_of(topology: Topology, root: Instance) -> Origin:
+def tree_origin(topology: Topology, root: Instance) -> Origin:
     """Determine whether the root of a tree has replaced the master of its former cluster."""
     cluster = topology.cluster_of(root.former_master_key)
     if cluster is None or not cluster.id or cluster.is_fragment or cluster.master_key == root.key:
@@ -52,13 +56,15 @@ def origin_of(topology: Topology, root: Instance) -> Origin:
     if is_replaced_by(topology, master, root) and not is_standby:
         return Origin.FAILOVER
     is_recent = topology.now - root.detached_at < _UNDECIDED_SECONDS
-    may_be_promoted = root.read_only and master.last_check_outcome.is_silence
+    may_be_promoted = root.read_only and master.last_check_outcome.is_connection_failure
     return Origin.UNDECIDED if is_recent or may_be_promoted else Origin.OWN
 
 
 def is_replaced_by(topology: Topology, master: Instance, successor: Instance) -> bool:
     """Return whether the successor took over. A master that merely rejects logins may still be writable."""
-    is_out = master.last_check_outcome.is_silence or (master.is_last_check_valid and master.read_only)
+    is_out = master.last_check_outcome.is_connection_failure or (
+        master.is_last_check_valid and master.read_only
+    )
     is_followed = any(
         replica.is_last_check_valid and replica.receiver_state is ThreadState.RUNNING
         for replica in topology.replicas_of(master.key)
@@ -85,22 +91,22 @@ def is_reinstated(topology: Topology, deposed: InstanceKey, successor: InstanceK
     was restored, its replicas have transactions that the old master lacks.
     """
     old = topology.instances.get(deposed)
-    if old is None or not old.is_last_check_valid or not old.read_only or old.master_key.names_a_server:
+    if old is None or not old.is_last_check_valid or not old.read_only or old.master_key.is_server_address:
         return False
     if old.downtime_reason == REBUILDING or not has_rejoined(topology, successor, deposed):
         return False
     comparable = (
         replica for replica in topology.replicas_of(successor) if not why_not_comparable(replica, old)
     )
-    return not any(own_transactions(replica, old) for replica in comparable)
+    return not any(transactions_missing_on_successor(replica, old) for replica in comparable)
 
 
-def is_failed_back(
+def has_failed_back(
     servers: Mapping[InstanceKey, Instance], deposed: InstanceKey, successor: InstanceKey
 ) -> bool:
     """Return whether the deposed master is the sole writer, above its successor, with no replica ahead."""
     old, new = servers.get(deposed), servers.get(successor)
-    if old is None or new is None or not _accepts_writes(old) or old.master_key.names_a_server:
+    if old is None or new is None or not _accepts_writes(old) or old.master_key.is_server_address:
         return False
     others = (
         server
@@ -111,7 +117,7 @@ def is_failed_back(
     return _replicates_from(servers, new, deposed) and not is_disputed
 
 
-def another_master(topology: Topology, cluster: Cluster, master: InstanceKey) -> InstanceKey | None:
+def find_new_master(topology: Topology, cluster: Cluster, master: InstanceKey) -> InstanceKey | None:
     """Return the server that has replaced the recorded master, if any."""
     if _was_demoted(topology, cluster, master):
         return cluster.master_key
@@ -142,7 +148,7 @@ def _was_demoted(topology: Topology, cluster: Cluster, master: InstanceKey) -> b
     root, recorded = topology.instances.get(cluster.master_key), topology.instances.get(master)
     if root is None or recorded is None or root.key == master or cluster.is_fragment:
         return False
-    if not root.is_last_check_valid or root.read_only or root.master_key.names_a_server:
+    if not root.is_last_check_valid or root.read_only or root.master_key.is_server_address:
         return False
     return _replicates_from(topology.instances, recorded, root.key)
 

@@ -9,7 +9,7 @@ from services.analysis import AnalysisCode, Emergency, RecoveryKind
 from services.model.keys import InstanceKey
 from services.monitoring.inventory import Inventory
 
-__all__ = ["UndecidedServers"]
+__all__ = ["FastPollSelector"]
 
 _FAST_POLL_SECONDS = 60.0
 """How long a problem is polled at the fast rate before regular polling resumes."""
@@ -17,7 +17,7 @@ _FINDINGS_MAX = 25
 """Only this many of the newest findings get fast polls, so that a mass failure cannot overload the node."""
 
 
-class UndecidedServers:
+class FastPollSelector:
     """Tracks when each server's problem was first seen."""
 
     def __init__(self) -> None:
@@ -40,7 +40,7 @@ class UndecidedServers:
         keys = {key for (key, _), since in latest if now - since < _FAST_POLL_SECONDS}
         topology = inventory.topology(now)
         return (
-            inventory.semi_sync.undecided(now)
+            inventory.semi_sync.servers_to_poll_early(now)
             | keys
             | {replica.key for key in keys for replica in topology.replicas_of(key)}
         )

@@ -66,6 +66,6 @@ class InstanceWriter:
         self._written.pop(key, None)
         self._behind.discard(key)
 
-    def write_all_again(self) -> None:
+    def mark_all_unsaved(self) -> None:
         """Mark all instances as unsaved, because the store has lost data."""
         self._written.clear()

@@ -10,24 +10,24 @@ from dataclasses import replace
 
 from services.analysis import ReplicationAnalysis
 from services.analysis.live_analysis import LiveAnalysis
-from services.model.commit_wait import lacks_acknowledgement
+from services.model.commit_wait import is_waiting_for_ack
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.keys import InstanceKey
-from services.model.poll_reports import Difference, Report
-from services.model.topology.ancestry import is_unread
+from services.model.poll_reports import DeltaReport, Report
+from services.model.topology.ancestry import was_never_polled
 from services.model.topology.change_log import ChangeLog
 from services.model.topology.merging import as_promoted, merge, merge_difference
 from services.model.topology.name_table import with_known_names
 from services.model.topology.tree import ClusterIdentity, Topology
 from services.monitoring.cluster_record_tracker import MembershipTracker
-from services.monitoring.death_evidence import DeathEvidence
-from services.monitoring.earlier_failover import origins_of
+from services.monitoring.death_evidence import FailureEvidence
+from services.monitoring.earlier_failover import index_by_gtid_origin
 from services.monitoring.named_instances import NamedInstances
 from services.monitoring.policy import InventoryPolicy
 from services.monitoring.poll_changes import (
     Changes,
     has_changed_state,
-    is_worse,
+    has_just_failed,
     outcome_message,
     partial_failure,
     privileges_message,
@@ -53,7 +53,7 @@ class Inventory(NamedInstances):
         self._forgotten: dict[InstanceKey, float] = {}
         self._awaiting_lookup: dict[InstanceKey, bool] = {}
         self._deposed: frozenset[InstanceKey] = frozenset()
-        self.evidence = DeathEvidence(self._instances)
+        self.evidence = FailureEvidence(self._instances)
         self.semi_sync = SemiSyncTracker(self._known, self._absent_seconds)
         self.memberships = MembershipTracker(self._known, lambda: self._identities)
         self._origins: tuple[float, Mapping[str, Collection[InstanceKey]]] = (0.0, {})
@@ -105,7 +105,7 @@ class Inventory(NamedInstances):
         """Return the instances that hold transactions from each GTID origin. The result is cached briefly."""
         until, origins = self._origins
         if now >= until:
-            origins = origins_of(self._instances.values())
+            origins = index_by_gtid_origin(self._instances.values())
             self._origins = now + _ORIGINS_SECONDS, origins
         return origins
 
@@ -128,11 +128,11 @@ class Inventory(NamedInstances):
 
         Set ``explicit`` for a seed or a user request, to add the server even if it was recently forgotten.
         """
-        if not self._names.is_settled(key):
+        if not self._names.is_resolved(key):
             self._awaiting_lookup[key] = explicit or self._awaiting_lookup.get(key, False)
             return False
         given, key = key, self._names.resolve(key)
-        if key in self._instances or not key.names_a_server:
+        if key in self._instances or not key.is_server_address:
             return False
         if self.policy.ignores_host(key) or self.policy.ignores_host(given):
             return False
@@ -216,7 +216,7 @@ class Inventory(NamedInstances):
             )
 
     def _merge_difference(
-        self, key: InstanceKey, report: Difference, now: float, utc: str
+        self, key: InstanceKey, report: DeltaReport, now: float, utc: str
     ) -> Instance | None:
         known = self._instances.get(key)
         if known is None:
@@ -253,7 +253,7 @@ class Inventory(NamedInstances):
     def _is_binlog_reader(self, seen: Observation) -> bool:
         """Return whether the address is that of a tool like gh-ost, which only registers as a replica."""
         known = self._instances.get(seen.key)
-        if seen.outcome is not CheckOutcome.REFUSED or known is None or not is_unread(known):
+        if seen.outcome is not CheckOutcome.REFUSED or known is None or not was_never_polled(known):
             return False
         others = self._instances.values()
         return (
@@ -293,19 +293,19 @@ class Inventory(NamedInstances):
             merged = self._without_deposed_source(merge(known, seen, now=now, utc=utc))
             failed = self._new_partial_failure(merged)
             merged = self._put(merged)
-            self.semi_sync.observed(known, merged, now)
+            self.semi_sync.on_full_report(known, merged, now)
             self.memberships.polled(known, merged)
             ended = outcome_message(known, merged)
             texts = ended, privileges_message(known, merged), failed
             messages += [(seen.key, text) for text in texts if text]
-            worse = is_worse(known, merged)
+            worse = has_just_failed(known, merged)
             if worse:
                 poll_now |= self._neighbours(merged)
             affects_analysis = affects_analysis or worse or bool(ended) or has_changed_state(known, merged)
             if seen.instance is not None:
                 polled.append(merged)
                 discovered |= self._add_linked(merged, now)
-            elif merged.may_await_acknowledgement and lacks_acknowledgement(merged.commit_wait):
+            elif merged.may_be_waiting_for_ack and is_waiting_for_ack(merged.commit_wait):
                 blocked.append(merged)
         changes = Changes(
             discovered=frozenset(discovered),
@@ -355,4 +355,4 @@ class Inventory(NamedInstances):
         """Return a server's source and replicas, except those known to be unreachable."""
         near = {*self._known.topology.replicas_of(instance.key), instance.master_key}
         known = (self._instances[key] for key in near if key in self._instances)
-        return {other.key for other in known if not other.last_check_outcome.is_silence}
+        return {other.key for other in known if not other.last_check_outcome.is_connection_failure}

@@ -11,14 +11,14 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
-from services.host.times import shifted, utc_now
+from services.host.times import add_seconds, utc_now
 from services.model.instance import Instance
 from services.model.records.recoveries import AuditEntry, ReportEvent
 from services.model.records.registrations import Downtime
 from services.model.topology.tree import LOST_IN_RECOVERY, Topology
 from services.store.registrations import RegistrationStore
 
-__all__ = ["LOST_SECONDS", "DowntimeChanges", "due_changes", "lift_or_renew"]
+__all__ = ["LOST_SECONDS", "DowntimeChanges", "due_changes", "update_lost_downtimes"]
 
 LOST_SECONDS = 365 * 86400.0
 _RENEW_SECONDS = LOST_SECONDS - 86400.0
@@ -41,15 +41,15 @@ def due_changes(downtimes: Iterable[Downtime], topology: Topology, now: str) -> 
         if downtime.reason != LOST_IN_RECOVERY:
             continue
         instance = topology.instances.get(downtime.key)
-        is_old = downtime.begins_at <= shifted(now, -_MIN_AGE_SECONDS)
+        is_old = downtime.begins_at <= add_seconds(now, -_MIN_AGE_SECONDS)
         if is_old and instance is not None and _has_returned(instance, topology):
             lifted.append(downtime)
-        elif _is_renewable(downtime) and downtime.ends_at < shifted(now, _RENEW_SECONDS):
-            renewed.append(replace(downtime, ends_at=shifted(now, LOST_SECONDS)))
+        elif _is_renewable(downtime) and downtime.ends_at < add_seconds(now, _RENEW_SECONDS):
+            renewed.append(replace(downtime, ends_at=add_seconds(now, LOST_SECONDS)))
     return DowntimeChanges(tuple(lifted), tuple(renewed))
 
 
-async def lift_or_renew(
+async def update_lost_downtimes(
     downtimes: tuple[Downtime, ...], topology: Topology, store: RegistrationStore, event: ReportEvent
 ) -> tuple[Downtime, ...]:
     """End or renew the due downtimes in the store, and return those that remain. Raises StoreError."""
@@ -65,7 +65,7 @@ async def lift_or_renew(
 
 
 def _is_renewable(downtime: Downtime) -> bool:
-    return downtime.ends_at >= shifted(downtime.begins_at, LOST_SECONDS)
+    return downtime.ends_at >= add_seconds(downtime.begins_at, LOST_SECONDS)
 
 
 def _has_returned(instance: Instance, topology: Topology) -> bool:

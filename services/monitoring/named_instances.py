@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Set
 from dataclasses import replace
 
-from services.model.classification import classified
+from services.model.classification import apply_classification
 from services.model.cluster import ClusterIdentity
 from services.model.instance import Instance, Observation
 from services.model.instance_fields import with_fields
@@ -143,7 +143,7 @@ class NamedInstances:
         instance = self._without_ignored_replicas(instance)
         if not self._names.is_empty:
             instance = with_known_names(instance, self._names)
-        instance = classified(instance, self._policy.classification)
+        instance = apply_classification(instance, self._policy.classification)
         self._known.put(instance)
         return instance
 
@@ -157,4 +157,4 @@ class NamedInstances:
         known = self._instances.get(key)
         if known is not None:
             shown = with_fields(known, registrations)
-            self._known.put(classified(shown, self._policy.classification))
+            self._known.put(apply_classification(shown, self._policy.classification))

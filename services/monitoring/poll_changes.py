@@ -10,7 +10,7 @@ from services.model.keys import InstanceKey
 __all__ = [
     "Changes",
     "has_changed_state",
-    "is_worse",
+    "has_just_failed",
     "outcome_message",
     "partial_failure",
     "privileges_message",
@@ -43,14 +43,14 @@ class Changes:
     """Messages for operators, each paired with the server that it concerns."""
 
     @property
-    def has_news(self) -> bool:
+    def has_significant_changes(self) -> bool:
         """Return whether anything other than volatile fields has changed."""
         return self.affects_analysis or bool(self.polled or self.messages or self.dropped or self.renamed)
 
 
-def is_worse(known: Instance, merged: Instance) -> bool:
+def has_just_failed(known: Instance, merged: Instance) -> bool:
     """Return whether the server just became unreachable or its IO thread just stopped."""
-    if merged.last_check_outcome.is_silence and not known.last_check_outcome.is_silence:
+    if merged.last_check_outcome.is_connection_failure and not known.last_check_outcome.is_connection_failure:
         return True
     return known.receiver_state is ThreadState.RUNNING and merged.receiver_state is not ThreadState.RUNNING
 
@@ -67,7 +67,7 @@ def has_changed_state(known: Instance, merged: Instance) -> bool:
 
 
 def _first_poll_message(instance: Instance) -> str:
-    role = f"replica of {instance.master_key}" if instance.master_key.names_a_server else "master"
+    role = f"replica of {instance.master_key}" if instance.master_key.is_server_address else "master"
     access = "read-only" if instance.read_only else "writable"
     return f"{instance.key}: {instance.flavor} {instance.version}, {role}, {access}"
 

@@ -37,7 +37,7 @@ class PollTimes:
         self._reported_at: dict[InstanceKey, float] = {}  # time of the last probe report
         self._awaited_since: dict[InstanceKey, float] = {}
         self._awaited_cache: tuple[float, tuple[InstanceKey, ...]] = (0.0, ())
-        """The cached result of `awaiting_first` for clusters without an id, as (expiry time, servers)."""
+        """The result of `awaiting_first_poll` for clusters without an id, as (expiry time, servers)."""
 
     def add(self, key: InstanceKey, now: float) -> None:
         self._added_at[key] = now
@@ -79,7 +79,9 @@ class PollTimes:
 
         return tuple(sorted(filter(is_overdue, late)))
 
-    def awaiting_first(self, cluster: Cluster, topology: Topology, now: float) -> tuple[InstanceKey, ...]:
+    def awaiting_first_poll(
+        self, cluster: Cluster, topology: Topology, now: float
+    ) -> tuple[InstanceKey, ...]:
         """Return a limited number of actual or possible cluster members whose first poll has not finished.
 
         Their stored state may be stale, and they may hold transactions that no other server has. Each is
@@ -111,7 +113,7 @@ class PollTimes:
             related.update(self._instances[key].replicas if key in self._instances else ())
         return related
 
-    def long_unseen(self, now: float, utc_limit: str, seconds: float) -> tuple[InstanceKey, ...]:
+    def long_unseen_servers(self, now: float, utc_limit: str, seconds: float) -> tuple[InstanceKey, ...]:
         """Return the servers last seen before ``utc_limit``, or never seen in ``seconds`` of monitoring.
 
         This node must have monitored them for a while, or all servers would qualify after a node outage.

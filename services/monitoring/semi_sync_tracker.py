@@ -13,7 +13,7 @@ from services.model.topology.merging import has_lossless_settings
 from services.monitoring.known_instances import KnownInstances
 from services.monitoring.poll_changes import Changes
 from services.planning.failover.frozen_cluster import acknowledges
-from services.planning.lost_data import lost_data
+from services.planning.lost_data import describe_data_loss
 from services.planning.semi_sync.commit_holders import (
     after_master_poll,
     after_replica_poll,
@@ -37,7 +37,7 @@ class SemiSyncTracker:
         self._touched: dict[InstanceKey, Instance] = {}  # state of each master before the current reports
         self._unsettled: dict[InstanceKey, float] = {}  # masters, with the time of their last change
 
-    def observed(self, before: Instance, after: Instance, now: float) -> None:
+    def on_full_report(self, before: Instance, after: Instance, now: float) -> None:
         """Update the semi-sync state after a full report has been merged."""
         for key in {before.master_key, after.master_key}:
             master = self._known.all.get(key)
@@ -73,10 +73,10 @@ class SemiSyncTracker:
         key, replicas = before.key, self._replicas(before.key)
         master = self._known.all[key]
         for replica in replicas:  # a replica may have failed before semi-sync was enabled
-            if replica.last_check_outcome.is_silence and has_lossless_settings(master):
+            if replica.last_check_outcome.is_connection_failure and has_lossless_settings(master):
                 master = after_replica_poll(master, replica, replica, now)
         # The position of a master that has lost data does not bound what its replicas acknowledged.
-        if master.seen_at and not (master.read_only and lost_data(master, replicas)):
+        if master.seen_at and not (master.read_only and describe_data_loss(master, replicas)):
             seconds = self._absent_seconds(key, now) if master.departures else 0.0
             master = after_master_poll(master, replicas, seconds)
         self._put(master)
@@ -103,7 +103,7 @@ class SemiSyncTracker:
             messages=(*changes.messages, *(_messages(before, master, replicas) if is_lossless else ())),
         )
 
-    def undecided(self, now: float) -> set[InstanceKey]:
+    def servers_to_poll_early(self, now: float) -> set[InstanceKey]:
         """Return the servers to poll every second, because failover is refused until they are polled."""
         for key, since in tuple(self._unsettled.items()):
             master = self._known.all.get(key)
@@ -112,7 +112,7 @@ class SemiSyncTracker:
         up = [key for key in self._unsettled if self._known.all[key].last_check_outcome is CheckOutcome.OK]
         masters = nlargest(_EARLY_CLUSTERS_MAX, up, key=self._unsettled.__getitem__)
         replicas = (replica for key in masters for replica in self._replicas(key))
-        return {*masters, *(replica.key for replica in replicas if replica.last_check_outcome.is_answer)}
+        return {*masters, *(replica.key for replica in replicas if replica.last_check_outcome.has_replied)}
 
     def _replicas(self, key: InstanceKey) -> list[Instance]:
         return [self._known.all[replica_key] for replica_key in self._known.topology.replicas_of(key)]

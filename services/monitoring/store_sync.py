@@ -21,7 +21,7 @@ from services.monitoring.current_registrations import CurrentRegistrations
 from services.monitoring.instance_json import instance_from_json
 from services.monitoring.instance_writer import InstanceWriter
 from services.monitoring.inventory import Inventory
-from services.monitoring.lost_server_downtimes import lift_or_renew
+from services.monitoring.lost_server_downtimes import update_lost_downtimes
 from services.monitoring.measuring.samples import Samples
 from services.store.errors import StoreError
 from services.store.store import Store
@@ -105,13 +105,13 @@ class StoreSync:
     def seed(self, keys: Iterable[InstanceKey]) -> None:
         """Queue servers for the leader to monitor, starting with the next synchronization.
 
-        With raft this does nothing, because the leader collects them from the members (`known_only_here`).
+        With raft this does nothing: the leader collects them from the members (`unreplicated_servers`).
         """
         if not self._in_raft:
             self._seeds |= frozenset(keys)
 
     @property
-    def known_only_here(self) -> frozenset[InstanceKey]:
+    def unreplicated_servers(self) -> frozenset[InstanceKey]:
         """Return the servers that this raft member knows but that are not yet in the raft log."""
         return frozenset(self._inventory.instances.keys() - self._in_store) if self._in_raft else frozenset()
 
@@ -206,7 +206,7 @@ class StoreSync:
         )
         if self.acts:
             topology = self._inventory.topology(time.monotonic())
-            remaining = await lift_or_renew(
+            remaining = await update_lost_downtimes(
                 registrations.downtimes, topology, self._store.registrations, self._event
             )
             registrations = replace(registrations, downtimes=remaining)
@@ -237,9 +237,9 @@ class StoreSync:
             _log.warning("the store was replaced", reason=message)
             self._event("store", message, NO_KEY, "")
             self._in_store = frozenset()
-            self._writer.write_all_again()
-            self.clusters.write_all_again()
-            self._memberships.write_all_again()
+            self._writer.mark_all_unsaved()
+            self.clusters.mark_all_unsaved()
+            self._memberships.mark_all_unsaved()
         self._writes = writes
 
     def apply_registrations(self, now: str) -> None:
@@ -278,7 +278,7 @@ class StoreSync:
         await self.clusters.identify(topology)
 
     async def _propose_new_servers(self) -> None:
-        new = self.known_only_here
+        new = self.unreplicated_servers
         if not new:
             return
         try:

@@ -19,7 +19,7 @@ class Alarm:
         self._waiter: asyncio.Future[None] | None = None
         self.rings = False
 
-    def ring(self) -> None:
+    def wake_up(self) -> None:
         self.rings = True
         _wake(self._waiter)
 

@@ -11,10 +11,10 @@ from services.model.gtid import GtidSet
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
 from services.mysql.binlog_events import TooLargeError, TransactionCopier, encode_gtids
-from services.mysql.binlog_gtids import log_starts
+from services.mysql.binlog_gtids import binlog_start_gtids
 from services.mysql.connection import Connection
 
-__all__ = ["DumpError", "DumpRequest", "Dumped", "dump_transactions", "prepare_dump"]
+__all__ = ["DumpError", "DumpRequest", "DumpResult", "dump_transactions", "prepare_dump"]
 
 _STATEMENT_SECONDS = 10.0
 _COM_BINLOG_DUMP, _COM_BINLOG_DUMP_GTID = 0x12, 0x1E
@@ -36,7 +36,7 @@ class DumpRequest:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Dumped:
+class DumpResult:
     count: int
     last_written_at: float
     """The Unix time of the newest event, converted to this host's clock."""
@@ -60,7 +60,7 @@ async def prepare_dump(connection: Connection, wanted: TransactionSet) -> DumpRe
 
 
 async def _mariadb_request(connection: Connection, wanted: MariadbGtidSet) -> DumpRequest:
-    starts = await log_starts(connection, mariadb=True)
+    starts = await binlog_start_gtids(connection, mariadb=True)
     _check_not_purged(starts[0][1] & wanted)
     file, before = [(name, start) for name, start in starts if not start & wanted][-1]
     setup = "SET @master_binlog_checksum = 'NONE', @mariadb_slave_capability = 4"
@@ -89,7 +89,7 @@ async def dump_transactions(
     *,
     max_bytes: int,
     timeout: float,
-) -> Dumped:
+) -> DumpResult:
     """Stream the wanted transactions to ``write`` as a binary log file. Raises MySQLError or DumpError.
 
     The account needs REPLICATION SLAVE. The connection cannot be used afterwards.
@@ -112,7 +112,7 @@ async def dump_transactions(
     await connection.stream(request.command, request.payload, consume, timeout=timeout)
     if failures or not copier.is_complete:
         raise DumpError(failures[0] if failures else "some of the transactions are not in the binary logs")
-    return Dumped(
+    return DumpResult(
         count=copier.count,
         last_written_at=copier.last_timestamp + clock_offset,
         share_a_connection=copier.share_a_connection,

@@ -17,7 +17,13 @@ from services.mysql.errors import MySQLError, StatementError
 from services.mysql.literals import quoted_file
 from services.mysql.poll import PolledServer
 
-__all__ = ["LocateError", "files_with", "locate_in_binary_logs", "log_starts", "read_log_starts"]
+__all__ = [
+    "LocateError",
+    "binlog_start_gtids",
+    "binlogs_containing",
+    "locate_in_binary_logs",
+    "read_binlog_start_gtids",
+]
 
 _STATEMENT_SECONDS = 10.0
 _TOTAL_SECONDS = 60.0
@@ -52,7 +58,7 @@ async def locate_in_binary_logs(
 
 async def _locate(server: PolledServer, wanted: TransactionSet) -> tuple[str, ...]:
     connection, mariadb = server.connection, isinstance(wanted, MariadbGtidSet)
-    starts = await log_starts(connection, mariadb=mariadb)
+    starts = await binlog_start_gtids(connection, mariadb=mariadb)
     purged, executed = (
         ("''", "@@gtid_binlog_state") if mariadb else ("@@gtid_purged", "@@global.gtid_executed")
     )
@@ -61,19 +67,19 @@ async def _locate(server: PolledServer, wanted: TransactionSet) -> tuple[str, ..
     )
     if gone := (starts[0][1] if mariadb else GtidSet.parse(row["purged"])) & wanted:
         raise LocateError(f"{connection.key}: transactions {gone} are already purged from the binary logs")
-    return files_with(wanted, starts, parse_gtids(row["executed"], mariadb=mariadb))
+    return binlogs_containing(wanted, starts, parse_gtids(row["executed"], mariadb=mariadb))
 
 
-async def read_log_starts(server: Instance, login: Login) -> list[TransactionSet]:
+async def read_binlog_start_gtids(server: Instance, login: Login) -> list[TransactionSet]:
     """Return the transactions that precede each binary log, oldest first. Raises MySQLError."""
     connection = await Connection.open(server.key, login, timeout=_STATEMENT_SECONDS)
     try:
-        return [start for _, start in await log_starts(connection, mariadb=server.is_mariadb)]
+        return [start for _, start in await binlog_start_gtids(connection, mariadb=server.is_mariadb)]
     finally:
         await connection.close()
 
 
-async def log_starts(connection: Connection, *, mariadb: bool) -> list[tuple[str, TransactionSet]]:
+async def binlog_start_gtids(connection: Connection, *, mariadb: bool) -> list[tuple[str, TransactionSet]]:
     """Return each binary log's name with the transactions that precede it, oldest first."""
     (logs,), starts = await connection.query("SHOW BINARY LOGS", timeout=_STATEMENT_SECONDS), []
     for name in (str(row["Log_name"]) for row in logs):
@@ -85,7 +91,7 @@ async def log_starts(connection: Connection, *, mariadb: bool) -> list[tuple[str
     return starts
 
 
-def files_with(
+def binlogs_containing(
     wanted: TransactionSet, previous: Sequence[tuple[str, TransactionSet]], executed: TransactionSet
 ) -> tuple[str, ...]:
     """Return the names of the binary logs that contain any ``wanted`` transaction, oldest first.

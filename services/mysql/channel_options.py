@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from services.mysql.literals import quoted_text
 
-__all__ = ["CHANNEL_OPTIONS", "ChannelOption", "options_in"]
+__all__ = ["CHANNEL_OPTIONS", "ChannelOption", "parse_channel_options"]
 
 _UNSUPPORTED = (1000,)
 
@@ -82,7 +82,7 @@ CHANNEL_OPTIONS: Mapping[str, ChannelOption] = {
 """The options, keyed by name without the SOURCE_ or MASTER_ prefix."""
 
 
-def options_in(settings: Mapping[str, str]) -> dict[str, str]:
+def parse_channel_options(settings: Mapping[str, str]) -> dict[str, str]:
     """Return the SQL literal of each channel option that is set in the given status columns."""
     options = {
         name: option.literal(settings[column])

@@ -12,7 +12,7 @@ from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.model.instance import Instance
 from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY, InstanceKey
-from services.mysql.column_values import flag, in_one_line, text
+from services.mysql.column_values import flag, strip_newlines, text
 from services.mysql.connection import Row
 from services.mysql.dialect import modern_columns
 
@@ -20,9 +20,9 @@ __all__ = [
     "apply_ciphersuites",
     "apply_gtid_assignment",
     "apply_replica_status",
-    "channel_of",
+    "channel_from_row",
     "default_channel",
-    "filters_in",
+    "format_filter_rules",
 ]
 
 _FILTERS = (
@@ -46,7 +46,7 @@ def apply_replica_status(instance: Instance, rows: Sequence[Row]) -> Instance:
     modern = [modern_columns(row) for row in rows]
     row = _default_row(modern)
     own_id = instance.server_id if len(rows) == 1 else None
-    channels = tuple(channel_of(status, own_id) for status in modern)
+    channels = tuple(channel_from_row(status, own_id) for status in modern)
     if row is None:
         return with_fields(instance, {**_NO_CHANNEL, "channels": channels})
     channel = next(channel for channel, status in zip(channels, modern, strict=True) if status is row)
@@ -71,11 +71,11 @@ def _default_row(channels: list[Row]) -> Row | None:
     return unnamed[0] if unnamed else ours[-1] if ours else None
 
 
-def channel_of(row: Row, own_id: int | None = None) -> Channel:
+def channel_from_row(row: Row, own_id: int | None = None) -> Channel:
     """Build a channel from a row with MySQL 8.4 column names. Pass ``own_id`` only for a sole channel."""
     behind = row.get("Seconds_Behind_Source")
     by_server = ("Replicate_Ignore_Server_Ids",) if _ignores_servers(row, own_id) else ()
-    filters = filters_in(row, (*_FILTERS, *by_server))
+    filters = format_filter_rules(row, (*_FILTERS, *by_server))
     return Channel(
         name=_channel_name(row),
         master_key=InstanceKey(str(row["Source_Host"]), int(row["Source_Port"])),
@@ -92,7 +92,7 @@ def channel_of(row: Row, own_id: int | None = None) -> Channel:
         read_coordinates=_coordinates(row["Source_Log_File"], row["Read_Source_Log_Pos"]),
         exec_coordinates=_coordinates(row["Relay_Source_Log_File"], row["Exec_Source_Log_Pos"]),
         relaylog_coordinates=_coordinates(row["Relay_Log_File"], row["Relay_Log_Pos"], is_relay=True),
-        retrieved_gtid_set=in_one_line(row.get("Retrieved_Gtid_Set")),
+        retrieved_gtid_set=strip_newlines(row.get("Retrieved_Gtid_Set")),
         gtid_io_pos=text(row.get("Gtid_IO_Pos")),
         using_oracle_gtid=str(row.get("Auto_Position", 0)) == "1",
         using_mariadb_gtid=str(row.get("Using_Gtid", "No")) != "No",
@@ -148,7 +148,7 @@ def _channel_name(row: Row) -> str:
     return text(row.get("Channel_Name", row.get("Connection_name")))
 
 
-def filters_in(row: Row, columns: Sequence[str]) -> str:
+def format_filter_rules(row: Row, columns: Sequence[str]) -> str:
     """Format the filter rules in the given columns as a string that is independent of the rules' order."""
     rules = ((name, re.findall(r"\([^)]*\)|[^,]+", text(row[name]))) for name in columns if row.get(name))
     return "; ".join(f"{name}={','.join(sorted(map(str.strip, values)))}" for name, values in rules)

@@ -56,7 +56,7 @@ class ClassifyingQueries:
         return any(getattr(self, field.name) for field in fields(self))
 
     @property
-    def classes(self) -> dict[str, str]:
+    def non_lag_queries(self) -> dict[str, str]:
         """Return the configured queries other than the lag query. They run less often than the lag query."""
         queries = {field.name: getattr(self, field.name) for field in fields(self) if field.name != _LAG}
         return {name: query for name, query in queries.items() if query}
@@ -194,7 +194,7 @@ class Classifier:
                     pause = self._pause
                 except MySQLError as error:
                     self._has_lag = False
-                    self._complain("connection", error)
+                    self._record_error("connection", error)
                     self._disconnect()
                     pause = backoff.next()
                 self.has_run = True
@@ -207,9 +207,9 @@ class Classifier:
         try:
             await wait_for(self._run_queries(), self._timeout)
         except MySQLError as error:
-            self._complain("connection", error)
+            self._record_error("connection", error)
         except asyncio.TimeoutError:
-            self._complain("connection", TimeoutError(f"the queries timed out after {self._timeout:g} s"))
+            self._record_error("connection", TimeoutError(f"the queries timed out after {self._timeout:g} s"))
         finally:
             self._disconnect()
 
@@ -227,7 +227,7 @@ class Classifier:
         if time.monotonic() - self._detected_at < _CLASSES_SECONDS:
             return
         before = dict(self._detected)
-        for name, query in self._queries.classes.items():
+        for name, query in self._queries.non_lag_queries.items():
             has_value, value = await self._fetch_value(name, query)
             if has_value:
                 self._detected[name] = value
@@ -244,12 +244,12 @@ class Classifier:
             reader: Callable[[Any], Any] = _PARSERS.get(name, _parse_text)
             read = reader(value)
         except (StatementError, ValueError, OverflowError, TypeError, IndexError) as error:
-            self._complain(name, error)
+            self._record_error(name, error)
             return False, None
         self._errors.pop(name, None)
         return bool(rows) or name != _LAG, read
 
-    def _complain(self, name: str, error: Exception) -> None:
+    def _record_error(self, name: str, error: Exception) -> None:
         """Record a query error, and log it only if it differs from the query's previous error."""
         reason = _describe_error(error)
         if self._errors.get(name) != reason:

@@ -7,14 +7,14 @@ from typing import Any
 
 from services.mysql.connection import Row
 
-__all__ = ["flag", "in_one_line", "named_values", "text"]
+__all__ = ["flag", "named_values", "strip_newlines", "text"]
 
 
 def text(value: Any) -> str:
     return "" if value is None else str(value)
 
 
-def in_one_line(value: Any) -> str:
+def strip_newlines(value: Any) -> str:
     """Remove the line breaks that MySQL inserts into a GTID set."""
     return text(value).replace("\n", "")
 

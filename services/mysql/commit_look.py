@@ -11,25 +11,25 @@ import contextlib
 import time
 
 from services.model.backoff import Backoff
-from services.model.commit_wait import WAITING_STATES, CommitWait, CommitWatch, Waiting
+from services.model.commit_wait import WAITING_STATES, CommitWait, StuckCommitDetector, WaitingSession
 from services.model.instance import Instance
 from services.mysql.connection import Connection
 from services.mysql.dialect import Dialect
 from services.mysql.errors import MySQLError
 
-__all__ = ["CommitLook", "takes_writes"]
+__all__ = ["CommitSampler", "is_writable_master"]
 
 _PAUSE_SECONDS = (4.0, 60.0)
 
 
-class CommitLook:
+class CommitSampler:
     """Samples the process list for one watcher. All timestamps are from the monotonic clock."""
 
     def __init__(self) -> None:
         self.found: CommitWait | None = None
         """The wait that the last sample detected. It is cleared when the server writes again."""
         self.looked_at = 0.0  # time of the last successful sample
-        self._watch = CommitWatch()
+        self._watch = StuckCommitDetector()
         self._last_position: object = None
         self._not_before = 0.0
         self._backoff = Backoff(*_PAUSE_SECONDS)
@@ -42,29 +42,29 @@ class CommitLook:
     ) -> None:
         """Take a sample if one is due and the master has written nothing since the previous poll."""
         now = time.monotonic()
-        if polled.self_coordinates != self._last_position or not takes_writes(polled):
+        if polled.self_coordinates != self._last_position or not is_writable_master(polled):
             self._last_position, self.found = polled.self_coordinates, None
             self._not_before = now
             self._backoff.reset()
         elif now >= self._not_before:
-            await self.look(connection, dialect, timeout=timeout)
+            await self.take_sample(connection, dialect, timeout=timeout)
             if self.found is None:
                 self._not_before = now + self._backoff.next()
 
-    async def look(self, connection: Connection, dialect: Dialect, *, timeout: float) -> None:
+    async def take_sample(self, connection: Connection, dialect: Dialect, *, timeout: float) -> None:
         """Sample the process list. Errors leave ``found`` unchanged: they are minor or fail the next poll."""
-        sql = f"SELECT {dialect.executed} AS executed; {dialect.sessions_in(WAITING_STATES)}"
+        sql = f"SELECT {dialect.executed} AS executed; {dialect.sessions_query(WAITING_STATES)}"
         with contextlib.suppress(MySQLError):
             executed, sessions = await connection.query(sql, timeout=timeout)
             now = self.looked_at = time.monotonic()
             waiting = {
-                int(row["Id"]): Waiting(cause, int(row["Time"] or 0))
+                int(row["Id"]): WaitingSession(cause, int(row["Time"] or 0))
                 for row in sessions
                 if (cause := WAITING_STATES.get(str(row["State"]).lower())) is not None
             }
             self.found = self._watch.seen(waiting, str(executed[0]["executed"] or ""), now)
 
 
-def takes_writes(instance: Instance) -> bool:
+def is_writable_master(instance: Instance) -> bool:
     """Return whether the server is writable and has replicas or source-side semi-sync enabled."""
     return (bool(instance.replicas) or instance.semi_sync_master_enabled) and not instance.read_only

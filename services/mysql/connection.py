@@ -33,10 +33,10 @@ from services.mysql.errors import ConnectError, LostError, StatementError, conne
 from services.mysql.exchange import Exchange, NoReplyError
 from services.mysql.server_socket import (
     SERVER_THREADS,
-    Threads,
+    ThreadPools,
     await_greeting,
     connected_socket,
-    ignore_outcome,
+    discard_result,
     os_error_text,
 )
 from services.mysql.text_protocol import PING, ErrorReply, MalformedError, Result, query_packet
@@ -103,7 +103,7 @@ def _new_context(files: TlsFiles) -> ssl.SSLContext:
 class Connection:
     """An authenticated connection. It supports only one operation at a time."""
 
-    threads: ClassVar[Threads] = SERVER_THREADS
+    threads: ClassVar[ThreadPools] = SERVER_THREADS
 
     def __init__(self, key: InstanceKey, raw: socket.socket, driver: Any) -> None:
         self.key = key
@@ -138,7 +138,7 @@ class Connection:
             try:
                 return await attempt(login.tls)
             except ConnectError as error:
-                if error.outcome.is_unanswered or error.outcome is CheckOutcome.REFUSED:
+                if error.outcome.is_timeout or error.outcome is CheckOutcome.REFUSED:
                     raise
                 _requires_tls.discard(key)
         try:
@@ -284,7 +284,7 @@ class Connection:
                 self._socket().setblocking(True)
         self._busy = True
         future = asyncio.get_running_loop().run_in_executor(self.threads.driver, self._thread_main, work)
-        future.add_done_callback(ignore_outcome)
+        future.add_done_callback(discard_result)
         try:
             done, _ = await asyncio.wait({future}, timeout=self._total_timeout(timeout))
         except asyncio.CancelledError:

@@ -44,9 +44,9 @@ class Dialect:
     guard: str = "DO"
     """The prefix for an expression whose error must abort later statements. MariaDB's DO ignores errors."""
     channel: str | None = None
-    """The channel that replication statements refer to, or None to name no channel. See ``of_channel``."""
+    """The channel that replication statements refer to, or None for no name. See ``with_channel_name``."""
 
-    def of_channel(self, name: str) -> Dialect:
+    def with_channel_name(self, name: str) -> Dialect:
         """Return a copy of the dialect whose replication statements refer to the given channel.
 
         Without a channel name, MySQL starts and stops all channels, and CHANGE fails or creates a new
@@ -88,7 +88,7 @@ class Dialect:
         return self.variables["read_only"]
 
     @property
-    def stops_privileged(self) -> bool:
+    def blocks_privileged_writes(self) -> bool:
         """Return whether ``set_read_only`` also blocks writes by privileged accounts."""
         return self.super_read_only or self.read_only_levels
 
@@ -141,7 +141,7 @@ class Dialect:
         )
 
     @property
-    def kept_account(self) -> str:
+    def stored_credentials_query(self) -> str:
         """Return the query for the channel's replication credentials, or "" if no table stores them."""
         if self.mariadb:
             return ""
@@ -265,7 +265,7 @@ class Dialect:
         return f"{'replica' if self.since >= (8, 4) else 'slave'}_parallel_workers"
 
     @property
-    def skip_one(self) -> str:
+    def skip_transaction_statement(self) -> str:
         """Return the statement that makes the SQL thread skip one transaction on start (non-GTID only)."""
         renamed = not self.mariadb and self.since >= (8, 4)
         return f"SET GLOBAL sql_{'replica' if renamed else 'slave'}_skip_counter = 1"
@@ -279,7 +279,7 @@ class Dialect:
         place = f"EVENTS IN {file_literal} FROM {position:d} LIMIT {skip:d}, {limit:d}"
         return self._for_channel("SHOW RELAYLOG", f" {place}")
 
-    def sessions_in(self, states: Iterable[str]) -> str:
+    def sessions_query(self, states: Iterable[str]) -> str:
         """Return a query for the sessions in these states. MariaDB lists them all: see ``dump_threads``."""
         if self.mariadb:
             return "SHOW PROCESSLIST"

@@ -16,7 +16,7 @@ from services.mysql.channels_from_rows import (
     apply_ciphersuites,
     apply_gtid_assignment,
     apply_replica_status,
-    filters_in,
+    format_filter_rules,
 )
 from services.mysql.column_values import named_values, text
 from services.mysql.connection import Row
@@ -25,7 +25,7 @@ from services.mysql.poll_queries import STRICT_MODE, Topic
 from services.mysql.privileges import is_granted, missing_privileges
 from services.mysql.replica_discovery import discovered_replicas, registered_replicas
 
-__all__ = ["Answers", "DiscoveryPolicy", "binlog_start_of", "instance_of", "with_log"]
+__all__ = ["Answers", "DiscoveryPolicy", "apply_binlog_status", "instance_from_poll", "parse_binlog_start"]
 
 Answers = Mapping[Topic, list[Row]]
 _DUMP = "Binlog Dump"
@@ -52,7 +52,7 @@ class DiscoveryPolicy:
 _DEFAULT = DiscoveryPolicy()
 
 
-def instance_of(
+def instance_from_poll(
     key: InstanceKey,
     answers: Answers,
     policy: DiscoveryPolicy = _DEFAULT,
@@ -106,9 +106,9 @@ def _apply_results(
     if changed(Topic.PLUGINS, Topic.GROUP, Topic.SETTINGS):
         instance = apply_group(instance, rows(Topic.PLUGINS), rows(Topic.GROUP))
     if changed(Topic.LOG):
-        instance = with_log(instance, answers[Topic.LOG])
+        instance = apply_binlog_status(instance, answers[Topic.LOG])
     if changed(Topic.LOG_START):
-        instance = with_fields(instance, {"gtid_binlog_start": binlog_start_of(rows(Topic.LOG_START))})
+        instance = with_fields(instance, {"gtid_binlog_start": parse_binlog_start(rows(Topic.LOG_START))})
     if changed(Topic.REGISTERED, Topic.REGISTERED_SINCE, Topic.DUMPS):
         instance = with_fields(instance, _replica_fields(instance.key, answers, policy))
     if changed(Topic.SOURCES, Topic.GRANTS, Topic.PLUGINS, Topic.SETTINGS):
@@ -125,14 +125,14 @@ def _uptime_if_only_change(before: list[Row], after: list[Row]) -> int | None:
     return int(others[0]["Value"]) if is_only else None
 
 
-def with_log(instance: Instance, log: list[Row]) -> Instance:
+def apply_binlog_status(instance: Instance, log: list[Row]) -> Instance:
     """Return the instance with its current binary log position and binary log filters."""
     end = BinlogCoordinates(str(log[0]["File"]), int(log[0]["Position"])) if log else NO_COORDINATES
-    filters = filters_in(log[0], ("Binlog_Do_DB", "Binlog_Ignore_DB")) if log else ""
+    filters = format_filter_rules(log[0], ("Binlog_Do_DB", "Binlog_Ignore_DB")) if log else ""
     return with_fields(instance, {"self_coordinates": end, "binlog_filters": filters})
 
 
-def binlog_start_of(events: list[Row]) -> str:
+def parse_binlog_start(events: list[Row]) -> str:
     """Return the GTID state at the start of MariaDB's oldest binary log, given the file's first events."""
     return next((text(row["Info"]).strip("[]") for row in events if row["Event_type"] == "Gtid_list"), "")
 

@@ -10,7 +10,7 @@ from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES
 from services.model.versions import flavor
-from services.mysql.column_values import flag, in_one_line, named_values, text
+from services.mysql.column_values import flag, named_values, strip_newlines, text
 from services.mysql.connection import Row
 from services.mysql.poll_queries import GALERA_PROVIDER, REFUSED_CONNECTIONS
 
@@ -36,8 +36,8 @@ def apply_variables(instance: Instance, row: Row) -> Instance:
             "binlog_format": text(row.get("binlog_format")),
             "event_scheduler": row.get("event_scheduler") == "ON",
             "gtid_mode": text(row.get("gtid_mode")),
-            "executed_gtid_set": in_one_line(row.get("gtid_executed")),
-            "gtid_purged": in_one_line(row.get("gtid_purged")),
+            "executed_gtid_set": strip_newlines(row.get("gtid_executed")),
+            "gtid_purged": strip_newlines(row.get("gtid_purged")),
             "gtid_binlog_state": text(row.get("gtid_binlog_state")),
             "gtid_slave_pos": text(row.get("gtid_slave_pos")),
         },

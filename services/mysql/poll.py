@@ -14,10 +14,10 @@ from services.mysql.column_values import named_values
 from services.mysql.connection import Connection, Login, Row
 from services.mysql.dialect import Dialect, dialect_for
 from services.mysql.errors import StatementError
-from services.mysql.instance_from_answers import DiscoveryPolicy, instance_of, with_log
+from services.mysql.instance_from_answers import DiscoveryPolicy, apply_binlog_status, instance_from_poll
 from services.mysql.instance_from_rows import apply_semi_sync, apply_settings, apply_variables
 from services.mysql.poll_queries import READER_COUNTS, PollQuery, Topic, poll_queries, semi_sync_query
-from services.mysql.semi_sync_heartbeat import AcknowledgementWatch, heartbeat_query, shows_change
+from services.mysql.semi_sync_heartbeat import AcknowledgementWatch, has_semi_sync_changed, heartbeat_query
 from services.mysql.text_protocol import Result
 from services.mysql.worker_errors import WorkerErrors
 
@@ -131,7 +131,7 @@ class PolledServer:
         if everything:
             self._last_full_poll_at = began
         self.complaint = "; ".join(why for topic, why in self._refusals.items() if self._is_reported(topic))
-        instance = instance_of(self.connection.key, self._answers, self._policy, self._last)
+        instance = instance_from_poll(self.connection.key, self._answers, self._policy, self._last)
         self._last = self._answers.copy(), instance
         return instance
 
@@ -186,7 +186,7 @@ class PolledServer:
         instance = apply_gtid_assignment(
             instance, {channel.name for channel in known.channels if channel.numbers_anonymous}
         )
-        return with_log(instance, answers[Topic.LOG])
+        return apply_binlog_status(instance, answers[Topic.LOG])
 
     async def _run_with_status(self, timeout: float, before: Sequence[str]) -> dict[Topic, list[Row]]:
         """Read replication and semi-sync state. A failover waits for this, so avoid slow SHOW VARIABLES."""
@@ -203,7 +203,7 @@ class PolledServer:
     def _queries_for(self, *topics: Topic) -> list[PollQuery]:
         return [query for query in self._queries if query.topic in topics]
 
-    async def poll_restarted(self, known: Instance, *, timeout: float) -> Instance:
+    async def poll_after_restart(self, known: Instance, *, timeout: float) -> Instance:
         """Refresh the fields of ``known`` that a restart can change: uptime, settings and semi-sync state."""
         answers = await self._run(self._queries_for(Topic.SETTINGS, *_STATUS_TOPICS), timeout)
         instance = apply_settings(known, answers[Topic.SETTINGS][0])
@@ -221,7 +221,7 @@ class PolledServer:
             known=self._heartbeat_results,
         )
         results = [result.rows for result in self._heartbeat_results]
-        return self._acknowledgements.have_just_stalled(results) or shows_change(known, results)
+        return self._acknowledgements.has_new_stall(results) or has_semi_sync_changed(known, results)
 
     async def _run(
         self, queries: Sequence[PollQuery], timeout: float, before: Sequence[str] = ()

@@ -12,7 +12,7 @@ from services.model.instance import Instance
 from services.model.topology.merging import has_lossless_settings
 from services.mysql.connection import Row
 
-__all__ = ["AcknowledgementWatch", "heartbeat_query", "shows_change"]
+__all__ = ["AcknowledgementWatch", "has_semi_sync_changed", "heartbeat_query"]
 
 _POLLED_BEATS = range(1, 12)
 
@@ -31,7 +31,7 @@ def heartbeat_query(known: Instance, *, counts_commits: bool = False) -> str:
     return sql
 
 
-def shows_change(known: Instance, results: Sequence[Sequence[Row]]) -> bool:
+def has_semi_sync_changed(known: Instance, results: Sequence[Sequence[Row]]) -> bool:
     clients = _get_counter(results, "clients")
     return results[0][0] != _expected_settings(known) or clients not in (None, known.semi_sync_master_clients)
 
@@ -43,7 +43,7 @@ class AcknowledgementWatch:
         self._acknowledged: int | None = None
         self._beats = 0
 
-    def have_just_stalled(self, results: Sequence[Sequence[Row]]) -> bool:
+    def has_new_stall(self, results: Sequence[Sequence[Row]]) -> bool:
         before, self._acknowledged = self._acknowledged, _get_counter(results, "yes_tx")
         self._beats = (
             self._beats + 1 if _get_counter(results, "wait_sessions") and self._acknowledged == before else 0

@@ -15,11 +15,17 @@ from services.host.lookups import Lookups
 from services.host.timeouts import wait_for
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.model.topology.name_table import NamePolicy, own_name
+from services.model.topology.name_table import NamePolicy, self_reported_key
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import MySQLError, StatementError
 
-__all__ = ["OwnName", "is_other_server", "is_same_server", "resolved_name", "why_not_same_server"]
+__all__ = [
+    "ReportedNameVerifier",
+    "is_other_server",
+    "is_same_server",
+    "resolved_name",
+    "why_not_same_server",
+]
 
 _log = structlog.get_logger(__name__)
 
@@ -119,7 +125,7 @@ async def _see_same_lock(first: Connection, second: Connection, timeout: float) 
     return seen["holder"] is not None
 
 
-class OwnName:
+class ReportedNameVerifier:
     """Verifies that a server's self-reported name reaches it. Only new or unconfirmed names are checked."""
 
     def __init__(self, key: InstanceKey, login: Login, policy: NamePolicy, *, timeout: float) -> None:
@@ -133,7 +139,9 @@ class OwnName:
 
     async def of(self, instance: Instance) -> InstanceKey | None:
         """Return the self-reported address of a freshly polled instance if it is verified, or else None."""
-        candidate = own_name(self._key, instance.reported_hostname, instance.reported_host, self._policy)
+        candidate = self_reported_key(
+            self._key, instance.reported_hostname, instance.reported_host, self._policy
+        )
         if candidate is None:
             return None
         is_old = time.monotonic() - self._compared_at > _RECHECK_SECONDS

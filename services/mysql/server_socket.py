@@ -19,10 +19,10 @@ from services.mysql.errors import ConnectError
 
 __all__ = [
     "SERVER_THREADS",
-    "Threads",
+    "ThreadPools",
     "await_greeting",
     "connected_socket",
-    "ignore_outcome",
+    "discard_result",
     "os_error_text",
     "speaks_http",
 ]
@@ -31,7 +31,7 @@ _GREETING_PEEK_BYTES = 64
 _GREETING_VERSIONS = (0x09, 0x0A, 0xFF)  # protocol 9, 10, or an error packet
 
 
-class Threads:
+class ThreadPools:
     """The thread pools for one kind of server, so that hung proxies cannot starve MySQL connections."""
 
     def __init__(self, name: str) -> None:
@@ -42,10 +42,10 @@ class Threads:
         """Names that failed to resolve. They are retried in separate threads to avoid delaying others."""
 
 
-SERVER_THREADS = Threads("mysql")
+SERVER_THREADS = ThreadPools("mysql")
 
 
-def ignore_outcome(future: asyncio.Future[Any]) -> None:
+def discard_result(future: asyncio.Future[Any]) -> None:
     """Discard the result of an abandoned operation, so that its later failure is not logged."""
     if not future.cancelled():
         future.exception()
@@ -56,7 +56,7 @@ def os_error_text(error: OSError) -> str:
 
 
 async def _resolve_addresses(
-    key: InstanceKey, deadline: float, threads: Threads
+    key: InstanceKey, deadline: float, threads: ThreadPools
 ) -> list[tuple[socket.AddressFamily, Any]]:
     with contextlib.suppress(ValueError):
         ip = ipaddress.ip_address(key.hostname)
@@ -65,7 +65,7 @@ async def _resolve_addresses(
     loop = asyncio.get_running_loop()
     resolvers = threads.doubtful_names if key.hostname in threads.doubtful else threads.names
     future = asyncio.ensure_future(resolvers.addresses(key.hostname, key.port))
-    future.add_done_callback(ignore_outcome)
+    future.add_done_callback(discard_result)
     try:
         done, _ = await asyncio.wait({future}, timeout=max(0.001, deadline - loop.time()))
     finally:
@@ -87,7 +87,7 @@ async def _resolve_addresses(
 
 
 async def connected_socket(
-    key: InstanceKey, deadline: float, timeout: float, threads: Threads = SERVER_THREADS
+    key: InstanceKey, deadline: float, timeout: float, threads: ThreadPools = SERVER_THREADS
 ) -> socket.socket:
     loop = asyncio.get_running_loop()
     failure: ConnectError | None = None

@@ -38,7 +38,7 @@ from services.mysql.dialect import Dialect
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.poll import HELLO, PolledServer
 
-__all__ = ["ActingSession", "Mandate", "MandateOverError", "NewerTermError"]
+__all__ = ["FencedSession", "Mandate", "MandateOverError", "NewerTermError"]
 
 _NEWER_TERMS_CHECKED = 64
 _HELD_BY_RIVAL, _HELD_BY_US = -1, -2
@@ -127,7 +127,7 @@ def _lock_query(mandate: Mandate) -> str:
     )
 
 
-class ActingSession:
+class FencedSession:
     """The fenced session of one leadership term on one server. ``close`` releases its locks."""
 
     def __init__(
@@ -158,7 +158,7 @@ class ActingSession:
     @classmethod
     async def open(
         cls, key: InstanceKey, login: Login, mandate: Mandate, *, timeout: float = 1.0
-    ) -> ActingSession:
+    ) -> FencedSession:
         """Log in, kill any session of an older term, and acquire the locks.
 
         Raises NewerTermError, MandateOverError, or the errors of ``services.mysql.errors``.
@@ -171,7 +171,7 @@ class ActingSession:
     @classmethod
     async def on(
         cls, connection: Connection, login: Login, mandate: Mandate, *, timeout: float
-    ) -> ActingSession:
+    ) -> FencedSession:
         """Start a session like ``open``, but on an authenticated connection, which the session then owns."""
         try:
             _require_lease(mandate, connection.key)
@@ -189,7 +189,7 @@ class ActingSession:
     @classmethod
     async def open_for_reading(
         cls, key: InstanceKey, login: Login, mandate: Mandate, *, timeout: float = 1.0
-    ) -> ActingSession:
+    ) -> FencedSession:
         """Open a session without locks. It disturbs no running change, and its guard blocks all writes."""
         connection = await Connection.open(key, login, timeout=timeout)
         try:
@@ -199,7 +199,7 @@ class ActingSession:
             connection.abort()
             raise
 
-    async def second_session(self, *, timeout: float = 1.0) -> ActingSession:
+    async def second_session(self, *, timeout: float = 1.0) -> FencedSession:
         """Open a second session for a statement that may block. It works while this session holds the locks.
 
         Raises the same errors as ``open``, and StatementError if a second session already exists.
@@ -216,20 +216,20 @@ class ActingSession:
             connection.abort()
             raise StatementError(self.key, "an earlier orchestray statement is still waiting on this server")
         holder = self._connection.thread_id
-        session = ActingSession(connection, server, self._mandate, self._login, lock_holder=holder)
+        session = FencedSession(connection, server, self._mandate, self._login, lock_holder=holder)
         session._ping_task = asyncio.ensure_future(session._keep_alive())
         return session
 
-    def use_channel_of(self, known: Instance) -> None:
+    def select_channel(self, known: Instance) -> None:
         """Make the statements of ``dialect`` specify the server's channel name, if the server needs it.
 
         Raises StatementError for a name that cannot be quoted.
         """
-        if not known.must_name_channel:
+        if not known.needs_channel_name:
             return
         self.several_sources, self.several_channels = known.has_several_sources, len(known.channels) > 1
         try:
-            self.dialect = self._server.dialect.of_channel(known.channel_name)
+            self.dialect = self._server.dialect.with_channel_name(known.channel_name)
         except ValueError as error:
             raise StatementError(self.key, str(error)) from None
 
@@ -276,7 +276,7 @@ class ActingSession:
         async with self._exclusive_use():
             return await self._connection.query("; ".join(statements), timeout=timeout)
 
-    async def read_texts(self, *statements: str, timeout: float = 1.0) -> list[list[Row]]:
+    async def read_as_strings(self, *statements: str, timeout: float = 1.0) -> list[list[Row]]:
         """Run statements like ``read_all``, but faster for wide rows. Every value is a string or None."""
         async with self._exclusive_use():
             results = await self._connection.query_texts("; ".join(statements), timeout=timeout)
@@ -298,7 +298,7 @@ class ActingSession:
         read = await self._server.poll_replica(known, timeout=timeout, before=before)
         # The source's server ID is 0 until the IO thread has connected.
         if not read.master_server_id or known.last_check_outcome is not CheckOutcome.OK:
-            read = await self._server.poll_restarted(read, timeout=timeout)
+            read = await self._server.poll_after_restart(read, timeout=timeout)
         return read
 
     async def act(
@@ -355,7 +355,7 @@ class ActingSession:
         async with self._exclusive_use():
             await self._read_clock(timeout)
 
-    async def prepare_opening(self, *, timeout: float) -> None:
+    async def prepare_set_writable(self, *, timeout: float) -> None:
         """Refresh the clock reading for ``set_writable``. A LostError here leaves the server unchanged."""
         async with self._exclusive_use():
             await self._server_deadline(timeout, max_age=_WRITABLE_CLOCK_SECONDS)

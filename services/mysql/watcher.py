@@ -20,17 +20,17 @@ from dataclasses import replace
 import structlog
 
 from services.host import round_trips
-from services.model.commit_wait import lacks_acknowledgement
+from services.model.commit_wait import is_waiting_for_ack
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
 from services.mysql.alarm import Alarm, ReplyTimeout
 from services.mysql.classification import Classifier
-from services.mysql.commit_look import CommitLook, takes_writes
+from services.mysql.commit_look import CommitSampler, is_writable_master
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import ConnectError, LostError, StatementError
 from services.mysql.poll import PartialPollError, PolledServer
-from services.mysql.server_identity import OwnName
+from services.mysql.server_identity import ReportedNameVerifier
 from services.mysql.server_socket import speaks_http
 from services.mysql.watch_policy import DEAD_AT_ONCE, WatchPolicy
 
@@ -91,12 +91,12 @@ class Watcher:
         self._reported: Instance | None = None
         self._last_polled: Instance | None = None  # result of the last poll on this connection
         self._speaks_http: bool | None = None
-        self._commits = CommitLook()
+        self._commits = CommitSampler()
         self._failures = 0
         self._fast_reconnect = False
         self._phase: float | None = None
         self._tasks: set[asyncio.Task[None]] = set()
-        self._own_name = OwnName(key, login, policy.names, timeout=policy.connect_timeout)
+        self._own_name = ReportedNameVerifier(key, login, policy.names, timeout=policy.connect_timeout)
         self._classifier = Classifier(
             key,
             login,
@@ -136,7 +136,7 @@ class Watcher:
         if not self._burst:  # do not restart a burst in progress
             self._burst = list(BURST_SECONDS) if burst else []
             self._light = burst and light and self._server is not None
-        self._wake.ring()
+        self._wake.wake_up()
 
     def align(self, phase: float) -> None:
         """Schedule polls at multiples of the poll interval on the monotonic clock, offset by ``phase``.
@@ -145,10 +145,10 @@ class Watcher:
         """
         self._phase = phase
 
-    def redial(self, enabled: bool) -> None:
+    def set_fast_reconnect(self, enabled: bool) -> None:
         """Enable or disable reconnecting to an unreachable server at every heartbeat, without backoff."""
         if enabled and not self._fast_reconnect:
-            self._wake.ring()
+            self._wake.wake_up()
         self._fast_reconnect = enabled
 
     async def _run(self) -> None:
@@ -161,7 +161,7 @@ class Watcher:
                 await self._wake.wait(0.0 if self._is_requested else pause)
             requested, self._is_requested = self._is_requested, False
             try:
-                async with self._own_lane():
+                async with self._concurrency_limit():
                     observation = await self._check(light=light and not requested)
             except Exception as error:
                 # A bug in orchestray must not stop the monitoring, or be mistaken for a server failure.
@@ -187,7 +187,7 @@ class Watcher:
                 self._light = False
                 await self._wait_for_next_poll(pause)
 
-    def _own_lane(self) -> contextlib.AbstractAsyncContextManager[None]:
+    def _concurrency_limit(self) -> contextlib.AbstractAsyncContextManager[None]:
         """Return the concurrency limit for unreachable servers, unless the check is urgent."""
         if self._failures and not self._burst and not self._fast_reconnect:
             return self._lane
@@ -261,9 +261,12 @@ class Watcher:
             self._server = self._last_polled = None
 
     def _emit(self, observation: Observation) -> None:
-        if observation.outcome.is_answer:
+        if observation.outcome.has_replied:
             self._has_responded = True
-        if observation.outcome is not CheckOutcome.NOT_MYSQL and not observation.outcome.is_silence:
+        if (
+            observation.outcome is not CheckOutcome.NOT_MYSQL
+            and not observation.outcome.is_connection_failure
+        ):
             self._speaks_http = None
         if observation.instance is not None:
             self._reported = observation.instance
@@ -332,7 +335,7 @@ class Watcher:
             outcome=outcome,
             error=text,
             errno=errno,
-            commit_wait=self._commits.found if outcome.is_answer else None,
+            commit_wait=self._commits.found if outcome.has_replied else None,
             partial_success=partial,
             silent_seconds=None if self._contact_at is None else time.monotonic() - self._contact_at,
             age_seconds=elapsed,
@@ -398,12 +401,18 @@ class Watcher:
             except ConnectError as error:
                 self._emit(self._failure(error.outcome, error.reason, began, errno=error.errno))
             else:
-                if self._reported is not None and takes_writes(self._reported) and self._server is not None:
-                    await self._commits.look(second, self._server.dialect, timeout=self._policy.heartbeat)
+                if (
+                    self._reported is not None
+                    and is_writable_master(self._reported)
+                    and self._server is not None
+                ):
+                    await self._commits.take_sample(
+                        second, self._server.dialect, timeout=self._policy.heartbeat
+                    )
                 await second.close()
                 is_stuck = self._commits.is_stuck_for(self._policy.stuck_after) or (
                     self._policy.discovery.watches_acknowledgements
-                    and lacks_acknowledgement(self._commits.found)
+                    and is_waiting_for_ack(self._commits.found)
                 )
                 report_after = _STUCK_REPORT_SECONDS if is_stuck else self._policy.late_after
                 if time.monotonic() - reported_at > report_after:

@@ -8,7 +8,7 @@ from functools import lru_cache
 from pathlib import Path
 
 from services.config import Settings
-from services.host.tls_files import stamp_of
+from services.host.tls_files import file_stamp
 
 __all__ = ["expiring_certificates", "expiry_times"]
 
@@ -24,7 +24,9 @@ def expiry_times(settings: Settings) -> dict[str, float]:
     """Return the Unix time at which each readable certificate file expires, by configuration key."""
     files = {key: getattr(settings, key) for key in _KEYS}
     times = {
-        key: _expires_at(file, stamp_of(file), key.endswith("CAFile")) for key, file in files.items() if file
+        key: _expires_at(file, file_stamp(file), key.endswith("CAFile"))
+        for key, file in files.items()
+        if file
     }
     return {key: at for key, at in times.items() if at is not None}
 

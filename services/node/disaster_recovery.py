@@ -10,25 +10,25 @@ from pathlib import Path
 from sqlalchemy import Connection, select
 
 from services.config import Settings
-from services.leadership.raft.admission import founding_id
+from services.leadership.raft.admission import original_cluster_id
 from services.leadership.raft.errors import StorageError
 from services.leadership.raft.from_settings import raft_config
 from services.leadership.raft.recovery import (
     TERMS_SKIPPED,
-    Survivor,
-    found_cluster,
+    LogSummary,
+    bootstrap_cluster,
     new_cluster_id,
+    read_log_summary,
     recover,
-    survivor_of,
 )
-from services.leadership.raft.running_members import refuse_working_cluster
+from services.leadership.raft.running_members import require_cluster_down
 from services.leadership.replicated_store.backup import (
     Backup,
     BackupError,
-    backup_in,
+    create_backup,
     is_in_use,
     newest_term,
-    restore_in,
+    restore_backup,
     write_backup,
 )
 from services.leadership.replicated_store.raft_state import RaftStateStore
@@ -56,7 +56,7 @@ async def _open_database(settings: Settings, *, read_only: bool = False) -> Asyn
 async def back_up(settings: Settings, file: Path) -> tuple[Backup, str]:
     """Write a consistent backup of the store to a file. Return the backup and its checksum."""
     async with _open_database(settings, read_only=True) as database:
-        backup = await database.read(backup_in, limit_seconds=_FULL_COPY_SECONDS)
+        backup = await database.read(create_backup, limit_seconds=_FULL_COPY_SECONDS)
     if settings.RaftEnabled and not backup.log_id:
         raise BackupError("this raft member has no copy of the state yet: back up a healthy member instead")
     return backup, write_backup(backup, file)
@@ -64,11 +64,11 @@ async def back_up(settings: Settings, file: Path) -> tuple[Backup, str]:
 
 async def restore(settings: Settings, backup: Backup, *, replaces: bool) -> None:
     """Restore a backup. With raft, this node founds a new cluster. The caller must hold the node's lock."""
-    survivor = Survivor("", 0, 0, ())
+    survivor = LogSummary("", 0, 0, ())
     if settings.RaftEnabled:
         with contextlib.suppress(StorageError):  # a damaged log may be the reason for the restore
-            survivor = await survivor_of(raft_config(settings))
-        await refuse_working_cluster(raft_config(settings), survivor.others)
+            survivor = await read_log_summary(raft_config(settings))
+        await require_cluster_down(raft_config(settings), survivor.others)
     async with _open_database(settings) as database:
         if not settings.uses_sqlite:
             await _refuse_running_nodes(database)
@@ -76,13 +76,13 @@ async def restore(settings: Settings, backup: Backup, *, replaces: bool) -> None
             raise BackupError(f"the store {database.path} is not empty: back it up, then add --replace")
         term = max(backup.term, survivor.term, await database.read(newest_term)) + TERMS_SKIPPED
         await database.write(
-            lambda connection: restore_in(connection, backup, term), limit_seconds=_FULL_COPY_SECONDS
+            lambda connection: restore_backup(connection, backup, term), limit_seconds=_FULL_COPY_SECONDS
         )
         if settings.RaftEnabled:
             cluster = new_cluster_id(survivor.cluster or backup.log_id)
             state = await database.read(dump, limit_seconds=_FULL_COPY_SECONDS)
-            await found_cluster(
-                raft_config(settings), cluster, term, pack({**state, "log_id": founding_id(cluster)})
+            await bootstrap_cluster(
+                raft_config(settings), cluster, term, pack({**state, "log_id": original_cluster_id(cluster)})
             )
 
 
@@ -98,11 +98,11 @@ async def _refuse_running_nodes(database: Database) -> None:
         )
 
 
-async def recover_raft(settings: Settings) -> Survivor:
+async def recover_raft(settings: Settings) -> LogSummary:
     """Recover raft from this member, and describe its former log. The caller must hold the node's lock."""
     config = raft_config(settings)
-    survivor = await survivor_of(config)
-    await refuse_working_cluster(config, survivor.others)
+    survivor = await read_log_summary(config)
+    await require_cluster_down(config, survivor.others)
     log_id = ""
     if survivor.last_index and not survivor.cluster:
         async with _open_database(settings, read_only=True) as database:

@@ -8,7 +8,7 @@ import socket
 
 from services.host.timeouts import wait_for
 from services.host.times import utc_now
-from services.integrations.proxies.haproxy import AgentRequestError, answer
+from services.integrations.proxies.haproxy import AgentRequestError, agent_check_response
 from services.node.interface import Node
 
 __all__ = ["HAProxyAgent"]
@@ -51,7 +51,7 @@ class HAProxyAgent:
         if not line or not status.is_leader or not status.healthy:
             return ""
         try:
-            return answer(
+            return agent_check_response(
                 "".join(filter(str.isprintable, line.decode(errors="replace"))),
                 self._node.topology,
                 default_port=settings.DefaultInstancePort,

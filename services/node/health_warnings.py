@@ -13,12 +13,12 @@ from services.config import Settings
 from services.model.addresses import is_loopback
 from services.model.instance import CheckOutcome
 from services.model.watched_backend import backend_warning
-from services.monitoring.cluster_aliases import contested_aliases
+from services.monitoring.cluster_aliases import alias_warnings
 from services.monitoring.inventory import Inventory
 from services.node.certificates import expiring_certificates
 from services.node.unpolled import unpolled_servers
 
-__all__ = ["CHECKS", "Check", "warnings_of"]
+__all__ = ["CHECKS", "Check", "collect_warnings"]
 
 Check = Callable[[Inventory, Settings, float], Iterable[str]]
 """A health check. It takes the inventory, the current settings, and the current ``time.monotonic`` value."""
@@ -56,7 +56,7 @@ def refused_logins(inventory: Inventory, settings: Settings, _now: float) -> Ite
     refusing = sorted(server.key for server in known if server.last_check_outcome is CheckOutcome.DENIED)
     if not refusing:
         return
-    reachable = [server for server in known if server.last_check_outcome.is_answer]
+    reachable = [server for server in known if server.last_check_outcome.has_replied]
     names = ", ".join(map(str, refusing[:_NAMED_MAX])) + (", …" if len(refusing) > _NAMED_MAX else "")
     share = "all" if len(refusing) == len(reachable) else f"{len(refusing)} of the {len(reachable)}"
     yield (
@@ -70,12 +70,12 @@ CHECKS: tuple[Check, ...] = (
     _warn_observe_only,
     unpolled_servers,
     refused_logins,
-    contested_aliases,
+    alias_warnings,
     _warn_unrestricted_proxy,
     _warn_expiring_certificates,
     _warn_monitored_backend,
 )
 
 
-def warnings_of(inventory: Inventory, settings: Settings, now: float) -> tuple[str, ...]:
+def collect_warnings(inventory: Inventory, settings: Settings, now: float) -> tuple[str, ...]:
     return tuple(dict.fromkeys(text for check in CHECKS for text in check(inventory, settings, now)))

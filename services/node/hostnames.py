@@ -8,12 +8,12 @@ from collections.abc import Callable, Iterator
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.model.topology.name_table import own_name
+from services.model.topology.name_table import self_reported_key
 from services.monitoring.inventory import Inventory
 from services.mysql.connection import Login
 from services.mysql.server_identity import is_other_server, is_same_server, resolved_name
 
-__all__ = ["keep_names", "look_up"]
+__all__ = ["look_up", "refresh_hostnames"]
 
 _BATCH_SIZE = 16
 _LOOKUP_SECONDS = 5.0
@@ -26,13 +26,13 @@ _Pair = tuple[InstanceKey, InstanceKey]
 async def look_up(inventory: Inventory, host: str) -> frozenset[InstanceKey]:
     """Resolve a host name with the configured method, and return any newly discovered servers."""
     policy = inventory.policy.names
-    if not policy.looks_up:
+    if not policy.uses_dns:
         return frozenset()
     name = await resolved_name(host, policy.method, timeout=_LOOKUP_SECONDS)
     return inventory.host_resolved(host, name, time.monotonic())
 
 
-async def keep_names(inventory: Inventory, login: Callable[[], Login]) -> frozenset[InstanceKey]:
+async def refresh_hostnames(inventory: Inventory, login: Callable[[], Login]) -> frozenset[InstanceKey]:
     """Run one round of name resolution and verification, and return any newly discovered servers."""
     wanted = sorted(inventory.names.names_to_look_up(time.monotonic()))[:_BATCH_SIZE]
     discovered = await asyncio.gather(*(look_up(inventory, host) for host in wanted))
@@ -43,7 +43,7 @@ async def keep_names(inventory: Inventory, login: Callable[[], Login]) -> frozen
 async def _check_names(inventory: Inventory, login: Login) -> frozenset[InstanceKey]:
     """Verify that the names due for a check still refer to the same servers. Return any new servers."""
     for key, instance in inventory.instances.items():
-        if instance.also_known_as and instance.last_check_outcome.is_silence:
+        if instance.also_known_as and instance.last_check_outcome.is_connection_failure:
             inventory.names.recheck_names_of(key, time.monotonic())
     due = list(inventory.names.names_to_check(time.monotonic()).items())[:_BATCH_SIZE]
     verdicts = await asyncio.gather(*(_still_same_server(inventory, pair, login) for pair in due))
@@ -65,7 +65,7 @@ async def _still_same_server(inventory: Inventory, pair: _Pair, login: Login) ->
     endpoint, own = pair
     is_same = await is_same_server(endpoint, own, login, timeout=_CONNECT_SECONDS)
     known = inventory.instances.get(own)
-    if is_same is not None or known is None or not known.last_check_outcome.is_silence:
+    if is_same is not None or known is None or not known.last_check_outcome.is_connection_failure:
         return is_same
     has_moved = await is_other_server(endpoint, known.server_uuid, login, timeout=_CONNECT_SECONDS)
     return False if has_moved else None
@@ -107,6 +107,8 @@ def _name_sort_key(
 ) -> tuple[object, ...]:
     """Return a sort key that prefers masters, then the configured name, and puts ``report_host`` last."""
     policy = inventory.policy.names
-    own_names = {own_name(peer.key, peer.reported_hostname, peer.reported_host, policy) for peer in group}
+    own_names = {
+        self_reported_key(peer.key, peer.reported_hostname, peer.reported_host, policy) for peer in group
+    }
     is_reported = server.key.hostname.casefold() == server.reported_host.casefold()
     return server.key not in masters, server.key not in own_names, is_reported, server.key

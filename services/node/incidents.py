@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import replace
 
 from services.changes.cluster_view import ClusterView
-from services.host.times import shifted, utc_now
+from services.host.times import add_seconds, utc_now
 from services.integrations.publish.webhook_messages import Incident, Stage
 from services.integrations.publish.webhooks import WebhookPolicy, Webhooks
 from services.model.keys import InstanceKey
@@ -29,7 +29,7 @@ from services.store.incidents import (
 )
 from services.store.store import Store
 
-__all__ = ["IncidentReporter", "incidents_of"]
+__all__ = ["IncidentReporter", "build_incidents"]
 
 _PERIOD_SECONDS = 60.0
 _FOLLOW_SECONDS = 2.0
@@ -66,14 +66,14 @@ class IncidentReporter:
         if not self._policy().is_used or not self._acts():
             self._sent.clear()
             return
-        since = shifted(utc_now(), -_PERIOD_SECONDS)
+        since = add_seconds(utc_now(), -_PERIOD_SECONDS)
         held_back = set(map(str, self._unstored()))  # "recovered" must not overtake "detected"
         try:
             recent = await recent_failures(self._store.database, since)
             changed = await self._track_unrecovered(since)
         except StoreError:  # the next step reads the same period again
             return
-        for incident in (*incidents_of(recent, self._node), *changed):
+        for incident in (*build_incidents(recent, self._node), *changed):
             if incident.failed in held_back:
                 continue
             ids = (incident.id,) if incident in changed else _deduplication_ids(incident)
@@ -89,7 +89,7 @@ class IncidentReporter:
             return []
         self._followed_at = time.monotonic()
         for failure in await unrecovered_failures(
-            self._store.database, shifted(now, -_FOLLOWED_SECONDS), now
+            self._store.database, add_seconds(now, -_FOLLOWED_SECONDS), now
         ):
             detection, change = failure.detected, failure.change
             if change is not None and change.at >= since:
@@ -142,7 +142,7 @@ def _deduplication_ids(incident: Incident) -> tuple[str, ...]:
     return (actionable, incident.id) if incident.actionable else (other, actionable, incident.id)
 
 
-def incidents_of(recent: RecentFailures, node: str) -> Iterator[Incident]:
+def build_incidents(recent: RecentFailures, node: str) -> Iterator[Incident]:
     """Yield incidents for the recent detections, finished recoveries and acknowledgements, in that order."""
     for detection in recent.detected:
         incident = _incident(detection.entry, f"detection-{detection.id}", Stage.DETECTED, detection.at, node)
@@ -175,7 +175,7 @@ def _recovery_incident(recovery: Recovery, stage: Stage, at: str, node: str) -> 
     successor = recovery.successor_key
     return replace(
         incident,
-        successor=str(successor) if successor.names_a_server else "",
+        successor=str(successor) if successor.is_server_address else "",
         lost=tuple(map(str, recovery.lost_replicas)),
         errors=recovery.all_errors,
         recovery=recovery.uid,

@@ -19,10 +19,10 @@ from services.config import Secret, Settings
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.topology.tree import Cluster, Topology
-from services.monitoring.measuring.past import Past
+from services.monitoring.measuring.past import ReplicationHistory
 from services.monitoring.measuring.samples import Samples
 from services.node.events import EventLog
-from services.node.status import ActingNode, NodeStatus
+from services.node.status import LeaderInfo, NodeStatus
 from services.node.store_reads import StoreReads
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
@@ -60,7 +60,7 @@ class Node(Protocol):
 
     def status(self) -> NodeStatus: ...
 
-    def acting(self) -> ActingNode: ...
+    def acting(self) -> LeaderInfo: ...
 
     @property
     def events(self) -> EventLog: ...
@@ -75,7 +75,7 @@ class Node(Protocol):
     def measured(self) -> Samples: ...
 
     @property
-    def past(self) -> Past: ...
+    def past(self) -> ReplicationHistory: ...
 
     # Reads from a server, with a time limit
 

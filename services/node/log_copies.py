@@ -14,14 +14,14 @@ from services.model.keys import InstanceKey
 from services.model.records.recoveries import AuditEntry
 from services.store.audit import AuditStore
 
-__all__ = ["LogCopies"]
+__all__ = ["LogForwarder"]
 
 SYSLOG = "/dev/log"
 _INFO_OF_DAEMON = 3 * 8 + 6
 _SYSLOG_BYTES = 8000
 
 
-class LogCopies:
+class LogForwarder:
     """Writes the copies from one event loop. The ``position`` file holds the last copied audit entry's id."""
 
     def __init__(

@@ -7,17 +7,17 @@ from collections.abc import Sequence
 
 from services.config import Settings
 from services.leadership.forwarding.client import Target, request_challenge
-from services.leadership.forwarding.tls import tls_of_nodes
+from services.leadership.forwarding.tls import peer_tls_context
 from services.model.request_errors import NodeError
 from services.store.nodes import NodeRow
 
-__all__ = ["OtherLeaders"]
+__all__ = ["SecondLeaderDetector"]
 
 _ASK_SECONDS = 1.0
 _ASKED_MAX = 16
 
 
-class OtherLeaders:
+class SecondLeaderDetector:
     """Keeps a warning for each node that claimed the leadership twice in a row while this node was leader."""
 
     def __init__(self) -> None:
@@ -41,7 +41,10 @@ class OtherLeaders:
 async def _claims_leadership(row: NodeRow, settings: Settings) -> bool:
     try:
         target = Target(
-            node=row.node_id, uri=row.uri.rstrip("/"), prefix=settings.URLPrefix, tls=tls_of_nodes(settings)
+            node=row.node_id,
+            uri=row.uri.rstrip("/"),
+            prefix=settings.URLPrefix,
+            tls=peer_tls_context(settings),
         )
         return (await request_challenge(target, timeout=_ASK_SECONDS)).acts
     except (NodeError, OSError):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from services.changes.journal.explanation import Explained, record_from
-from services.changes.journal.facts import noted_facts
+from services.changes.journal.explanation import StoredExplanation, read_explanation
+from services.changes.journal.facts import facts_from_journal
 from services.changes.journal.recovery_record import StepRun
 from services.changes.outage import outage_seconds
 from services.host.times import seconds_between, utc_now
@@ -14,14 +14,14 @@ from services.store.ended_recoveries import EndedRecovery, ended_recoveries
 from services.store.errors import StoreError
 from services.store.store import Store
 
-__all__ = ["RecoveryTotals", "stages_of"]
+__all__ = ["RecoveryTotals", "stage_durations"]
 
 
 def _result_label(is_successful: bool) -> str:
     return SUCCEEDED if is_successful else FAILED
 
 
-def stages_of(steps: Iterable[StepRun]) -> Mapping[str, float]:
+def stage_durations(steps: Iterable[StepRun]) -> Mapping[str, float]:
     """Return the seconds from the start of the first step to the end of the last, for each kind of step."""
     spans: dict[str, tuple[float, float]] = {}
     for run in steps:
@@ -57,10 +57,10 @@ class RecoveryTotals:
     async def _add(self, ended: EndedRecovery) -> None:
         entries = await self._store.journal.entries(ended.uid)
         try:
-            explained = record_from(entries)
+            explained = read_explanation(entries)
         except (ValueError, KeyError, TypeError):  # written by another version
-            explained = Explained()
-        outage = outage_seconds(ended.started_at, explained, noted_facts(entries))
+            explained = StoredExplanation()
+        outage = outage_seconds(ended.started_at, explained, facts_from_journal(entries))
         if outage is not None and ended.is_successful:
             self._totals.outage_seconds.add(outage)
         steps = explained.steps
@@ -69,5 +69,5 @@ class RecoveryTotals:
             ended.kind,
             _result_label(ended.is_successful),
             took or seconds_between(ended.started_at, ended.ended_at),
-            stages_of(steps),
+            stage_durations(steps),
         )

@@ -8,7 +8,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 from services.config import ConfigurationError, Settings
-from services.config.rules import multi_without_user
+from services.config.rules import check_multi_auth_user
 
 __all__ = ["refuse_moved_member", "refuse_unsupported", "refuse_unusable_raft_files"]
 
@@ -44,7 +44,7 @@ def refuse_unsupported(settings: Settings) -> None:
         ),
     )
     problems = [text for applies, text in checks if applies]
-    without_user = multi_without_user(settings)
+    without_user = check_multi_auth_user(settings)
     if without_user:
         problems.append(without_user)
     if problems:

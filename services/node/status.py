@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 from services.leadership.raft.status import MemberStatus
 
-__all__ = ["ActingNode", "NodeIdentity", "NodeStatus"]
+__all__ = ["LeaderInfo", "NodeIdentity", "NodeStatus"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,7 +44,7 @@ class NodeStatus:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ActingNode:
+class LeaderInfo:
     """The current leader, as far as this node knows. Names are node ids or raft member addresses."""
 
     me: str

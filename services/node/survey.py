@@ -14,7 +14,7 @@ from services.model.instance import CheckOutcome, Observation
 from services.model.keys import InstanceKey
 from services.monitoring.inventory import Inventory
 from services.mysql.watcher import Watcher
-from services.node.hostnames import keep_names
+from services.node.hostnames import refresh_hostnames
 from services.policies.polling import inventory_policy, login, watch_policy
 
 __all__ = ["survey"]
@@ -81,7 +81,7 @@ class _Discovery:
         """Poll servers, including newly discovered ones, until every known server has been read."""
         while True:
             if not self._awaited or self.inventory.names.names_to_look_up(time.monotonic()):
-                await keep_names(self.inventory, lambda: self._login)
+                await refresh_hostnames(self.inventory, lambda: self._login)
             for key in set(self.inventory.watched) - self.watchers.keys():
                 self._awaited.add(key)
                 self.watchers[key] = Watcher(key, self._login, self._policy, self._on_observation)

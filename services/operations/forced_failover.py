@@ -12,7 +12,7 @@ from services.model.instance import Instance
 from services.model.records.recoveries import Recovery
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.rehearsal import rehearse
-from services.planning.lost_data import left_ahead
+from services.planning.lost_data import replicas_with_lost_data
 from services.planning.operations.kinds import kind_of
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
@@ -20,7 +20,7 @@ from services.planning.plan import Plan, Refusal
 from services.recovery.coordinator import Coordinator
 from services.recovery.recovery_change import RecoveryRequest
 
-__all__ = ["is_failover", "rehearsed", "replace_dead_master"]
+__all__ = ["is_failover", "rehearse_forced_failover", "replace_dead_master"]
 
 _ATTEMPTS = 5
 """The number of attempts. Each one may collide with an automatic recovery that is being refused."""
@@ -32,7 +32,7 @@ def is_failover(request: OperationRequest, master: Instance) -> bool:
     This includes a master that is read-only or has lost data, so that the command named in a refusal works.
     """
     takes_no_writes = not master.is_last_check_valid or (
-        request.force and (master.read_only or left_ahead(master.membership)[1])
+        request.force and (master.read_only or replicas_with_lost_data(master.membership)[1])
     )
     return kind_of(request.name).is_forced_takeover and takes_no_writes
 
@@ -50,7 +50,9 @@ async def replace_dead_master(
     return OperationResult(plan=plan, recovery=recovery)
 
 
-def rehearsed(request: OperationRequest, view: ClusterView, policy: PromotionPolicy) -> OperationResult:
+def rehearse_forced_failover(
+    request: OperationRequest, view: ClusterView, policy: PromotionPolicy
+) -> OperationResult:
     """Return the expected plan of a forced failover, or raise ChangeRefusedError.
 
     The actual failover may differ, because it decides only after the replicas have stopped receiving.

@@ -7,11 +7,11 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 
 from services.changes.change import Change, ChangeRun, Conclusion, Registration
-from services.changes.cluster_states import State, name_of
+from services.changes.cluster_states import State, cluster_state_key
 from services.changes.cluster_view import ClusterView
 from services.changes.environment import Environment
 from services.changes.errors import ChangeRefusedError
-from services.changes.journal.plans import channels_in
+from services.changes.journal.plans import read_channel_templates
 from services.changes.operation_run import OperationRun
 from services.changes.preflight import preflight
 from services.changes.results import ChangeResult
@@ -24,7 +24,7 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import OPERATION, AnalysisEntry, AuditEntry, JournalEntry, Recovery
 from services.model.request_errors import NodeError
 from services.operations.progress import request_entry
-from services.operations.takeover_hooks import context_of, result_of
+from services.operations.takeover_hooks import takeover_hook_context, takeover_hook_result
 from services.planning.operations.kinds import Hooks, OperationKind, kind_of, plan_operation
 from services.planning.operations.request import OperationRequest
 from services.planning.plan import Plan, Refusal
@@ -39,7 +39,7 @@ __all__ = [
     "ViewOf",
     "conclusion_of",
     "hooks_before",
-    "recall_channels",
+    "load_former_channels",
     "resume_operation",
 ]
 
@@ -76,7 +76,7 @@ class OperationChange(Change):
     @property
     def cluster_ids(self) -> Sequence[str]:
         """The clusters to lock: the target's, and the second server's if that is a different cluster."""
-        other, own = self.view.instance(self._request.other), name_of(self.view.cluster)
+        other, own = self.view.instance(self._request.other), cluster_state_key(self.view.cluster)
         return [own] if other is None or other.cluster_id in ("", own) else [own, other.cluster_id]
 
     @property
@@ -113,7 +113,7 @@ class OperationChange(Change):
         if isinstance(plan, Refusal):
             return {server.key for server in self._servers}
         if any(step.kind is StepKind.OPEN for step in plan.steps):  # The write gate checks all members.
-            return {server.key for server in self._servers if not server.last_check_outcome.is_unanswered}
+            return {server.key for server in self._servers if not server.last_check_outcome.is_timeout}
         master = self.view.instance(self.view.cluster.master_key)
         if master is None or not master.semi_sync_master_enabled:
             return set(plan.servers)
@@ -157,7 +157,7 @@ class OperationChange(Change):
             analysis="DeadMaster" if self._kind.is_takeover else name,
             cluster_name=cluster.name,
             cluster_alias=cluster.alias,
-            cluster_id=name_of(cluster),
+            cluster_id=cluster_state_key(cluster),
             count_replicas=len(replicas),
             replicas=replicas,
         )
@@ -166,7 +166,7 @@ class OperationChange(Change):
     def hook_facts(self, recovery: Recovery) -> HookContext | None:
         if self._kind.hooks is Hooks.NONE:
             return None
-        return context_of(self.plan, self.view, uid=recovery.uid, hostname=self._runner.hostname)
+        return takeover_hook_context(self.plan, self.view, uid=recovery.uid, hostname=self._runner.hostname)
 
     async def begin(self, run: ChangeRun) -> None:
         run.is_cancellable = True
@@ -178,7 +178,7 @@ class OperationChange(Change):
 
     async def execute(self, run: ChangeRun) -> Conclusion:
         if self._kind.restores_channel:
-            await recall_channels(self._runner.store, run, self.view.cluster.id)
+            await load_former_channels(self._runner.store, run, self.view.cluster.id)
         if self.plan.switch is not None:  # Other operations fail early or can be rolled back at any step.
             try:
                 await self.check(run.env, dry_run=False)
@@ -201,18 +201,20 @@ class OperationChange(Change):
 
 async def resume_operation(store: Store, run: ChangeRun, entries: Sequence[JournalEntry]) -> Conclusion:
     if kind_of(run.recovery.type).restores_channel:
-        await recall_channels(store, run, run.recovery.analysis_entry.cluster_id)
+        await load_former_channels(store, run, run.recovery.analysis_entry.cluster_id)
     resumed = OperationRun(run.env)
     outcome = await resumed.resume(entries)
     plan = resumed.plan or Plan(name=run.recovery.type, subject=run.subject, steps=())
     return conclusion_of(store, run, plan, outcome)
 
 
-async def recall_channels(store: Store, run: ChangeRun, cluster_id: str) -> None:
+async def load_former_channels(store: Store, run: ChangeRun, cluster_id: str) -> None:
     """Load the successor's former channel settings for a rejoin, from the journal of its promotion."""
     for deposed in await store.clusters.deposed_masters():
         if deposed.cluster_id == cluster_id:
-            run.env.state.channels.update(channels_in(await store.journal.entries(deposed.recovery_uid)))
+            run.env.state.channels.update(
+                read_channel_templates(await store.journal.entries(deposed.recovery_uid))
+            )
     run.env.state.channels.pop(run.subject, None)
 
 
@@ -224,7 +226,7 @@ def conclusion_of(store: Store, run: ChangeRun, plan: Plan, outcome: ChangeResul
     if outcome.error:
         errors = (outcome.error, *(f"could not roll back {failure}" for failure in failures))
     summary = _summary_of(plan, outcome, "; ".join(failures), run.seconds)
-    result = result_of(plan, replace(outcome, failures={**left_out, **outcome.failures}))
+    result = takeover_hook_result(plan, replace(outcome, failures={**left_out, **outcome.failures}))
 
     async def audit() -> None:
         await store.audit.add(

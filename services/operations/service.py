@@ -9,10 +9,10 @@ from functools import partial
 
 from services.changes.cluster_view import ClusterView
 from services.changes.environments import dry_run_environment
-from services.changes.errors import ChangeRefusedError, ClusterHeldError
+from services.changes.errors import ChangeRefusedError, ClusterLockedError
 from services.changes.runner import ActiveChange
 from services.mysql.session import Mandate
-from services.operations.forced_failover import is_failover, rehearsed, replace_dead_master
+from services.operations.forced_failover import is_failover, rehearse_forced_failover, replace_dead_master
 from services.operations.operation_change import AlreadyDoneError, OperationChange, ViewOf, resume_operation
 from services.planning.operations.kinds import Driver
 from services.planning.operations.request import OperationRequest
@@ -74,7 +74,7 @@ class OperationService:
     async def _start_when_unlocked(self, change: OperationChange, mandate: Mandate) -> ActiveChange:
         deadline = time.monotonic() + _LOCK_SECONDS
         while time.monotonic() < deadline:
-            with suppress(ClusterHeldError):
+            with suppress(ClusterLockedError):
                 return self._runner.start(change, mandate)
             await asyncio.sleep(_POLL_SECONDS)
         return self._runner.start(change, mandate)
@@ -83,7 +83,9 @@ class OperationService:
         self, request: OperationRequest, view: ClusterView, *, dry_run: bool
     ) -> OperationResult:
         if dry_run or request.plan:
-            rehearsal = rehearsed(request, view, promotion_policy(self._runner.settings_of(view)))
+            rehearsal = rehearse_forced_failover(
+                request, view, promotion_policy(self._runner.settings_of(view))
+            )
             if dry_run:
                 return rehearsal
             if rehearsal.plan.id != request.plan:

@@ -13,10 +13,10 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.planning.operations.kinds import Hooks, kind_of
 from services.planning.plan import Plan
 
-__all__ = ["context_of", "result_of"]
+__all__ = ["takeover_hook_context", "takeover_hook_result"]
 
 
-def context_of(plan: Plan, view: ClusterView, *, uid: str, hostname: str) -> HookContext:
+def takeover_hook_context(plan: Plan, view: ClusterView, *, uid: str, hostname: str) -> HookContext:
     """Describe a takeover to hooks as orchestrator does: as a DeadMaster failure caused by a command."""
     old, new = _old_and_new_master(plan, view)
     cluster, replicas = view.cluster, view.replicas_of(old)
@@ -48,11 +48,11 @@ def _old_and_new_master(plan: Plan, view: ClusterView) -> tuple[InstanceKey, Ins
     return (plan.subject, plan.successor) if replica is None else (replica.master_key, replica.key)
 
 
-def result_of(plan: Plan, outcome: ChangeResult) -> ChangeResult:
+def takeover_hook_result(plan: Plan, outcome: ChangeResult) -> ChangeResult:
     """Convert a takeover's result to the form that post-recovery hooks expect."""
     if kind_of(plan.name).hooks is Hooks.TAKE_MASTER:
         return ChangeResult(successor=NO_KEY if outcome.error else plan.subject)
     lost = {key: why for key, why in outcome.failures.items() if key != outcome.successor}
     return ChangeResult(
-        successor=outcome.successor, failures=lost if outcome.successor.names_a_server else {}
+        successor=outcome.successor, failures=lost if outcome.successor.is_server_address else {}
     )

@@ -14,22 +14,22 @@ from services.model.records.cluster_record import (
     Member,
     Membership,
     Role,
-    Writes,
+    WriteState,
 )
 from services.model.rejoin_state import is_refused_by_source
-from services.model.topology.ancestry import is_unread
+from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Cluster, Topology
-from services.planning.holdings import numbered_by_others
+from services.planning.holdings import exclude_originated_on
 from services.planning.lost_data import (
+    describe_data_loss,
     has_taken_over,
-    held_by,
     is_second_writer,
-    lost_data,
-    parsed_for,
+    parse_gtids_for,
+    transactions_on,
 )
-from services.planning.reused_gtids import after_promotion, authored_by, with_orphans
+from services.planning.reused_gtids import authored_by, swap_orphans_on_promotion, update_orphaned_gtids
 
-__all__ = ["SETTLED_SECONDS", "Pending", "strays_of", "updated", "with_restored"]
+__all__ = ["SETTLED_SECONDS", "Pending", "mark_restored", "stray_members", "update_cluster_record"]
 
 SETTLED_SECONDS = 60.0
 """The time after which a detached member counts as removed, and a read-only master as a standby."""
@@ -40,7 +40,7 @@ Pending = Mapping[InstanceKey, tuple[object, float]]
 """Server states that will change the record if they persist, each with the time it was first seen."""
 
 
-def updated(
+def update_cluster_record(
     record: Membership,
     master: Instance,
     topology: Topology,
@@ -49,20 +49,20 @@ def updated(
 ) -> tuple[Membership, Pending]:
     """Apply the latest polls to the record. ``former_role`` is the master's role in any other record."""
     cluster = topology.cluster_of(master.key)
-    if cluster is None or is_unread(master):
+    if cluster is None or was_never_polled(master):
         return record, {}
     if record.master != master.key:
-        record = _with_master(after_promotion(record, master), master, former_role)
+        record = _with_master(swap_orphans_on_promotion(record, master), master, former_role)
     if cluster.master_key != master.key:  # now a replica, so a channel reset must not make it writable
         demoted = replace(_master_of(record), role=Role.GROUP_MEMBER if master.in_group else Role.REPLICA)
-        is_switch = record.member(cluster.master_key) is not None  # see `promoted_by_hand`
+        is_switch = record.member(cluster.master_key) is not None  # see `find_manual_promotion`
         pending = {master.key: ("replica", topology.now)} if is_switch else {}
-        return replace(_with_member(record, demoted), writes=Writes.NEVER), pending
+        return replace(_with_member(record, demoted), writes=WriteState.NEVER), pending
     update = _RecordUpdate(record, master, topology, pending)
     return update.record(topology.instances_of(cluster)), update.pending
 
 
-def with_restored(record: Membership, key: InstanceKey) -> Membership:
+def mark_restored(record: Membership, key: InstanceKey) -> Membership:
     """Mark a member as restored, because it has come back with fewer transactions."""
     member = record.member(key)
     if member is None or member.role is Role.GROUP_MEMBER:
@@ -85,7 +85,7 @@ def _with_master(record: Membership, master: Instance, former_role: Role) -> Mem
     if record.master in master.also_known_as:  # it was only renamed
         return _with_member(replace(record, master=master.key), replace(_master_of(record), key=master.key))
     if not record.members:
-        was_replica = master.former_master_key.names_a_server and former_role is Role.MASTER
+        was_replica = master.former_master_key.is_server_address and former_role is Role.MASTER
         role = Role.REPLICA if was_replica else former_role
         kind = ClusterKind.STANDBY if role is Role.MASTER else ClusterKind.ASYNCHRONOUS
     else:
@@ -99,7 +99,7 @@ def _with_master(record: Membership, master: Instance, former_role: Role) -> Mem
         kind=ClusterKind.ASYNCHRONOUS if was_writable else kind,
         members=record.members,
         master=master.key,
-        writes=Writes.WRITABLE if was_writable else Writes.NEVER,
+        writes=WriteState.WRITABLE if was_writable else WriteState.NEVER,
         started_at=master.durability.started_at if was_writable else master.started_at,
     )
     return _with_member(new, Member(key=master.key, server_uuid=master.server_uuid, role=role))
@@ -115,8 +115,8 @@ class _RecordUpdate:
 
     def record(self, cluster: Sequence[Instance]) -> Membership:
         before, master = self._before, self._master
-        has_lost = bool(lost_data(master, list(filter(self._is_comparable, cluster)), before))
-        inside = {server.key for server in cluster if not is_unread(server)}
+        has_lost = bool(describe_data_loss(master, list(filter(self._is_comparable, cluster)), before))
+        inside = {server.key for server in cluster if not was_never_polled(server)}
         members = [self._master_entry()]
         keys = (inside | {member.key for member in before.members}) - {master.key}
         others = [self._topology.instances[key] for key in keys if key in self._topology.instances]
@@ -132,7 +132,7 @@ class _RecordUpdate:
                     member = self._update_history(_refresh_member(member, server), server, has_lost=has_lost)
                 was_promoted = not self._takes_writes and has_taken_over(server, member, master)
                 member = replace(member, was_promoted=was_promoted)
-                member = with_orphans(member, server, master, others, has_lost=has_lost)
+                member = update_orphaned_gtids(member, server, master, others, has_lost=has_lost)
                 member = replace(member, is_unconfirmed=self._is_unconfirmed(member, server))
                 members.append(self._confirm_state(member, server, is_detached=key not in inside))
         record = replace(before, members=tuple(sorted(members, key=lambda entry: entry.key)))
@@ -147,7 +147,7 @@ class _RecordUpdate:
     def _is_comparable(self, server: Instance) -> bool:
         """Return False for a replica that may be ahead only because it was polled after the master."""
         master = self._master
-        if is_refused_by_source(server) and not self._before.is_other_run(master.started_at):
+        if is_refused_by_source(server) and not self._before.has_different_start_time(master.started_at):
             return self._track_state(server.key, "refused") > 0
         return server.seen_at <= master.seen_at or not server.replication_running
 
@@ -161,15 +161,17 @@ class _RecordUpdate:
 
     def _may_be_in_group(self) -> bool:
         """Return whether the master counts as a member of its stopped group, having never run standalone."""
-        return self._before.writes is Writes.NEVER or _master_of(self._before).role is Role.GROUP_MEMBER
+        return self._before.writes is WriteState.NEVER or _master_of(self._before).role is Role.GROUP_MEMBER
 
     def _for_writable_master(self, record: Membership) -> Membership:
         master = self._master
         return replace(
             record,
             kind=_group_kind(master) if master.in_group else ClusterKind.ASYNCHRONOUS,
-            writes=Writes.WRITABLE,
-            started_at=master.started_at if record.is_other_run(master.started_at) else record.started_at,
+            writes=WriteState.WRITABLE,
+            started_at=master.started_at
+            if record.has_different_start_time(master.started_at)
+            else record.started_at,
             gtid_set=master.executed,
             semi_sync=tuple(getattr(master, name) for name in SEMI_SYNC_FIELDS),
             server_id=master.server_id,
@@ -177,11 +179,11 @@ class _RecordUpdate:
 
     def _for_read_only_master(self, record: Membership) -> Membership:
         master, kind, writes = self._master, record.kind, record.writes
-        if writes is Writes.WRITABLE and not record.is_other_run(master.started_at):
-            writes = Writes.READ_ONLY
+        if writes is WriteState.WRITABLE and not record.has_different_start_time(master.started_at):
+            writes = WriteState.READ_ONLY
         if _master_of(record).role is Role.GROUP_MEMBER:
             kind = _group_kind(master) if master.group_state else kind
-        elif writes is Writes.READ_ONLY and kind is ClusterKind.ASYNCHRONOUS:
+        elif writes is WriteState.READ_ONLY and kind is ClusterKind.ASYNCHRONOUS:
             is_deliberate = master.is_last_check_valid and not master.durability.is_held
             if is_deliberate and self._track_state(master.key, "read-only") >= SETTLED_SECONDS:
                 kind = ClusterKind.STANDBY
@@ -197,8 +199,10 @@ class _RecordUpdate:
         if server.is_last_check_valid:
             return member.is_unconfirmed and not server.read_only and not server.replication_running
         before, master = self._before, self._master
-        was_master = before.writes is not Writes.NEVER
-        is_reopened = was_master and not master.read_only and before.is_other_run(master.started_at)
+        was_master = before.writes is not WriteState.NEVER
+        is_reopened = (
+            was_master and not master.read_only and before.has_different_start_time(master.started_at)
+        )
         return member.is_unconfirmed or (is_reopened and not member.is_detached and not member.is_writable)
 
     def _confirm_state(self, member: Member, server: Instance, *, is_detached: bool) -> Member:
@@ -227,20 +231,20 @@ class _RecordUpdate:
         master = self._master
         if not master.executed or self._topology.replicas_of(master.key):
             return False
-        return not parsed_for(master, master.executed) - held_by(server, master)
+        return not parse_gtids_for(master, master.executed) - transactions_on(server, master)
 
     def _update_history(self, member: Member, server: Instance, *, has_lost: bool) -> Member:
         """Record whether a member has transactions that the master lost before it was made writable."""
         master = self._master
         if master.read_only or not (has_lost or member.history is not History.SAME):
             return member
-        extra = held_by(server, master) - parsed_for(master, master.executed)
-        extra = numbered_by_others(extra, server, ()) if not server.is_mariadb else extra  # ignore errant
+        extra = transactions_on(server, master) - parse_gtids_for(master, master.executed)
+        extra = exclude_originated_on(extra, server, ()) if not server.is_mariadb else extra  # ignore errant
         is_following = server.is_last_check_valid and server.replication_running
         if member.history is History.DIVERGED and abs(member.diverged_run - server.started_at) <= 1:
             history = History.DIVERGED
         elif is_following:  # it may have been polled after the master
-            history = History.AHEAD if numbered_by_others(extra, master, ()) else History.SAME
+            history = History.AHEAD if exclude_originated_on(extra, master, ()) else History.SAME
         elif master.is_last_check_valid and extra:
             history = History.DIVERGED
         else:  # the master may have reused the GTIDs of the transactions that it lost
@@ -275,7 +279,7 @@ def _refresh_member(member: Member, server: Instance) -> Member:
     )
 
 
-def strays_of(cluster: Cluster, topology: Topology) -> tuple[Instance, ...]:
+def stray_members(cluster: Cluster, topology: Topology) -> tuple[Instance, ...]:
     """Return the recorded members that currently appear in other clusters, together with their sources."""
     strays: dict[InstanceKey, Instance] = {}
     master = topology.instances.get(cluster.master_key)

@@ -1,4 +1,4 @@
-"""Checks whether one server can replicate from another. All planners use ``why_not_follow`` for this.
+"""Checks whether one server can replicate from another. All planners use ``why_cannot_follow`` for this.
 
 Credentials are checked in ``services.changes.preflight``. Network access from the replica to the source,
 ``binlog_row_image``, and purged binary logs without GTID are not checked.
@@ -20,10 +20,10 @@ __all__ = [
     "is_older",
     "keeps_relay_log",
     "uses_gtid",
-    "why_not_follow",
-    "why_not_replicate",
-    "why_not_replicate_by_gtid",
+    "why_cannot_auto_position",
+    "why_cannot_follow",
     "why_purged",
+    "why_settings_incompatible",
 ]
 
 _FORMATS = ("STATEMENT", "MIXED", "ROW")
@@ -55,7 +55,7 @@ def keeps_relay_log(replica: Instance) -> bool:
     )
 
 
-def why_not_follow(
+def why_cannot_follow(
     replica: Instance,
     source: Instance,
     policy: ReplicationPolicy,
@@ -68,7 +68,7 @@ def why_not_follow(
     A failover passes the ``gap`` that will remain after the catch-up. By default it comes from the last
     polls. If ``in_place_of`` is given, the new source must supply the same data as that server.
     """
-    if reason := why_not_replicate(replica, source, policy):
+    if reason := why_settings_incompatible(replica, source, policy):
         return f"{replica.key} cannot replicate from {source.key}. Reason: {reason}"
     if in_place_of is not None and not _supplies_same_data(replica, in_place_of, source):
         return f"{source.key} and {in_place_of.key} have different replication filters"
@@ -82,7 +82,7 @@ def why_not_follow(
     return why_purged(replica, source, gap.purged) or _why_errant(replica, source, gap.errant)
 
 
-def why_not_replicate(replica: Instance, source: Instance, policy: ReplicationPolicy) -> str:
+def why_settings_incompatible(replica: Instance, source: Instance, policy: ReplicationPolicy) -> str:
     """Run only those replication checks that depend on server settings, for ``can-replicate-from``."""
     checks = (
         _why_no_binlog(replica, source),
@@ -95,7 +95,7 @@ def why_not_replicate(replica: Instance, source: Instance, policy: ReplicationPo
     return next(filter(None, checks), "")
 
 
-def why_not_replicate_by_gtid(replica: Instance, source: Instance) -> str:
+def why_cannot_auto_position(replica: Instance, source: Instance) -> str:
     """Return why the replica cannot use GTID auto-positioning with the source, or "" if it can."""
     try:
         return _why_gtid_mismatch(replica, source) or why_purged(

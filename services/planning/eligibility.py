@@ -14,7 +14,13 @@ from services.model.tags import INCOMPLETE_COPY
 from services.model.topology.aliases import REBUILDING
 from services.planning.compatibility import ReplicationPolicy
 
-__all__ = ["PromotionPolicy", "bans_of", "for_co_master", "replicates_by_gtid", "rule_order"]
+__all__ = [
+    "PromotionPolicy",
+    "promotion_bans",
+    "promotion_rule_rank",
+    "replicates_by_gtid",
+    "restrict_to_co_master",
+]
 
 _RULES = ("must", "prefer", "neutral", "prefer_not", "must_not")
 
@@ -70,12 +76,14 @@ class PromotionPolicy:
         )
 
 
-def rule_order(replica: Instance) -> int:
+def promotion_rule_rank(replica: Instance) -> int:
     """Return the rank of the replica's promotion rule, where 0 is the most preferred."""
     return _RULES.index(replica.promotion_rule if replica.promotion_rule in _RULES else "neutral")
 
 
-def for_co_master(failed: Instance, replicas: Sequence[Instance], policy: PromotionPolicy) -> PromotionPolicy:
+def restrict_to_co_master(
+    failed: Instance, replicas: Sequence[Instance], policy: PromotionPolicy
+) -> PromotionPolicy:
     """Restrict the promotion to the other co-master, if it is writable or the policy requires this."""
     other = next((replica for replica in replicas if replica.key == failed.master_key), None)
     if not failed.is_co_master:
@@ -90,7 +98,7 @@ def for_co_master(failed: Instance, replicas: Sequence[Instance], policy: Promot
     return replace(policy, unfit={**policy.unfit, **others})
 
 
-def bans_of(failed: Instance, replica: Instance, policy: PromotionPolicy, errant: str) -> list[str]:
+def promotion_bans(failed: Instance, replica: Instance, policy: PromotionPolicy, errant: str) -> list[str]:
     """List the reasons why a replica may not replace the failed master, naming any setting responsible."""
     bans = []
     is_imposed = policy.forced and policy.designated == replica.key

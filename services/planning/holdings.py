@@ -18,13 +18,20 @@ from services.model.log_prefix import LogPrefix
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
 
-__all__ = ["Holdings", "executed_by", "holdings_of", "is_trapped", "none_of", "numbered_by_others"]
+__all__ = [
+    "ReplicaTransactions",
+    "empty_set_for",
+    "exclude_originated_on",
+    "executed_by",
+    "replica_transactions",
+    "start_discards_relay_log",
+]
 
 _ER_READING_BINLOG = 1236  # the requested position is purged, or belongs to a different history
 
 
 @dataclass(frozen=True, slots=True)
-class Holdings:
+class ReplicaTransactions:
     executed: TransactionSet
     retrieved: TransactionSet
     purged: TransactionSet
@@ -38,7 +45,7 @@ class Holdings:
         return self.executed | self.retrieved
 
 
-def none_of(failed: Instance, replicas: Sequence[Instance]) -> TransactionSet:
+def empty_set_for(failed: Instance, replicas: Sequence[Instance]) -> TransactionSet:
     """Return an empty transaction set of the type that is used to compare these servers."""
     if any(server.is_mariadb for server in (failed, *replicas)):
         return MariadbGtidSet.EMPTY
@@ -57,7 +64,7 @@ def executed_by(instance: Instance, *, like: TransactionSet) -> TransactionSet:
         return like - like
 
 
-def holdings_of(failed: Instance, replica: Instance, none: TransactionSet) -> Holdings:
+def replica_transactions(failed: Instance, replica: Instance, none: TransactionSet) -> ReplicaTransactions:
     """Return the replica's executed, retrieved and purged sets, in the format of the empty set ``none``."""
     try:
         if isinstance(none, LogPrefix):
@@ -65,12 +72,14 @@ def holdings_of(failed: Instance, replica: Instance, none: TransactionSet) -> Ho
         return _parse_mariadb(failed, replica) if isinstance(none, MariadbGtidSet) else _parse_mysql(replica)
     except GtidSyntaxError:
         mariadb = isinstance(none, MariadbGtidSet)
-        return Holdings(none, none, none, "its GTID sets cannot be read", unknown=mariadb)
+        return ReplicaTransactions(none, none, none, "its GTID sets cannot be read", unknown=mariadb)
     except IncomparableCoordinatesError as error:
-        return Holdings(none, none, none, f"its position cannot be compared: {error}", unknown=True)
+        return ReplicaTransactions(
+            none, none, none, f"its position cannot be compared: {error}", unknown=True
+        )
 
 
-def numbered_by_others(
+def exclude_originated_on(
     transactions: TransactionSet, failed: Instance, replicas: Sequence[Instance]
 ) -> TransactionSet:
     """Remove the transactions that originated on the failed master.
@@ -85,7 +94,7 @@ def numbered_by_others(
     return transactions.without(uuids)
 
 
-def is_trapped(replica: Instance) -> bool:
+def start_discards_relay_log(replica: Instance) -> bool:
     """Return whether a START would discard the relay log, as on a fully stopped MariaDB GTID replica."""
     return (
         replica.using_mariadb_gtid
@@ -94,20 +103,20 @@ def is_trapped(replica: Instance) -> bool:
     )
 
 
-def _parse_mysql(replica: Instance) -> Holdings:
-    return Holdings(
+def _parse_mysql(replica: Instance) -> ReplicaTransactions:
+    return ReplicaTransactions(
         GtidSet.parse(replica.executed_gtid_set),
         GtidSet.parse(replica.retrieved_gtid_set),
         _parse_purged(replica),
     )
 
 
-def _parse_positions(replica: Instance) -> Holdings:
+def _parse_positions(replica: Instance) -> ReplicaTransactions:
     executed, retrieved = (
         LogPrefix.up_to(position) for position in (replica.exec_coordinates, replica.read_coordinates)
     )
     unreadable = "" if executed else "has not applied any of the master's binary log"
-    return Holdings(executed, executed | retrieved, LogPrefix.EMPTY, unreadable)
+    return ReplicaTransactions(executed, executed | retrieved, LogPrefix.EMPTY, unreadable)
 
 
 def _parse_purged(replica: Instance) -> GtidSet:
@@ -117,7 +126,7 @@ def _parse_purged(replica: Instance) -> GtidSet:
         return GtidSet.EMPTY
 
 
-def _parse_mariadb(failed: Instance, replica: Instance) -> Holdings:
+def _parse_mariadb(failed: Instance, replica: Instance) -> ReplicaTransactions:
     none = MariadbGtidSet.EMPTY
     history = MariadbGtidSet.parse(failed.executed)
     masters = _master_server_ids(failed, [replica])
@@ -127,10 +136,10 @@ def _parse_mariadb(failed: Instance, replica: Instance) -> Holdings:
     if not replica.using_mariadb_gtid:
         why = "does not replicate by GTID, so the contents of its relay log are unknown"
         drained = replica.exec_coordinates == replica.read_coordinates
-        return Holdings(executed, none, none, "" if drained else why, unknown=not drained)
+        return ReplicaTransactions(executed, none, none, "" if drained else why, unknown=not drained)
     if replica.last_io_errno == _ER_READING_BINLOG:
         why = "was refused by its source (error 1236): it may have a different history"
-        return Holdings(none, none, none, why, unknown=not executed <= history)
+        return ReplicaTransactions(none, none, none, why, unknown=not executed <= history)
     retrieved = MariadbGtidSet.reached(replica.gtid_io_pos, history, masters)
     if replica.has_several_sources and history:
         # After a restart, the IO thread's position also includes the domains of the other sources.
@@ -139,7 +148,7 @@ def _parse_mariadb(failed: Instance, replica: Instance) -> Holdings:
     purged = MariadbGtidSet.parse(replica.gtid_binlog_start) & MariadbGtidSet.reached(
         replica.gtid_slave_pos, history, masters
     )
-    return Holdings(executed, retrieved, purged)
+    return ReplicaTransactions(executed, retrieved, purged)
 
 
 def _master_server_ids(failed: Instance, replicas: Iterable[Instance]) -> frozenset[int]:

@@ -9,32 +9,39 @@ from services.model.gtid import GtidSyntaxError
 from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance
 from services.model.instance_fields import with_fields
-from services.model.records.cluster_record import SEMI_SYNC_FIELDS, History, Member, Membership, Role, Writes
+from services.model.records.cluster_record import (
+    SEMI_SYNC_FIELDS,
+    History,
+    Member,
+    Membership,
+    Role,
+    WriteState,
+)
 from services.model.rejoin_state import is_refused_by_source
 from services.model.transactions import TransactionSet
-from services.planning.holdings import holdings_of, numbered_by_others
+from services.planning.holdings import exclude_originated_on, replica_transactions
 
 __all__ = [
-    "as_recorded",
+    "clear_error_1236",
+    "describe_data_loss",
+    "extra_writes_from",
+    "format_gtids",
     "has_lost_transactions",
     "has_taken_over",
-    "held_by",
     "is_recorded_server",
     "is_second_writer",
-    "left_ahead",
-    "lost_data",
-    "parsed_for",
+    "master_before_data_loss",
+    "parse_gtids_for",
+    "replicas_with_lost_data",
     "shares_history",
-    "shown",
-    "without_refusals",
-    "written_by",
+    "transactions_on",
 ]
 
 _MAX_GTID_TEXT_LENGTH = 300
 _REFUSED_BY_SOURCE = 1236
 
 
-def parsed_for(server: Instance, gtids: str) -> TransactionSet:
+def parse_gtids_for(server: Instance, gtids: str) -> TransactionSet:
     """Parse a GTID set in the server's flavour. GTIDs of the other flavour yield an empty set."""
     try:
         return parse_gtids(gtids, mariadb=server.is_mariadb)
@@ -42,25 +49,25 @@ def parsed_for(server: Instance, gtids: str) -> TransactionSet:
         return parse_gtids("", mariadb=server.is_mariadb)
 
 
-def held_by(member: Instance, master: Instance) -> TransactionSet:
+def transactions_on(member: Instance, master: Instance) -> TransactionSet:
     """Return the transactions that a member has executed or retrieved, in the master's GTID flavour."""
-    none = parsed_for(master, "")
+    none = parse_gtids_for(master, "")
     if member.is_mariadb != master.is_mariadb:
         return none
-    return holdings_of(master, member, none).all | parsed_for(master, member.executed)
+    return replica_transactions(master, member, none).all | parse_gtids_for(master, member.executed)
 
 
-def written_by(author: Instance, holder: Instance, master: Instance) -> TransactionSet:
+def extra_writes_from(author: Instance, holder: Instance, master: Instance) -> TransactionSet:
     """Return the transactions that originated on ``author``, exist on ``holder`` and not on the master."""
-    extra = held_by(holder, master) - parsed_for(master, master.executed)
-    return extra - numbered_by_others(extra, author, ())
+    extra = transactions_on(holder, master) - parse_gtids_for(master, master.executed)
+    return extra - exclude_originated_on(extra, author, ())
 
 
 def has_taken_over(replica: Instance, member: Member, master: Instance) -> bool:
     """Return whether a replica was made writable after the master, and has writes that the master lacks."""
-    was_seen = master.membership.writes is not Writes.NEVER
+    was_seen = master.membership.writes is not WriteState.NEVER
     is_new = was_seen and not replica.read_only and not member.is_writable and not replica.in_group
-    return (member.was_promoted or is_new) and bool(written_by(replica, replica, master))
+    return (member.was_promoted or is_new) and bool(extra_writes_from(replica, replica, master))
 
 
 def has_lost_transactions(before: Instance, after: Instance) -> bool:
@@ -68,23 +75,23 @@ def has_lost_transactions(before: Instance, after: Instance) -> bool:
     was_stopped = before.is_replica and not before.replication_running
     if abs(after.started_at - before.started_at) <= 1 and not was_stopped:
         return False
-    return bool(parsed_for(after, before.executed) - parsed_for(after, after.executed))
+    return bool(parse_gtids_for(after, before.executed) - parse_gtids_for(after, after.executed))
 
 
 def is_second_writer(server: Instance, member: Member, master: Instance) -> bool:
     """Return whether a member was promoted without being noticed, while the master was down."""
     is_root = member.is_unconfirmed and not server.read_only and not server.replication_running
     is_member = is_root and is_recorded_server(server, member, master.membership)
-    return is_member and bool(written_by(server, server, master))
+    return is_member and bool(extra_writes_from(server, server, master))
 
 
-def shown(transactions: TransactionSet) -> str:
+def format_gtids(transactions: TransactionSet) -> str:
     text = str(transactions).replace("\n", "")
     return text if len(text) <= _MAX_GTID_TEXT_LENGTH else f"{text[:_MAX_GTID_TEXT_LENGTH]}…"
 
 
 def shares_history(server: Instance, record: Membership) -> bool:
-    return bool(parsed_for(server, server.executed) & parsed_for(server, record.gtid_set))
+    return bool(parse_gtids_for(server, server.executed) & parse_gtids_for(server, record.gtid_set))
 
 
 def is_recorded_server(server: Instance, member: Member, record: Membership) -> bool:
@@ -94,27 +101,31 @@ def is_recorded_server(server: Instance, member: Member, record: Membership) -> 
     return shares_history(server, record)
 
 
-def lost_data(master: Instance, servers: Iterable[Instance], record: Membership | None = None) -> str:
+def describe_data_loss(
+    master: Instance, servers: Iterable[Instance], record: Membership | None = None
+) -> str:
     """Describe the data or identity that a master has lost since it was recorded, or return ""."""
     record = record or master.membership
     recorded = record.member(master.key)
     if recorded is None or record.master != master.key:
         return ""
     is_other = recorded.server_uuid not in ("", master.server_uuid)
-    if not is_other and not record.is_other_run(master.started_at):
+    if not is_other and not record.has_different_start_time(master.started_at):
         return _lost_while_running(master, servers)
-    executed = parsed_for(master, master.executed)
-    if missing := parsed_for(master, record.gtid_set) - executed:
-        return f"it lacks {shown(missing)}, which it had before its restart"
+    executed = parse_gtids_for(master, master.executed)
+    if missing := parse_gtids_for(master, record.gtid_set) - executed:
+        return f"it lacks {format_gtids(missing)}, which it had before its restart"
     if is_other:
         return f"it is a different server: its server_uuid is not the recorded {recorded.server_uuid}"
     # MariaDB has no server_uuid, and a restore may have changed the server_id in its GTIDs.
     author = replace(master, server_id=record.server_id or master.server_id)
     for server in servers:
         if server.key != master.key and record.member(server.key) is not None:
-            extra = held_by(server, master) - executed
-            if missing := extra - numbered_by_others(extra, author, ()):
-                return f"it lacks {shown(missing)}, which it had sent to {server.key} before its restart"
+            extra = transactions_on(server, master) - executed
+            if missing := extra - exclude_originated_on(extra, author, ()):
+                return (
+                    f"it lacks {format_gtids(missing)}, which it had sent to {server.key} before its restart"
+                )
     return ""
 
 
@@ -123,20 +134,20 @@ def _lost_while_running(master: Instance, servers: Iterable[Instance]) -> str:
     for server in servers if not master.read_only else ():
         is_refused = server.master_key == master.key and is_refused_by_source(server)
         if is_refused and server.is_mariadb == master.is_mariadb:
-            extra = parsed_for(master, server.executed) - parsed_for(master, master.executed)
-            if missing := extra - numbered_by_others(extra, master, ()):
-                return f"it lacks {shown(missing)}, which it had sent to {server.key}"
+            extra = parse_gtids_for(master, server.executed) - parse_gtids_for(master, master.executed)
+            if missing := extra - exclude_originated_on(extra, master, ()):
+                return f"it lacks {format_gtids(missing)}, which it had sent to {server.key}"
     return ""
 
 
-def left_ahead(record: Membership) -> tuple[list[Member], bool]:
+def replicas_with_lost_data(record: Membership) -> tuple[list[Member], bool]:
     """Return the replicas that have data which a writable master lost, and whether all replicas do."""
     replicas = [member for member in record.members if member.role is Role.REPLICA and not member.is_detached]
     ahead = [member for member in replicas if member.history is not History.SAME]
     return ahead, bool(ahead) and len(ahead) == len(replicas)
 
 
-def as_recorded(master: Instance) -> Instance:
+def master_before_data_loss(master: Instance) -> Instance:
     """Return the master's recorded state from before it lost data, which its successor has to match."""
     record = master.membership
     recorded = record.member(master.key)
@@ -149,14 +160,14 @@ def as_recorded(master: Instance) -> Instance:
             "server_uuid": recorded.server_uuid,
             "server_id": record.server_id or master.server_id,
             "gtid_slave_pos": "",
-            gtids: str(parsed_for(master, record.gtid_set)).replace("\n", ""),
+            gtids: str(parse_gtids_for(master, record.gtid_set)).replace("\n", ""),
             "registered_replicas": (),
             "semi_sync_master_clients": 0,
         },
     )
 
 
-def without_refusals(replicas: Sequence[Instance]) -> tuple[Instance, ...]:
+def clear_error_1236(replicas: Sequence[Instance]) -> tuple[Instance, ...]:
     """Clear error 1236 on the replicas: a master that has lost data rejects precisely the intact ones."""
     return tuple(
         replace(replica, last_io_errno=0) if replica.last_io_errno == _REFUSED_BY_SOURCE else replica

@@ -6,14 +6,14 @@ from collections.abc import Iterator
 
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
-from services.model.records.cluster_record import ClusterKind, Membership, Role, Writes
+from services.model.records.cluster_record import ClusterKind, Membership, Role, WriteState
 from services.model.topology.tree import Topology
 from services.planning.lost_data import is_recorded_server, shares_history
 
-__all__ = ["promoted_by_hand", "why_not_follow"]
+__all__ = ["find_manual_promotion", "why_cannot_follow_promotion"]
 
 
-def promoted_by_hand(master: Instance, topology: Topology) -> InstanceKey | None:
+def find_manual_promotion(master: Instance, topology: Topology) -> InstanceKey | None:
     """Return the writable root that has replaced the recorded master, once the members replicate from it."""
     record = master.membership
     if record.kind in (ClusterKind.GROUP, ClusterKind.GALERA):  # a former primary must not be fenced
@@ -27,7 +27,7 @@ def promoted_by_hand(master: Instance, topology: Topology) -> InstanceKey | None
     return root.key if is_below and record.member(root.key) else None
 
 
-def why_not_follow(old: Instance, new: Instance, topology: Topology) -> str:
+def why_cannot_follow_promotion(old: Instance, new: Instance, topology: Topology) -> str:
     """Return why an operator cannot declare ``new`` the successor of ``old``, or "" if that is allowed."""
     record = old.membership
     cluster = topology.cluster_of(new.key)
@@ -50,7 +50,9 @@ def why_not_follow(old: Instance, new: Instance, topology: Topology) -> str:
 
 def _replacement_root(master: Instance, topology: Topology) -> InstanceKey | None:
     record = master.membership
-    is_out = master.last_check_outcome.is_silence or (master.is_last_check_valid and master.read_only)
+    is_out = master.last_check_outcome.is_connection_failure or (
+        master.is_last_check_valid and master.read_only
+    )
     # Ignore detached read-only members and their replicas: they replicate from neither master.
     members = [
         server
@@ -61,7 +63,7 @@ def _replacement_root(master: Instance, topology: Topology) -> InstanceKey | Non
         return None
     root = _writable_root(members[0], topology)
     # If the master is intentionally read-only, a replica that is merely down still counts as its replica.
-    has_replica = record.writes is not Writes.WRITABLE and topology.replicas_of(master.key)
+    has_replica = record.writes is not WriteState.WRITABLE and topology.replicas_of(master.key)
     if root is None or root.key == master.key or (has_replica and master.is_last_check_valid):
         return None
     member = record.member(root.key)
@@ -77,7 +79,7 @@ def _replacement_root(master: Instance, topology: Topology) -> InstanceKey | Non
 def _continues_cluster(root: Instance, record: Membership) -> bool:
     """Return whether an unrecorded server continues this cluster, rather than heading a separate one."""
     is_split_off = root.membership.member(record.master) is not None
-    return record.writes is not Writes.NEVER and shares_history(root, record) and not is_split_off
+    return record.writes is not WriteState.NEVER and shares_history(root, record) and not is_split_off
 
 
 def _reachable_members(record: Membership, topology: Topology) -> Iterator[Instance]:

@@ -19,15 +19,15 @@ __all__ = [
     "Cause",
     "FailoverPlan",
     "Plan",
-    "Ranked",
+    "RankingEntry",
     "Refusal",
     "RefusalCode",
     "SemiSync",
     "Step",
     "StepList",
     "in_sequence",
+    "point_of_no_return",
     "stages_of",
-    "turning_point",
 ]
 
 _SUMMARY_STEPS = 5
@@ -139,14 +139,14 @@ def stages_of(steps: Iterable[Step]) -> list[list[Step]]:
     return [list(stage) for _, stage in groupby(steps, key=lambda step: step.stage)]
 
 
-def turning_point(steps: Sequence[Step]) -> Step:
+def point_of_no_return(steps: Sequence[Step]) -> Step:
     """Return the point of no return: the step that makes a server writable or, failing that, the DEPOSE."""
     openings = [step for step in steps if step.kind is StepKind.OPEN]
     return (openings or [step for step in steps if step.kind is StepKind.DEPOSE])[-1]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Ranked:
+class RankingEntry:
     """A replica's entry in the ranking: whether it may be promoted, and the reasons for its rank."""
 
     key: InstanceKey
@@ -208,7 +208,7 @@ class FailoverPlan(Plan):
 
     name: str = ""
     cluster_id: str
-    ranking: tuple[Ranked, ...] = ()
+    ranking: tuple[RankingEntry, ...] = ()
     abandoned: str = ""
     """Possibly acknowledged transactions that reachable replicas have, but the successor will not get."""
     acknowledging: tuple[InstanceKey, ...] = ()
@@ -254,7 +254,7 @@ class Refusal:
     """A decision to change nothing, with the reason and the loss that a forced promotion would cause."""
 
     cause: Cause
-    ranking: tuple[Ranked, ...] = ()
+    ranking: tuple[RankingEntry, ...] = ()
     loss: str = ""
     """A description of the minimum loss: the failed master's last known transactions that no replica has."""
     way: str = ""

@@ -12,20 +12,20 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from services.model.instance import Instance
-from services.model.plurals import many
+from services.model.plurals import pluralize
 from services.model.transactions import TransactionSet
 from services.model.versions import Version
-from services.planning.compatibility import GtidGap, is_older, why_not_follow
-from services.planning.eligibility import PromotionPolicy, rule_order
-from services.planning.failover.candidates import Candidate, Stall
-from services.planning.holdings import none_of
-from services.planning.plan import Ranked
+from services.planning.compatibility import GtidGap, is_older, why_cannot_follow
+from services.planning.eligibility import PromotionPolicy, promotion_rule_rank
+from services.planning.failover.candidates import Candidate, StallReason
+from services.planning.holdings import empty_set_for
+from services.planning.plan import RankingEntry
 
-__all__ = ["Option", "may_apply", "rank"]
+__all__ = ["PromotionOption", "may_run_applier", "rank"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Option:
+class PromotionOption:
     """The predicted outcome of promoting one candidate."""
 
     candidate: Candidate
@@ -41,16 +41,18 @@ class Option:
     """The transactions that reachable replicas have and the candidate will not get."""
     bans: tuple[str, ...]
 
-    def ranked(self, failed: Instance, *, is_safe: bool = True) -> Ranked:
+    def to_ranking_entry(self, failed: Instance, *, is_safe: bool = True) -> RankingEntry:
         candidate, instance, reasons = self.candidate, self.candidate.instance, list(self.bans)
         if self.abandoned & self.missing:
             reasons.append("other replicas have transactions that it cannot fetch")
         elif self.missing:
-            reasons.append(f"catches up {many(self.missing.count, 'transaction')} from other replicas first")
+            reasons.append(
+                f"catches up {pluralize(self.missing.count, 'transaction')} from other replicas first"
+            )
         else:
             reasons.append("holds everything that any reachable replica holds")
-        if candidate.undrained:
-            reasons.append(f"{candidate.undrained.count} transactions wait in its relay log")
+        if candidate.unapplied_transactions:
+            reasons.append(f"{candidate.unapplied_transactions.count} transactions wait in its relay log")
         if candidate.errant:
             reasons.append(f"has errant transactions {candidate.errant}")
         if _is_out_of_service(instance):
@@ -59,7 +61,7 @@ class Option:
             reasons.append(f"promotion rule {instance.promotion_rule}")
         if instance.data_center != failed.data_center:
             reasons.append(f"in data center {instance.data_center or '(unknown)'}")
-        return Ranked(
+        return RankingEntry(
             key=candidate.key,
             promotable=not self.bans and is_safe,
             reasons=tuple(dict.fromkeys(reasons)),
@@ -68,46 +70,50 @@ class Option:
         )
 
 
-def rank(failed: Instance, candidates: Sequence[Candidate], policy: PromotionPolicy) -> list[Option]:
+def rank(failed: Instance, candidates: Sequence[Candidate], policy: PromotionPolicy) -> list[PromotionOption]:
     """Evaluate the promotion of each candidate, and return the options with the best first."""
-    union = none_of(failed, [candidate.instance for candidate in candidates])
+    union = empty_set_for(failed, [candidate.instance for candidate in candidates])
     for candidate in () if policy.is_takeover else candidates:  # a live master supplies all transactions
         union = union | candidate.holds
     options = (_evaluate(candidate, candidates, union, policy) for candidate in candidates)
     return sorted(options, key=lambda option: _sort_key(failed, option, candidates, policy))
 
 
-def may_apply(candidate: Candidate, candidates: Sequence[Candidate], policy: PromotionPolicy) -> bool:
+def may_run_applier(candidate: Candidate, candidates: Sequence[Candidate], policy: PromotionPolicy) -> bool:
     """Return whether the candidate's SQL thread may apply transactions in preparation for a promotion.
 
     A DBA may have stopped the thread just before a harmful statement. It is therefore started only if an
     operator designated this replica, or if no other replica is eligible and this one is not downtimed.
     """
-    if candidate.stall in (None, Stall.BROKEN, Stall.STUCK) or candidate.bans:
+    if candidate.stall in (None, StallReason.BROKEN, StallReason.STUCK) or candidate.bans:
         return candidate.stall is None
-    if candidate.stall is not Stall.STOPPED and not policy.forced:
+    if candidate.stall is not StallReason.STOPPED and not policy.forced:
         return False
     if candidate.key == policy.designated:
         return True
-    is_last_resort = not any(other.drainable and not other.bans for other in candidates)
+    is_last_resort = not any(other.can_apply_relay_log and not other.bans for other in candidates)
     return is_last_resort and (policy.forced or not _is_out_of_service(candidate.instance))
 
 
 def _evaluate(
     candidate: Candidate, candidates: Sequence[Candidate], union: TransactionSet, policy: PromotionPolicy
-) -> Option:
+) -> PromotionOption:
     # Without GTID, relay logs are applied before the ranking.
-    applies = candidate.drainable if candidate.by_position else may_apply(candidate, candidates, policy)
+    applies = (
+        candidate.can_apply_relay_log
+        if candidate.by_position
+        else may_run_applier(candidate, candidates, policy)
+    )
     missing = union - candidate.holds
     holders = _catch_up_sources(candidate, candidates, policy) if applies and missing else ()
     has = candidate.executed | candidate.retrieved if applies else candidate.executed
     for holder in holders:
         has = has | holder.gives
     abandoned, bans = union - has, candidate.bans
-    if candidate.stall not in (None, Stall.DELAYED) and not applies and abandoned and not policy.forced:
+    if candidate.stall not in (None, StallReason.DELAYED) and not applies and abandoned and not policy.forced:
         assert candidate.stall is not None
         bans = (*bans, candidate.stall.value)
-    return Option(
+    return PromotionOption(
         candidate=candidate,
         applies=applies,
         holders=holders,
@@ -119,7 +125,7 @@ def _evaluate(
 
 
 def _sort_key(
-    failed: Instance, option: Option, candidates: Sequence[Candidate], policy: PromotionPolicy
+    failed: Instance, option: PromotionOption, candidates: Sequence[Candidate], policy: PromotionPolicy
 ) -> tuple[object, ...]:
     candidate, instance = option.candidate, option.candidate.instance
     is_designated = instance.key == policy.designated
@@ -131,16 +137,18 @@ def _sort_key(
         not is_designated and _is_too_new(failed, candidate, others, policy),
         option.abandoned.count,
         not is_designated,
-        not candidate.drainable,
+        not candidate.can_apply_relay_log,
         bool(others) and not followers and not candidate.by_position,
         _is_out_of_service(instance),
-        rule_order(instance),
+        promotion_rule_rank(instance),
         bool(option.missing),
         bool(candidate.errant),
         -sum(other.executed >= candidate.purged for other in followers),
         instance.data_center != failed.data_center,
         instance.physical_environment != failed.physical_environment,
-        instance.replication_lag_seconds or 0 if policy.is_takeover else candidate.undrained.count,
+        instance.replication_lag_seconds or 0
+        if policy.is_takeover
+        else candidate.unapplied_transactions.count,
         Version.parse(instance.version).numbers,
         instance.key,
     )
@@ -177,7 +185,12 @@ def _catch_up_sources(
             return tuple(holders)
         best = min(
             useful,
-            key=lambda peer: (-(peer.gives - have).count, bool(peer.errant), peer.undrained.count, peer.key),
+            key=lambda peer: (
+                -(peer.gives - have).count,
+                bool(peer.errant),
+                peer.unapplied_transactions.count,
+                peer.key,
+            ),
         )
         holders.append(best)
         rest.remove(best)
@@ -188,4 +201,6 @@ def _can_replicate(
     source: Candidate, replica: Candidate, executed: TransactionSet, policy: PromotionPolicy
 ) -> bool:
     gap = GtidGap(source.purged - executed)  # errant transactions only lower the rank
-    return source.can_serve and not why_not_follow(replica.instance, source.instance, policy.replication, gap)
+    return source.can_be_source and not why_cannot_follow(
+        replica.instance, source.instance, policy.replication, gap
+    )

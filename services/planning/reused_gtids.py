@@ -14,34 +14,45 @@ from services.model.records.cluster_record import Member, Membership
 from services.model.rejoin_state import is_restored_master
 from services.model.topology.aliases import REBUILDING
 from services.model.transactions import TransactionSet
-from services.planning.holdings import numbered_by_others
-from services.planning.lost_data import held_by, parsed_for, shown
+from services.planning.holdings import exclude_originated_on
+from services.planning.lost_data import format_gtids, parse_gtids_for, transactions_on
 
-__all__ = ["after_promotion", "authored_by", "lacks_own", "orphaned_on", "purged_on", "with_orphans"]
+__all__ = [
+    "authored_by",
+    "orphaned_transactions",
+    "purged_on",
+    "swap_orphans_on_promotion",
+    "update_orphaned_gtids",
+    "why_cannot_catch_up",
+]
 
 
 def authored_by(author: Instance, transactions: TransactionSet) -> TransactionSet:
-    return transactions - numbered_by_others(transactions, author, ())
+    return transactions - exclude_originated_on(transactions, author, ())
 
 
-def lacks_own(server: Instance, master: Instance) -> str:
+def why_cannot_catch_up(server: Instance, master: Instance) -> str:
     """Return why the server cannot catch up by replication, which skips events with its own server_id."""
-    if lacking := authored_by(server, parsed_for(master, master.executed) - held_by(server, master)):
-        return f"it lacks {shown(lacking)}, which it wrote itself and would skip as a replica"
+    if lacking := authored_by(
+        server, parse_gtids_for(master, master.executed) - transactions_on(server, master)
+    ):
+        return f"it lacks {format_gtids(lacking)}, which it wrote itself and would skip as a replica"
     return "it was restored or reset since it was the master" if is_restored_master(server, master) else ""
 
 
 def purged_on(server: Instance) -> TransactionSet:
-    return parsed_for(server, server.gtid_purged or server.gtid_binlog_start)
+    return parse_gtids_for(server, server.gtid_purged or server.gtid_binlog_start)
 
 
-def orphaned_on(server: Instance, master: Instance) -> TransactionSet:
+def orphaned_transactions(server: Instance, master: Instance) -> TransactionSet:
     """Return the server's transactions that the cluster record lists as lost by their originating server."""
     member = master.membership.member(server.key)
-    return parsed_for(master, member.orphaned_gtids if member is not None else "") & held_by(server, master)
+    return parse_gtids_for(master, member.orphaned_gtids if member is not None else "") & transactions_on(
+        server, master
+    )
 
 
-def with_orphans(
+def update_orphaned_gtids(
     member: Member, server: Instance, master: Instance, others: Iterable[Instance], *, has_lost: bool
 ) -> Member:
     """Update a member's orphaned GTIDs from the latest polls. ``has_lost`` means the master lost data."""
@@ -52,8 +63,8 @@ def with_orphans(
     is_direct = server.replication_running and server.master_key == master.key
     if is_direct and not (has_lost or member.orphaned_gtids or server.gtid_errant or server.is_mariadb):
         return member
-    held, executed = held_by(server, master), parsed_for(master, master.executed)
-    orphans = parsed_for(master, member.orphaned_gtids)
+    held, executed = transactions_on(server, master), parse_gtids_for(master, master.executed)
+    orphans = parse_gtids_for(master, member.orphaned_gtids)
     if server.is_last_check_valid:
         orphans &= held
     if orphans and server.replication_running:  # a fresh copy of the master has these GTIDs as purged
@@ -61,10 +72,10 @@ def with_orphans(
     if extra := held - executed:
         for author in (*others, master) if has_lost else others:
             if _shows_loss(author, server, master):
-                orphans |= authored_by(author, extra) - parsed_for(master, author.executed)
+                orphans |= authored_by(author, extra) - parse_gtids_for(master, author.executed)
     is_reused = member.are_gtids_reused
     if not is_reused and master.is_last_check_valid and not master.read_only:
-        orphans -= numbered_by_others(orphans & executed, master, ())  # the master has inherited these
+        orphans -= exclude_originated_on(orphans & executed, master, ())  # the master has inherited these
         is_reused = bool(orphans & executed)
     return replace(member, orphaned_gtids=_single_line(orphans), are_gtids_reused=is_reused and bool(orphans))
 
@@ -79,15 +90,15 @@ def _shows_loss(author: Instance, holder: Instance, master: Instance) -> bool:
     return author.read_only and (is_settled or holder.master_key == master.key)
 
 
-def after_promotion(record: Membership, promoted: Instance) -> Membership:
+def swap_orphans_on_promotion(record: Membership, promoted: Instance) -> Membership:
     """Mark the newer transactions as orphans if the new master has the older ones under the same GTIDs."""
     own = record.member(promoted.key)
     if own is None or not own.are_gtids_reused:
         return record
-    kept = parsed_for(promoted, own.orphaned_gtids)
+    kept = parse_gtids_for(promoted, own.orphaned_gtids)
 
     def swap_orphans(member: Member) -> Member:
-        before = parsed_for(promoted, member.orphaned_gtids)
+        before = parse_gtids_for(promoted, member.orphaned_gtids)
         orphans = _single_line((before - kept) | (kept - before))
         return replace(member, orphaned_gtids=orphans, are_gtids_reused=bool(orphans))
 

@@ -81,7 +81,7 @@ def _inverse_steps(
         yield 0, inverse(StepKind.RESTORE_WRITES, step.source)
         if step.semi_sync is not None:
             yield 0, inverse(StepKind.RESTORE_SEMI_SYNC_SOURCE)
-    elif step.kind.undo is Undo.MOVE and was.master_key.names_a_server:
+    elif step.kind.undo is Undo.MOVE and was.master_key.is_server_address:
         if was.master_key in (step.source, *unreachable):
             return
         yield 0, _reverse_move(step, was.master_key)

@@ -6,7 +6,7 @@ are therefore taken from the last poll of the old master.
 
 from __future__ import annotations
 
-from services.model.durability_policy import DurabilityPolicy, awaits_reopening
+from services.model.durability_policy import DurabilityPolicy, is_pending_writable
 from services.model.instance import Instance
 from services.model.scheduled_event import ScheduledEvent
 from services.planning.operations.control_subject import step
@@ -14,12 +14,12 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import EventOptions
 
-__all__ = ["events_warning", "moving_events", "restarting_events", "stopping_events"]
+__all__ = ["enable_events_steps", "events_warning", "start_scheduler_steps", "stop_scheduler_steps"]
 
 _MAX_LISTED_EVENTS = 5
 
 
-def moving_events(old: Instance, new: Instance, policy: DurabilityPolicy) -> tuple[Step, ...]:
+def enable_events_steps(old: Instance, new: Instance, policy: DurabilityPolicy) -> tuple[Step, ...]:
     """Plan to enable the events on the new master. This must run last, when the new master can commit."""
     events = _active_events(old)
     if not policy.moves_events or not events:
@@ -28,13 +28,13 @@ def moving_events(old: Instance, new: Instance, policy: DurabilityPolicy) -> tup
     return (step(new, StepKind.ENABLE_EVENTS, what, options=EventOptions(tuple(events)), required=False),)
 
 
-def restarting_events(master: Instance, policy: DurabilityPolicy) -> tuple[Step, ...]:
+def start_scheduler_steps(master: Instance, policy: DurabilityPolicy) -> tuple[Step, ...]:
     if not policy.moves_events or not master.scheduled_events:
         return ()
     return (step(master, StepKind.START_SCHEDULER, "start the event scheduler", required=False),)
 
 
-def stopping_events(old: Instance, *, required: bool) -> tuple[Step, ...]:
+def stop_scheduler_steps(old: Instance, *, required: bool) -> tuple[Step, ...]:
     if not old.events_may_ignore_read_only:
         return ()
     what = "stop the event scheduler: its events could write despite read_only"
@@ -60,7 +60,7 @@ def events_warning(master: Instance, policy: DurabilityPolicy) -> str:
 
 def _active_events(master: Instance) -> tuple[ScheduledEvent, ...]:
     """Return the master's active events, including those that will start once it is writable after a boot."""
-    return master.scheduled_events if master.event_scheduler or awaits_reopening(master) else ()
+    return master.scheduled_events if master.event_scheduler or is_pending_writable(master) else ()
 
 
 def _names(events: tuple[ScheduledEvent, ...]) -> str:

@@ -13,25 +13,25 @@ from typing import Any
 
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.records.cluster_record import ClusterKind, Member, Role, Writes
+from services.model.records.cluster_record import ClusterKind, Member, Role, WriteState
 from services.planning.lost_data import (
+    describe_data_loss,
+    extra_writes_from,
+    format_gtids,
     has_taken_over,
-    held_by,
     is_recorded_server,
-    left_ahead,
-    lost_data,
-    parsed_for,
+    parse_gtids_for,
+    replicas_with_lost_data,
     shares_history,
-    shown,
-    written_by,
+    transactions_on,
 )
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = ["Claim", "Condition", "Objection", "Verdict", "write_gate"]
+__all__ = ["Condition", "Objection", "Verdict", "WriteReason", "write_gate"]
 
 
-class Claim(Enum):
+class WriteReason(Enum):
     """The reason for making a server writable."""
 
     RESTARTED = auto()  # a durability policy makes a restarted master writable again
@@ -42,8 +42,8 @@ class Claim(Enum):
     TAKEOVER = auto()
 
     @property
-    def is_succession(self) -> bool:
-        return self in (Claim.FAILOVER, Claim.TAKEOVER)
+    def is_promotion(self) -> bool:
+        return self in (WriteReason.FAILOVER, WriteReason.TAKEOVER)
 
 
 class Condition(str, Enum):
@@ -95,7 +95,12 @@ class Verdict:
 
 
 def write_gate(
-    claim: Claim, server: Instance, master: Instance, servers: Iterable[Instance], *, override: bool = False
+    claim: WriteReason,
+    server: Instance,
+    master: Instance,
+    servers: Iterable[Instance],
+    *,
+    override: bool = False,
 ) -> Verdict:
     """Decide whether ``server``, which is either ``master`` or its chosen successor, may be made writable.
 
@@ -103,11 +108,11 @@ def write_gate(
     successor's data is not checked here, because the promotion rules have already done that.
     """
     known = {instance.key: instance for instance in servers}
-    objections = [*_no_group(claim, server, master)]
-    if not claim.is_succession:
-        objections += _identity(master, known)
-    objections += _exclusivity(claim, server, master, known)
-    objections += _check_predecessor_role(master, known) if claim.is_succession else _role(claim, master)
+    objections = [*_check_no_group(claim, server, master)]
+    if not claim.is_promotion:
+        objections += _check_identity(master, known)
+    objections += _check_exclusivity(claim, server, master, known)
+    objections += _check_predecessor_role(master, known) if claim.is_promotion else _check_role(claim, master)
     return Verdict(server.key, tuple(objections), override)
 
 
@@ -115,7 +120,7 @@ def _command(name: str, key: InstanceKey, more: str = "") -> str:
     return f"`orchestray -c {name} -i {key}{more and ' '}{more}`"
 
 
-def _no_group(claim: Claim, server: Instance, master: Instance) -> Iterator[Objection]:
+def _check_no_group(claim: WriteReason, server: Instance, master: Instance) -> Iterator[Objection]:
     record = master.membership
     own = record.member(master.key)
     if master.in_group or (own is not None and own.role is Role.GROUP_MEMBER):
@@ -123,7 +128,7 @@ def _no_group(claim: Claim, server: Instance, master: Instance) -> Iterator[Obje
         text = f"{master.key} is a member of a {_group_name(is_galera)}, which chooses its own writer"
         move = _command("relocate-replicas", master.key, "-d MEMBER")
         fix = f"bring it back into its group, or move its replicas to another member with {move}"
-        if claim is Claim.FAILOVER:
+        if claim is WriteReason.FAILOVER:
             force = _command("force-master-failover", master.key, "--accept-loss")
             fix += f"; only if all members are permanently lost, run {force}"
         yield Objection(Condition.NO_GROUP, text, fix)
@@ -137,21 +142,25 @@ def _group_name(is_galera: bool) -> str:
     return "Galera cluster" if is_galera else "replication group"
 
 
-def _role(claim: Claim, master: Instance) -> Iterator[Objection]:
+def _check_role(claim: WriteReason, master: Instance) -> Iterator[Objection]:
     record, key = master.membership, master.key
     own, fix = record.member(key), f"if it should accept writes, run {_command('set-writeable', key)}"
     if master.master_key.is_detached:
         yield Objection(Condition.ROLE, f"{key} is detached from its source, and was left read-only", fix)
-    elif master.is_replica and not master.is_co_master and claim is not Claim.ROLLBACK:
+    elif master.is_replica and not master.is_co_master and claim is not WriteReason.ROLLBACK:
         yield Objection(Condition.ROLE, f"{key} is a replica of {master.master_key}")
     elif own is None:
-        if claim not in (Claim.REQUEST, Claim.ROLLBACK):
+        if claim not in (WriteReason.REQUEST, WriteReason.ROLLBACK):
             yield Objection(Condition.ROLE, f"{key} is not the recorded master of a cluster", fix)
-    elif own.role is Role.REPLICA and claim is not Claim.ROLLBACK:
+    elif own.role is Role.REPLICA and claim is not WriteReason.ROLLBACK:
         text = f"{key} was a replica, and has not been writable since it lost its source"
         yield Objection(Condition.ROLE, text, f"point it to a source again, or, {fix}")
-    elif claim is Claim.RESTARTED and record.writes is not Writes.WRITABLE and not master.durability.is_held:
-        state = "has never been seen writable" if record.writes is Writes.NEVER else "was set read-only"
+    elif (
+        claim is WriteReason.RESTARTED
+        and record.writes is not WriteState.WRITABLE
+        and not master.durability.is_held
+    ):
+        state = "has never been seen writable" if record.writes is WriteState.NEVER else "was set read-only"
         yield Objection(Condition.ROLE, f"{key} {state}", fix)
 
 
@@ -160,21 +169,23 @@ def _check_predecessor_role(master: Instance, known: Mapping[InstanceKey, Instan
     if master.membership.master == master.key:
         return
     for recorded in known.values():
-        if recorded.key != master.key and (loss := lost_data(recorded, ())):
+        if recorded.key != master.key and (loss := describe_data_loss(recorded, ())):
             text = f"the recorded master is {recorded.key}, not {master.key}, and it has lost data: {loss}"
             force = _command("force-master-failover", master.key, "--accept-loss")
             yield Objection(Condition.ROLE, text, f"start {master.key}, or run {force}")
 
 
-def _identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> list[Objection]:
-    key, (ahead, all_ahead) = master.key, left_ahead(master.membership)
+def _check_identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> list[Objection]:
+    key, (ahead, all_ahead) = master.key, replicas_with_lost_data(master.membership)
     fix = (
         f"to keep its current data, run {_command('set-writeable', key)} and rebuild its replicas; to "
         f"promote a replica, run {_command('force-master-failover', key, '--accept-loss')}"
     )
-    if loss := lost_data(master, known.values()):
+    if loss := describe_data_loss(master, known.values()):
         newer = [
-            peer for peer in known.values() if held_by(peer, master) - parsed_for(master, master.executed)
+            peer
+            for peer in known.values()
+            if transactions_on(peer, master) - parse_gtids_for(master, master.executed)
         ]
         if not any(peer.master_key == key for peer in newer):
             fix = f"no replica is ahead; if the restore was intended, run {_command('set-writeable', key)}"
@@ -186,7 +197,7 @@ def _identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> list[O
     if (
         master.sync_binlog == 1
         or master.durability.is_held
-        or not master.membership.is_other_run(master.started_at)
+        or not master.membership.has_different_start_time(master.started_at)
     ):
         return []
     released = {departure.key for departure in master.departures if departure.is_released}
@@ -212,8 +223,8 @@ def _follow_promotion_hint(master: Instance, servers_ahead: Iterable[Instance]) 
     return f"; to continue with the data of {root.key} instead, run {command}"
 
 
-def _exclusivity(
-    claim: Claim, server: Instance, master: Instance, known: Mapping[InstanceKey, Instance]
+def _check_exclusivity(
+    claim: WriteReason, server: Instance, master: Instance, known: Mapping[InstanceKey, Instance]
 ) -> Iterator[Objection]:
     def is_passive(member: Member) -> bool:
         return member.key not in known or known[member.key].read_only
@@ -223,7 +234,7 @@ def _exclusivity(
         if other is None or member.has_left or member.key in (server.key, master.key):
             continue
         if other.last_check_outcome is CheckOutcome.UNKNOWN and not other.is_last_check_valid:
-            if not claim.is_succession:
+            if not claim.is_promotion:
                 yield Objection(Condition.EXCLUSIVITY, f"{other.key} has not been polled yet")
             continue
         root = _root_of(other, master, known)
@@ -252,35 +263,40 @@ def _root_of(server: Instance, master: Instance, known: Mapping[InstanceKey, Ins
     return server
 
 
-def _check_writes(claim: Claim, member: Member, replica: Instance, master: Instance) -> Objection | None:
+def _check_writes(
+    claim: WriteReason, member: Member, replica: Instance, master: Instance
+) -> Objection | None:
     """Detect a replica that has accepted writes in place of the master, even if it has restarted since."""
-    if claim is Claim.ROLLBACK or not has_taken_over(replica, member, master):
+    if claim is WriteReason.ROLLBACK or not has_taken_over(replica, member, master):
         return None
     promote = _command("force-master-takeover", master.key, f"-d {replica.key} --accept-loss")
     return Objection(
         Condition.EXCLUSIVITY,
-        f"{replica.key} has written {shown(written_by(replica, replica, master))} since {master.key} was "
+        f"{replica.key} has written "
+        f"{format_gtids(extra_writes_from(replica, replica, master))} since {master.key} was "
         "last writable, and may have been promoted by hand",
         f"if it was, run {promote}; to continue without those writes, run {_override_command(claim, master)}",
     )
 
 
-def _override_command(claim: Claim, master: Instance) -> str:
-    if claim.is_succession:
+def _override_command(claim: WriteReason, master: Instance) -> str:
+    if claim.is_promotion:
         return _command("force-master-failover", master.key, "--accept-loss")
     return _command("set-writeable", master.key)
 
 
-def _check_writable(claim: Claim, member: Member, replica: Instance, master: Instance) -> Objection | None:
+def _check_writable(
+    claim: WriteReason, member: Member, replica: Instance, master: Instance
+) -> Objection | None:
     """Detect a replica that was made writable after the master, without having its channel reset."""
     if replica.read_only or not replica.is_last_check_valid or replica.in_group:
         return None
-    if claim.is_succession:
+    if claim.is_promotion:
         is_rival = replica.receiver_state is ThreadState.STOPPED and not member.is_writable
     else:
-        was_seen = master.membership.writes is not Writes.NEVER
+        was_seen = master.membership.writes is not WriteState.NEVER
         is_rival = replica.is_co_master or (was_seen and not member.is_writable)
-    if not is_rival or (claim is Claim.ROLLBACK and replica.replication_running):
+    if not is_rival or (claim is WriteReason.ROLLBACK and replica.replication_running):
         return None
     promote = _command("force-master-takeover", master.key, f"-d {replica.key} --accept-loss")
     return Objection(
@@ -291,32 +307,36 @@ def _check_writable(claim: Claim, member: Member, replica: Instance, master: Ins
 
 
 def _check_unseen_promotion(
-    claim: Claim, replica: Instance, master: Instance, known: Mapping[InstanceKey, Instance]
+    claim: WriteReason, replica: Instance, master: Instance, known: Mapping[InstanceKey, Instance]
 ) -> Objection | None:
     """Detect a replica whose own replicas show that it has written more than its last poll reported."""
-    if claim.is_succession or (replica.is_last_check_valid and not replica.read_only):
+    if claim.is_promotion or (replica.is_last_check_valid and not replica.read_only):
         return None
     for downstream in known.values():
         if downstream.master_key == replica.key and downstream.is_last_check_valid:
-            extra = written_by(replica, downstream, master) - held_by(replica, master)
+            extra = extra_writes_from(replica, downstream, master) - transactions_on(replica, master)
             if extra:
                 state, way = (
                     ("was restored or rebuilt", "")
                     if replica.is_last_check_valid
                     else ("is unreachable", "start it, or, ")
                 )
-                text = f"{replica.key} {state} and has written {shown(extra)}"
+                text = f"{replica.key} {state} and has written {format_gtids(extra)}"
                 fix = f"{way}to continue without its writes, run {_command('set-writeable', master.key)}"
                 return Objection(Condition.EXCLUSIVITY, f"{text}, so it may have been promoted by hand", fix)
     return None
 
 
 def _check_rival_root(
-    claim: Claim, member: Member, root: Instance, master: Instance, known: Mapping[InstanceKey, Instance]
+    claim: WriteReason,
+    member: Member,
+    root: Instance,
+    master: Instance,
+    known: Mapping[InstanceKey, Instance],
 ) -> Objection | None:
     """Detect a root outside the master's tree that accepts, or has accepted, the cluster's writes."""
     is_new = member.role is Role.REPLICA and root.key == member.key
-    is_seen = root.is_last_check_valid or (is_new and not member.is_writable and not claim.is_succession)
+    is_seen = root.is_last_check_valid or (is_new and not member.is_writable and not claim.is_promotion)
     promoted = f"if it is the master now, run {_command('follow-promotion', master.key, f'-d {root.key}')}"
     separate = f"if it is a separate cluster, run {_override_command(claim, master)}"
     if not root.read_only and is_seen and not root.replication_running:
@@ -332,13 +352,13 @@ def _check_rival_root(
     # The member may no longer be the root: its former source may have been promoted and then lost its writes.
     holder = known[member.key]
     for author in (holder, *(src for src in known.values() if is_new and src.key == root.former_master_key)):
-        written = written_by(author, holder, master)
+        written = extra_writes_from(author, holder, master)
         for other in known.values():
-            written = written - held_by(other, master) if other.master_key == master.key else written
+            written = written - transactions_on(other, master) if other.master_key == master.key else written
         if written and author.key != master.key:
-            text = f"{holder.key} was detached and has written {shown(written)}, so it"
+            text = f"{holder.key} was detached and has written {format_gtids(written)}, so it"
             if author is not holder:
-                text = f"{holder.key} was detached and has {shown(written)} from {author.key}, which"
+                text = f"{holder.key} was detached and has {format_gtids(written)} from {author.key}, which"
             text += " may have been promoted by hand"
             return Objection(Condition.EXCLUSIVITY, text, f"{separate}; {promoted}")
     return None

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from services.config import Settings
-from services.integrations.publish.consul import Consul, OtherDataCenters
+from services.integrations.publish.consul import Consul, MultiDataCenterConsul
 from services.integrations.publish.etcd import Etcd
 from services.integrations.publish.key_values import KeyValueStore, StoreTls
 from services.integrations.publish.webhooks import WebhookPolicy
@@ -34,7 +34,7 @@ def key_value_stores(settings: Settings) -> list[KeyValueStore]:
         )
         stores.append(Consul(url, token, tls=tls))
         if settings.ConsulCrossDataCenterDistribution:
-            stores.append(OtherDataCenters(url, token, tls))
+            stores.append(MultiDataCenterConsul(url, token, tls))
     if settings.EtcdAddress:
         scheme = "https" if settings.EtcdSSLCAFile or settings.EtcdSSLCertFile else "http"
         urls = [_with_scheme(url.strip(), scheme) for url in settings.EtcdAddress.split(",") if url.strip()]

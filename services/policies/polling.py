@@ -113,5 +113,5 @@ def _classification_policy(settings: Settings) -> ClassificationPolicy:
         data_center=settings.DataCenterPattern,
         region=settings.RegionPattern,
         physical_environment=settings.PhysicalEnvironmentPattern,
-        queried=frozenset(_classifying_queries(settings).classes),
+        queried=frozenset(_classifying_queries(settings).non_lag_queries),
     )

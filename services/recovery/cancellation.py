@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from services.changes.cluster_states import State
-from services.host.times import shifted, utc_now
+from services.host.times import add_seconds, utc_now
 from services.model.records.recoveries import OPERATION, AnalysisEntry, AuditEntry
-from services.model.records.registrations import RecoveriesOff
+from services.model.records.registrations import RecoveriesDisabled
 from services.recovery.recovery_change import RecoveryContext
 
 __all__ = ["cancel"]
@@ -18,7 +18,7 @@ async def cancel(context: RecoveryContext, uid: str, by: str) -> bool:
 
     Returns False if there is no such change. Raises StoreError, in which case nothing is cancelled.
     """
-    run = context.runner.cancellable(uid)
+    run = context.runner.find_cancellable(uid)
     if run is None:
         return False
     if run.lock.holds[0].state is not State.OPERATING and run.recovery.recovery_type != OPERATION:
@@ -32,12 +32,12 @@ async def _suspend_recoveries(context: RecoveryContext, failure: AnalysisEntry, 
     if any(switch.cluster_id in ("", failure.cluster_id) for switch in context.preconditions.recoveries_off):
         return
     now, key, registrations = utc_now(), failure.analyzed_instance_key, context.runner.store.registrations
-    off = RecoveriesOff(
+    off = RecoveriesDisabled(
         cluster_id=failure.cluster_id,
         owner=by,
         reason=f"the recovery of {key} was cancelled",
         begins_at=now,
-        ends_at=shifted(now, _SUSPEND_SECONDS),
+        ends_at=add_seconds(now, _SUSPEND_SECONDS),
     )
     message = f"automatic recoveries of cluster {failure.cluster_name} are disabled{off.details}"
     await registrations.disable_recoveries(

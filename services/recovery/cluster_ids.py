@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 
-from services.changes.cluster_states import ClusterStates, State, name_of
+from services.changes.cluster_states import ClusterStates, State, cluster_state_key
 from services.changes.cluster_view import ClusterView
 from services.changes.reasons import NoRecoveryReason
 from services.config import Settings
@@ -87,7 +87,7 @@ class ClusterIds:
 
     def _identification_task(self, cluster: Cluster) -> asyncio.Task[str]:
         """Return the task that finds or creates the cluster id. Concurrent callers share one task."""
-        name, master = name_of(cluster), cluster.master_key
+        name, master = cluster_state_key(cluster), cluster.master_key
         if self._states.of(name) is State.IDENTIFYING:
             return self._tasks[name]
         hold = self._states.enter(name, State.IDENTIFYING)

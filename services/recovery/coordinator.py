@@ -15,7 +15,7 @@ from services.changes.change import ChangeObserver
 from services.changes.clients import WITHOUT_PROXY, Clients
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError
-from services.changes.reasons import NoRecoveryReason, only_observed
+from services.changes.reasons import NoRecoveryReason, observe_only_reason
 from services.changes.runner import ChangeRunner
 from services.config import Settings
 from services.host.times import utc_now
@@ -28,7 +28,7 @@ from services.recovery.cluster_ids import ClusterIds
 from services.recovery.detections import Detections
 from services.recovery.failover.change import FailoverContext, resume_failover
 from services.recovery.failover.failovers import Failovers
-from services.recovery.failover.ready_sessions import ReadySessions
+from services.recovery.failover.ready_sessions import PreparedSessions
 from services.recovery.preconditions import RECOVERED_CODES, Preconditions
 from services.recovery.reason_events import NotRecovered, ReasonEvents
 from services.recovery.recovery_change import RecoveryContext, RecoveryRequest
@@ -37,7 +37,7 @@ from services.recovery.repairs.kinds import REPAIR_TYPES, replaces_master
 from services.recovery.repairs.repairs import Repairs
 from services.recovery.resumption import Resumption
 from services.recovery.scheduled_polls import ScheduledPolls
-from services.recovery.silent_master.member_views import MemberViews
+from services.recovery.silent_master.member_views import FailureQuorum
 from services.recovery.silent_master.silence import SilenceContext, SilenceObserver
 from services.recovery.silent_master.silent_masters import SilentMasters
 from services.recovery.silent_master.witnesses import Witnesses
@@ -64,11 +64,11 @@ class Coordinator:
         observer: Observer,
         node: tuple[str, str],
         *,
-        member_views: MemberViews | None = None,
+        member_views: FailureQuorum | None = None,
         clients: Clients = WITHOUT_PROXY,
     ) -> None:
         """If ``member_views`` is given, a majority of the raft members must agree that a master is dead."""
-        self._member_views = member_views or MemberViews.of_one(settings)
+        self._member_views = member_views or FailureQuorum.single_node(settings)
         self._store = store
         self._mandate = mandate
         runner = self.runner = ChangeRunner(store, settings, observer, node, clients)
@@ -77,7 +77,7 @@ class Coordinator:
         self._detections = Detections(store, runner.hooks, settings, node)
         self._cluster_ids = ClusterIds(store, settings, observer.identified, runner.states)
         self._dump_threads = StaleDumpThreads(settings, runner.locks, observer.event)
-        self._ready = ReadySessions(settings)
+        self._ready = PreparedSessions(settings)
         self._witnesses = Witnesses(store, settings, mandate, observer.event, runner.states)
         self._silent = SilentMasters(
             SilenceContext(store, settings, observer, runner.states, self._witnesses)
@@ -107,7 +107,7 @@ class Coordinator:
         """Return the servers whose failure detection has not been written to the store yet."""
         return self._detections.unstored
 
-    def knows_switches(self, cluster_id: str) -> bool:
+    def has_recovery_switches(self, cluster_id: str) -> bool:
         """Return whether the cluster has an id, and the recovery switches have been read from the store."""
         return bool(cluster_id) and self._preconditions.recoveries_enabled is not None
 
@@ -149,7 +149,9 @@ class Coordinator:
             if mandate is not None:
                 self._reason_events.report(view, finding, why)
         if mandate is not None:
-            self._detections.consider(replace(view, findings=self._member_views.undisputed(view.findings)))
+            self._detections.consider(
+                replace(view, findings=self._member_views.without_unconfirmed(view.findings))
+            )
             if self._failovers.may_start(view) and may_prepare:
                 self._ready.consider(view, mandate)
                 self._dump_threads.consider(view, mandate)
@@ -157,7 +159,7 @@ class Coordinator:
         failing = {finding.analyzed_instance_key for finding in view.findings if finding.actionable}
         healthy = {instance.key for instance in view.instances} - failing
         self._preconditions.healthy(healthy)
-        silent = {server.key for server in view.instances if server.last_check_outcome.is_unanswered}
+        silent = {server.key for server in view.instances if server.last_check_outcome.is_timeout}
         self._reason_events.healthy(healthy - silent if self.runner.observes_only else healthy)
         self._member_views.healthy(healthy, view.findings)
         self._repairs.healthy(healthy)
@@ -167,14 +169,9 @@ class Coordinator:
         """Report an unresponsive master under ``ObserveOnly``. A witness test would modify a replica."""
         key, master = view.cluster.master_key, view.instance(view.cluster.master_key)
         finding = next((entry for entry in view.findings if entry.analyzed_instance_key == key), None)
-        if (
-            master is not None
-            and master.last_check_outcome.is_unanswered
-            and finding
-            and not finding.actionable
-        ):
+        if master is not None and master.last_check_outcome.is_timeout and finding and not finding.actionable:
             what = "test the master through its replicas, and fail over if none can connect to it"
-            self._reason_events.report(view, finding, only_observed(what))
+            self._reason_events.report(view, finding, observe_only_reason(what))
 
     def _try_recover(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
         """Start the recovery, or return why it cannot start. Return None if it is started or running."""

@@ -14,7 +14,7 @@ from collections.abc import Callable
 
 from services.analysis import ReplicationAnalysis
 from services.changes.cluster_view import ClusterView
-from services.changes.hooks import RecoveryHooks, facts_of
+from services.changes.hooks import RecoveryHooks, build_hook_context
 from services.changes.reasons import downtimed
 from services.config import Settings, settings_for
 from services.host.tasks import TaskSet
@@ -25,7 +25,7 @@ from services.recovery.preconditions import RECOVERED_CODES
 from services.store.errors import StoreError
 from services.store.store import Store
 
-__all__ = ["Detections", "entry_of"]
+__all__ = ["Detections", "build_analysis_entry"]
 
 _STORE_DELAY_SECONDS = 0.5
 _MIN_DURATION_SECONDS = 1.0
@@ -81,7 +81,7 @@ class Detections:
         key = finding.analyzed_instance_key
         runs_hooks = self._hooks.has_detection(view.cluster) and not skip_hooks
         detection = FailureDetection(
-            analysis_entry=entry_of(view, finding),
+            analysis_entry=build_analysis_entry(view, finding),
             is_actionable=finding.actionable,
             recovery_start_timestamp=utc_now(),
             processing_node_hostname=self._hostname,
@@ -101,7 +101,7 @@ class Detections:
             self._unstored.remove(key)
         if registered.is_new and runs_hooks:
             with contextlib.suppress(StoreError):
-                await self._hooks.run_detection(facts_of(view, finding, hostname=self._hostname))
+                await self._hooks.run_detection(build_hook_context(view, finding, hostname=self._hostname))
 
     async def stop(self) -> None:
         tasks = list(self._tasks)
@@ -111,7 +111,7 @@ class Detections:
             await asyncio.wait(tasks, timeout=2.0)
 
 
-def entry_of(view: ClusterView, finding: ReplicationAnalysis) -> AnalysisEntry:
+def build_analysis_entry(view: ClusterView, finding: ReplicationAnalysis) -> AnalysisEntry:
     """Convert a finding to the entry that is stored with detections and recoveries."""
     return AnalysisEntry(
         analyzed_instance_key=finding.analyzed_instance_key,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from services.host.times import shifted, utc_now
+from services.host.times import add_seconds, utc_now
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AuditEntry
 from services.model.records.registrations import Downtime
@@ -34,7 +34,7 @@ async def begin_downtime(
     registrations: RegistrationStore, key: InstanceKey, owner: str, reason: str, minutes: int = 0
 ) -> None:
     now = utc_now()
-    ends_at = shifted(now, minutes * 60.0 if minutes else LOST_SECONDS)
+    ends_at = add_seconds(now, minutes * 60.0 if minutes else LOST_SECONDS)
     downtime = Downtime(key=key, owner=owner, reason=reason, begins_at=now, ends_at=ends_at)
     await registrations.begin_downtime(
         downtime, AuditEntry(at=now, type="begin-downtime", instance=key, message=downtime.summary)

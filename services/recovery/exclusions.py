@@ -5,10 +5,16 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
-from services.changes.reasons import DISABLED, NoRecoveryReason, downtimed, switched_off, unmatched
+from services.changes.reasons import (
+    DISABLED,
+    NoRecoveryReason,
+    downtimed,
+    filter_mismatch_reason,
+    recoveries_disabled_reason,
+)
 from services.config import Settings, cluster_matches
 from services.model.instance import Instance
-from services.model.records.registrations import RecoveriesOff
+from services.model.records.registrations import RecoveriesDisabled
 from services.model.topology.tree import Cluster
 from services.model.watched_backend import backend_warning
 
@@ -32,7 +38,7 @@ def exclusions(
     settings: Settings,
     *,
     enabled: bool | None,
-    off: Collection[RecoveriesOff] = (),
+    off: Collection[RecoveriesDisabled] = (),
 ) -> Iterator[NoRecoveryReason]:
     """Yield every reason that rules out an automatic recovery. Callers report the first.
 
@@ -47,10 +53,12 @@ def exclusions(
         yield NoRecoveryReason("backend", *backend_warning(failed))
     if enabled is False and all(switch.cluster_id for switch in off):
         yield DISABLED
-    yield from (switched_off(switch, cluster) for switch in off if switch.cluster_id in ("", cluster.id))
+    yield from (
+        recoveries_disabled_reason(switch, cluster) for switch in off if switch.cluster_id in ("", cluster.id)
+    )
     downtime = downtimed(finding, failed, cluster)
     if downtime is not None:
         yield downtime
     filters = _FILTERS.get(finding.recovery, "RecoverMasterClusterFilters")
     if filters and not cluster_matches(getattr(settings, filters), cluster.name, cluster.alias):
-        yield unmatched(cluster, filters)
+        yield filter_mismatch_reason(cluster, filters)

@@ -19,9 +19,9 @@ from services.config import EffectiveSettings, Settings, cluster_matches, hold_d
 from services.host.times import utc_now
 from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
-from services.model.records.registrations import RecoveriesOff
+from services.model.records.registrations import RecoveriesDisabled
 from services.model.topology.tree import Cluster
-from services.planning.failover.ahead_replicas import seen_ahead
+from services.planning.failover.ahead_replicas import find_ahead_replicas
 from services.planning.failover.rehearsal import rehearse
 from services.planning.plan import Refusal
 from services.policies.recovery import promotion_policy
@@ -29,7 +29,7 @@ from services.recovery.exclusions import exclusions
 from services.recovery.failover.living_masters import why_not_replace
 from services.store.registrations import RegistrationStore
 
-__all__ = ["AWAITS_POLL", "RECOVERED_CODES", "Preconditions", "repair_name"]
+__all__ = ["AWAITS_POLL", "RECOVERED_CODES", "Preconditions", "repair_backoff_key"]
 
 RECOVERED_CODES = frozenset({"DeadMaster", "DeadMasterAndSomeReplicas"})
 """Analysis codes that start a recovery."""
@@ -71,7 +71,7 @@ class Preconditions:
 
     def __init__(self, settings: Callable[[], Settings]) -> None:
         self.recoveries_enabled: bool | None = None  # until it has been read from the store
-        self.recoveries_off: tuple[RecoveriesOff, ...] = ()
+        self.recoveries_off: tuple[RecoveriesDisabled, ...] = ()
         self._settings = settings
         self._settings_before = settings()
         self._backoff: dict[str, _Backoff] = {}
@@ -83,7 +83,7 @@ class Preconditions:
         """Reload the recovery switches from the store. Raises StoreError."""
         self.take_over(await registrations.recoveries_off(utc_now()))
 
-    def take_over(self, recoveries_off: tuple[RecoveriesOff, ...]) -> None:
+    def take_over(self, recoveries_off: tuple[RecoveriesDisabled, ...]) -> None:
         self.recoveries_off = recoveries_off
         self.recoveries_enabled = all(switch.cluster_id for switch in self.recoveries_off)
 
@@ -108,7 +108,7 @@ class Preconditions:
         key = finding.analyzed_instance_key
         self.seen(key)
         why = self.excluded(view, finding) or self._why_not_polled(view) or self._why_held_down(view, finding)
-        name = repair_name(view.cluster.id, key)
+        name = repair_backoff_key(view.cluster.id, key)
         return why or (self._backoff[name].why if self.must_wait(name) else None)
 
     def excluded(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
@@ -133,7 +133,7 @@ class Preconditions:
         return NoRecoveryReason("unread", f"{unread} has not been polled yet", is_news=False)
 
     def _why_held_down(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
-        held_for = self.held_for(view, finding)
+        held_for = self.hold_down_remaining(view, finding)
         if held_for is None:
             return None
         if held_for > 0:
@@ -166,7 +166,7 @@ class Preconditions:
         if span is None or failed is None or time.monotonic() - span.since >= seconds:
             return None
         replicas = view.replicas_of(failed.key)
-        ahead = seen_ahead(failed, replicas)
+        ahead = find_ahead_replicas(failed, replicas)
         if not ahead:
             return None
         if any(replica.is_last_check_valid and replica.checked_at < span.since for replica in replicas):
@@ -212,12 +212,12 @@ class Preconditions:
         else:
             span.last = now
 
-    def lasted_for(self, key: InstanceKey) -> float:
+    def failure_duration(self, key: InstanceKey) -> float:
         """Return the duration of this server's current uninterrupted failure, in seconds."""
         span = self._failure_spans.get(key)
         return time.monotonic() - span.since if span is not None else 0.0
 
-    def held_for(self, view: ClusterView, finding: ReplicationAnalysis) -> float | None:
+    def hold_down_remaining(self, view: ClusterView, finding: ReplicationAnalysis) -> float | None:
         """Return the seconds left in the hold-down period, or None if it does not delay the recovery.
 
         Returns 0.0 if the period has elapsed but the servers have not been polled since.
@@ -319,7 +319,7 @@ _PLANNER_FIELDS = (
 """The instance fields that the planner reads, and on which a refusal therefore depends."""
 
 
-def repair_name(cluster_id: str, failed: InstanceKey) -> str:
+def repair_backoff_key(cluster_id: str, failed: InstanceKey) -> str:
     """Return the backoff key of a repair, for use with ``failed``, ``succeeded`` and ``must_wait``."""
     return f"{cluster_id} {failed}"
 

@@ -14,7 +14,7 @@ from services.analysis import ReplicationAnalysis
 from services.changes.change import Change, ChangeRun
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError
-from services.changes.hooks import facts_of
+from services.changes.hooks import build_hook_context
 from services.changes.results import ChangeResult
 from services.changes.runner import ActiveChange, ChangeRunner
 from services.integrations.publish.hook_context import HookContext
@@ -30,7 +30,7 @@ from services.recovery.reason_events import ReasonEvents
 from services.recovery.start_queue import StartQueue, Urgency
 from services.store.recoveries import RecoveryOutcome
 
-__all__ = ["RecoveryChange", "RecoveryContext", "RecoveryRequest", "outcome_of"]
+__all__ = ["RecoveryChange", "RecoveryContext", "RecoveryRequest", "build_outcome"]
 
 _RECHECK_AFTER_SECONDS = 1.0
 """If the hooks take longer than this, the failed server is rechecked, because it may have come back."""
@@ -98,7 +98,9 @@ class RecoveryChange(Change):
             yield
 
     def hook_facts(self, recovery: Recovery) -> HookContext:
-        return facts_of(self.view, self.finding, uid=recovery.uid, hostname=self.context.runner.hostname)
+        return build_hook_context(
+            self.view, self.finding, uid=recovery.uid, hostname=self.context.runner.hostname
+        )
 
     async def begin(self, run: ChangeRun) -> None:
         code, key = self.finding.analysis, self.subject
@@ -108,19 +110,19 @@ class RecoveryChange(Change):
         for reason in self.finding.reasons:
             await run.journal.note(Note.of(NoteCode.EVIDENCE, f"{code}: {reason}", text=reason))
 
-    async def veto_if_back(self, run: ChangeRun, hook_seconds: float) -> None:
+    async def abort_if_reachable(self, run: ChangeRun, hook_seconds: float) -> None:
         """Abort if the server came back during the hooks, unless it is read-only and so takes no writes."""
         if hook_seconds <= _RECHECK_AFTER_SECONDS:
             return
         try:
             is_back = not await (await run.env.sessions.dial(self.subject)).is_read_only()
         except MySQLError as error:
-            is_back = isinstance(error, ConnectError) and error.outcome.is_answer
+            is_back = isinstance(error, ConnectError) and error.outcome.has_replied
         if is_back:
             raise ChangeRefusedError(f"{self.subject} is reachable again")
 
 
-def outcome_of(result: ChangeResult, *, is_successful: bool) -> RecoveryOutcome:
+def build_outcome(result: ChangeResult, *, is_successful: bool) -> RecoveryOutcome:
     return RecoveryOutcome(
         is_successful=is_successful,
         successor_key=result.successor,

@@ -10,7 +10,7 @@ from functools import partial
 import structlog
 
 from services.changes.change import ChangeRun, Conclusion, Resume
-from services.changes.errors import ChangeRefusedError, ClusterHeldError
+from services.changes.errors import ChangeRefusedError, ClusterLockedError
 from services.model.records.recoveries import MASTER_RECOVERY, JournalEntry, Recovery
 from services.mysql.session import Mandate
 from services.planning.operations.kinds import OPERATION_KINDS, Driver
@@ -46,7 +46,7 @@ class Resumption:
                     self._start(entry.recovery, mandate)
 
     def _start(self, recovery: Recovery, mandate: Mandate) -> None:
-        with suppress(ClusterHeldError):  # usually the change is still running and holds the lock
+        with suppress(ClusterLockedError):  # usually the change is still running and holds the lock
             active = self._runner.resume(recovery, self._resumers.get(recovery.type, _unknown_kind), mandate)
             active.task.add_done_callback(partial(self._on_done, recovery, mandate.term))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from services.analysis import ReplicationAnalysis
-from services.changes.cluster_states import Hold, State, name_of
+from services.changes.cluster_states import Hold, State, cluster_state_key
 from services.changes.cluster_view import ClusterView
 from services.changes.reasons import NoRecoveryReason
 from services.recovery.preconditions import AWAITS_POLL
@@ -27,8 +27,8 @@ class ScheduledPolls:
 
     def schedule(self, view: ClusterView, finding: ReplicationAnalysis, why: NoRecoveryReason) -> None:
         """Schedule the next poll. Polls run periodically during the hold-down period, and at its end."""
-        held_for = 0.0 if why is AWAITS_POLL else self._preconditions.held_for(view, finding)
-        key, cluster = finding.analyzed_instance_key, name_of(view.cluster)
+        held_for = 0.0 if why is AWAITS_POLL else self._preconditions.hold_down_remaining(view, finding)
+        key, cluster = finding.analyzed_instance_key, cluster_state_key(view.cluster)
         if held_for is None or not self._states.may_enter(cluster, State.HELD_DOWN):
             return
         hold = self._states.enter(cluster, State.HELD_DOWN)

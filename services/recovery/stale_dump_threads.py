@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Sequence
 
 from services.changes.cluster_locks import ClusterLocks
 from services.changes.cluster_view import ClusterView
-from services.changes.errors import ClusterHeldError
+from services.changes.errors import ClusterLockedError
 from services.config import Settings
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
@@ -19,11 +19,11 @@ from services.model.records.recoveries import ReportEvent
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError
 from services.mysql.server_identity import resolved_name
-from services.mysql.session import ActingSession, Mandate, MandateOverError
-from services.planning.semi_sync.commit_holders import still_connected
+from services.mysql.session import FencedSession, Mandate, MandateOverError
+from services.planning.semi_sync.commit_holders import absent_but_connected_replicas
 from services.policies.polling import login
 
-__all__ = ["StaleDumpThreads", "threads_of"]
+__all__ = ["StaleDumpThreads", "find_dump_threads"]
 
 _LOOKUP_SECONDS = 1.0
 
@@ -43,7 +43,7 @@ class StaleDumpThreads:
         master, cluster_id = view.instance(view.cluster.master_key), view.cluster.id
         if master is None or cluster_id in self._tasks:
             return
-        absent = still_connected(master, view.replicas_of(master.key))
+        absent = absent_but_connected_replicas(master, view.replicas_of(master.key))
         if any(self._handled.get(replica.key) != replica.seen_at for replica in absent):
             task = self._tasks[cluster_id] = asyncio.ensure_future(self._kill(view, absent, mandate))
             task.add_done_callback(lambda _: self._tasks.pop(cluster_id))
@@ -55,14 +55,16 @@ class StaleDumpThreads:
         try:
             with self._locks.hold(view.cluster.id, f"the dump thread check for {names}"):
                 self._handled |= {replica.key: replica.seen_at for replica in absent}
-                session = await ActingSession.open(master, login(self._settings()), mandate)
+                session = await FencedSession.open(master, login(self._settings()), mandate)
                 try:
-                    threads = threads_of(await session.read("SHOW PROCESSLIST"), absent, hosts, other_hosts)
+                    threads = find_dump_threads(
+                        await session.read("SHOW PROCESSLIST"), absent, hosts, other_hosts
+                    )
                     for thread in threads:
                         await session.act(f"KILL {thread}", step="absent-replica")
                 finally:
                     await session.close()
-        except ClusterHeldError:
+        except ClusterLockedError:
             return  # the next view of the cluster arrives in a second
         except (MySQLError, MandateOverError) as error:
             outcome = f"its dump thread could not be killed: {error}"
@@ -85,7 +87,7 @@ class StaleDumpThreads:
             await asyncio.wait(tasks, timeout=2.0)
 
 
-def threads_of(
+def find_dump_threads(
     processes: Sequence[Row], absent: Sequence[Instance], hosts: Collection[str], other_hosts: Collection[str]
 ) -> list[int]:
     """Return the absent replicas' dump thread ids, matched by account and address, or else by elimination.

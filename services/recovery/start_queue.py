@@ -22,7 +22,7 @@ from services.planning.failover.rehearsal import rehearse
 from services.planning.plan import FailoverPlan
 from services.policies.recovery import promotion_policy
 
-__all__ = ["StartQueue", "Urgency", "urgency_of"]
+__all__ = ["StartQueue", "Urgency", "failover_urgency"]
 
 _SLOTS = 6
 _SLICE_SECONDS = 0.25
@@ -39,7 +39,7 @@ class Urgency(IntEnum):
     """The master is healthy, and only a repair is needed, such as re-pointing orphaned replicas."""
 
 
-def urgency_of(view: ClusterView, finding: ReplicationAnalysis, settings: EffectiveSettings) -> Urgency:
+def failover_urgency(view: ClusterView, finding: ReplicationAnalysis, settings: EffectiveSettings) -> Urgency:
     """Return the priority of a master failover, based on the last polls."""
     failed = view.instance(finding.analyzed_instance_key)
     if failed is None:

@@ -14,7 +14,7 @@ from services.registrations.servers import (
     DeregisterUnresolve,
     EndDowntime,
     EndMaintenance,
-    EndMaintenanceNumbered,
+    EndMaintenanceById,
     RegisterCandidate,
     RegisterUnresolve,
 )
@@ -25,7 +25,7 @@ from services.registrations.tags_and_pools import (
     SetClusterAlias,
     SubmitPool,
 )
-from services.registrations.topology_snapshots import RegularSnapshots, SnapshotCluster, snapshots_of
+from services.registrations.topology_snapshots import PeriodicSnapshots, SnapshotCluster, snapshot_requests
 
 __all__ = [
     "BeginDowntime",
@@ -33,12 +33,12 @@ __all__ = [
     "DeregisterUnresolve",
     "EndDowntime",
     "EndMaintenance",
-    "EndMaintenanceNumbered",
+    "EndMaintenanceById",
+    "PeriodicSnapshots",
     "PutAttribute",
     "PutTag",
     "RegisterCandidate",
     "RegisterUnresolve",
-    "RegularSnapshots",
     "RemoveTag",
     "Request",
     "RequestContext",
@@ -47,5 +47,5 @@ __all__ = [
     "SubmitPool",
     "SwitchRecoveriesOff",
     "SwitchRecoveriesOn",
-    "snapshots_of",
+    "snapshot_requests",
 ]

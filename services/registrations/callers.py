@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import ClassVar
 
-from services.host.times import shifted
+from services.host.times import add_seconds
 from services.registrations.request import Request, RequestContext
 
 __all__ = ["AuditRequest", "UseToken"]
@@ -35,6 +35,6 @@ class UseToken(Request[bool]):
     token_id: str
 
     async def carry_out(self, context: RequestContext) -> bool:
-        until = shifted(context.now, context.settings.AccessTokenUseExpirySeconds + _CLOCK_SKEW_SECONDS)
+        until = add_seconds(context.now, context.settings.AccessTokenUseExpirySeconds + _CLOCK_SKEW_SECONDS)
         entry = context.entry("access-token", "logged in", by=self.by)
         return context.add_event(entry, if_true=await context.store.tokens.use(self.token_id, until, entry))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-__all__ = ["InvalidDurationError", "seconds_of"]
+__all__ = ["InvalidDurationError", "parse_duration_seconds"]
 
 _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 7 * 86_400}
 _DURATION = re.compile(r"([0-9]{1,9})([smhdw])")
@@ -15,7 +15,7 @@ class InvalidDurationError(ValueError):
     """A string is not a valid duration. The message shows the expected format."""
 
 
-def seconds_of(text: str) -> int:
+def parse_duration_seconds(text: str) -> int:
     """Convert a duration to seconds. Raise InvalidDurationError if it is malformed or exceeds 100 years."""
     match = _DURATION.fullmatch(text.strip())
     if match is None:

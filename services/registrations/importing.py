@@ -8,7 +8,7 @@ from typing import ClassVar
 
 from services.model.request_errors import RefusedError
 from services.registrations.request import AGREED_CHARACTERS_MAX, Request, RequestContext
-from services.store.orchestrator_rows import Tables, converted
+from services.store.orchestrator_rows import Tables, convert_tables
 
 __all__ = ["Import"]
 
@@ -22,7 +22,7 @@ class Import(Request[tuple[dict[str, int], dict[str, int]]]):
     tables: Tables
 
     async def carry_out(self, context: RequestContext) -> tuple[dict[str, int], dict[str, int]]:
-        rows, unreadable = converted(self.tables, context.settings, context.now)
+        rows, unreadable = convert_tables(self.tables, context.settings, context.now)
         text = json.dumps(rows)
         if len(text) > AGREED_CHARACTERS_MAX:
             raise RefusedError("nothing was done: too many rows for one request; send smaller batches")

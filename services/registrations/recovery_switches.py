@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import ClassVar
 
-from services.host.times import shifted
-from services.model.records.registrations import RecoveriesOff
+from services.host.times import add_seconds
+from services.model.records.registrations import RecoveriesDisabled
 from services.registrations.request import Request, RequestContext, checked_name, checked_text
 
 __all__ = ["SwitchRecoveriesOff", "SwitchRecoveriesOn"]
@@ -31,12 +31,12 @@ class SwitchRecoveriesOff(Request[None]):
     seconds: int = 0
 
     async def carry_out(self, context: RequestContext) -> None:
-        off = RecoveriesOff(
+        off = RecoveriesDisabled(
             cluster_id=self.cluster_id,
             owner=checked_name(self.owner, "the owner") if self.owner else "",
             reason=checked_text(self.reason, "the reason") if self.reason else "",
             begins_at=context.now,
-            ends_at=shifted(context.now, self.seconds) if self.seconds else "",
+            ends_at=add_seconds(context.now, self.seconds) if self.seconds else "",
         )
         message = f"automatic recoveries {_scope(self.cluster)} are switched off{off.details}"
         entry = context.entry("disable-recoveries", message, by=self.by)

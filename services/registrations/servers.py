@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from services.host.times import shifted
+from services.host.times import add_seconds
 from services.model.keys import InstanceKey
 from services.model.records.registrations import CandidateRule, Downtime, HostnameUnresolve, Maintenance
 from services.registrations.request import (
@@ -23,7 +23,7 @@ __all__ = [
     "DeregisterUnresolve",
     "EndDowntime",
     "EndMaintenance",
-    "EndMaintenanceNumbered",
+    "EndMaintenanceById",
     "RegisterCandidate",
     "RegisterUnresolve",
 ]
@@ -44,7 +44,7 @@ class RegisterCandidate(Request[None]):
             key=checked_key(self.key),
             promotion_rule=self.rule,
             last_suggested=context.now,
-            expires_at=shifted(context.now, context.settings.CandidateInstanceExpireMinutes * 60.0),
+            expires_at=add_seconds(context.now, context.settings.CandidateInstanceExpireMinutes * 60.0),
         )
         entry = context.entry("register-candidate", self.rule, key=self.key, by=self.by)
         await context.store.registrations.register_candidate(rule, entry)
@@ -66,7 +66,7 @@ class BeginDowntime(Request[None]):
             owner=checked_name(self.owner, "the owner"),
             reason=checked_text(self.reason, "the reason"),
             begins_at=context.now,
-            ends_at=shifted(context.now, self.seconds or DEFAULT_SECONDS),
+            ends_at=add_seconds(context.now, self.seconds or DEFAULT_SECONDS),
         )
         entry = context.entry("begin-downtime", downtime.summary, key=self.key, by=self.by)
         await context.store.registrations.begin_downtime(downtime, entry)
@@ -100,7 +100,7 @@ class BeginMaintenance(Request[int]):
             owner=checked_name(self.owner, "the owner"),
             reason=checked_text(self.reason, "the reason"),
             begins_at=context.now,
-            ends_at=shifted(context.now, DEFAULT_SECONDS),
+            ends_at=add_seconds(context.now, DEFAULT_SECONDS),
         )
         message = f"owner: {self.owner}, reason: {self.reason}"
         entry = context.entry("begin-maintenance", message, key=self.key, by=self.by)
@@ -119,7 +119,7 @@ class EndMaintenance(Request[bool]):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class EndMaintenanceNumbered(Request[bool]):
+class EndMaintenanceById(Request[bool]):
     """Ends the maintenance with the given ID. The result is True if it was active."""
 
     number: int
@@ -152,7 +152,9 @@ class RegisterUnresolve(Request[None]):
             hostname=checked_key(self.key).hostname,
             unresolved_hostname=checked_host(self.hostname, "the virtual name"),
             registered_at=context.now,
-            expires_at=shifted(context.now, 60.0 * max(1, context.settings.ExpiryHostnameResolvesMinutes)),
+            expires_at=add_seconds(
+                context.now, 60.0 * max(1, context.settings.ExpiryHostnameResolvesMinutes)
+            ),
         )
         message = f"{self.hostname} (warning: {self.warning})" if self.warning else self.hostname
         entry = context.entry("register-hostname-unresolve", message, key=self.key, by=self.by)

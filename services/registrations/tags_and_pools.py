@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from services.host.times import shifted
+from services.host.times import add_seconds
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.registrations import HostAttribute, InstanceTag
 from services.model.request_errors import RefusedError
@@ -80,7 +80,7 @@ class SubmitPool(Request[None]):
         keys = sorted({checked_key(key) for key in self.members})
         if sum(len(str(key)) + 30 for key in keys) > AGREED_CHARACTERS_MAX:
             raise RefusedError(f"pool {pool}: {len(keys)} instances are too many for one pool")
-        expiry = shifted(context.now, context.settings.InstancePoolExpiryMinutes * 60.0)
+        expiry = add_seconds(context.now, context.settings.InstancePoolExpiryMinutes * 60.0)
         entry = context.entry("submit-pool-instances", f"pool {pool}: {len(keys)} instances", by=self.by)
         await context.store.pools.submit(pool, keys, at=context.now, expires_at=expiry, audit=entry)
         context.events.append(entry)

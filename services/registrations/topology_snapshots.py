@@ -13,7 +13,7 @@ from services.model.topology.tree import Topology
 from services.policies.analysis import render_policy
 from services.registrations.request import AGREED_CHARACTERS_MAX, Request, RequestContext, checked_key
 
-__all__ = ["RegularSnapshots", "SnapshotCluster", "snapshots_of"]
+__all__ = ["PeriodicSnapshots", "SnapshotCluster", "snapshot_requests"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,7 +35,7 @@ class SnapshotCluster(Request[None]):
         )
 
 
-def snapshots_of(topology: Topology, settings: Settings, *, by: str = "") -> tuple[SnapshotCluster, ...]:
+def snapshot_requests(topology: Topology, settings: Settings, *, by: str = "") -> tuple[SnapshotCluster, ...]:
     policy = render_policy(settings)
     return tuple(
         SnapshotCluster(
@@ -45,7 +45,7 @@ def snapshots_of(topology: Topology, settings: Settings, *, by: str = "") -> tup
     )
 
 
-class RegularSnapshots:
+class PeriodicSnapshots:
     """Takes snapshots every SnapshotTopologiesIntervalHours, counted from the monotonic time ``now``."""
 
     def __init__(self, now: float) -> None:
@@ -63,5 +63,5 @@ class RegularSnapshots:
         if not hours or now - self._last_at < 3600.0 * hours:
             return
         self._last_at = now
-        for snapshot in snapshots_of(topology, settings):
+        for snapshot in snapshot_requests(topology, settings):
             await register(snapshot)

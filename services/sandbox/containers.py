@@ -26,7 +26,7 @@ from services.sandbox.errors import BinaryNotFoundError, ServerFailedError
 from services.sandbox.flavours import MARIADB, MYSQL
 from services.sandbox.processes import Child, Process
 
-__all__ = ["DEFAULT_IMAGE", "ContainerMysqld", "connected_engine", "end_containers", "find_in_image"]
+__all__ = ["DEFAULT_IMAGE", "ContainerMysqld", "connect_docker", "find_in_image", "kill_containers"]
 
 DEFAULT_IMAGE = "mysql:8.4"
 
@@ -79,7 +79,7 @@ class _Container:
     """A ``Child`` that runs in its own container. The constructor raises OSError if it fails to start."""
 
     def __init__(self, image: str, command: list[str], folder: Path, *, attached: bool) -> None:
-        self._engine = engine = connected_engine(_ENGINE_SECONDS)
+        self._engine = engine = connect_docker(_ENGINE_SECONDS)
         self._input: Any = None
         self._id = ""
         import docker
@@ -112,7 +112,7 @@ class _Container:
         return None if self._process.is_alive else 1  # the real exit code is removed with the container
 
     def wait(self, timeout: float | None = None) -> int:
-        if not self._process.wait_gone(_ENGINE_SECONDS if timeout is None else timeout):
+        if not self._process.wait_for_exit(_ENGINE_SECONDS if timeout is None else timeout):
             raise subprocess.TimeoutExpired("container", timeout or _ENGINE_SECONDS)
         self._release()
         return 1
@@ -167,7 +167,7 @@ def find_in_image(image: str) -> Mysqld:
     return ContainerMysqld(Path("mysqld"), match[0].removeprefix("Ver "), image=image)
 
 
-def end_containers(folder: Path) -> None:
+def kill_containers(folder: Path) -> None:
     """Kill the containers of all servers under ``folder``. Raises BinaryNotFoundError."""
     with _engine(_ENGINE_SECONDS) as engine:
         import docker
@@ -208,10 +208,10 @@ def _user() -> str:
 
 
 def _engine(timeout_seconds: float) -> contextlib.closing[Any]:
-    return contextlib.closing(connected_engine(timeout_seconds))
+    return contextlib.closing(connect_docker(timeout_seconds))
 
 
-def connected_engine(timeout_seconds: float) -> Any:
+def connect_docker(timeout_seconds: float) -> Any:
     """Connect to the Docker engine at DOCKER_HOST or the default socket. The caller must close the client.
 
     Raises BinaryNotFoundError.

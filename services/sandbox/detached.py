@@ -18,10 +18,10 @@ from services.model.keys import InstanceKey
 from services.mysql.column_values import flag
 from services.mysql.dialect import dialect_for, modern_columns
 from services.sandbox.accounts import Account
-from services.sandbox.containers import DEFAULT_IMAGE, end_containers
+from services.sandbox.containers import DEFAULT_IMAGE, kill_containers
 from services.sandbox.describe import ServerView
 from services.sandbox.errors import SandboxError, SandboxStateError
-from services.sandbox.kinds import DEFAULT_KIND, program_for
+from services.sandbox.kinds import DEFAULT_KIND, find_server_binary
 from services.sandbox.server import START_SECONDS, disown, launch
 from services.sandbox.state import Sandbox, forget, load, save, state_directory
 from services.sandbox.topology import MySQLTopology, TopologySpec, new_folder
@@ -45,7 +45,7 @@ def bring_up(
             if earlier.processes():
                 raise SandboxStateError("a sandbox is already up; stop it with: orchestray sandbox down")
             forget(earlier, directory)
-        program = program_for(kind, image, version)
+        program = find_server_binary(kind, image, version)
         topology = MySQLTopology(program, new_folder("orchestray-"), spec, die_with_parent=False)
         state = Sandbox(
             topology.folder,
@@ -74,7 +74,7 @@ def restart_dead() -> list[InstanceKey]:
         state = _require_sandbox(directory)
         if state.kind == "docker":
             raise SandboxError("containers cannot be restarted: use a mysql or mariadb sandbox")
-        program = program_for(state.kind, version=state.version)
+        program = find_server_binary(state.kind, version=state.version)
         dead = [server for server in state.servers if state.process(server[0]) is None]
         for name, key in dead:
             child = launch(program, state.folder / name, die_with_parent=False)
@@ -98,12 +98,12 @@ def take_down() -> int:
         for process in running:
             process.signal(signal.SIGKILL)  # the data is deleted anyway, so no clean shutdown is needed
         for process in running:
-            if not process.wait_gone(_KILL_SECONDS):
+            if not process.wait_for_exit(_KILL_SECONDS):
                 raise SandboxError(
                     f"process {process.pid} is alive {_KILL_SECONDS} s after SIGKILL; try again"
                 )
         if state.kind == "docker":
-            end_containers(state.folder)  # an interrupted start may not have recorded every process
+            kill_containers(state.folder)  # an interrupted start may not have recorded every process
         forget(state, directory)
         return len(running)
 

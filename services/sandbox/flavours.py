@@ -41,7 +41,7 @@ class Flavour:
     has_old_words: bool = False
     """Whether statements and variables use the terms master and slave."""
 
-    def worded(self, text: str) -> str:
+    def to_dialect(self, text: str) -> str:
         """Translate a MySQL 8.4 statement or option to this flavour's syntax."""
         return _to_legacy_terms(text) if self.has_old_words else text
 

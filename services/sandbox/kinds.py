@@ -6,13 +6,13 @@ from services.sandbox.binaries import Mysqld, find_mariadbd, find_mysqld
 from services.sandbox.containers import DEFAULT_IMAGE, find_in_image
 from services.sandbox.errors import BinaryNotFoundError
 
-__all__ = ["DEFAULT_KIND", "KINDS", "program_for"]
+__all__ = ["DEFAULT_KIND", "KINDS", "find_server_binary"]
 
 KINDS = ("mysql", "mariadb", "docker")
 DEFAULT_KIND = "mysql"
 
 
-def program_for(kind: str, image: str = DEFAULT_IMAGE, version: str = "") -> Mysqld:
+def find_server_binary(kind: str, image: str = DEFAULT_IMAGE, version: str = "") -> Mysqld:
     """Find the server binary, by ``image`` for docker or else by ``version``. Raises BinaryNotFoundError."""
     if kind == "docker" and version:
         raise BinaryNotFoundError("with docker, use --image to choose the version")

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
-from services.host.dying_child import dying_with_us
+from services.host.dying_child import with_parent_death_signal
 from services.host.signals import signal_if
 
 __all__ = ["Child", "Process", "spawn"]
@@ -66,7 +66,7 @@ class Process:
             return None
 
     @classmethod
-    def with_argument(cls, argument: str) -> Process | None:
+    def find_by_argument(cls, argument: str) -> Process | None:
         """Return the first process whose command line has exactly this argument, or None."""
         for entry in Path("/proc").glob("[0-9]*"):
             try:
@@ -99,7 +99,7 @@ class Process:
         """Send a signal. Return False if the process has exited, even if its pid has been reused."""
         return signal_if(self.pid, number, lambda: self.is_alive)
 
-    def wait_gone(self, timeout_seconds: float) -> bool:
+    def wait_for_exit(self, timeout_seconds: float) -> bool:
         """Wait for the process to exit; return False on timeout. The caller must still reap its own child."""
         return _wait(lambda: not self.is_alive, timeout_seconds)
 
@@ -131,7 +131,7 @@ def spawn(
     """
     if die_with_parent:
         # The kernel sends the signal when the parent *thread* exits, so use a thread that never does.
-        command = dying_with_us(signal.SIGKILL, *map(str, arguments))
+        command = with_parent_death_signal(signal.SIGKILL, *map(str, arguments))
         return _SPAWNER.run(lambda: _popen(command, log, directory, environment))
     return _popen(arguments, log, directory, environment)
 

@@ -10,7 +10,7 @@ from typing import Any
 from services.model.keys import InstanceKey
 from services.sandbox.binaries import Mysqld
 from services.sandbox.describe import ServerView, server_lines, usage_lines
-from services.sandbox.kinds import DEFAULT_KIND, program_for
+from services.sandbox.kinds import DEFAULT_KIND, find_server_binary
 from services.sandbox.server import MySQLServer
 from services.sandbox.state import healing_settings, settings_for, write_client_options
 from services.sandbox.supervisor import Supervisor
@@ -73,7 +73,7 @@ def start_for_serve(
     shutil.rmtree(folder, ignore_errors=True)
     if len(os.fsencode(folder)) > LONGEST_TOPOLOGY_FOLDER:
         folder = new_folder("orchestray-")
-    program = mysqld or program_for(DEFAULT_KIND)
+    program = mysqld or find_server_binary(DEFAULT_KIND)
     topology = MySQLTopology(
         program, folder, spec or TopologySpec(semi_sync="lossless"), die_with_parent=True
     )

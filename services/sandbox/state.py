@@ -69,12 +69,12 @@ class Sandbox:
 
     def processes(self) -> list[Process]:
         """Return all running server processes, including those that an interrupted start did not record.
-        Unrecorded containers are not included; ``end_containers`` finds them by label."""
+        Unrecorded containers are not included; ``kill_containers`` finds them by label."""
         running = []
         for file in sorted(self.folder.glob(f"*/{OPTIONS_FILE}")):
             process = self.process(file.parent.name)
             if process is None and self.kind != "docker":
-                process = Process.with_argument(f"--defaults-file={file}")
+                process = Process.find_by_argument(f"--defaults-file={file}")
             running += [process] if process is not None else []
         return running
 

@@ -7,16 +7,16 @@ from typing import Any
 
 from sqlalchemy import ColumnElement, Connection, Table, delete, insert, select
 
-from services.host.times import shifted
+from services.host.times import add_seconds
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AuditEntry
 from services.store.database import Database
-from services.store.history import HistoryFilter, HistoryRow, history_in
+from services.store.history import HistoryFilter, HistoryRow, read_history
 from services.store.recovery_rows import delete_recoveries
-from services.store.rows import affected, is_server, key_columns, key_of, paged, upsert
+from services.store.rows import execute_counted, is_server, key_columns, key_of, paged, upsert
 from services.store.schema import AUDIT_LOG, FAILURE_DETECTIONS, RECOVERIES
 
-__all__ = ["AuditStore", "note_in", "upserting"]
+__all__ = ["AuditStore", "upsert_with_audit", "write_audit_entries"]
 
 _DAY_SECONDS = 86_400
 _BATCH_SIZE = 500
@@ -27,7 +27,7 @@ class AuditStore:
         self._database = database
 
     async def add(self, entry: AuditEntry) -> None:
-        await self._database.write(lambda connection: note_in(connection, [entry]))
+        await self._database.write(lambda connection: write_audit_entries(connection, [entry]))
 
     async def page(self, *, page: int = 0, instance: InstanceKey | None = None) -> tuple[AuditEntry, ...]:
         """Return one page of PAGE_SIZE audit entries, newest first. Pages are numbered from 0."""
@@ -44,7 +44,7 @@ class AuditStore:
 
     async def history(self, which: HistoryFilter) -> tuple[HistoryRow, ...]:
         """Return the matching audit entries, detections and recoveries as one list, newest first."""
-        return await self._database.read(lambda connection: history_in(connection, which))
+        return await self._database.read(lambda connection: read_history(connection, which))
 
     async def purge(self, now: str, *, days: float) -> int:
         """Delete audit entries, detections and recoveries (with steps and journal) older than ``days``.
@@ -52,7 +52,7 @@ class AuditStore:
         Recoveries that are running or still block their cluster are kept.
         Returns the number of deleted rows, not counting steps and journal entries.
         """
-        before = shifted(now, -days * _DAY_SECONDS)
+        before = add_seconds(now, -days * _DAY_SECONDS)
         expired: tuple[tuple[Table, tuple[ColumnElement[bool], ...]], ...] = (
             (AUDIT_LOG, (AUDIT_LOG.c.at < before,)),
             (
@@ -68,7 +68,7 @@ class AuditStore:
         )
 
         def work(connection: Connection) -> int:
-            removed = sum(affected(connection, delete(table).where(*past)) for table, past in expired)
+            removed = sum(execute_counted(connection, delete(table).where(*past)) for table, past in expired)
             return removed + delete_recoveries(connection, *recoveries)
 
         return await self._database.write(work)
@@ -78,7 +78,7 @@ def _entry(row: Any) -> AuditEntry:
     return AuditEntry(id=row.id, at=row.at, type=row.type, instance=key_of(row), message=row.message)
 
 
-def note_in(connection: Connection, entries: Iterable[AuditEntry | None]) -> None:
+def write_audit_entries(connection: Connection, entries: Iterable[AuditEntry | None]) -> None:
     """Write audit entries in the same transaction as the change they describe. None values are skipped."""
     rows = [
         {**key_columns(entry.instance), "at": entry.at, "type": entry.type, "message": entry.message}
@@ -89,11 +89,13 @@ def note_in(connection: Connection, entries: Iterable[AuditEntry | None]) -> Non
         connection.execute(insert(AUDIT_LOG), rows)
 
 
-def upserting(table: Table, row: Mapping[str, Any], audit: AuditEntry | None) -> Callable[[Connection], None]:
+def upsert_with_audit(
+    table: Table, row: Mapping[str, Any], audit: AuditEntry | None
+) -> Callable[[Connection], None]:
     """Return a transaction function that upserts a row and writes its audit entry."""
 
     def work(connection: Connection) -> None:
         upsert(connection, table, [row])
-        note_in(connection, [audit])
+        write_audit_entries(connection, [audit])
 
     return work

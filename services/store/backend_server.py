@@ -12,7 +12,7 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.store.errors import StoreUnavailableError
 
-__all__ = ["BackendServer", "checked_server"]
+__all__ = ["BackendServer", "identify_server"]
 
 _VARIABLES = (
     "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('server_uuid', 'server_id', 'hostname', 'port', "
@@ -46,7 +46,7 @@ class BackendServer:
         )
 
 
-def checked_server(cursor: Any, name: str) -> BackendServer:
+def identify_server(cursor: Any, name: str) -> BackendServer:
     """Identify the connected server. Raises StoreUnavailableError if it is a member outside its group.
 
     Such a member would act as a separate store. Only new connections need this check, because a running

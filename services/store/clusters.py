@@ -10,15 +10,15 @@ from sqlalchemy import Connection, Delete, and_, delete, select, update
 
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import AuditEntry, DeposedMaster
-from services.store.audit import note_in
+from services.store.audit import write_audit_entries
 from services.store.database import Database
 from services.store.durability_records import row_name
 from services.store.errors import MasterChangedError
 from services.store.memberships import delete_membership
-from services.store.rows import affected, is_server, key_columns, key_of, refuse_stale_term, upsert
+from services.store.rows import execute_counted, is_server, key_columns, key_of, refuse_stale_term, upsert
 from services.store.schema import CLUSTERS, DEPOSED_MASTERS, SETTINGS
 
-__all__ = ["ClusterRecord", "ClusterStore", "promote_in"]
+__all__ = ["ClusterRecord", "ClusterStore", "record_promotion"]
 
 _CLUSTERS = select(CLUSTERS).order_by(CLUSTERS.c.id)
 _DEPOSED = select(DEPOSED_MASTERS).order_by(
@@ -69,8 +69,8 @@ class ClusterStore:
         statement = update(CLUSTERS).where(CLUSTERS.c.id == cluster_id).values(alias=alias)
 
         def work(connection: Connection) -> bool:
-            is_known = affected(connection, statement) > 0
-            note_in(connection, [audit] if is_known else [])
+            is_known = execute_counted(connection, statement) > 0
+            write_audit_entries(connection, [audit] if is_known else [])
             return is_known
 
         return await self._database.write(work)
@@ -103,7 +103,7 @@ class ClusterStore:
         """
         return await self._database.write(
             partial(
-                promote_in,
+                record_promotion,
                 cluster_id=cluster_id,
                 expected=expected,
                 master=master,
@@ -156,16 +156,16 @@ class ClusterStore:
             .where(table.c.cluster_id == cluster_id, is_server(table, key), table.c.seen_again_at == "")
             .values(seen_again_at=at)
         )
-        return await self._database.write(lambda connection: affected(connection, statement) > 0)
+        return await self._database.write(lambda connection: execute_counted(connection, statement) > 0)
 
     async def rejoined(self, cluster_id: str, key: InstanceKey) -> bool:
         """Record that a deposed master has rejoined as a replica. Returns False if it was not deposed."""
         return await self._database.write(
-            lambda connection: affected(connection, _delete_deposed(cluster_id, key)) > 0
+            lambda connection: execute_counted(connection, _delete_deposed(cluster_id, key)) > 0
         )
 
 
-def promote_in(
+def record_promotion(
     connection: Connection,
     *,
     cluster_id: str,

@@ -10,7 +10,7 @@ from sqlalchemy.schema import CreateIndex, CreateTable
 from sqlalchemy.sql import Executable
 from sqlalchemy.sql.expression import text
 
-from services.store.mysql_errors import DONE_ALREADY, number_of
+from services.store.mysql_errors import DONE_ALREADY, error_number
 from services.store.schema import METADATA, SCHEMA_VERSION, VERSION_TABLE
 
 __all__ = ["create_schema"]
@@ -34,7 +34,7 @@ def create_schema(connection: Connection, progressed: Callable[[], None] = lambd
         try:
             connection.execute(statement)
         except DBAPIError as error:
-            if number_of(error.orig) not in DONE_ALREADY:
+            if error_number(error.orig) not in DONE_ALREADY:
                 raise
         else:
             progressed()

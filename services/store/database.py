@@ -23,7 +23,7 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.store.errors import StorePathError, StoreUnavailableError
 
-__all__ = ["CALL_LIMIT_SECONDS", "Database", "Limit", "PooledDatabase", "TooLateError"]
+__all__ = ["CALL_LIMIT_SECONDS", "Database", "DeadlineExceededError", "Limit", "PooledDatabase"]
 
 T = TypeVar("T")
 
@@ -158,7 +158,7 @@ class PooledDatabase(Database, Generic[L]):
             await asyncio.wait(self._running, timeout=CALL_LIMIT_SECONDS)
 
 
-class TooLateError(Exception):
+class DeadlineExceededError(Exception):
     """The transaction exceeded its time limit and is rolled back."""
 
 
@@ -174,4 +174,4 @@ class Limit:
 
     def check(self) -> None:
         if self.left_seconds < 0:
-            raise TooLateError
+            raise DeadlineExceededError

@@ -12,7 +12,7 @@ from typing import Any
 
 from sqlalchemy import ColumnElement, Connection, select, update
 
-from services.host.times import shifted
+from services.host.times import add_seconds
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import FailureDetection
 from services.store.database import Database
@@ -20,7 +20,7 @@ from services.store.recovery_rows import entry_columns, entry_of, find, insert_i
 from services.store.rows import has_id, is_server, paged
 from services.store.schema import FAILURE_DETECTIONS, RECOVERIES
 
-__all__ = ["ActiveDetection", "DetectionStore", "add_detection_in"]
+__all__ = ["ActiveDetection", "DetectionStore", "add_detection"]
 
 _LINK_WINDOW_SECONDS = 5.0
 """A detection is linked to a recovery of the same server that started at most this long before it."""
@@ -42,7 +42,7 @@ class DetectionStore:
         """Add a detection that stays active for ``active_seconds``, unless a matching one is still active."""
 
         def work(connection: Connection) -> ActiveDetection:
-            return add_detection_in(connection, detection, active_seconds)
+            return add_detection(connection, detection, active_seconds)
 
         return await self._database.write(work)
 
@@ -61,7 +61,7 @@ class DetectionStore:
         )
 
 
-def add_detection_in(
+def add_detection(
     connection: Connection, detection: FailureDetection, active_seconds: float
 ) -> ActiveDetection:
     table, now = FAILURE_DETECTIONS, detection.recovery_start_timestamp
@@ -71,7 +71,7 @@ def add_detection_in(
     columns = {
         **entry_columns(entry),
         "active_slot": slot,
-        "active_until": shifted(now, active_seconds),
+        "active_until": add_seconds(now, active_seconds),
         "is_actionable": detection.is_actionable,
         "node_hostname": detection.processing_node_hostname,
         "node_token": detection.processing_node_token,
@@ -89,7 +89,7 @@ def add_detection_in(
 
 def _link_recovery(connection: Connection, detection_id: int, failed: InstanceKey, detected_at: str) -> bool:
     """Link a detection to a recovery that started before it. Return whether such a recovery exists."""
-    since = shifted(detected_at, -_LINK_WINDOW_SECONDS)
+    since = add_seconds(detected_at, -_LINK_WINDOW_SECONDS)
     unlinked = (RECOVERIES.c.started_at >= since, RECOVERIES.c.last_detection_id == 0)
     recovery = find(connection, detected_at, is_server(RECOVERIES, failed), *unlinked)
     if recovery is None:

@@ -11,8 +11,8 @@ from sqlalchemy import Connection, Table, bindparam, delete, exists, or_, select
 
 from services.model.keys import NO_KEY
 from services.model.records.recoveries import AuditEntry
-from services.store.audit import note_in
-from services.store.recovery_switches import expire_switches_in, is_switch_over
+from services.store.audit import write_audit_entries
+from services.store.recovery_switches import any_switch_expired, expire_switches
 from services.store.rows import key_of
 from services.store.schema import (
     DOWNTIMES,
@@ -22,7 +22,7 @@ from services.store.schema import (
     PROMOTION_RULES,
 )
 
-__all__ = ["expire_in", "is_any_over"]
+__all__ = ["delete_expired", "is_any_over"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,10 +63,12 @@ _EXPIRED = select(1).where(
 
 
 def is_any_over(connection: Connection, now: str) -> bool:
-    return connection.execute(_EXPIRED, {"now": now}).scalar() is not None or is_switch_over(connection, now)
+    return connection.execute(_EXPIRED, {"now": now}).scalar() is not None or any_switch_expired(
+        connection, now
+    )
 
 
-def expire_in(connection: Connection, now: str) -> int:
+def delete_expired(connection: Connection, now: str) -> int:
     """Delete the registrations that have expired by ``now``. Returns the number of audit entries written."""
     entries: Counter[AuditEntry] = Counter()
     for rule in _EXPIRY_RULES:
@@ -75,8 +77,8 @@ def expire_in(connection: Connection, now: str) -> int:
             key = key_of(row) if rule.of_server else NO_KEY
             entries[AuditEntry(at=now, type=rule.audit_type, instance=key, message=rule.message(row))] += 1
         connection.execute(delete(rule.table).where(is_expired))
-    for off in expire_switches_in(connection, now):
+    for off in expire_switches(connection, now):
         message = f"automatic recoveries are switched on again; they were off{off.details}"
         entries[AuditEntry(at=now, type="enable-recoveries", message=message)] += 1
-    note_in(connection, list(entries))
+    write_audit_entries(connection, list(entries))
     return len(entries)

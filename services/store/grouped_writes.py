@@ -15,7 +15,7 @@ from typing import Any, TypeVar, cast
 
 from sqlalchemy import Connection
 
-from services.store.database import Limit, TooLateError
+from services.store.database import DeadlineExceededError, Limit
 from services.store.errors import StoreRefusedError
 
 __all__ = ["GroupedWrites"]
@@ -80,7 +80,7 @@ class GroupedWrites:
         finally:
             for write in group:
                 if not write.is_done:  # this task was cancelled
-                    write.finish(error=TooLateError())
+                    write.finish(error=DeadlineExceededError())
 
     async def _write_single(self, write: _Write) -> None:
         try:

@@ -14,7 +14,7 @@ from services.store.recovery_rows import entry_of, recovery_of
 from services.store.rows import key_of
 from services.store.schema import AUDIT_LOG, FAILURE_DETECTIONS, RECOVERIES
 
-__all__ = ["HISTORY_PAGE", "HistoryFilter", "HistoryRow", "history_in"]
+__all__ = ["HISTORY_PAGE", "HistoryFilter", "HistoryRow", "read_history"]
 
 HISTORY_PAGE = 50
 _MAX_SEARCH_LENGTH = 200
@@ -44,7 +44,7 @@ class HistoryFilter:
     """The number of rows with the timestamp ``until`` that the caller has already received."""
 
 
-def history_in(connection: Connection, which: HistoryFilter) -> tuple[HistoryRow, ...]:
+def read_history(connection: Connection, which: HistoryFilter) -> tuple[HistoryRow, ...]:
     """Return up to HISTORY_PAGE matching rows, newest first."""
     merged: list[tuple[str, int, int, HistoryRow]] = []
     if which.audit:

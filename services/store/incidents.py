@@ -8,7 +8,7 @@ from typing import Any
 
 from sqlalchemy import Connection, Select, bindparam, or_, select
 
-from services.host.times import shifted
+from services.host.times import add_seconds
 from services.model.records.recoveries import OPERATION, AnalysisEntry, AuditEntry, Recovery
 from services.planning.operations.kinds import TAKEOVERS
 from services.planning.semi_sync.policy_changes import Transition
@@ -128,7 +128,7 @@ async def unrecovered_failures(database: Database, since: str, now: str) -> tupl
                 change if (change := changes.get(key)) and change.at > row.detected_at else None,
             )
             for key, row in latest.items()
-            if recovered.get(key, "") < shifted(row.detected_at, -_DETECTION_DELAY_SECONDS)
+            if recovered.get(key, "") < add_seconds(row.detected_at, -_DETECTION_DELAY_SECONDS)
         )
 
     return await database.read(work)

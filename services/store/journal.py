@@ -17,10 +17,10 @@ from services.model.records.recoveries import JournalEntry, JournalPhase, Recove
 from services.store.database import Database
 from services.store.errors import UnknownRecoveryError
 from services.store.recovery_rows import recovery_of
-from services.store.rows import NEWEST_TERM, key_columns, key_of, refuse_older
+from services.store.rows import NEWEST_TERM, check_term, key_columns, key_of
 from services.store.schema import RECOVERIES, RECOVERY_JOURNAL, RECOVERY_STEPS
 
-__all__ = ["JournalStore", "OpenRecovery", "append_in", "journal_entry_of", "open_recoveries_in"]
+__all__ = ["JournalStore", "OpenRecovery", "append_rows", "journal_entry_of", "read_open_recoveries"]
 
 _TERM_IF_EXISTS = (
     select(NEWEST_TERM.scalar_subquery()).select_from(RECOVERIES).where(RECOVERIES.c.uid == bindparam("uid"))
@@ -55,7 +55,7 @@ class JournalStore:
         """Append several steps, each given as a time and a message, in one transaction."""
         rows = [{"recovery_uid": uid, "at": at, "message": message} for at, message in lines]
         if rows:
-            await self._database.write(lambda connection: append_in(connection, RECOVERY_STEPS, rows))
+            await self._database.write(lambda connection: append_rows(connection, RECOVERY_STEPS, rows))
 
     async def steps(self, uid: str) -> tuple[RecoveryStep, ...]:
         """Return the steps of a recovery, oldest first."""
@@ -85,7 +85,7 @@ class JournalStore:
         ]
 
         if rows:
-            await self._database.write(lambda connection: append_in(connection, RECOVERY_JOURNAL, rows))
+            await self._database.write(lambda connection: append_rows(connection, RECOVERY_JOURNAL, rows))
 
     async def entries(self, uid: str) -> tuple[JournalEntry, ...]:
         """Return the journal of a recovery, oldest entry first."""
@@ -97,7 +97,7 @@ class JournalStore:
 
     async def open_recoveries(self) -> tuple[OpenRecovery, ...]:
         """Return all unfinished recoveries with their journals, oldest first, from one snapshot."""
-        return await self._database.read(open_recoveries_in)
+        return await self._database.read(read_open_recoveries)
 
     async def unfinished(self, kind: str) -> tuple[OpenRecovery, ...]:
         """Return the finished recoveries whose journal has an intent of the given kind but no outcome.
@@ -122,7 +122,7 @@ class JournalStore:
         return await self._database.read(work)
 
 
-def open_recoveries_in(connection: Connection) -> tuple[OpenRecovery, ...]:
+def read_open_recoveries(connection: Connection) -> tuple[OpenRecovery, ...]:
     entries: defaultdict[str, list[JournalEntry]] = defaultdict(list)
     recoveries = connection.execute(_OPEN).all()
     for row in connection.execute(_JOURNAL_OF_OPEN) if recoveries else ():
@@ -132,13 +132,13 @@ def open_recoveries_in(connection: Connection) -> tuple[OpenRecovery, ...]:
     )
 
 
-def append_in(connection: Connection, table: Table, rows: Sequence[Mapping[str, Any]]) -> None:
+def append_rows(connection: Connection, table: Table, rows: Sequence[Mapping[str, Any]]) -> None:
     """Append step or journal rows. Raises UnknownRecoveryError, or StaleTermError for an outdated term."""
     for uid in sorted({row["recovery_uid"] for row in rows}):
         if (term_row := connection.execute(_TERM_IF_EXISTS, {"uid": uid}).first()) is None:
             raise UnknownRecoveryError(uid)
         for term in {row["term"] for row in rows if "term" in row}:
-            refuse_older(term, term_row[0])
+            check_term(term, term_row[0])
     connection.execute(_INSERTS[table], rows)
 
 

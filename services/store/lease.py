@@ -12,7 +12,7 @@ from sqlalchemy import Connection, and_, bindparam, or_, select, update
 from sqlalchemy.dialects.mysql import insert as mysql_insert
 from sqlalchemy.dialects.sqlite import insert as sqlite_insert
 
-from services.store.rows import affected
+from services.store.rows import execute_counted
 from services.store.schema import LEASE
 
 __all__ = ["NAME", "Lease", "read", "renew", "replace"]
@@ -54,7 +54,7 @@ def read(connection: Connection) -> Lease | None:
 def renew(connection: Connection, lease: Lease) -> bool:
     """Write the lease unless the stored lease is higher. Returns whether it was written."""
     bound = {"new_term": lease.term, "new_holder": lease.node_id, "new_counter": lease.counter}
-    return affected(connection, _ADVANCE, {**asdict(lease), **bound}) == 1
+    return execute_counted(connection, _ADVANCE, {**asdict(lease), **bound}) == 1
 
 
 def replace(connection: Connection, expected: Lease | None, lease: Lease) -> bool:

@@ -32,9 +32,9 @@ __all__ = [
     "MIGRATIONS",
     "OPEN_LIMIT_SECONDS",
     "prepare",
+    "read_schema_version",
     "run_migrations",
     "verify",
-    "version_in",
 ]
 
 MIGRATIONS = Path(__file__).parent / "migrations"
@@ -132,10 +132,12 @@ def _check_version(connection: Connection, path: Path) -> None:
 
 
 def _read_version(connection: Connection, path: Path) -> str:
-    return version_in(connection, str(path), what="file", remedy="configure another file for the store")
+    return read_schema_version(
+        connection, str(path), what="file", remedy="configure another file for the store"
+    )
 
 
-def version_in(
+def read_schema_version(
     connection: Connection, name: str, *, what: str, remedy: str, ours: frozenset[str] = frozenset()
 ) -> str:
     """Return the store's schema version, or "" if it has no schema yet. Tables in ``ours`` are ignored.

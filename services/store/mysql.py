@@ -29,7 +29,7 @@ from sqlalchemy import Connection
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.store.backend import MySQLBackend
-from services.store.database import CALL_LIMIT_SECONDS, Limit, PooledDatabase, TooLateError
+from services.store.database import CALL_LIMIT_SECONDS, DeadlineExceededError, Limit, PooledDatabase
 from services.store.errors import (
     StoreBusyError,
     StoreError,
@@ -40,7 +40,7 @@ from services.store.errors import (
 from services.store.grouped_writes import GroupedWrites
 from services.store.mysql_pool import Call, Pool, Route, touch
 from services.store.mysql_session import READER_IDLE_SECONDS, WRITER_IDLE_SECONDS
-from services.store.ndb import warning_in
+from services.store.ndb import check_table_engines
 
 __all__ = ["GUARD_TABLE", "MySQLDatabase"]
 
@@ -113,7 +113,7 @@ class MySQLDatabase(PooledDatabase[Pool]):
         return await self.read(lambda connection: int(connection.exec_driver_sql(_COUNT_WRITES).scalar_one()))
 
     async def warning(self) -> str:
-        return await self.read(warning_in)
+        return await self.read(check_table_engines)
 
     async def close(self) -> None:
         await self._wait_for_transactions()
@@ -129,7 +129,7 @@ class MySQLDatabase(PooledDatabase[Pool]):
             return await asyncio.shield(
                 self._start_task(self._groups.run(work, Limit(time.monotonic() + limit_seconds)))
             )
-        except TooLateError:
+        except DeadlineExceededError:
             raise StoreBusyError(
                 f"the store {self.path} has too many queued writes: nothing was written"
             ) from None
@@ -171,7 +171,7 @@ class MySQLDatabase(PooledDatabase[Pool]):
         except StoreRefusedError:
             pool.last_error = ""
             raise
-        except (TooLateError, StoreError, asyncio.InvalidStateError) as error:
+        except (DeadlineExceededError, StoreError, asyncio.InvalidStateError) as error:
             if isinstance(error, StoreError) and not call.given_up:
                 pool.last_error = str(error)
                 raise

@@ -27,8 +27,8 @@ __all__ = [
     "NOT_READY",
     "NO_SUCH_DATABASE",
     "READ_ONLY",
+    "error_number",
     "from_mysql",
-    "number_of",
 ]
 
 _DEADLOCK = 1213
@@ -131,7 +131,7 @@ _TEXTS: dict[int, tuple[type[StoreError], str]] = {
 _DEFAULT_ERROR = (StoreUnavailableError, "the store {path} failed: {error}")
 
 
-def number_of(error: BaseException | None) -> int:
+def error_number(error: BaseException | None) -> int:
     """Return the MySQL error number of a driver exception, or 0 if it is not a server error.
 
     If InnoDB rolls back a transaction in favour of another member's, a COMMIT that is already on its way
@@ -159,7 +159,7 @@ def from_mysql(error: BaseException | None, path: str, *, committing: bool = Fal
 
     ``committing`` means that COMMIT was sent, so the outcome is unknown if the connection was lost.
     """
-    number = number_of(error)
+    number = error_number(error)
     if committing and number in LOST | _COMMIT_UNKNOWN:
         return StoreTimeoutError(
             f"the connection to the store {path} was lost during a commit ({_format_error(error)}): the "

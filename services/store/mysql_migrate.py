@@ -30,17 +30,17 @@ from services.store.errors import (
     StoreUnavailableError,
     StoreUnusableError,
 )
-from services.store.migrate import OPEN_LIMIT_SECONDS, run_migrations, version_in
+from services.store.migrate import OPEN_LIMIT_SECONDS, read_schema_version, run_migrations
 from services.store.mysql import GUARD_TABLE
 from services.store.mysql_errors import (
     CONCURRENT_DDL,
     LOST,
     NO_SUCH_DATABASE,
     NOT_READY,
+    error_number,
     from_mysql,
-    number_of,
 )
-from services.store.mysql_pool import tls_text
+from services.store.mysql_pool import tls_error_message
 from services.store.mysql_session import Session
 from services.store.schema import SCHEMA_VERSION
 
@@ -100,12 +100,12 @@ def _run_with_retries(
                 return
         except (SQLAlchemyError, pymysql.err.MySQLError) as error:
             raised = error.orig if isinstance(error, DBAPIError) else error
-            number = number_of(raised)
+            number = error_number(raised)
             failure: StoreError = from_mysql(raised, backend.name)
         except StoreConflictError as error:
             failure, number = error, 0
         except OSError as error:
-            raise StoreAccessError(tls_text(backend, error)) from error
+            raise StoreAccessError(tls_error_message(backend, error)) from error
         if may_create and number in NO_SUCH_DATABASE:
             _create_database(backend, failure)
             may_create = False
@@ -173,7 +173,7 @@ def _check_version(connection: Connection, backend: MySQLBackend, _timer: _Stall
 def _read_version(connection: Connection, name: str) -> str:
     """Return the schema version, or "" if there is none. Raises StoreSchemaError for a foreign schema."""
     remedy = "set MySQLOrchestratorDatabase to another database"
-    version = version_in(connection, name, what="database", remedy=remedy, ours=_OWN_TABLES)
+    version = read_schema_version(connection, name, what="database", remedy=remedy, ours=_OWN_TABLES)
     connection.rollback()  # so that the next read sees fresh data
     return version
 

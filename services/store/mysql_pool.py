@@ -22,12 +22,12 @@ from services.store.backend import MySQLBackend
 from services.store.backend_server import BackendServer
 from services.store.database import Limit
 from services.store.errors import StoreAccessError, StoreUnavailableError
-from services.store.mysql_errors import LOST, from_mysql, number_of
-from services.store.mysql_retries import Failed
+from services.store.mysql_errors import LOST, error_number, from_mysql
+from services.store.mysql_retries import FailedAttempt
 from services.store.mysql_session import LOCK_WAIT_SECONDS, Session
 from services.store.rows import IS_COUNTED
 
-__all__ = ["Call", "Pool", "Route", "tls_text", "touch"]
+__all__ = ["Call", "Pool", "Route", "tls_error_message", "touch"]
 
 T = TypeVar("T")
 
@@ -129,7 +129,7 @@ class Pool:
             try:
                 return pooled.transact(self._begin, work, call.limit)
             except DBAPIError as error:
-                failed = Failed(number_of(error.orig), is_new=is_new, committing=pooled.committing)
+                failed = FailedAttempt(error_number(error.orig), is_new=is_new, committing=pooled.committing)
                 if failed.ends_session(self._backend) or error.connection_invalidated:
                     self._drop(pooled)
                 pause_seconds = failed.pause_seconds(self._backend, attempt, call.limit.left_seconds)
@@ -168,7 +168,7 @@ class Pool:
         except pymysql.err.MySQLError as error:
             raise from_mysql(error, self._backend.name) from error
         except OSError as error:
-            raise StoreAccessError(tls_text(self._backend, error)) from error
+            raise StoreAccessError(tls_error_message(self._backend, error)) from error
         self._local.pooled = pooled
         self._sessions.add(pooled)
         return pooled, True
@@ -209,7 +209,7 @@ class _PooledSession:
         try:
             self._connection.exec_driver_sql("COMMIT")
         except DBAPIError as error:
-            is_before_commit = self.session.driver.unfinished > 1 and number_of(error.orig) not in LOST
+            is_before_commit = self.session.driver.unfinished > 1 and error_number(error.orig) not in LOST
             self.committing, self.session.driver.unfinished = not is_before_commit, 0
             raise
 
@@ -220,7 +220,7 @@ class _PooledSession:
         self.session.driver.close()
 
 
-def tls_text(backend: MySQLBackend, error: OSError) -> str:
+def tls_error_message(backend: MySQLBackend, error: OSError) -> str:
     return (
         f"the TLS files for the store {backend.name} cannot be used ({error.strerror or error}): check "
         "MySQLOrchestratorSSLCAFile, MySQLOrchestratorSSLCertFile and MySQLOrchestratorSSLPrivateKeyFile"

@@ -13,7 +13,7 @@ from services.store.backend import MySQLBackend
 from services.store.mysql_errors import CONFLICTS, LOCK_WAIT, LOST, NOT_READY, READ_ONLY
 from services.store.mysql_session import LOCK_WAIT_SECONDS
 
-__all__ = ["ATTEMPTS", "CONFLICT_ATTEMPTS", "Failed"]
+__all__ = ["ATTEMPTS", "CONFLICT_ATTEMPTS", "FailedAttempt"]
 
 ATTEMPTS = 3
 CONFLICT_ATTEMPTS = 10
@@ -26,7 +26,7 @@ _ROLLED_BACK = CONFLICTS | READ_ONLY
 
 
 @dataclass(frozen=True, slots=True)
-class Failed:
+class FailedAttempt:
     """A failed attempt and its error number. ``is_new`` means that its session was newly opened."""
 
     number: int

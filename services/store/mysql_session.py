@@ -21,7 +21,7 @@ from pymysql.constants import CLIENT
 
 from services.mysql.connection import tls_context
 from services.store.backend import MySQLBackend
-from services.store.backend_server import BackendServer, checked_server
+from services.store.backend_server import BackendServer, identify_server
 from services.store.errors import StoreError
 from services.store.mysql_pipeline import Driver
 
@@ -44,7 +44,7 @@ _IDS_IN_ORDER = "SET SESSION ndb_autoincrement_prefetch_sz = 1"
 
 
 class Session:
-    """A backend session. Raises MySQLError, OSError for unusable TLS files, or errors of `checked_server`.
+    """A backend session. Raises MySQLError, OSError for unusable TLS files, or errors of `identify_server`.
 
     ``round_trip_seconds`` is measured with statements, so that it includes the latency behind a proxy.
     """
@@ -95,7 +95,7 @@ class Session:
                         )
                     )
                     self.round_trip_seconds = min(self.round_trip_seconds, time.monotonic() - began)
-                self.server = checked_server(cursor, backend.name)
+                self.server = identify_server(cursor, backend.name)
         except BaseException:
             self.driver._force_close()
             raise

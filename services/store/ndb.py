@@ -8,14 +8,14 @@ from sqlalchemy import Connection
 
 from services.store.schema import METADATA
 
-__all__ = ["local_tables_warning", "warning_in"]
+__all__ = ["check_table_engines", "local_tables_warning"]
 
 _NDB = "ndbcluster"
 _ENGINES = "SELECT LOWER(ENGINE) FROM information_schema.ENGINES WHERE SUPPORT IN ('YES', 'DEFAULT')"
 _TABLES = "SELECT TABLE_NAME, LOWER(ENGINE) FROM information_schema.TABLES WHERE TABLE_SCHEMA = DATABASE()"
 
 
-def warning_in(connection: Connection) -> str:
+def check_table_engines(connection: Connection) -> str:
     engines = connection.exec_driver_sql(_ENGINES).scalars().all()
     return local_tables_warning(engines, {row[0]: row[1] for row in connection.exec_driver_sql(_TABLES)})
 

@@ -17,14 +17,14 @@ from sqlalchemy import ColumnElement, Connection, insert, select, update
 from services.config import Settings
 from services.host.times import utc_now
 from services.model.records.recoveries import AuditEntry
-from services.store.audit import note_in
+from services.store.audit import write_audit_entries
 from services.store.database import Database
-from services.store.orchestrator_rows import KINDS, Ours, converted
+from services.store.orchestrator_rows import KINDS, Ours, convert_tables
 from services.store.orchestrator_tables import LIMIT_SECONDS, read_tables
-from services.store.rows import affected
+from services.store.rows import execute_counted
 from services.store.schema import AUDIT_LOG, CLUSTERS, KNOWN_INSTANCES, RAFT_STATE, RECOVERIES
 
-__all__ = ["ImportStore", "report_of"]
+__all__ = ["ImportStore", "import_report"]
 
 _FIRST_START = "take-over"
 """The type of the audit entry that records the import at first start."""
@@ -38,12 +38,14 @@ class ImportStore:
         self._database = database
 
     async def add(self, rows: str, audit: AuditEntry) -> dict[str, int]:
-        """Import the rows from `converted`, given as JSON. Returns the number of new rows per table."""
+        """Import the rows from `convert_tables`, given as JSON. Returns the number of new rows per table."""
 
         def work(connection: Connection) -> dict[str, int]:
             added = _import_rows(connection, json.loads(rows))
             if any(added.values()):
-                note_in(connection, [replace(audit, message="; ".join(report_of(added)) + audit.message)])
+                write_audit_entries(
+                    connection, [replace(audit, message="; ".join(import_report(added)) + audit.message)]
+                )
             return added
 
         return await self._database.write(work)
@@ -57,19 +59,19 @@ class ImportStore:
         if source is None:
             return ()
         now = utc_now()
-        rows, unreadable = converted(source.tables, settings, now)
+        rows, unreadable = convert_tables(source.tables, settings, now)
 
         def work(connection: Connection) -> tuple[str, ...]:
             if _is_in_use(connection):  # another node imported first
                 return ()
-            lines = report_of(_import_rows(connection, rows), unreadable.items(), source.left)
-            note_in(connection, [AuditEntry(at=now, type=_FIRST_START, message="; ".join(lines))])
+            lines = import_report(_import_rows(connection, rows), unreadable.items(), source.left)
+            write_audit_entries(connection, [AuditEntry(at=now, type=_FIRST_START, message="; ".join(lines))])
             return lines
 
         return await self._database.write(work, limit_seconds=LIMIT_SECONDS)
 
 
-def report_of(
+def import_report(
     added: Mapping[str, int], unreadable: Iterable[tuple[str, int]] = (), left: Iterable[str] = ()
 ) -> tuple[str, ...]:
     """Return report lines that list the imported and the skipped data."""
@@ -104,7 +106,7 @@ def _insert_missing(connection: Connection, name: str, rows: list[Ours]) -> int:
     if table is CLUSTERS:
         for key in existing & given.keys():
             unnamed = update(CLUSTERS).where(_has_master(*key), CLUSTERS.c.alias == "")
-            named += affected(connection, unnamed.values(alias=given[key]["alias"]))
+            named += execute_counted(connection, unnamed.values(alias=given[key]["alias"]))
     if table is RECOVERIES:
         for row in new:
             of_successor = select(CLUSTERS.c.id).where(

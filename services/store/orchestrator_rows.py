@@ -13,18 +13,18 @@ from typing import Any
 from sqlalchemy import Table
 
 from services.config import Settings
-from services.host.times import shifted
+from services.host.times import add_seconds
 from services.model.classification import RULES_BY_QUERY
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import MASTER_RECOVERY, NOT_MASTER_RECOVERY, AnalysisEntry, Recovery
-from services.model.records.registrations import RecoveriesOff
+from services.model.records.registrations import RecoveriesDisabled
 from services.store import schema
 from services.store.recovery_rows import recovery_columns
 from services.store.recovery_switches import switch_row
 from services.store.rows import key_columns
 from services.store.schema import LONGEST_NAME, LONGEST_TEXT, LONGEST_WORD
 
-__all__ = ["KINDS", "Ours", "Tables", "converted"]
+__all__ = ["KINDS", "Ours", "Tables", "convert_tables"]
 
 OrchestratorRow = Mapping[str, str]
 Ours = dict[str, Any]
@@ -46,7 +46,9 @@ class _Mapping:
     """Converts a row, given the settings and the current time. Returns None if the row is not in effect."""
 
 
-def converted(tables: Tables, settings: Settings, now: str) -> tuple[dict[str, list[Ours]], Counter[str]]:
+def convert_tables(
+    tables: Tables, settings: Settings, now: str
+) -> tuple[dict[str, list[Ours]], Counter[str]]:
     """Convert orchestrator's rows. Returns store rows and counts of unreadable rows, by source table."""
     store_rows: dict[str, list[Ours]] = {}
     unreadable = Counter[str]()
@@ -63,7 +65,7 @@ def converted(tables: Tables, settings: Settings, now: str) -> tuple[dict[str, l
 
 
 def _convert_recovery_switch(row: OrchestratorRow, _settings: Settings, _now: str) -> Ours | None:
-    return switch_row(RecoveriesOff()) if row["disable_recovery"] == "1" else None
+    return switch_row(RecoveriesDisabled()) if row["disable_recovery"] == "1" else None
 
 
 def _convert_alias(row: OrchestratorRow, _settings: Settings, _now: str) -> Ours:
@@ -87,7 +89,7 @@ def _convert_rule(row: OrchestratorRow, settings: Settings, now: str) -> Ours:
     rule = row.get("promotion_rule", "neutral")
     if rule not in _RULES:
         raise ValueError(rule)
-    until = shifted(now, 60.0 * settings.CandidateInstanceExpireMinutes)
+    until = add_seconds(now, 60.0 * settings.CandidateInstanceExpireMinutes)
     return {**key_columns(_key(row)), "promotion_rule": rule, "last_suggested": now, "expires_at": until}
 
 
@@ -113,7 +115,10 @@ def _convert_tag(row: OrchestratorRow, _settings: Settings, _now: str) -> Ours:
 
 
 def _convert_pool_member(row: OrchestratorRow, settings: Settings, now: str) -> Ours:
-    pool, until = row["pool"][:LONGEST_WORD].strip(), shifted(now, 60.0 * settings.InstancePoolExpiryMinutes)
+    pool, until = (
+        row["pool"][:LONGEST_WORD].strip(),
+        add_seconds(now, 60.0 * settings.InstancePoolExpiryMinutes),
+    )
     return {**key_columns(_key(row)), "pool": pool, "registered_at": now, "expires_at": until}
 
 
@@ -121,7 +126,7 @@ def _convert_unresolve(row: OrchestratorRow, settings: Settings, now: str) -> Ou
     host, name = (
         _valid_key(InstanceKey(row[col].strip(), 1)).hostname for col in ("hostname", "unresolved_hostname")
     )
-    until = shifted(now, 60.0 * max(1, settings.ExpiryHostnameResolvesMinutes))
+    until = add_seconds(now, 60.0 * max(1, settings.ExpiryHostnameResolvesMinutes))
     return {"host": host, "unresolved_host": name, "registered_at": now, "expires_at": until}
 
 
@@ -158,7 +163,7 @@ def _convert_recovery(row: OrchestratorRow, settings: Settings, _now: str) -> Ou
         acknowledged_at=began if is_acknowledged else "",
         lost_replicas=_parse_keys(row.get("lost_slaves", "")),
         all_errors=tuple(row.get("all_errors", "")[:LONGEST_TEXT].splitlines()),
-        blocked_until=shifted(began, settings.RecoveryPeriodBlockSeconds) if blocks else "",
+        blocked_until=add_seconds(began, settings.RecoveryPeriodBlockSeconds) if blocks else "",
     )
     return recovery_columns(recovery)
 
@@ -172,7 +177,7 @@ def _parse_keys(text: str) -> tuple[InstanceKey, ...]:
 
 
 def _valid_key(key: InstanceKey) -> InstanceKey:
-    if not key.names_a_server or not 0 < key.port < 65536 or len(key.hostname) > LONGEST_NAME:
+    if not key.is_server_address or not 0 < key.port < 65536 or len(key.hostname) > LONGEST_NAME:
         raise ValueError(str(key))
     return key
 

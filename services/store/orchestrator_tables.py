@@ -18,7 +18,7 @@ from services.store.mysql import MySQLDatabase
 from services.store.orchestrator_rows import KINDS, Tables
 from services.store.sqlite import sqlite_url
 
-__all__ = ["LIMIT_SECONDS", "Found", "read_backend", "read_tables"]
+__all__ = ["LIMIT_SECONDS", "OrchestratorData", "read_backend", "read_tables"]
 
 LIMIT_SECONDS = 30.0  # for thousands of servers on a slow disk
 _SERVERS = "database_instance"
@@ -33,13 +33,13 @@ _SKIPPED_TABLES = {
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class OrchestratorData:
     tables: Tables
     left: tuple[str, ...]
     """Descriptions of the data that exists but is not imported."""
 
 
-async def read_backend(backend: Backend) -> Found:
+async def read_backend(backend: Backend) -> OrchestratorData:
     """Read orchestrator's tables from a backend. Raises StoreError."""
     if isinstance(backend, SQLiteBackend):
         contents = await asyncio.to_thread(_read_file, str(backend.path))
@@ -54,7 +54,7 @@ async def read_backend(backend: Backend) -> Found:
     return contents
 
 
-def _read_file(path: str) -> Found | None:
+def _read_file(path: str) -> OrchestratorData | None:
     try:
         with create_engine(sqlite_url("sqlite", path, "ro"), poolclass=NullPool).connect() as connection:
             return read_tables(connection)
@@ -62,7 +62,7 @@ def _read_file(path: str) -> Found | None:
         raise StoreUnusableError(f"{path} cannot be read: {error.orig} (SQLite3DataFile)") from None
 
 
-def read_tables(connection: Connection) -> Found | None:
+def read_tables(connection: Connection) -> OrchestratorData | None:
     """Read orchestrator's tables. Returns None if the database is not an orchestrator backend."""
     names = set(inspect(connection).get_table_names())
     if _SERVERS not in names:
@@ -84,7 +84,7 @@ def read_tables(connection: Connection) -> Found | None:
         for name, what in _SKIPPED_TABLES.items()
         if name in names and connection.execute(select(literal(1)).select_from(table(name)).limit(1)).first()
     )
-    return Found(tables, (*_drop_obsolete_rows(tables), *left))
+    return OrchestratorData(tables, (*_drop_obsolete_rows(tables), *left))
 
 
 def _drop_obsolete_rows(tables: Tables) -> list[str]:

@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 
 from sqlalchemy import ColumnElement, Connection, Table, and_, bindparam, delete, or_, select, update
 
-from services.host.times import shifted
+from services.host.times import add_seconds
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import OPERATION, BlockedRecovery, Recovery
 from services.planning.operations.kinds import TAKEOVERS
@@ -38,20 +38,20 @@ from services.store.recovery_rows import (
 )
 from services.store.rows import (
     NEWEST_TERM,
-    affected,
+    check_term,
+    execute_counted,
     has_id,
     is_bound_server,
     is_server,
     key_columns,
     key_of,
     paged,
-    refuse_older,
     refuse_stale_term,
     upsert,
 )
 from services.store.schema import BLOCKED_RECOVERIES, FAILURE_DETECTIONS, RECOVERIES
 
-__all__ = ["RecoveryFilter", "RecoveryOutcome", "RecoveryStore", "begin_in", "end_in"]
+__all__ = ["RecoveryFilter", "RecoveryOutcome", "RecoveryStore", "begin_recovery", "finish_recovery"]
 
 BLOCKED_SHOWN_SECONDS = 120.0
 """How long a blocked recovery is listed after its last attempt: twice the longest delay between attempts."""
@@ -151,7 +151,7 @@ class RecoveryStore:
             raise ValueError(f"recovery {recovery.uid} has no cluster id, so its cluster cannot be locked")
 
         def work(connection: Connection) -> Recovery | StoreRefusedError:
-            return begin_in(connection, recovery, automatic)
+            return begin_recovery(connection, recovery, automatic)
 
         registered = await self._database.write(work)
         if isinstance(registered, StoreRefusedError):
@@ -173,7 +173,7 @@ class RecoveryStore:
             if recovery is None:
                 raise UnknownRecoveryError(uid)
             if recovery.is_running:
-                end_in(connection, recovery, outcome, at, block_seconds)
+                finish_recovery(connection, recovery, outcome, at, block_seconds)
                 recovery = find_by_uid(connection, at, uid)
                 assert recovery is not None
             return recovery
@@ -237,7 +237,7 @@ class RecoveryStore:
             select(BLOCKED_RECOVERIES)
             .join(RECOVERIES, RECOVERIES.c.id == BLOCKED_RECOVERIES.c.blocking_recovery_id)
             .where(
-                BLOCKED_RECOVERIES.c.last_blocked_at >= shifted(now, -BLOCKED_SHOWN_SECONDS),
+                BLOCKED_RECOVERIES.c.last_blocked_at >= add_seconds(now, -BLOCKED_SHOWN_SECONDS),
                 or_(
                     RECOVERIES.c.active_slot.is_not(None),
                     and_(RECOVERIES.c.blocked_until > now, RECOVERIES.c.acknowledged.is_(False)),
@@ -265,7 +265,9 @@ class RecoveryStore:
         )
 
 
-def begin_in(connection: Connection, recovery: Recovery, automatic: bool) -> Recovery | StoreRefusedError:
+def begin_recovery(
+    connection: Connection, recovery: Recovery, automatic: bool
+) -> Recovery | StoreRefusedError:
     """Register a recovery. A refusal is returned instead of raised, so that its record is committed."""
     entry, now = recovery.analysis_entry, recovery.recovery_start_timestamp
     values = {
@@ -275,7 +277,7 @@ def begin_in(connection: Connection, recovery: Recovery, automatic: bool) -> Rec
         "slot": entry.cluster_id,
     }
     newest_term, detected, may_conflict = connection.execute(_BEFORE_BEGIN, values).one()
-    refuse_older(recovery.term, newest_term)
+    check_term(recovery.term, newest_term)
     if may_conflict and (conflict := _find_conflict(connection, recovery, automatic)) is not None:
         return conflict
     if not recovery.last_detection_id:  # 0 if the detection has not been added yet (see `detections`)
@@ -322,10 +324,10 @@ def _record_blocked(connection: Connection, refused: Recovery, blocking: Recover
     upsert(connection, BLOCKED_RECOVERIES, [row])
 
 
-def end_in(
+def finish_recovery(
     connection: Connection, running: Recovery, outcome: RecoveryOutcome, at: str, block_seconds: float
 ) -> None:
-    promoted = outcome.is_successful and outcome.successor_key.names_a_server
+    promoted = outcome.is_successful and outcome.successor_key.is_server_address
     ended = replace(
         running,
         recovery_end_timestamp=at,
@@ -335,7 +337,7 @@ def end_in(
         lost_replicas=outcome.lost_replicas,
         participating_instance_keys=outcome.participating_instance_keys,
         all_errors=outcome.all_errors,
-        blocked_until=shifted(at, block_seconds) if promoted else "",
+        blocked_until=add_seconds(at, block_seconds) if promoted else "",
     )
     columns = {**recovery_columns(ended), "active_slot": None}
     still_running = (RECOVERIES.c.id == running.id, RECOVERIES.c.ended_at == "")
@@ -372,4 +374,4 @@ def _acknowledge(
         .where(*ended, *conditions)
         .values(acknowledged=True, acknowledged_at=at, acknowledged_by=owner, acknowledged_comment=comment)
     )
-    return affected(connection, statement)
+    return execute_counted(connection, statement)

@@ -16,18 +16,18 @@ from services.model.records.registrations import (
     Downtime,
     HostnameUnresolve,
     Maintenance,
-    RecoveriesOff,
+    RecoveriesDisabled,
 )
-from services.store.audit import note_in, upserting
+from services.store.audit import upsert_with_audit, write_audit_entries
 from services.store.database import Database
-from services.store.expiry import expire_in, is_any_over
-from services.store.recovery_switches import switch_off_in, switch_on_in, switched_off_in
-from services.store.rows import affected, has_id, is_server, key_columns, key_of
+from services.store.expiry import delete_expired, is_any_over
+from services.store.recovery_switches import active_switches, delete_switch, write_switch
+from services.store.rows import execute_counted, has_id, is_server, key_columns, key_of
 from services.store.schema import DOWNTIMES, HOSTNAME_UNRESOLVES, MAINTENANCES, PROMOTION_RULES
 
 __all__ = ["RegistrationStore"]
 
-_GLOBAL = RecoveriesOff()
+_GLOBAL = RecoveriesDisabled()
 
 # Built once, because building a statement takes longer than running it.
 _RULES = (
@@ -70,7 +70,7 @@ class RegistrationStore:
             "expires_at": rule.expires_at,
         }
 
-        await self._database.write(upserting(PROMOTION_RULES, row, audit))
+        await self._database.write(upsert_with_audit(PROMOTION_RULES, row, audit))
 
     async def candidates(self, now: str) -> tuple[CandidateRule, ...]:
         def work(connection: Connection) -> tuple[CandidateRule, ...]:
@@ -98,7 +98,7 @@ class RegistrationStore:
             "ends_at": downtime.ends_at,
         }
 
-        await self._database.write(upserting(DOWNTIMES, row, audit))
+        await self._database.write(upsert_with_audit(DOWNTIMES, row, audit))
 
     async def end_downtime(self, key: InstanceKey, audit: AuditEntry | None = None) -> bool:
         """End a server's downtime. Returns whether the server had one."""
@@ -142,7 +142,7 @@ class RegistrationStore:
                 return 0
             connection.execute(delete(table).where(of_server))
             connection.execute(table.insert(), [row])
-            note_in(connection, [audit])
+            write_audit_entries(connection, [audit])
             return int(connection.execute(select(table.c.id).where(of_server)).scalar_one())
 
         return await self._database.write(work)
@@ -186,7 +186,7 @@ class RegistrationStore:
             "expires_at": unresolve.expires_at,
         }
 
-        await self._database.write(upserting(HOSTNAME_UNRESOLVES, row, audit))
+        await self._database.write(upsert_with_audit(HOSTNAME_UNRESOLVES, row, audit))
 
     async def deregister_unresolve(self, hostname: str, audit: AuditEntry | None = None) -> bool:
         """Delete a host's unresolved hostname. Returns whether one was registered."""
@@ -217,7 +217,7 @@ class RegistrationStore:
 
     async def expire(self, now: str) -> int:
         """Delete expired registrations, with an audit entry for each. Returns the number of entries."""
-        return await self._database.write(lambda connection: expire_in(connection, now))
+        return await self._database.write(lambda connection: delete_expired(connection, now))
 
     # automatic recovery switches
 
@@ -225,24 +225,26 @@ class RegistrationStore:
         """Enable automatic recoveries globally or for one cluster. Returns True if they were disabled."""
 
         def work(connection: Connection) -> bool:
-            was_off = switch_on_in(connection, cluster_id)
-            note_in(connection, [audit] if was_off else [])
+            was_off = delete_switch(connection, cluster_id)
+            write_audit_entries(connection, [audit] if was_off else [])
             return was_off
 
         return await self._database.write(work)
 
-    async def disable_recoveries(self, off: RecoveriesOff = _GLOBAL, audit: AuditEntry | None = None) -> None:
+    async def disable_recoveries(
+        self, off: RecoveriesDisabled = _GLOBAL, audit: AuditEntry | None = None
+    ) -> None:
         """Disable automatic recoveries. By default this applies to all clusters and does not expire."""
 
         def work(connection: Connection) -> None:
-            switch_off_in(connection, off)
-            note_in(connection, [audit])
+            write_switch(connection, off)
+            write_audit_entries(connection, [audit])
 
         await self._database.write(work)
 
-    async def recoveries_off(self, now: str) -> tuple[RecoveriesOff, ...]:
+    async def recoveries_off(self, now: str) -> tuple[RecoveriesDisabled, ...]:
         """Return the switches that disable automatic recoveries, with the global switch first."""
-        return await self._database.read(lambda connection: switched_off_in(connection, now))
+        return await self._database.read(lambda connection: active_switches(connection, now))
 
     async def recoveries_enabled(self, now: str = "") -> bool:
         """Return whether recoveries are enabled globally. Without ``now``, expiry times are ignored."""
@@ -253,9 +255,9 @@ def _delete_with_audit(statement: Delete, audit: AuditEntry | None) -> Callable[
     """Build a transaction that runs a DELETE, audits it if a row matched, and returns whether one did."""
 
     def work(connection: Connection) -> bool:
-        removed = affected(connection, statement) > 0
+        removed = execute_counted(connection, statement) > 0
         if removed:
-            note_in(connection, [audit])
+            write_audit_entries(connection, [audit])
         return removed
 
     return work

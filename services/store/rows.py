@@ -23,7 +23,8 @@ __all__ = [
     "IS_COUNTED",
     "NEWEST_TERM",
     "PAGE_SIZE",
-    "affected",
+    "check_term",
+    "execute_counted",
     "has_id",
     "is_bound_server",
     "is_server",
@@ -31,7 +32,6 @@ __all__ = [
     "key_of",
     "pack_keys",
     "paged",
-    "refuse_older",
     "refuse_stale_term",
     "unpack_keys",
     "upsert",
@@ -81,7 +81,7 @@ def unpack_keys(text: str) -> tuple[InstanceKey, ...]:
     return tuple(InstanceKey(host, port) for host, port in json.loads(text))
 
 
-def affected(
+def execute_counted(
     connection: Connection, statement: Update | Delete, values: Mapping[str, Any] | None = None
 ) -> int:
     """Execute a write at once and return the matched row count. Other writes may be deferred, uncounted."""
@@ -113,10 +113,10 @@ def refuse_stale_term(connection: Connection, term: int) -> None:
     Writes are serialized, including taking the lease, so no node becomes leader before this transaction ends.
     With raft, each new leader writes the lease (``replicated_store.raft_state``). No lease means no check.
     """
-    refuse_older(term, connection.execute(NEWEST_TERM).scalar())
+    check_term(term, connection.execute(NEWEST_TERM).scalar())
 
 
-def refuse_older(term: int, newest: int | None) -> None:
+def check_term(term: int, newest: int | None) -> None:
     """Raise StaleTermError for an outdated term. This is for callers that have already read `NEWEST_TERM`."""
     if newest is not None and newest > term:
         raise StaleTermError(term, newest)

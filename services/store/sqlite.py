@@ -30,7 +30,7 @@ from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, create_async_engine
 from sqlalchemy.pool import ConnectionPoolEntry, NullPool
 
-from services.store.database import CALL_LIMIT_SECONDS, Limit, PooledDatabase, TooLateError
+from services.store.database import CALL_LIMIT_SECONDS, DeadlineExceededError, Limit, PooledDatabase
 from services.store.errors import (
     StoreError,
     StoreRefusedError,
@@ -82,7 +82,10 @@ class SQLiteDatabase(PooledDatabase["_Pool"]):
             raise
         try:
             result = task.result()
-        except (TooLateError, asyncio.InvalidStateError):  # InvalidStateError: the task is still running
+        except (
+            DeadlineExceededError,
+            asyncio.InvalidStateError,
+        ):  # InvalidStateError: the task is still running
             text = f"the store {self.path} did not respond within {limit_seconds:g} s"
             raise pool.set_error(StoreTimeoutError(text)) from None
         except StoreRefusedError:

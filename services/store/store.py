@@ -12,7 +12,7 @@ from pathlib import Path
 from sqlalchemy import Connection
 
 from services.model.keys import InstanceKey
-from services.model.records.registrations import RecoveriesOff
+from services.model.records.registrations import RecoveriesDisabled
 from services.store.audit import AuditStore
 from services.store.backend import Backend, MySQLBackend, SQLiteBackend
 from services.store.clusters import ClusterStore
@@ -21,7 +21,7 @@ from services.store.detections import DetectionStore
 from services.store.durability_records import DurabilityStore
 from services.store.errors import StoreBusyError
 from services.store.instances import InstanceStore
-from services.store.journal import JournalStore, OpenRecovery, open_recoveries_in
+from services.store.journal import JournalStore, OpenRecovery, read_open_recoveries
 from services.store.memberships import MembershipStore
 from services.store.migrate import OPEN_LIMIT_SECONDS, prepare, verify
 from services.store.mysql import MySQLDatabase
@@ -30,24 +30,24 @@ from services.store.nodes import NodeStore
 from services.store.operations import OperationStore
 from services.store.orchestrator_import import ImportStore
 from services.store.recoveries import RecoveryStore
-from services.store.recovery_switches import switched_off_in
+from services.store.recovery_switches import active_switches
 from services.store.registrations import RegistrationStore
 from services.store.sqlite import SQLiteDatabase
 from services.store.tags_and_pools import AttributeStore, PoolStore, TagStore
 from services.store.tokens import TokenStore
-from services.store.witnesses import WitnessStore, open_witnesses_in
+from services.store.witnesses import WitnessStore, read_open_witnesses
 
-__all__ = ["Store", "Unfinished"]
+__all__ = ["PendingWork", "Store"]
 
 _OPEN_GRACE_SECONDS = 5.0
 _CREATION_SECONDS = 600.0
 
 
 @dataclass(frozen=True, slots=True)
-class Unfinished:
+class PendingWork:
     """The leader's pending work: recovery switches, open recoveries, and witnesses to restore by cluster."""
 
-    recoveries_off: tuple[RecoveriesOff, ...]
+    recoveries_off: tuple[RecoveriesDisabled, ...]
     recoveries: tuple[OpenRecovery, ...]
     witnesses: Mapping[str, tuple[InstanceKey, int]]
 
@@ -99,12 +99,12 @@ class Store:
             MySQLDatabase(backend, read_only=read_only, prepare=partial(_prepare_mysql, backend, read_only))
         )
 
-    async def unfinished(self, now: str) -> Unfinished:
+    async def unfinished(self, now: str) -> PendingWork:
         """Read the leader's pending work in one transaction, as this runs every second. Raises StoreError."""
 
-        def work(connection: Connection) -> Unfinished:
-            off = switched_off_in(connection, now)
-            return Unfinished(off, open_recoveries_in(connection), open_witnesses_in(connection))
+        def work(connection: Connection) -> PendingWork:
+            off = active_switches(connection, now)
+            return PendingWork(off, read_open_recoveries(connection), read_open_witnesses(connection))
 
         return await self.database.read(work)
 

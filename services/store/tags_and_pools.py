@@ -11,7 +11,7 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import AuditEntry
 from services.model.records.registrations import HostAttribute, InstanceTag, PoolMember
 from services.model.tags import TagTerm
-from services.store.audit import note_in, upserting
+from services.store.audit import upsert_with_audit, write_audit_entries
 from services.store.database import Database
 from services.store.rows import is_server, key_columns, key_of, upsert
 from services.store.schema import ATTRIBUTES, INSTANCE_TAGS, POOL_MEMBERS
@@ -29,7 +29,7 @@ class TagStore:
         """Set a tag, replacing the server's existing tag of the same name."""
         row = {**key_columns(tag.key), "name": tag.name, "value": tag.value}
 
-        await self._database.write(upserting(INSTANCE_TAGS, row, audit))
+        await self._database.write(upsert_with_audit(INSTANCE_TAGS, row, audit))
 
     async def remove(
         self, term: TagTerm, *, key: InstanceKey = NO_KEY, audit: AuditEntry | None = None
@@ -45,7 +45,9 @@ class TagStore:
             matching = [tag for tag in _read_tags(connection, key) if term.matches_tag(tag)]
             for tag in matching:
                 connection.execute(delete(table).where(is_server(table, tag.key), table.c.name == tag.name))
-            note_in(connection, [replace(audit, instance=tag.key) for tag in matching] if audit else [])
+            write_audit_entries(
+                connection, [replace(audit, instance=tag.key) for tag in matching] if audit else []
+            )
             return tuple(tag.key for tag in matching)
 
         return await self._database.write(work)
@@ -95,7 +97,7 @@ class PoolStore:
         def work(connection: Connection) -> None:
             connection.execute(delete(table).where(table.c.pool == pool))
             upsert(connection, table, rows)
-            note_in(connection, [audit])
+            write_audit_entries(connection, [audit])
 
         await self._database.write(work)
 
@@ -132,7 +134,7 @@ class AttributeStore:
             "submitted_at": attribute.submitted_at,
         }
 
-        await self._database.write(upserting(ATTRIBUTES, row, audit))
+        await self._database.write(upsert_with_audit(ATTRIBUTES, row, audit))
 
     async def named(self, name: str) -> tuple[HostAttribute, ...]:
         """Return the attribute with the given name for every host that has it, sorted by host."""

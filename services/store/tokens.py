@@ -5,7 +5,7 @@ from __future__ import annotations
 from sqlalchemy import Connection, delete, select
 
 from services.model.records.recoveries import AuditEntry
-from services.store.audit import note_in
+from services.store.audit import write_audit_entries
 from services.store.database import Database
 from services.store.rows import upsert
 from services.store.schema import SETTINGS
@@ -29,7 +29,7 @@ class TokenStore:
             expired = SETTINGS.c.name.startswith(_USED), SETTINGS.c.value < audit.at
             connection.execute(delete(SETTINGS).where(*expired))
             upsert(connection, SETTINGS, [{"name": name, "value": until}])
-            note_in(connection, [audit])
+            write_audit_entries(connection, [audit])
             return True
 
         return await self._database.write(work)

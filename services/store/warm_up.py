@@ -18,11 +18,11 @@ from services.model.records.recoveries import (
     JournalPhase,
     Recovery,
 )
-from services.store.clusters import promote_in
+from services.store.clusters import record_promotion
 from services.store.database import Database
-from services.store.detections import add_detection_in
-from services.store.journal import append_in
-from services.store.recoveries import RecoveryOutcome, begin_in, end_in
+from services.store.detections import add_detection
+from services.store.journal import append_rows
+from services.store.recoveries import RecoveryOutcome, begin_recovery, finish_recovery
 from services.store.rows import key_columns
 from services.store.schema import RECOVERY_JOURNAL, RECOVERY_STEPS
 
@@ -48,7 +48,7 @@ def _simulate_recovery(connection: Connection) -> None:
         analyzed_instance_key=_DUMMY, analysis="DeadMaster", cluster_name="rehearsal", cluster_id="rehearsal"
     )
     recovery = Recovery(uid="rehearsal", analysis_entry=entry, recovery_start_timestamp=_AT, term=_TERM)
-    registered = begin_in(connection, recovery, True)
+    registered = begin_recovery(connection, recovery, True)
     assert isinstance(registered, Recovery)
     line = {
         "recovery_uid": recovery.uid,
@@ -61,14 +61,14 @@ def _simulate_recovery(connection: Connection) -> None:
         "at": _AT,
     }
     for lines in ([line], [line, line]):  # single-row and multi-row inserts are compiled separately
-        append_in(connection, RECOVERY_JOURNAL, lines)
-    append_in(connection, RECOVERY_STEPS, [{"recovery_uid": recovery.uid, "at": _AT, "message": ""}])
+        append_rows(connection, RECOVERY_JOURNAL, lines)
+    append_rows(connection, RECOVERY_STEPS, [{"recovery_uid": recovery.uid, "at": _AT, "message": ""}])
     detection = FailureDetection(analysis_entry=entry, is_actionable=True, recovery_start_timestamp=_AT)
-    add_detection_in(connection, detection, 60.0)
+    add_detection(connection, detection, 60.0)
     deposed = DeposedMaster(
         cluster_id="rehearsal", key=_DUMMY, deposed_at=_AT, until=_AT, term=_TERM, recovery_uid=recovery.uid
     )
-    promote_in(
+    record_promotion(
         connection,
         cluster_id="rehearsal",
         expected=_DUMMY,
@@ -77,5 +77,7 @@ def _simulate_recovery(connection: Connection) -> None:
         term=_TERM,
         deposed=deposed,
     )
-    end_in(connection, registered, RecoveryOutcome(is_successful=True, successor_key=_DUMMY), _AT, 60.0)
+    finish_recovery(
+        connection, registered, RecoveryOutcome(is_successful=True, successor_key=_DUMMY), _AT, 60.0
+    )
     raise _RolledBackError

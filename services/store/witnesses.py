@@ -14,7 +14,7 @@ from services.store.database import Database
 from services.store.rows import refuse_stale_term, upsert
 from services.store.schema import SETTINGS
 
-__all__ = ["WitnessStore", "open_witnesses_in"]
+__all__ = ["WitnessStore", "read_open_witnesses"]
 
 _PREFIX = "witness:"
 _OPEN = select(SETTINGS).where(SETTINGS.c.name.like(_PREFIX + "%"))
@@ -47,10 +47,10 @@ class WitnessStore:
 
     async def open(self) -> dict[str, tuple[InstanceKey, int]]:
         """Return the witnesses that are not yet restored, with their original timeouts, by cluster id."""
-        return await self._database.read(open_witnesses_in)
+        return await self._database.read(read_open_witnesses)
 
 
-def open_witnesses_in(connection: Connection) -> dict[str, tuple[InstanceKey, int]]:
+def read_open_witnesses(connection: Connection) -> dict[str, tuple[InstanceKey, int]]:
     witnesses = {}
     for row in connection.execute(_OPEN):
         value = json.loads(row.value)

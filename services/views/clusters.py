@@ -7,20 +7,20 @@ from dataclasses import dataclass, field
 
 from services.analysis import AnalysisCode, RecoveryKind, ReplicationAnalysis
 from services.analysis.severity import Severity
-from services.host.times import shifted
-from services.model.commit_wait import lacks_acknowledgement
+from services.host.times import add_seconds
+from services.model.commit_wait import is_waiting_for_ack
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, Recovery
 from services.model.topology.tree import Cluster
 from services.planning.operations.kinds import kind_of
 from services.views.headline import Health
-from services.views.refusals import in_short
-from services.views.servers import Context, ServerStatus, lag_of
-from services.views.succession import Succession
-from services.views.words import Names, capital, clock, many
+from services.views.refusals import shorten_message
+from services.views.servers import ServerStatus, StatusContext, effective_lag
+from services.views.succession import FailoverPrediction
+from services.views.words import ShortNames, capitalize_first, format_time_of_day, pluralize
 
-__all__ = ["ClusterFacts", "State", "state_of", "worst_lag"]
+__all__ = ["ClusterFacts", "State", "cluster_state", "max_lag"]
 
 _EVIDENCE_WAIT_SECONDS = 5.0
 _BLOCKING = (
@@ -46,18 +46,18 @@ class ClusterFacts:
     """The cluster's servers, including old masters that a failover detached."""
     master: Instance | None
     statuses: Mapping[InstanceKey, ServerStatus]
-    succession: Succession
+    succession: FailoverPrediction
     recoveries: Sequence[Recovery] = ()
     """The cluster's running and unacknowledged recoveries, newest first."""
-    about: Context
-    name: Names = field(default_factory=lambda: Names(()))
+    about: StatusContext
+    name: ShortNames = field(default_factory=lambda: ShortNames(()))
 
     @property
     def finding(self) -> ReplicationAnalysis | None:
         return self.about.findings.get(self.cluster.master_key)
 
 
-def state_of(facts: ClusterFacts) -> State:
+def cluster_state(facts: ClusterFacts) -> State:
     """Return the most severe state that applies to the cluster."""
     return next(_applicable_states(facts), State(Health.HEALTHY))
 
@@ -92,9 +92,9 @@ def _unusable_master_states(facts: ClusterFacts) -> Iterator[State]:
         return
     advice = dict(finding.advice if finding is not None else ())
     if AnalysisCode.COMMITS_BLOCKED in advice:
-        text = capital(in_short(advice[AnalysisCode.COMMITS_BLOCKED], facts.name))
+        text = capitalize_first(shorten_message(advice[AnalysisCode.COMMITS_BLOCKED], facts.name))
         yield State(Health.WRITES_BLOCKED, f"{text}.")
-    elif finding is not None and (finding.analysis in _BLOCKING or lacks_acknowledgement(master.commit_wait)):
+    elif finding is not None and (finding.analysis in _BLOCKING or is_waiting_for_ack(master.commit_wait)):
         yield State(Health.WRITES_BLOCKED, f"{facts.name(master.key)}: {finding.description}.")
     elif master.last_check_outcome is not CheckOutcome.OK and not master.is_downtimed:
         status = facts.statuses.get(master.key)
@@ -107,7 +107,7 @@ def _statuses_by_severity(facts: ClusterFacts) -> list[ServerStatus]:
 
 
 def _summarize_problems(problems: Sequence[ServerStatus]) -> str:
-    rest = f" {many(len(problems) - 1, 'more finding')}." if len(problems) > 1 else ""
+    rest = f" {pluralize(len(problems) - 1, 'more finding')}." if len(problems) > 1 else ""
     return problems[0].sentence + rest
 
 
@@ -116,7 +116,7 @@ def _recovering_states(facts: ClusterFacts) -> Iterator[State]:
         if not run.is_running or run.recovery_type == OPERATION or kind_of(run.type).is_takeover:
             continue  # the progress of a requested change is shown where it was requested
         failed, at = facts.name(run.analysis_entry.analyzed_instance_key), run.recovery_start_timestamp
-        when = clock(at, facts.about.now, seconds=True)
+        when = format_time_of_day(at, facts.about.now, seconds=True)
         if run.recovery_type == NOT_MASTER_RECOVERY:
             text = f"{failed} failed at {when}. Its replicas are being repaired."
         else:
@@ -134,7 +134,7 @@ def _no_master_states(facts: ClusterFacts) -> Iterator[State]:
         return
     tried = next((run for run in facts.recoveries if not run.is_running and not run.is_successful), None)
     if tried is not None and tried.analysis_entry.analyzed_instance_key == finding.analyzed_instance_key:
-        error = in_short(next(filter(None, tried.all_errors), ""), facts.name)
+        error = shorten_message(next(filter(None, tried.all_errors), ""), facts.name)
         reason = error if facts.succession.is_able else facts.succession.reason
         why = f"No replica was promoted: {reason}." if reason else "No replica was promoted."
         yield State(Health.NO_MASTER, why, tried.uid)
@@ -147,7 +147,7 @@ def _no_master_states(facts: ClusterFacts) -> Iterator[State]:
     text = dead.sentence if dead is not None else f"{facts.name(finding.analyzed_instance_key)} is dead."
     why = next(iter(finding.obstacles), facts.succession.reason)
     if why:
-        text += f" No failover: {in_short(why, facts.name)}."
+        text += f" No failover: {shorten_message(why, facts.name)}."
     yield State(Health.NO_MASTER, text)
 
 
@@ -156,7 +156,7 @@ def _is_recovery_imminent(facts: ClusterFacts, finding: ReplicationAnalysis) -> 
     if finding.recovery is RecoveryKind.NONE or facts.succession.outcome == "none":
         return False
     seen = facts.master.last_seen_timestamp if facts.master is not None else ""
-    is_new = bool(seen and facts.about.now) and shifted(seen, _EVIDENCE_WAIT_SECONDS) > facts.about.now
+    is_new = bool(seen and facts.about.now) and add_seconds(seen, _EVIDENCE_WAIT_SECONDS) > facts.about.now
     return is_new or not finding.obstacles
 
 
@@ -175,15 +175,15 @@ def _recovered_states(facts: ClusterFacts) -> Iterator[State]:
         if run.is_running or not run.is_successful or run.acknowledged or is_takeover:
             continue
         failed, new = facts.name(run.analysis_entry.analyzed_instance_key), facts.name(run.successor_key)
-        when = clock(run.recovery_start_timestamp, facts.about.now)
+        when = format_time_of_day(run.recovery_start_timestamp, facts.about.now)
         text = f"{failed} died at {when}. {new} took over. Not acknowledged yet."
         yield State(Health.RECOVERED, text, run.uid)
 
 
-def worst_lag(facts: ClusterFacts) -> int | None:
+def max_lag(facts: ClusterFacts) -> int | None:
     """Return the highest lag in seconds, ignoring delayed replicas, or None if no replica's lag is known."""
     lags = [
-        lag_of(server)
+        effective_lag(server)
         for server in facts.servers
         if server.is_replica and not server.sql_delay_seconds and server.is_last_check_valid
     ]

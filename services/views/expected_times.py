@@ -14,7 +14,7 @@ from services.model.keys import InstanceKey
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = ["NOTICED_MS", "expected_ms", "until_open_ms"]
+__all__ = ["NOTICED_MS", "estimate_failover_ms", "expected_ms"]
 
 NOTICED_MS = 90
 """The time from a crash that closes the server's sockets to the start of recovery. A hang takes longer."""
@@ -40,7 +40,7 @@ def expected_ms(step: Step, servers: Mapping[InstanceKey, Instance]) -> int:
     return _STEP_MS.get(step.kind, _DEFAULT_STEP_MS) + 1000 * (lag or 0)
 
 
-def until_open_ms(steps: Sequence[Step], servers: Mapping[InstanceKey, Instance]) -> int:
+def estimate_failover_ms(steps: Sequence[Step], servers: Mapping[InstanceKey, Instance]) -> int:
     """Estimate the time from master failure to a writable successor. A stage's steps run in parallel."""
     opened = [step.stage for step in steps if step.kind is StepKind.OPEN]
     last = opened[0] if opened else max((step.stage for step in steps), default=0)

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import NamedTuple
 
-from services.views.words import listed
+from services.views.words import join_words
 
-__all__ = ["ClusterHealth", "Headline", "Health", "headline_of"]
+__all__ = ["ClusterHealth", "Headline", "Health", "build_headline"]
 
 
 class Health(Enum):
@@ -60,7 +60,7 @@ class Headline:
     title: str
 
 
-def headline_of(clusters: Sequence[ClusterHealth]) -> Headline:
+def build_headline(clusters: Sequence[ClusterHealth]) -> Headline:
     """Return the headline for the clusters, which must be given in display order."""
     if not clusters:
         return Headline("ok", "No servers are known yet.", (), "", "No servers")
@@ -114,7 +114,7 @@ def _recovering_sentence(clusters: Sequence[ClusterHealth]) -> str:
 
 
 def _list_aliases(clusters: Sequence[ClusterHealth]) -> str:
-    return listed([cluster.alias for cluster in clusters])
+    return join_words([cluster.alias for cluster in clusters])
 
 
 def _sentence(clusters: Sequence[ClusterHealth], singular: str, plural: str) -> str:

@@ -9,14 +9,14 @@ from urllib.parse import parse_qsl, unquote
 
 from services.analysis import LIVING_MASTER_PROBLEMS, PROBLEMS
 from services.model.keys import InstanceKey
-from services.model.records.audit_messages import DowntimeBegun
+from services.model.records.audit_messages import DowntimeStartedMessage
 from services.model.records.recoveries import AuditEntry, FailureDetection, Recovery
 from services.model.topology.tree import Topology
 from services.store.history import HISTORY_PAGE, HistoryFilter, HistoryRow
-from services.views.outcomes import sentence_of
-from services.views.words import Names, capital, clock
+from services.views.outcomes import summarize_recovery
+from services.views.words import ShortNames, capitalize_first, format_time_of_day
 
-__all__ = ["KINDS", "History", "HistoryEntry", "filter_of", "history_of"]
+__all__ = ["KINDS", "History", "HistoryEntry", "build_history_filter", "build_history_page"]
 
 _FINDING_TYPES = ("alias", "cluster", "deposed", "resolve", "witness", "on-failure-detection")
 """The types of audit entries that orchestray generates without a user request."""
@@ -59,7 +59,7 @@ class History:
     """The cursor for the next page, or "" on the last page."""
 
 
-def filter_of(which: HistoryFilter, kind: str, before: str) -> HistoryFilter:
+def build_history_filter(which: HistoryFilter, kind: str, before: str) -> HistoryFilter:
     """Add a kind and a page cursor to a filter. ``before`` is a time plus the rows to skip at that time."""
     until, _, skip = before.partition("+")
     types = {"finding": _FINDING_TYPES, "node": _NODE_TYPES, "change": _FINDING_TYPES + _NODE_TYPES}
@@ -75,7 +75,9 @@ def filter_of(which: HistoryFilter, kind: str, before: str) -> HistoryFilter:
     )
 
 
-def history_of(rows: Sequence[HistoryRow], topology: Topology, name: Names, which: HistoryFilter) -> History:
+def build_history_page(
+    rows: Sequence[HistoryRow], topology: Topology, name: ShortNames, which: HistoryFilter
+) -> History:
     """Build one page of history. ``which`` must be the filter that selected the rows."""
     entries = tuple(_history_entry(row, topology, name) for row in rows)
     if len(entries) < HISTORY_PAGE:
@@ -87,7 +89,7 @@ def history_of(rows: Sequence[HistoryRow], topology: Topology, name: Names, whic
     return History(entries, f"{last}+{same}")
 
 
-def _history_entry(row: HistoryRow, topology: Topology, name: Names) -> HistoryEntry:
+def _history_entry(row: HistoryRow, topology: Topology, name: ShortNames) -> HistoryEntry:
     if isinstance(row, AuditEntry):
         cluster = topology.cluster_of(row.instance)
         return HistoryEntry(
@@ -106,7 +108,7 @@ def _history_entry(row: HistoryRow, topology: Topology, name: Names) -> HistoryE
         description = _DESCRIPTIONS.get(entry.analysis, entry.analysis)
         sentence = f"{name(failed)}: {description[:1].lower()}{description[1:]}."
     else:
-        sentence = sentence_of(row, name)
+        sentence = summarize_recovery(row, name)
     return HistoryEntry(
         id=row.id,
         at=row.recovery_start_timestamp,
@@ -120,13 +122,16 @@ def _history_entry(row: HistoryRow, topology: Topology, name: Names) -> HistoryE
     )
 
 
-def _describe_audit_entry(entry: AuditEntry, name: Names) -> str:
+def _describe_audit_entry(entry: AuditEntry, name: ShortNames) -> str:
     message = entry.message.strip().removesuffix(".")
-    server = name(entry.instance) if entry.instance.names_a_server else ""
-    downtime = DowntimeBegun.decode(message) if entry.type == "begin-downtime" else None
+    server = name(entry.instance) if entry.instance.is_server_address else ""
+    downtime = DowntimeStartedMessage.decode(message) if entry.type == "begin-downtime" else None
     if downtime:
         why = f": {downtime.reason}" if downtime.reason else ""
-        return f"{server} is in downtime until {clock(downtime.ends_at, entry.at)}{why} ({downtime.owner})."
+        return (
+            f"{server} is in downtime until "
+            f"{format_time_of_day(downtime.ends_at, entry.at)}{why} ({downtime.owner})."
+        )
     if entry.type == "request" and (request := _REQUEST.fullmatch(message)):
         return _describe_request(request, name)
     if entry.type in _SENTENCES:
@@ -135,12 +140,12 @@ def _describe_audit_entry(entry: AuditEntry, name: Names) -> str:
         message = message.replace(" acts with term ", " is the leader in term ")  # the stored text is parsed
         return f"{message}."
     if entry.type in _FINDING_TYPES or entry.type in message:
-        return capital(message) + "."
+        return capitalize_first(message) + "."
     about = f" of {server}" if server else ""
-    return f"{capital(entry.type.replace('-', ' '))}{about}: {message}."
+    return f"{capitalize_first(entry.type.replace('-', ' '))}{about}: {message}."
 
 
-def _describe_request(request: re.Match[str], name: Names) -> str:
+def _describe_request(request: re.Match[str], name: ShortNames) -> str:
     """Describe an audited API request: the user, and the command and arguments taken from its URL."""
     command, *words = request["path"].split("/")
     arguments = [

@@ -7,14 +7,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timezone
 
-from services.model.records.audit_messages import TermBegun
+from services.model.records.audit_messages import TermStartedMessage
 from services.model.records.recoveries import AuditEntry
 from services.monitoring.measuring.poll_minutes import PollMinute
 from services.node.interface import Node
-from services.node.status import ActingNode, NodeIdentity, NodeStatus
-from services.views.words import listed, many
+from services.node.status import LeaderInfo, NodeIdentity, NodeStatus
+from services.views.words import join_words, pluralize
 
-__all__ = ["Nodes", "nodes_of", "shown_names", "terms_of"]
+__all__ = ["Nodes", "describe_nodes", "node_display_names", "terms_from_audit"]
 
 _MINUTE = 60
 
@@ -62,16 +62,16 @@ class Nodes:
     terms: tuple[Term, ...]
 
 
-def terms_of(entries: Iterable[object]) -> tuple[Term, ...]:
+def terms_from_audit(entries: Iterable[object]) -> tuple[Term, ...]:
     """Return the leadership terms, oldest first, from audit entries that are sorted newest first."""
     terms = []
     for entry in entries:
-        if isinstance(entry, AuditEntry) and (begun := TermBegun.decode(entry.message)):
+        if isinstance(entry, AuditEntry) and (begun := TermStartedMessage.decode(entry.message)):
             terms.append(Term(begun.term, begun.node, entry.at))
     return tuple(reversed(terms))
 
 
-def shown_names(status: NodeStatus, acting: ActingNode) -> tuple[str, str]:
+def node_display_names(status: NodeStatus, acting: LeaderInfo) -> tuple[str, str]:
     """Return the display names of this node and of the leader. The second is "" if there is no leader."""
     if status.raft is not None:
         names = _raft_display_names(status.raft.peers or (acting.me,))
@@ -95,20 +95,20 @@ def _display_name(node: NodeIdentity, status: NodeStatus) -> str:
     return node.hostname if len(same) < 2 else f"{node.hostname} {node.token[:4]}"
 
 
-def nodes_of(node: Node, terms: Sequence[Term]) -> Nodes:
+def describe_nodes(node: Node, terms: Sequence[Term]) -> Nodes:
     status, acting = node.status(), node.acting()
     states = tuple(
         _raft_nodes(status, acting, node) if status.raft is not None else _store_nodes(status, acting, node)
     )
     tone, detail = _fault_tolerance(status, states)
     names = _raft_display_names(status.raft.peers) if status.raft is not None else {}
-    _, acting_name = shown_names(status, acting)
+    _, acting_name = node_display_names(status, acting)
     sentence = f"Leader: {acting_name}" if acting.node else "No leader: a dead master would not be replaced."
     return Nodes(
         tone=tone if acting.node else "down",
         sentence=sentence,
         detail=detail,
-        setup=f"{'raft, ' if status.raft is not None else ''}{many(len(states), 'node')}",
+        setup=f"{'raft, ' if status.raft is not None else ''}{pluralize(len(states), 'node')}",
         acting_node=acting_name,
         term=acting.term,
         since=next((term.began_at for term in terms if term.term == acting.term), ""),
@@ -118,7 +118,7 @@ def nodes_of(node: Node, terms: Sequence[Term]) -> Nodes:
     )
 
 
-def _raft_nodes(status: NodeStatus, acting: ActingNode, node: Node) -> Iterator[NodeState]:
+def _raft_nodes(status: NodeStatus, acting: LeaderInfo, node: Node) -> Iterator[NodeState]:
     """Yield the state of each raft member. For other members, only reachability is known, not the version."""
     raft = status.raft
     assert raft is not None
@@ -138,7 +138,7 @@ def _raft_nodes(status: NodeStatus, acting: ActingNode, node: Node) -> Iterator[
         )
 
 
-def _store_nodes(status: NodeStatus, acting: ActingNode, node: Node) -> Iterator[NodeState]:
+def _store_nodes(status: NodeStatus, acting: LeaderInfo, node: Node) -> Iterator[NodeState]:
     """Yield the state of each node that shares the store. Only nodes that are up are known."""
     for peer in status.available_nodes:
         is_this = peer.token == status.token
@@ -157,9 +157,9 @@ def _fault_tolerance(status: NodeStatus, nodes: Sequence[NodeState]) -> tuple[st
     down = [node.name for node in nodes if node.tone == "down"]
     if status.raft is not None:
         spare = len(nodes) - (len(nodes) // 2 + 1) - len(down)
-        lost = f"{listed(down)} {'is' if len(down) == 1 else 'are'} unreachable. " if down else ""
+        lost = f"{join_words(down)} {'is' if len(down) == 1 else 'are'} unreachable. " if down else ""
         if spare > 0:
-            return "warn" if down else "ok", f"{lost}{many(spare, 'node')} can be lost."
+            return "warn" if down else "ok", f"{lost}{pluralize(spare, 'node')} can be lost."
         return "warn", f"{lost}If one more node is lost, no leader can be elected."
     if len(nodes) > 1:
         return "ok", "Another node would take over within seconds."

@@ -7,16 +7,16 @@ from dataclasses import dataclass
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, Recovery
 from services.model.topology.tree import Topology
 from services.planning.operations.kinds import kind_of
-from services.views.words import Names, capital
+from services.views.words import ShortNames, capitalize_first
 
 __all__ = [
     "Acknowledgement",
     "acknowledgement_of",
-    "is_over",
+    "describe_aftermath",
+    "is_outage_over",
     "is_planned",
-    "sentence_of",
-    "sequel_of",
-    "state_of",
+    "recovery_state",
+    "summarize_recovery",
 ]
 
 
@@ -32,10 +32,10 @@ def is_planned(recovery: Recovery) -> bool:
     return kind_of(recovery.type).is_takeover or recovery.recovery_type == OPERATION
 
 
-def sequel_of(recovery: Recovery, topology: Topology, name: Names) -> str:
+def describe_aftermath(recovery: Recovery, topology: Topology, name: ShortNames) -> str:
     """Describe how the outage ended after a failover that promoted no replica. Otherwise return ""."""
     entry = recovery.analysis_entry
-    if recovery.is_running or recovery.successor_key.names_a_server or not _is_failover(recovery):
+    if recovery.is_running or recovery.successor_key.is_server_address or not _is_failover(recovery):
         return ""
     failed = entry.analyzed_instance_key
     same = (c for c in topology.clusters if c.id and c.id == entry.cluster_id and not c.is_fragment)
@@ -52,13 +52,13 @@ def sequel_of(recovery: Recovery, topology: Topology, name: Names) -> str:
     return f"{name(failed)} came back." if is_up or was_up else ""
 
 
-def is_over(recovery: Recovery, sequel: str) -> bool:
+def is_outage_over(recovery: Recovery, sequel: str) -> bool:
     """Return whether the recovery has ended and left no ongoing outage."""
     return not recovery.is_running and (
         recovery.is_successful
         or bool(sequel)
         or not _is_failover(recovery)
-        or recovery.successor_key.names_a_server
+        or recovery.successor_key.is_server_address
     )
 
 
@@ -66,7 +66,7 @@ def _is_failover(recovery: Recovery) -> bool:
     return not is_planned(recovery) and recovery.recovery_type != NOT_MASTER_RECOVERY
 
 
-def state_of(recovery: Recovery, sequel: str = "") -> tuple[str, str]:
+def recovery_state(recovery: Recovery, sequel: str = "") -> tuple[str, str]:
     """Return the state of a recovery and the tone in which the page displays it."""
     if recovery.is_running:
         return "running", "run"
@@ -75,13 +75,13 @@ def state_of(recovery: Recovery, sequel: str = "") -> tuple[str, str]:
     return "done", "ok" if recovery.acknowledged or is_planned(recovery) else "done"
 
 
-def sentence_of(recovery: Recovery, name: Names) -> str:
+def summarize_recovery(recovery: Recovery, name: ShortNames) -> str:
     failed, new = name(recovery.analysis_entry.analyzed_instance_key), name(recovery.successor_key)
-    has_new = recovery.successor_key.names_a_server
-    state, _ = state_of(recovery)
+    has_new = recovery.successor_key.is_server_address
+    state, _ = recovery_state(recovery)
     if recovery.recovery_type == OPERATION:
         ends = {"running": "is running", "done": "is done", "refused": "failed"}
-        return f"{capital(recovery.type.replace('-', ' '))} of {failed} {ends[state]}."
+        return f"{capitalize_first(recovery.type.replace('-', ' '))} of {failed} {ends[state]}."
     if is_planned(recovery):
         texts = {
             "running": f"Another server is taking over from {failed}, as requested.",

@@ -13,22 +13,22 @@ from services.host.times import utc_now
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, Recovery
-from services.model.records.registrations import RecoveriesOff
+from services.model.records.registrations import RecoveriesDisabled
 from services.model.topology.tree import Cluster, Topology
-from services.monitoring.measuring.past import Past
+from services.monitoring.measuring.past import ReplicationHistory
 from services.node.interface import Node
 from services.planning.operations.kinds import kind_of
-from services.recovery.failover.outlook import Holding, Outlook, hindrances
-from services.recovery.failover.outlooks import Outlooks
+from services.recovery.failover.outlook import Outlook, RecoveryBlockers, build_outlook
+from services.recovery.failover.outlooks import OutlookCache
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
-from services.views.clusters import ClusterFacts, State, state_of, worst_lag
+from services.views.clusters import ClusterFacts, State, cluster_state, max_lag
 from services.views.headline import Health
-from services.views.servers import Context, ServerStatus, status_of
-from services.views.succession import Protection, Succession, protection_of, succession_of
-from services.views.words import Names
+from services.views.servers import ServerStatus, StatusContext, server_status
+from services.views.succession import FailoverPrediction, Protection, describe_protection, predict_failover
+from services.views.words import ShortNames
 
-__all__ = ["ClusterLine", "Overview", "Overviews", "holding_of", "names_of"]
+__all__ = ["ClusterLine", "Overview", "OverviewCache", "build_short_names", "read_recovery_blockers"]
 
 _POLL_SECONDS = 1.0
 """The interval at which the store is read again."""
@@ -50,13 +50,13 @@ class ClusterLine:
     master: Instance | None
     statuses: Mapping[InstanceKey, ServerStatus]
     state: State
-    succession: Succession
+    succession: FailoverPrediction
     protection: Protection
     outlook: Outlook
-    about: Context
+    about: StatusContext
     lag_seconds: int | None
     lag_trend: Sequence[int | None]
-    recoveries_off: RecoveriesOff | None
+    recoveries_off: RecoveriesDisabled | None
     """Set if recoveries are disabled for this cluster specifically."""
     made_at: float
     """The creation time, as a Unix timestamp."""
@@ -66,8 +66,8 @@ class ClusterLine:
 class Overview:
     lines: tuple[ClusterLine, ...]
     """The clusters, sorted by health with the worst first, then by alias."""
-    names: Names
-    holding: Holding
+    names: ShortNames
+    holding: RecoveryBlockers
     unacknowledged: tuple[Recovery, ...] = ()
     """The most recent unacknowledged recoveries from failures."""
 
@@ -84,12 +84,12 @@ class Overview:
 class _StoreData:
     holding: tuple[Recovery, ...] = ()
     unacknowledged: tuple[Recovery, ...] = ()
-    found: Holding = field(default_factory=Holding)
+    found: RecoveryBlockers = field(default_factory=RecoveryBlockers)
 
 
-async def holding_of(node: Node) -> Holding:
+async def read_recovery_blockers(node: Node) -> RecoveryBlockers:
     """Read the node and store state that could currently block a recovery."""
-    holding = _with_node_state(node, Holding())
+    holding = _with_node_state(node, RecoveryBlockers())
     try:
         recoveries = await node.store.recoveries.holding(utc_now())
         off = await node.store.registrations.recoveries_off(utc_now())
@@ -98,7 +98,7 @@ async def holding_of(node: Node) -> Holding:
     return replace(holding, recoveries=recoveries, off=off)
 
 
-def _with_node_state(node: Node, stored: Holding) -> Holding:
+def _with_node_state(node: Node, stored: RecoveryBlockers) -> RecoveryBlockers:
     return replace(
         stored,
         acting=node.acting().node,
@@ -107,26 +107,26 @@ def _with_node_state(node: Node, stored: Holding) -> Holding:
     )
 
 
-def names_of(node: Node) -> Names:
+def build_short_names(node: Node) -> ShortNames:
     settings = node.settings
-    return Names(
+    return ShortNames(
         node.topology.instances,
         without=settings.RemoveTextFromHostnameDisplay,
         default_port=settings.DefaultInstancePort,
     )
 
 
-class Overviews:
+class OverviewCache:
     """Caches the overview of one node within one process."""
 
-    def __init__(self, outlooks: Outlooks) -> None:
+    def __init__(self, outlooks: OutlookCache) -> None:
         self._outlooks = outlooks
         self._lock = asyncio.Lock()
         self._stored, self._read_at, self._read_seq = _StoreData(), 0.0, -1
         self._reading: asyncio.Task[None] | None = None
         self._inputs: tuple[object, ...] = ()
         self._cached: Overview | None = None
-        self._names: tuple[object, Names] = (None, Names(()))
+        self._names: tuple[object, ShortNames] = (None, ShortNames(()))
 
     async def of(self, node: Node) -> Overview:
         """Return the current overview. A rebuild regularly yields to other tasks on the event loop."""
@@ -151,7 +151,7 @@ class Overviews:
         return self._stored
 
     async def _read_store(self, node: Node) -> None:
-        seq, holding = node.events.last_seq, await holding_of(node)
+        seq, holding = node.events.last_seq, await read_recovery_blockers(node)
         unacknowledged = self._stored.unacknowledged
         if not holding.store_error:
             try:
@@ -164,10 +164,10 @@ class Overviews:
             self._stored = stored
         self._read_at, self._read_seq = time.monotonic(), seq
 
-    def _cached_names(self, node: Node, topology: Topology) -> Names:
+    def _cached_names(self, node: Node, topology: Topology) -> ShortNames:
         inputs = (topology.clusters, node.settings)
         if not isinstance(self._names[0], tuple) or not _same_inputs(inputs, self._names[0]):
-            self._names = inputs, names_of(node)
+            self._names = inputs, build_short_names(node)
         return self._names[1]
 
     async def _build(
@@ -184,7 +184,7 @@ class Overviews:
         for cluster in topology.clusters:
             if cluster.is_fragment and cluster.id in whole:
                 fragments[cluster.id].append(cluster)
-        about = Context(
+        about = StatusContext(
             name=names,
             now=utc_now(),
             reasonable_lag_seconds=node.settings.ReasonableReplicationLagSeconds,
@@ -192,11 +192,11 @@ class Overviews:
             stopped_at=node.past.stopped_at,
         )
         lines, began = list[ClusterLine](), time.monotonic()
-        for supposed in await self._outlooks.all_of(topology, node.settings):
+        for supposed in await self._outlooks.predict_all(topology, node.settings):
             cluster = supposed.cluster
             if cluster.is_fragment and cluster.id in whole:
                 continue
-            outlook = hindrances(supposed, node.settings, holding)
+            outlook = build_outlook(supposed, node.settings, holding)
             left = fragments[cluster.id] if cluster.id else []
             recoveries = by_cluster[cluster.id] if cluster.id else []
             lines.append(
@@ -228,14 +228,14 @@ def _recoveries_newest_first(stored: _StoreData) -> list[Recovery]:
 
 def _build_line(
     outlook: Outlook,
-    about: Context,
+    about: StatusContext,
     *,
     topology: Topology,
-    past: Past,
+    past: ReplicationHistory,
     fragments: Sequence[Cluster],
     recoveries: Sequence[Recovery],
-    off: RecoveriesOff | None,
-    names: Names,
+    off: RecoveriesDisabled | None,
+    names: ShortNames,
 ) -> ClusterLine:
     """Build a cluster's line. ``fragments`` hold the servers that were detached with its old masters."""
     cluster, master = outlook.supposed.cluster, outlook.supposed.master
@@ -248,8 +248,8 @@ def _build_line(
         *(server for fragment in fragments for server in topology.instances_of(fragment)),
     )
     servers = tuple(sorted(members, key=lambda server: server.key)) if fragments else members
-    statuses = {s.key: status_of(s, about, is_old_master=s.key in old_masters) for s in servers}
-    succession = succession_of(outlook, topology, names, about.now)
+    statuses = {s.key: server_status(s, about, is_old_master=s.key in old_masters) for s in servers}
+    succession = predict_failover(outlook, topology, names, about.now)
     facts = ClusterFacts(
         cluster=cluster,
         servers=servers,
@@ -260,13 +260,13 @@ def _build_line(
         about=about,
         name=names,
     )
-    state = state_of(facts)
+    state = cluster_state(facts)
     if state.health is Health.NO_MASTER:
-        succession = Succession(
+        succession = FailoverPrediction(
             outcome="none", name="Needs action", reason="restore the master, or force a failover"
         )
     elif state.health is Health.RECOVERING:
-        succession = Succession(outcome="safe", name="A replica", reason="is taking over")
+        succession = FailoverPrediction(outcome="safe", name="A replica", reason="is taking over")
     return ClusterLine(
         cluster=cluster,
         servers=servers,
@@ -275,10 +275,10 @@ def _build_line(
         statuses=statuses,
         state=state,
         succession=succession,
-        protection=protection_of(master, topology.replicas_of(cluster.master_key)),
+        protection=describe_protection(master, topology.replicas_of(cluster.master_key)),
         outlook=outlook,
         about=about,
-        lag_seconds=None if state.health is Health.NO_MASTER else worst_lag(facts),
+        lag_seconds=None if state.health is Health.NO_MASTER else max_lag(facts),
         lag_trend=past.trend(cluster.instance_keys, time.time()),
         recoveries_off=off,
         made_at=time.time(),

@@ -6,19 +6,19 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from services.model.instance import Instance
-from services.model.keys import NO_KEY, InstanceKey
+from services.model.keys import InstanceKey
 from services.planning.operations.kinds import kind_of
 from services.planning.operations.request import OperationRequest
 from services.planning.plan import Plan
 from services.planning.rejoin.rebuild import ACCEPTS_LOSS, REBUILD
 from services.views.servers import queued_transactions
-from services.views.words import Names, many, span
+from services.views.words import ShortNames, format_duration, pluralize
 
-__all__ = ["PlanInWords", "in_words"]
+__all__ = ["PlanDescription", "describe_for_dialog"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PlanInWords:
+class PlanDescription:
     title: str
     verb: str
     """The label of the confirmation button."""
@@ -106,16 +106,16 @@ _ALIASES = {"relocate-below": "relocate", "move-equivalent": "relocate", "move-b
 _TAKEOVER = _DialogTexts("Make {new} the master", "Switch master", "")
 
 
-def in_words(
-    request: OperationRequest, plan: Plan, servers: Mapping[InstanceKey, Instance], name: Names
-) -> PlanInWords:
+def describe_for_dialog(
+    request: OperationRequest, plan: Plan, servers: Mapping[InstanceKey, Instance], name: ShortNames
+) -> PlanDescription:
     words = _DIALOGS.get(_ALIASES.get(plan.name, plan.name))
     is_takeover = kind_of(plan.name).is_takeover
     if is_takeover:
         words = _TAKEOVER
     subject = servers.get(plan.subject)
     target, new = name(plan.subject), name(plan.successor)
-    moved = many(len({step.instance for step in plan.steps}), "replica")
+    moved = pluralize(len({step.instance for step in plan.steps}), "replica")
     if words is None:
         words = _DialogTexts(plan.name.replace("-", " ").capitalize() + " of {target}", "Run")
     texts = {
@@ -131,7 +131,7 @@ def in_words(
         cost, destroys = _takeover_impact(plan, servers, target, request.force)
     else:
         cost, destroys = words.cost.format_map(texts), words.destroys
-    return PlanInWords(
+    return PlanDescription(
         title=words.title.format_map(texts),
         verb="Force it, losing writes" if request.force and is_takeover else words.verb,
         is_destructive=destroys,
@@ -145,20 +145,20 @@ def _takeover_impact(
     plan: Plan, servers: Mapping[InstanceKey, Instance], old: str, force: bool
 ) -> tuple[str, bool]:
     if plan.loss:
-        return f"At least {many(plan.loss, 'transaction')} of {old} will be lost, possibly more.", True
+        return f"At least {pluralize(plan.loss, 'transaction')} of {old} will be lost, possibly more.", True
     if plan.loss is not None:
         return f"Transactions held only by {old} or other unreachable servers will be lost.", True
     if force or kind_of(plan.name).is_forced_takeover:
         return f"{old} is set read-only, and client connections that block this are killed.", True
     new = servers.get(plan.successor)
     lag = (new.replication_lag_seconds or 0) if new is not None else 0
-    first = f"It has to catch up first: {span(lag)}. " if lag > 1 else ""
+    first = f"It has to catch up first: {format_duration(lag)}. " if lag > 1 else ""
     return f"{first}Writes pause briefly, usually for less than a second. Nothing is lost.", False
 
 
 def _backlog_text(server: Instance | None) -> str:
     queued = queued_transactions(server) if server is not None else None
-    return f"It has {many(queued, 'transaction')} to apply." if queued else "It will catch up."
+    return f"It has {pluralize(queued, 'transaction')} to apply." if queued else "It will catch up."
 
 
 def _read_only_impact(server: Instance | None, name: str) -> str:
@@ -190,10 +190,10 @@ def _rollback_text(plan: Plan, name: str) -> str:
 
 
 def _cli_command(request: OperationRequest, plan: Plan) -> str:
-    other = request.other if request.other != NO_KEY else NO_KEY
+    other = request.other
     if kind_of(plan.name).is_takeover:
         other = plan.successor
-    to = f" -d {other}" if other.names_a_server else ""
+    to = f" -d {other}" if other.is_server_address else ""
     flag = ""
     if plan.name == REBUILD:
         flag = " --confirm --accept-loss" if request.argument == ACCEPTS_LOSS else " --confirm"

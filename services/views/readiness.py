@@ -8,14 +8,14 @@ from dataclasses import dataclass
 from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
-from services.model.lossless import shortcomings
+from services.model.lossless import unsafe_settings
 from services.model.topology.merging import has_lossless_settings
 from services.model.topology.tree import Topology
 from services.model.versions import Version
 from services.planning.plan import FailoverPlan, Refusal
 from services.recovery.failover.outlook import Effect, Outlook
 
-__all__ = ["Gap", "gaps_in", "notes_on"]
+__all__ = ["ReadinessIssue", "readiness_issues", "readiness_notes"]
 
 _FIXES = {
     CheckOutcome.DENIED: "check MySQLTopologyUser and MySQLTopologyPassword, or create the account "
@@ -28,14 +28,16 @@ _REPORTED_ELSEWHERE = ("privileges", "replicas", "unknown")
 
 
 @dataclass(frozen=True, slots=True)
-class Gap:
+class ReadinessIssue:
     """An issue that endangers a failover. ``fixes`` is empty if the message already includes the fix."""
 
     message: str
     fixes: tuple[str, ...] = ()
 
 
-def gaps_in(outlook: Outlook, topology: Topology, findings: Iterable[ReplicationAnalysis]) -> list[Gap]:
+def readiness_issues(
+    outlook: Outlook, topology: Topology, findings: Iterable[ReplicationAnalysis]
+) -> list[ReadinessIssue]:
     """Return a cluster's failover readiness issues. ``findings`` must belong to that cluster."""
     supposed = outlook.supposed
     servers = topology.instances_of(supposed.cluster)
@@ -47,7 +49,7 @@ def gaps_in(outlook: Outlook, topology: Topology, findings: Iterable[Replication
     return list(dict.fromkeys(gaps))
 
 
-def notes_on(outlook: Outlook, topology: Topology) -> list[str]:
+def readiness_notes(outlook: Outlook, topology: Topology) -> list[str]:
     """Return notes on limitations that do not affect whether a failover succeeds."""
     rehearsal = outlook.supposed.rehearsal
     delays = [item.why.text for item in outlook.hindrances if item.effect is Effect.DELAYS]
@@ -81,51 +83,54 @@ def _replication_account_notes(replicas: Iterable[Instance]) -> Iterator[str]:
             return
 
 
-def _server_issues(server: Instance, master: InstanceKey) -> Iterator[Gap]:
+def _server_issues(server: Instance, master: InstanceKey) -> Iterator[ReadinessIssue]:
     key, outcome, error = server.key, server.last_check_outcome, server.last_check_error
     if outcome is not CheckOutcome.OK:
-        fix = _FIXES.get(outcome, "" if outcome.is_answer else _UNREACHABLE_FIX)
-        yield Gap(f"{key} cannot be read: {error or 'timeout'}", (fix,) if fix else ())
+        fix = _FIXES.get(outcome, "" if outcome.has_replied else _UNREACHABLE_FIX)
+        yield ReadinessIssue(f"{key} cannot be read: {error or 'timeout'}", (fix,) if fix else ())
         return
     if error:
-        yield Gap(f"{key}: {error}")
+        yield ReadinessIssue(f"{key}: {error}")
     if server.lacking_privileges:
         grant = server.missing_grant  # run on the master, from where it replicates
         lacking = server.lacking_privileges.replace(f": {grant}", "") if grant else server.lacking_privileges
-        yield Gap(
+        yield ReadinessIssue(
             f"failover may fail: on {key} the account lacks {lacking}",
             (f"on {master}: {grant};",) if grant else (),
         )
     if server.is_replica and not server.replication_running:
         why = server.last_sql_error or server.last_io_error or "it was stopped"
-        yield Gap(
+        yield ReadinessIssue(
             f"{key} is not replicating: {why}",
             (f"on {key}, once the cause is fixed: {_start_replica_sql(server)};",),
         )
 
 
-def _failover_issues(outlook: Outlook, master: Instance) -> Iterator[Gap]:
+def _failover_issues(outlook: Outlook, master: Instance) -> Iterator[ReadinessIssue]:
     if master.is_group_member:
         return
     for why in outlook.prevented_by:
         if why.kind not in _REPORTED_ELSEWHERE:
-            yield Gap(why.text, (why.fix,) if why.fix else ())
+            yield ReadinessIssue(why.text, (why.fix,) if why.fix else ())
     rehearsal = outlook.supposed.rehearsal
     if rehearsal is None:
-        yield Gap(f"{master.key} has no replicas", ("add one; if it has some, set report_host on them",))
+        yield ReadinessIssue(
+            f"{master.key} has no replicas", ("add one; if it has some, set report_host on them",)
+        )
     elif isinstance(rehearsal.decided, Refusal):
-        yield Gap(f"no replica would be promoted: {rehearsal.decided}")
+        yield ReadinessIssue(f"no replica would be promoted: {rehearsal.decided}")
     elif isinstance(rehearsal.decided, FailoverPlan):
         yield from (
-            Gap(f"{key} would be lost: {why}") for key, why in sorted(rehearsal.decided.left_out.items())
+            ReadinessIssue(f"{key} would be lost: {why}")
+            for key, why in sorted(rehearsal.decided.left_out.items())
         )
         if rehearsal.decided.warning:
-            yield Gap(f"after a failover, {rehearsal.decided.warning}")
+            yield ReadinessIssue(f"after a failover, {rehearsal.decided.warning}")
 
 
-def _durability_issues(outlook: Outlook, master: Instance, topology: Topology) -> Iterator[Gap]:
+def _durability_issues(outlook: Outlook, master: Instance, topology: Topology) -> Iterator[ReadinessIssue]:
     replicas = [replica for replica in topology.replicas_of(master.key) if replica.is_last_check_valid]
-    issues = list(shortcomings(master))
+    issues = list(unsafe_settings(master))
     if (
         master.is_group_member
         or not replicas
@@ -151,7 +156,7 @@ def _durability_issues(outlook: Outlook, master: Instance, topology: Topology) -
         fixes.append(f"on {master.key}: {statements}")
     fixes.append('or let orchestray manage semi-sync: "DurabilityPolicy": "lossless" (docs/durability.md)')
     why = "semi-sync is not installed" if master in without else issues[0].text
-    yield Gap(f"a failover can lose acknowledged writes: {why}", tuple(fixes))
+    yield ReadinessIssue(f"a failover can lose acknowledged writes: {why}", tuple(fixes))
 
 
 def _enable_semi_sync_sql(replica: Instance) -> str:
@@ -175,8 +180,8 @@ def _start_replica_sql(server: Instance) -> str:
     return f"START {'REPLICA' if is_new else 'SLAVE'}"
 
 
-def _finding_issues(finding: ReplicationAnalysis) -> Iterator[Gap]:
+def _finding_issues(finding: ReplicationAnalysis) -> Iterator[ReadinessIssue]:
     reported = (AnalysisCode.MISSING_PRIVILEGES, AnalysisCode.SEMI_SYNC_NOT_LOSSLESS)
-    yield from (Gap(text) for code, text in finding.advice if code not in reported)
+    yield from (ReadinessIssue(text) for code, text in finding.advice if code not in reported)
     if finding.analysis is not AnalysisCode.NO_PROBLEM and finding.last_check_valid:
-        yield Gap(f"{finding.analysis} of {finding.analyzed_instance_key}: {finding.description}")
+        yield ReadinessIssue(f"{finding.analysis} of {finding.analyzed_instance_key}: {finding.description}")

@@ -4,23 +4,23 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from services.changes.journal.explanation import Explained, record_from
+from services.changes.journal.explanation import StoredExplanation, read_explanation
 from services.model.records.recoveries import Recovery
 from services.model.topology.tree import Topology
 from services.node.store_reads import StoreReads
 from services.views.outcomes import (
     Acknowledgement,
     acknowledgement_of,
-    is_over,
+    describe_aftermath,
+    is_outage_over,
     is_planned,
-    sentence_of,
-    sequel_of,
-    state_of,
+    recovery_state,
+    summarize_recovery,
 )
-from services.views.timeline import Timeline, timeline_of
-from services.views.words import Names
+from services.views.timeline import Timeline, build_timeline
+from services.views.words import ShortNames
 
-__all__ = ["RecoveryLine", "RecoveryLines", "timeline_from"]
+__all__ = ["RecoveryLine", "RecoveryLineBuilder", "load_timeline"]
 
 _CACHE_SIZE = 1000
 
@@ -43,36 +43,36 @@ class RecoveryLine:
     acknowledgement: Acknowledgement | None
 
 
-async def timeline_from(store: StoreReads, recovery: Recovery, name: Names) -> Timeline:
+async def load_timeline(store: StoreReads, recovery: Recovery, name: ShortNames) -> Timeline:
     """Read a recovery's journal and build its timeline. Raise StoreError if the store cannot be read."""
     journal = await store.journal.entries(recovery.uid)
     try:
-        explained = record_from(journal)
+        explained = read_explanation(journal)
     except (ValueError, KeyError, TypeError):  # the record was written by another version
-        explained = Explained()
-    return timeline_of(recovery, explained, journal, await store.journal.steps(recovery.uid), name)
+        explained = StoredExplanation()
+    return build_timeline(recovery, explained, journal, await store.journal.steps(recovery.uid), name)
 
 
-class RecoveryLines:
+class RecoveryLineBuilder:
     """Builds list entries, and caches the times and losses of finished recoveries, which cannot change."""
 
     def __init__(self) -> None:
         self._ended: dict[str, tuple[int | None, str, str]] = {}
 
     async def of(
-        self, store: StoreReads, recovery: Recovery, topology: Topology, name: Names
+        self, store: StoreReads, recovery: Recovery, topology: Topology, name: ShortNames
     ) -> RecoveryLine:
         """Return the list entry for a recovery. Raise StoreError if the store cannot be read."""
         known = self._ended.get(recovery.uid)
         if known is None:
-            timeline = await timeline_from(store, recovery, name)
+            timeline = await load_timeline(store, recovery, name)
             known = timeline.no_writes_ms, timeline.lost, timeline.failed_at
             if not recovery.is_running:
                 self._ended[recovery.uid] = known
                 if len(self._ended) > _CACHE_SIZE:
                     del self._ended[next(iter(self._ended))]
-        sequel = sequel_of(recovery, topology, name)
-        state, tone = state_of(recovery, sequel)
+        sequel = describe_aftermath(recovery, topology, name)
+        state, tone = recovery_state(recovery, sequel)
         entry = recovery.analysis_entry
         return RecoveryLine(
             uid=recovery.uid,
@@ -82,11 +82,11 @@ class RecoveryLines:
             cluster_id=entry.cluster_id,
             state=state,
             tone=tone,
-            sentence=f"{sentence_of(recovery, name)} {sequel}".strip(),
+            sentence=f"{summarize_recovery(recovery, name)} {sequel}".strip(),
             is_planned=is_planned(recovery),
             no_writes_ms=known[0],
             lost=known[1],
             failed_at=known[2],
-            is_over=is_over(recovery, sequel),
+            is_over=is_outage_over(recovery, sequel),
             acknowledgement=acknowledgement_of(recovery),
         )

@@ -12,9 +12,16 @@ from services.model.gtid import GtidSet, GtidSyntaxError
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.views.replication_errors import applier_error, receiver_error
-from services.views.words import capital, clock, many, span
+from services.views.words import capitalize_first, format_duration, format_time_of_day, pluralize
 
-__all__ = ["Context", "ServerStatus", "lag_of", "link_of", "queued_transactions", "status_of"]
+__all__ = [
+    "ServerStatus",
+    "StatusContext",
+    "effective_lag",
+    "link_state",
+    "queued_transactions",
+    "server_status",
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +37,7 @@ class ServerStatus:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Context:
+class StatusContext:
     """The information, apart from the server's own state, that is needed to determine its status."""
 
     name: Callable[[InstanceKey], str]
@@ -60,7 +67,7 @@ _WARNING_LABELS = tuple(
 """The labels of the structure findings that have warning severity."""
 
 
-def status_of(server: Instance, about: Context, *, is_old_master: bool = False) -> ServerStatus:
+def server_status(server: Instance, about: StatusContext, *, is_old_master: bool = False) -> ServerStatus:
     """Return the server's most severe status. A downtime changes its tone, but does not hide a problem."""
     status = _old_master_status(server, about) if is_old_master else next(_problems(server, about), _HEALTHY)
     if status.tone == "left" or not (server.is_downtimed or server.maintenance):
@@ -68,9 +75,13 @@ def status_of(server: Instance, about: Context, *, is_old_master: bool = False) 
     return _downtime_status(server, status, about)
 
 
-def _downtime_status(server: Instance, status: ServerStatus, about: Context) -> ServerStatus:
+def _downtime_status(server: Instance, status: ServerStatus, about: StatusContext) -> ServerStatus:
     if server.is_downtimed:
-        until = clock(server.downtime_end_timestamp, about.now) if server.downtime_end_timestamp else ""
+        until = (
+            format_time_of_day(server.downtime_end_timestamp, about.now)
+            if server.downtime_end_timestamp
+            else ""
+        )
         why = f": {server.downtime_reason}" if server.downtime_reason else ""
         brief = f"Downtime{f' until {until}' if until else ''}{why}"
         state = f"is in downtime{f' until {until}' if until else ''}{why}."
@@ -81,18 +92,20 @@ def _downtime_status(server: Instance, status: ServerStatus, about: Context) -> 
     return ServerStatus("pause", brief, f"{about.name(server.key)} {state}")
 
 
-def _old_master_status(server: Instance, about: Context) -> ServerStatus:
+def _old_master_status(server: Instance, about: StatusContext) -> ServerStatus:
     name = about.name(server.key)
-    if not server.last_check_outcome.is_answer:
+    if not server.last_check_outcome.has_replied:
         text = f"{name} is the old master. It will be set read-only if it returns."
         return ServerStatus("left", "Old master, fenced if it returns", text)
     finding = about.findings.get(server.key)
-    way_back = f" {capital(finding.description)}." if finding is not None and finding.description else ""
+    way_back = (
+        f" {capitalize_first(finding.description)}." if finding is not None and finding.description else ""
+    )
     state = "read-only" if server.read_only else "still writable"
     return ServerStatus("left", f"Old master, {state}", f"{name} is an old master, {state}.{way_back}")
 
 
-def _problems(server: Instance, about: Context) -> Iterator[ServerStatus]:
+def _problems(server: Instance, about: StatusContext) -> Iterator[ServerStatus]:
     """Yield the server's problems, most severe first."""
     name = about.name(server.key)
     if server.last_check_outcome is CheckOutcome.UNKNOWN:
@@ -111,21 +124,21 @@ def _problems(server: Instance, about: Context) -> Iterator[ServerStatus]:
     yield from _finding_statuses(server, name, about)
     if server.gtid_errant:
         count = _count_gtids(server.gtid_errant)
-        errant = many(count, "errant transaction") if count else "errant transactions"
+        errant = pluralize(count, "errant transaction") if count else "errant transactions"
         yield ServerStatus("warn", errant, f"{name} has {errant}.")
 
 
-def _failed_check_status(server: Instance, name: str, about: Context) -> ServerStatus:
+def _failed_check_status(server: Instance, name: str, about: StatusContext) -> ServerStatus:
     outcome, seen = server.last_check_outcome, server.last_seen_timestamp
-    if outcome.is_answer or outcome in (CheckOutcome.NOT_MYSQL, CheckOutcome.UNRESOLVED):
+    if outcome.has_replied or outcome in (CheckOutcome.NOT_MYSQL, CheckOutcome.UNRESOLVED):
         problems = {
             CheckOutcome.DENIED: "refuses orchestray's login",
             CheckOutcome.NOT_MYSQL: "is not a MySQL server",
             CheckOutcome.UNRESOLVED: "has a name that does not resolve",
         }
         problem = problems.get(outcome, "is reachable, but cannot be read")
-        return ServerStatus("warn", capital(problem), f"{name} {problem}.", stops=True)
-    since = f" since {clock(seen, about.now, seconds=True)}" if seen else ""
+        return ServerStatus("warn", capitalize_first(problem), f"{name} {problem}.", stops=True)
+    since = f" since {format_time_of_day(seen, about.now, seconds=True)}" if seen else ""
     return ServerStatus(
         "down",
         f"Unreachable{since}",
@@ -134,9 +147,9 @@ def _failed_check_status(server: Instance, name: str, about: Context) -> ServerS
     )
 
 
-def _replication_statuses(server: Instance, name: str, about: Context) -> Iterator[ServerStatus]:
+def _replication_statuses(server: Instance, name: str, about: StatusContext) -> Iterator[ServerStatus]:
     at = about.stopped_at(server.key)
-    since = f" at {clock(at, about.now)}" if at else ""
+    since = f" at {format_time_of_day(at, about.now)}" if at else ""
     verb = "stopped replicating" if since else "is not replicating"
     for channel in server.source_channels or (server,):
         source = about.name(channel.master_key)
@@ -152,14 +165,14 @@ def _replication_statuses(server: Instance, name: str, about: Context) -> Iterat
             )
         elif ThreadState.STOPPED in (channel.receiver_state, channel.applier_state):
             yield ServerStatus("warn", "Stopped", f"{name} {verb}{of}{since}: it was stopped.", stops=True)
-    lag = lag_of(server)
+    lag = effective_lag(server)
     if lag is not None and lag > about.reasonable_lag_seconds:
         queued = queued_transactions(server)
-        brief = f"{many(queued, 'transaction')} to apply" if queued else f"{span(lag)} behind"
-        yield ServerStatus("warn", brief, f"{name} is {span(lag)} behind.", is_lag=True)
+        brief = f"{pluralize(queued, 'transaction')} to apply" if queued else f"{format_duration(lag)} behind"
+        yield ServerStatus("warn", brief, f"{name} is {format_duration(lag)} behind.", is_lag=True)
 
 
-def _finding_statuses(server: Instance, name: str, about: Context) -> Iterator[ServerStatus]:
+def _finding_statuses(server: Instance, name: str, about: StatusContext) -> Iterator[ServerStatus]:
     finding = about.findings.get(server.key)
     if finding is None:
         return
@@ -171,7 +184,7 @@ def _finding_statuses(server: Instance, name: str, about: Context) -> Iterator[S
             yield ServerStatus("warn", brief, f"{name} {brief[:1].lower()}{brief[1:]}.", stops=False)
 
 
-def lag_of(server: Instance) -> int | None:
+def effective_lag(server: Instance) -> int | None:
     """Return the replication lag in seconds beyond the configured delay, or None if it is unknown."""
     lag = server.replication_lag_seconds
     return None if lag is None else max(0, lag - server.sql_delay_seconds)
@@ -196,9 +209,9 @@ def _count_gtids(gtids: str) -> int:
         return 0
 
 
-def link_of(server: Instance, channel: Instance | Channel, about: Context) -> str:
+def link_state(server: Instance, channel: Instance | Channel, about: StatusContext) -> str:
     """Return the state of the replication link between the server and the channel's source."""
-    lag = lag_of(server)
+    lag = effective_lag(server)
     runs = (channel.receiver_state, channel.applier_state) == (ThreadState.RUNNING, ThreadState.RUNNING)
     states = (
         (not channel.master_key.hostname, "group" if server.is_group_member else "none"),

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
-from services.views.words import Names, capital
+from services.views.words import ShortNames, capitalize_first
 
-__all__ = ["in_brief"]
+__all__ = ["step_label"]
 
 _FOLLOW = "Replicate from {source}"
 _TEXTS = {
@@ -30,8 +30,8 @@ _TEXTS = {
 }
 
 
-def in_brief(step: Step, name: Names) -> str:
+def step_label(step: Step, name: ShortNames) -> str:
     text = _TEXTS.get(step.kind)
-    if text is None or ("{source}" in text and not step.source.names_a_server):
-        return capital(step.what)
+    if text is None or ("{source}" in text and not step.source.is_server_address):
+        return capitalize_first(step.what)
     return text.format(source=name(step.source))

@@ -7,19 +7,19 @@ from dataclasses import dataclass
 
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.lossless import lossless_settings
+from services.model.lossless import why_not_lossless
 from services.model.topology.tree import Cluster, Topology
 from services.planning.plan import FailoverPlan, Refusal
 from services.recovery.failover.outlook import Outlook
-from services.views.expected_times import until_open_ms
-from services.views.refusals import in_short, refusal_in_words
-from services.views.words import Names, clock, many, span
+from services.views.expected_times import estimate_failover_ms
+from services.views.refusals import describe_refusal, shorten_message
+from services.views.words import ShortNames, format_duration, format_time_of_day, pluralize
 
-__all__ = ["Protection", "Succession", "protection_of", "succession_of"]
+__all__ = ["FailoverPrediction", "Protection", "describe_protection", "predict_failover"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Succession:
+class FailoverPrediction:
     """A predicted failover. ``outcome`` is ``safe``, ``loss`` (writes at risk) or ``none`` (no failover)."""
 
     outcome: str
@@ -53,50 +53,54 @@ _EXPEL_SECONDS = 5.0
 _MIN_COUNTED_LOSS = 1
 
 
-def succession_of(outlook: Outlook, topology: Topology, name: Names, now: str) -> Succession:
+def predict_failover(outlook: Outlook, topology: Topology, name: ShortNames, now: str) -> FailoverPrediction:
     supposed = outlook.supposed
     master, rehearsal = supposed.master, supposed.rehearsal
     if master is not None and master.is_group_member:
         return _group_succession(master, supposed.cluster, topology, name)
     if rehearsal is None:
         reason = "it has no replica" if master is not None else "the master is not known"
-        return Succession(outcome="none", reason=reason, is_able=False)
+        return FailoverPrediction(outcome="none", reason=reason, is_able=False)
     if isinstance(rehearsal.decided, Refusal):
-        return Succession(
+        return FailoverPrediction(
             outcome="none",
-            reason=refusal_in_words(rehearsal.decided.cause, rehearsal.decided.ranking, name),
+            reason=describe_refusal(rehearsal.decided.cause, rehearsal.decided.ranking, name),
             is_able=False,
         )
     blocked = next((item for item in outlook.hindrances if item.why.kind == "blocked" and item.until), None)
     if blocked is not None:
-        until = clock(blocked.until, now)
+        until = format_time_of_day(blocked.until, now)
         reason = "the last failover has not been acknowledged"
-        return Succession(outcome="none", name=f"None until {until}", reason=reason)
+        return FailoverPrediction(outcome="none", name=f"None until {until}", reason=reason)
     if outlook.prevented_by:
         why = outlook.prevented_by[0]
-        return Succession(outcome="none", reason=_NO_RECOVERY_TEXTS.get(why.kind, in_short(str(why), name)))
+        return FailoverPrediction(
+            outcome="none", reason=_NO_RECOVERY_TEXTS.get(why.kind, shorten_message(str(why), name))
+        )
     assert isinstance(rehearsal.decided, FailoverPlan)
     loss = rehearsal.loss
     is_safe = not loss.unprotected and not loss.at_least
     if is_safe:
         text = "nothing lost"
     elif loss.at_least >= _MIN_COUNTED_LOSS:
-        text = f"{many(loss.at_least, 'transaction')} lost, or more"
+        text = f"{pluralize(loss.at_least, 'transaction')} lost, or more"
     elif master is not None and master.semi_sync_master_enabled:
         text = "writes may be lost"
     else:
         text = "last writes lost"
     key = rehearsal.decided.successor
-    return Succession(
+    return FailoverPrediction(
         outcome="safe" if is_safe else "loss",
         key=key,
         name=name(key),
-        seconds=until_open_ms(rehearsal.steps, topology.instances) / 1000,
+        seconds=estimate_failover_ms(rehearsal.steps, topology.instances) / 1000,
         loss=text,
     )
 
 
-def _group_succession(master: Instance, cluster: Cluster, topology: Topology, name: Names) -> Succession:
+def _group_succession(
+    master: Instance, cluster: Cluster, topology: Topology, name: ShortNames
+) -> FailoverPrediction:
     """Predict the primary election in Group Replication, which needs a majority of the members to survive."""
     members = [
         server
@@ -106,12 +110,12 @@ def _group_succession(master: Instance, cluster: Cluster, topology: Topology, na
     online = [m for m in members if m.replication_group_member_state == "ONLINE" and m is not master]
     survivors = [member for member in online if member.is_last_check_valid]
     if len(survivors) * 2 <= len(members):
-        return Succession(outcome="none", reason="the group would have no majority", is_able=False)
+        return FailoverPrediction(outcome="none", reason="the group would have no majority", is_able=False)
     chosen = name(survivors[0].key) if len(survivors) == 1 else "Elected by the group"
-    return Succession(outcome="safe", name=chosen, seconds=_EXPEL_SECONDS, loss="nothing lost")
+    return FailoverPrediction(outcome="safe", name=chosen, seconds=_EXPEL_SECONDS, loss="nothing lost")
 
 
-def protection_of(master: Instance | None, replicas: Sequence[Instance]) -> Protection:
+def describe_protection(master: Instance | None, replicas: Sequence[Instance]) -> Protection:
     """Describe the mechanism, if any, that preserves committed writes when the master fails."""
     if master is None or not master.seen_at:
         return Protection("unknown", "Unknown", "", "The master has not been polled yet.")
@@ -120,15 +124,16 @@ def protection_of(master: Instance | None, replicas: Sequence[Instance]) -> Prot
         return Protection("group", "Group", "majority", sentence)
     if not replicas:
         return Protection("async", "None", "", "No other server has its data.")
-    acks = master.awaited_acknowledgements or 1
-    if not lossless_settings(master):
+    acks = master.required_ack_count or 1
+    if not why_not_lossless(master):
         sentence = (
-            f"A commit is confirmed only after {many(acks, 'replica')} {'has' if acks == 1 else 'have'} it."
+            f"A commit is confirmed only after {pluralize(acks, 'replica')} "
+            f"{'has' if acks == 1 else 'have'} it."
         )
-        return Protection("lossless", "Lossless", many(acks, "ack"), sentence)
+        return Protection("lossless", "Lossless", pluralize(acks, "ack"), sentence)
     if master.semi_sync_master_enabled:
-        why = lossless_settings(master)
+        why = why_not_lossless(master)
         limit = master.semi_sync_master_timeout_ms / 1000
-        detail = f"for {span(limit)}" if limit < 86_400 else "not lossless"
+        detail = f"for {format_duration(limit)}" if limit < 86_400 else "not lossless"
         return Protection("semi-sync", "Semi-sync", detail, f"Commits can be lost: {why}.")
     return Protection("async", "Async", "", "A commit is confirmed before any replica has it.")

@@ -16,9 +16,9 @@ from services.planning.plan import Refusal
 from services.policies.operations import operation_policy
 from services.views.headline import Health
 from services.views.overview import ClusterLine
-from services.views.words import Names
+from services.views.words import ShortNames
 
-__all__ = ["Target", "targets_of"]
+__all__ = ["Target", "list_move_targets"]
 
 _MAX_REPLICAS_CHECKED = 5
 """The number of replicas that are checked. One movable replica is enough; the plan lists any that stay."""
@@ -33,8 +33,8 @@ class Target:
     reason: str = ""
 
 
-async def targets_of(
-    server: Instance, line: ClusterLine, settings: Settings, name: Names, *, replicas: bool
+async def list_move_targets(
+    server: Instance, line: ClusterLine, settings: Settings, name: ShortNames, *, replicas: bool
 ) -> tuple[Target, ...]:
     """List the cluster's servers as targets for ``server`` or its ``replicas``, with valid targets first."""
     cluster_settings = settings_for(settings, line.cluster.name, line.cluster.alias)
@@ -84,7 +84,7 @@ def _why_cannot_move(
             why = f"{name(replica.key)} already replicates from {name(target.key)}"
             continue
         try:
-            servers.how(replica, target)
+            servers.move_kind(replica, target)
         except MoveRefusedError as error:
             why = str(error)
         else:

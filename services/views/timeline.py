@@ -6,11 +6,11 @@ import json
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from services.changes.journal.explanation import Explained, RecordedDecision
-from services.changes.journal.facts import Fact, facts_in
+from services.changes.journal.explanation import RecordedDecision, StoredExplanation
+from services.changes.journal.facts import Fact, read_facts
 from services.changes.journal.plans import OPERATION_KIND, PLAN_KIND, decode_steps
-from services.changes.outage import Lost, lost_by, outage_seconds, seconds_before
-from services.host.times import shifted
+from services.changes.outage import LossEstimate, detection_seconds, lost_by, outage_seconds
+from services.host.times import add_seconds
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.notes import NoteCode
 from services.model.records.recoveries import (
@@ -28,16 +28,16 @@ from services.planning.step_kinds import StepKind
 from services.views.outcomes import (
     Acknowledgement,
     acknowledgement_of,
-    is_over,
+    is_outage_over,
     is_planned,
-    sentence_of,
-    state_of,
+    recovery_state,
+    summarize_recovery,
 )
-from services.views.refusals import in_short, refusal_in_words
-from services.views.steps import in_brief
-from services.views.words import Names, capital, listed, many
+from services.views.refusals import describe_refusal, shorten_message
+from services.views.steps import step_label
+from services.views.words import ShortNames, capitalize_first, join_words, pluralize
 
-__all__ = ["Timeline", "timeline_of"]
+__all__ = ["Timeline", "build_timeline"]
 
 _PHASES = {
     StepKind.STOP_RECEIVER: "Freeze",
@@ -87,7 +87,7 @@ class HookRun:
 
 
 @dataclass(frozen=True, slots=True)
-class PlacedServer:
+class DiagramServer:
     instance_key: InstanceKey
     name: str
     source_key: InstanceKey
@@ -95,7 +95,7 @@ class PlacedServer:
 
 
 @dataclass(frozen=True, slots=True)
-class WayOut:
+class RemedyOption:
     text: str
     detail: str
     force_key: InstanceKey = NO_KEY
@@ -121,30 +121,30 @@ class Timeline:
     steps: tuple[TimelineStep, ...]
     evidence: tuple[Evidence, ...]
     hooks: tuple[HookRun, ...]
-    before: tuple[PlacedServer, ...]
-    after: tuple[PlacedServer, ...]
+    before: tuple[DiagramServer, ...]
+    after: tuple[DiagramServer, ...]
     acknowledgement: Acknowledgement | None
     blocked_until: str
-    ways_out: tuple[WayOut, ...]
+    ways_out: tuple[RemedyOption, ...]
 
 
-def timeline_of(
+def build_timeline(
     recovery: Recovery,
-    explained: Explained,
+    explained: StoredExplanation,
     journal: Sequence[JournalEntry],
     messages: Iterable[RecoveryStep],
-    name: Names,
+    name: ShortNames,
     *,
     sequel: str = "",
 ) -> Timeline:
-    """Build the timeline of a recovery. ``sequel`` is the text returned by `sequel_of`."""
-    facts = facts_in(recovery, journal, messages)
+    """Build the timeline of a recovery. ``sequel`` is the text returned by `describe_aftermath`."""
+    facts = read_facts(recovery, journal, messages)
     decision = explained.decisions[-1] if explained.decisions else None
     steps = tuple(_recorded_steps(explained, name)) or tuple(_journal_steps(recovery, journal, name))
     ranking = next((_milliseconds(fact.after) for fact in facts if fact.code == NoteCode.RANKED), None)
     if ranking is not None:
         steps = _with_ranking(steps, ranking, decision, name)
-    state, tone = state_of(recovery, sequel)
+    state, tone = recovery_state(recovery, sequel)
     started, is_forced = recovery.recovery_start_timestamp, _is_forced(recovery, decision)
     outage = outage_seconds(started, explained, facts) if recovery.is_successful else None
     lost, is_lossless = _describe_loss(recovery, decision)
@@ -152,19 +152,19 @@ def timeline_of(
     return Timeline(
         state=state,
         tone=tone,
-        sentence=f"{sentence_of(recovery, name)} {sequel}".strip(),
+        sentence=f"{summarize_recovery(recovery, name)} {sequel}".strip(),
         reason=_failure_reason(recovery, decision, name) if state == "refused" else "",
         is_planned=is_planned(recovery),
         node=recovery.processing_node_hostname,
         term=recovery.term,
         failed_name=name(recovery.analysis_entry.analyzed_instance_key),
-        successor_name=name(recovery.successor_key) if recovery.successor_key.names_a_server else "",
-        failed_at=shifted(started, -seconds_before(started, explained, facts)),
+        successor_name=name(recovery.successor_key) if recovery.successor_key.is_server_address else "",
+        failed_at=add_seconds(started, -detection_seconds(started, explained, facts)),
         no_writes_ms=None if outage is None else _milliseconds(outage),
-        lost=f"{lost} (forced)" if is_forced and recovery.successor_key.names_a_server else lost,
+        lost=f"{lost} (forced)" if is_forced and recovery.successor_key.is_server_address else lost,
         is_lossless=is_lossless,
         is_forced=is_forced,
-        is_over=is_over(recovery, sequel),
+        is_over=is_outage_over(recovery, sequel),
         steps=steps,
         evidence=tuple(_to_evidence(fact, name) for fact in facts if fact.code == NoteCode.EVIDENCE),
         hooks=tuple(_to_hook_run(fact) for fact in facts if fact.code == NoteCode.HOOK_ENDED),
@@ -173,7 +173,7 @@ def timeline_of(
         acknowledgement=acknowledgement_of(recovery),
         blocked_until=recovery.blocked_until,
         ways_out=tuple(_remedies(recovery, decision, name))
-        if state == "refused" and not is_over(recovery, sequel)
+        if state == "refused" and not is_outage_over(recovery, sequel)
         else (),
     )
 
@@ -182,20 +182,20 @@ def _milliseconds(seconds: float) -> int:
     return round(seconds * 1000)
 
 
-def _failure_reason(recovery: Recovery, decision: RecordedDecision | None, name: Names) -> str:
+def _failure_reason(recovery: Recovery, decision: RecordedDecision | None, name: ShortNames) -> str:
     if decision is not None and decision.cause is not None:
-        return capital(refusal_in_words(decision.cause, decision.ranking, name)) + "."
+        return capitalize_first(describe_refusal(decision.cause, decision.ranking, name)) + "."
     error = next(filter(None, recovery.all_errors), "")
-    return capital(in_short(error, name)) + "." if error else ""
+    return capitalize_first(shorten_message(error, name)) + "." if error else ""
 
 
-def _recorded_steps(explained: Explained, name: Names) -> Iterator[TimelineStep]:
+def _recorded_steps(explained: StoredExplanation, name: ShortNames) -> Iterator[TimelineStep]:
     for run in explained.steps:
         yield TimelineStep(
             phase=_PHASES.get(run.step.kind, _DEFAULT_PHASE),
             instance_key=run.step.instance,
             name=name(run.step.instance),
-            text=in_brief(run.step, name),
+            text=step_label(run.step, name),
             state="failed" if run.error else "past",
             begin_ms=round(run.began * 1000),
             end_ms=round((run.began + run.took) * 1000),
@@ -204,7 +204,7 @@ def _recorded_steps(explained: Explained, name: Names) -> Iterator[TimelineStep]
 
 
 def _journal_steps(
-    recovery: Recovery, journal: Sequence[JournalEntry], name: Names
+    recovery: Recovery, journal: Sequence[JournalEntry], name: ShortNames
 ) -> Iterator[TimelineStep]:
     """Yield the steps from the journal, for a running or unrecorded recovery. It has no sub-second times."""
     latest = {entry.step_no: entry for entry in journal if entry.kind in _STEP_KINDS}
@@ -221,7 +221,7 @@ def _journal_steps(
             phase=_PHASES.get(step.kind, _DEFAULT_PHASE),
             instance_key=step.instance,
             name=name(step.instance),
-            text=in_brief(step, name),
+            text=step_label(step, name),
             state=state,
             error=entry.detail if entry is not None and has_failed else "",
         )
@@ -239,7 +239,7 @@ def _planned_steps(journal: Sequence[JournalEntry]) -> list[Step]:
 
 
 def _with_ranking(
-    steps: tuple[TimelineStep, ...], at: int, decision: RecordedDecision | None, name: Names
+    steps: tuple[TimelineStep, ...], at: int, decision: RecordedDecision | None, name: ShortNames
 ) -> tuple[TimelineStep, ...]:
     """Insert the ranking decision between the steps that preceded it and the steps that resulted from it."""
     chosen = decision.candidate if decision is not None else NO_KEY
@@ -259,16 +259,16 @@ def _describe_loss(recovery: Recovery, decision: RecordedDecision | None) -> tup
     """Return a description of the data loss, and whether it is proven that nothing was lost."""
     if is_planned(recovery) or recovery.recovery_type == NOT_MASTER_RECOVERY:
         return "None", True  # a takeover waits until the new master has caught up
-    if not recovery.successor_key.names_a_server:
+    if not recovery.successor_key.is_server_address:
         return "No promotion", False
-    lost = lost_by(decision) if decision is not None else Lost()
+    lost = lost_by(decision) if decision is not None else LossEstimate()
     if lost.at_least:
-        return f"At least {many(lost.at_least, 'transaction')}", False
+        return f"At least {pluralize(lost.at_least, 'transaction')}", False
     return ("None", True) if lost.is_none else ("Unknown", False)
 
 
-def _to_evidence(fact: Fact, name: Names) -> Evidence:
-    return Evidence(_milliseconds(fact.after), capital(name.within(fact.fields["text"])))
+def _to_evidence(fact: Fact, name: ShortNames) -> Evidence:
+    return Evidence(_milliseconds(fact.after), capitalize_first(name.within(fact.fields["text"])))
 
 
 def _to_hook_run(fact: Fact) -> HookRun:
@@ -278,38 +278,40 @@ def _to_hook_run(fact: Fact) -> HookRun:
 
 
 def _before_and_after(
-    recovery: Recovery, decision: RecordedDecision | None, name: Names
-) -> tuple[tuple[PlacedServer, ...], tuple[PlacedServer, ...]]:
+    recovery: Recovery, decision: RecordedDecision | None, name: ShortNames
+) -> tuple[tuple[DiagramServer, ...], tuple[DiagramServer, ...]]:
     """Return the topology of the failed server and its replicas before and after the recovery."""
     entry = recovery.analysis_entry
     failed, new = entry.analyzed_instance_key, recovery.successor_key
     if not entry.replicas or recovery.recovery_type == OPERATION:
         return (), ()
     note = "master" if is_planned(recovery) else "failed"
-    top = PlacedServer(failed, name(failed), NO_KEY, note)
-    before = (top, *(PlacedServer(key, name(key), failed) for key in entry.replicas))
+    top = DiagramServer(failed, name(failed), NO_KEY, note)
+    before = (top, *(DiagramServer(key, name(key), failed) for key in entry.replicas))
     if recovery.is_running and decision is not None:
         new = decision.candidate
-    if not new.names_a_server:
+    if not new.is_server_address:
         return before, ()
     lost = {*recovery.lost_replicas, *(decision.lost if decision is not None else ())}
     others = [key for key in entry.replicas if key != new]
-    after = [PlacedServer(new, name(new), NO_KEY, "master")]
+    after = [DiagramServer(new, name(new), NO_KEY, "master")]
     for key in others:
         source, note = (NO_KEY, "lost") if key in lost else (new, "")
-        after.append(PlacedServer(key, name(key), source, note))
+        after.append(DiagramServer(key, name(key), source, note))
     is_deposed = not is_planned(recovery)
     after.append(replace(top, source_key=NO_KEY if is_deposed else new, note="deposed" if is_deposed else ""))
     return before, tuple(after)
 
 
-def _remedies(recovery: Recovery, decision: RecordedDecision | None, name: Names) -> Iterator[WayOut]:
+def _remedies(
+    recovery: Recovery, decision: RecordedDecision | None, name: ShortNames
+) -> Iterator[RemedyOption]:
     failed = recovery.analysis_entry.analyzed_instance_key
     down = [failed, *(r.key for r in decision.frozen.unreachable)] if decision is not None else [failed]
-    names = listed([name(key) for key in down]).replace(" and ", " or ")
+    names = join_words([name(key) for key in down]).replace(" and ", " or ")
     detail = "The recovery then continues automatically, and nothing is lost."
-    yield WayOut(f"Bring {names} back.", f"Either may be enough. {detail}" if len(down) > 1 else detail)
+    yield RemedyOption(f"Bring {names} back.", f"Either may be enough. {detail}" if len(down) > 1 else detail)
     best = next((ranked.key for ranked in decision.ranking), NO_KEY) if decision is not None else NO_KEY
     if best != NO_KEY:
         detail = "Writes resume at once. Transactions held only by unreachable servers will be lost."
-        yield WayOut(f"Force a failover to {name(best)}.", detail, best)
+        yield RemedyOption(f"Force a failover to {name(best)}.", detail, best)

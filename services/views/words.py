@@ -9,22 +9,29 @@ from functools import lru_cache
 from ipaddress import ip_address
 
 from services.model.keys import InstanceKey
-from services.model.plurals import many
+from services.model.plurals import pluralize
 
-__all__ = ["Names", "capital", "clock", "listed", "many", "span"]
+__all__ = [
+    "ShortNames",
+    "capitalize_first",
+    "format_duration",
+    "format_time_of_day",
+    "join_words",
+    "pluralize",
+]
 
 _SERVER = re.compile(r"([\w.-]+):(\d{1,5})\b")
 _MINUTE, _HOUR, _DAY = 60, 3600, 86_400
 
 
-def listed(words: Sequence[str], *, most: int = 3) -> str:
+def join_words(words: Sequence[str], *, most: int = 3) -> str:
     """Join words as ``a, b and c``. Beyond the first ``most`` words, only give the number of the rest."""
     if len(words) > most:
         return f"{', '.join(words[:most])} and {len(words) - most} more"
     return " and ".join(filter(None, (", ".join(words[:-1]), *words[-1:])))
 
 
-def span(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Format a duration in a single unit, such as ``12 s``, ``13 min``, ``4 h`` or ``3 days``."""
     if seconds < 0.95:
         return f"{seconds * 1000:.0f} ms"
@@ -37,19 +44,19 @@ def span(seconds: float) -> str:
     return f"{seconds / _DAY:.0f} days"
 
 
-def clock(at: str, now: str = "", *, seconds: bool = False) -> str:
+def format_time_of_day(at: str, now: str = "", *, seconds: bool = False) -> str:
     """Format a stored timestamp as a time of day, ``02:03``. Add the date if it differs from ``now``."""
     date, _, time = at.removesuffix("Z").replace(" ", "T").partition("T")
     short = time if seconds else time[:5]
     return short if not now or now.startswith(date) else f"{short} on {date}"
 
 
-def capital(text: str) -> str:
+def capitalize_first(text: str) -> str:
     """Capitalise the first letter, unless the text appears to begin with a server name."""
     return text[:1].upper() + text[1:] if text.partition(" ")[0].isalpha() else text
 
 
-class Names:
+class ShortNames:
     """Shortens server names by omitting the default port and, where that is unambiguous, the domain."""
 
     def __init__(self, keys: Iterable[InstanceKey], *, without: str = "", default_port: int = 3306) -> None:

@@ -29,7 +29,7 @@ def memory(node: Node) -> dict[str, Any]:
 def kill(victim: Process) -> Promise:
     """Kill it and wait until it is dead: the documented time begins then."""
     assert victim.signal(signal.SIGKILL)
-    assert victim.wait_gone(5)
+    assert victim.wait_for_exit(5)
     return Promise(AGAIN_SECONDS)
 
 

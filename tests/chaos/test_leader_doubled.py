@@ -145,7 +145,7 @@ def test_frozen_in_a_recovery_and_ended_by_the_watchdog(world: World) -> None:
     wait_until(world.hook_began.exists, 20)
     assert leader.signal(signal.SIGSTOP)
     world.hook_ends.touch()
-    assert leader.wait_gone(WATCHDOG_SECONDS * 4)
+    assert leader.wait_for_exit(WATCHDOG_SECONDS * 4)
     world.wait_recovered(40)
     assert world.term > term
 
@@ -189,7 +189,7 @@ def test_orphaned_by_the_death_of_its_head(world: World) -> None:
     doubled_at = time.monotonic()
     assert orphan.is_alive
     assert not world.writable()
-    assert orphan.wait_gone(ORPHAN_SECONDS * 4)
+    assert orphan.wait_for_exit(ORPHAN_SECONDS * 4)
     print(f"two Leaders for {time.monotonic() - doubled_at:.1f} s")
     world.wait_recovered(BACK_SECONDS)
     assert world.term > term
@@ -205,10 +205,10 @@ def test_the_raylet_is_frozen(world: World) -> None:
     world.hook_ends.touch()
     assert raylet.signal(signal.SIGSTOP)
     frozen_at = time.monotonic()
-    assert raylet.wait_gone(GIVEN_UP_SECONDS * 3)
+    assert raylet.wait_for_exit(GIVEN_UP_SECONDS * 3)
     print(f"raylet frozen, ended after {time.monotonic() - frozen_at:.1f} s")
     world.kill_master()
-    assert leader.wait_gone(10)
+    assert leader.wait_for_exit(10)
     world.wait_recovered(BACK_SECONDS)
     print(f"recovered {time.monotonic() - frozen_at:.1f} s after the raylet froze")
     assert cluster.head.restarts == restarts + 1

@@ -13,7 +13,7 @@ import pytest
 from sqlalchemy import delete
 
 from services.host.clock import boottime
-from services.leadership.election.election import Holder, Leadership
+from services.leadership.election.election import Leadership, LeaseHolder
 from services.leadership.election.lease_election import ASIDE_SECONDS, LeaseElection
 from services.store.backend import Backend, SQLiteBackend
 from services.store.errors import StaleTermError, StoreConflictError, StoreUnavailableError
@@ -53,7 +53,7 @@ async def test_leadership_ends_by_the_clock_alone(store: Store, clock: Clock) ->
     assert (a.leadership(), a.current_holder()) == (None, None)
     await a.step()
     assert a.leadership() == Leadership(term=1, deadline=103.0)
-    assert a.current_holder() == Holder("a", 1)
+    assert a.current_holder() == LeaseHolder("a", 1)
     clock.now = 102.9
     assert a.leadership() is not None
     clock.now = 103.0
@@ -68,7 +68,7 @@ async def test_it_renews_in_the_same_term(store: Store, clock: Clock) -> None:
         clock.now += 1.0
     assert a.leadership() == Leadership(term=1, deadline=112.0)
     assert b.leadership() is None
-    assert b.current_holder() == Holder("a", 1)
+    assert b.current_holder() == LeaseHolder("a", 1)
 
 
 async def test_only_a_renewal_that_is_late_reads_the_lease_before(
@@ -101,7 +101,7 @@ async def test_a_term_of_another_ends_its_own(store: Store, clock: Clock) -> Non
     assert b.leadership() == Leadership(term=2, deadline=106.4)
     await a.step()
     assert a.leadership() is None
-    assert a.current_holder() == Holder("b", 2)
+    assert a.current_holder() == LeaseHolder("b", 2)
     clock.now += 1.0
     await b.step()
     assert b.leadership() == Leadership(term=2, deadline=107.4), "a has not disturbed it"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from services.leadership.election.lease_rules import Renew, Seen, Take, Wait, decide, released
+from services.leadership.election.lease_rules import ObservedLease, Renew, Take, Wait, decide, released_lease
 from services.store.lease import Lease
 
 LENGTH_MS = 3000
@@ -21,7 +21,7 @@ def act(
     length_ms: int = LENGTH_MS,
 ) -> Wait | Renew | Take:
     return decide(
-        Seen(lease, since),
+        ObservedLease(lease, since),
         now,
         node_id="me",
         length_ms=length_ms,
@@ -59,14 +59,14 @@ def test_the_length_that_counts_is_the_holders() -> None:
 
 
 def test_a_count_that_moved_is_waited_for_anew() -> None:
-    seen = Seen(OTHERS, 100.0)
-    assert seen.then(OTHERS, 102.0) == seen
+    seen = ObservedLease(OTHERS, 100.0)
+    assert seen.after_read(OTHERS, 102.0) == seen
     renewed = Lease("other", 7, 41, LENGTH_MS)
-    assert seen.then(renewed, 102.0) == Seen(renewed, 102.0)
+    assert seen.after_read(renewed, 102.0) == ObservedLease(renewed, 102.0)
 
 
 def test_rule_3_terms_only_grow() -> None:
-    free = released(OTHERS)
+    free = released_lease(OTHERS)
     assert (free.term, free.counter) == (7, 41), "a release changes the count, for who still waits"
     assert act(free) == Take(free, Lease("me", 8, 42, LENGTH_MS))
     assert act(None, newest_term=9) == Take(None, Lease("me", 10, 1, LENGTH_MS))
@@ -74,7 +74,7 @@ def test_rule_3_terms_only_grow() -> None:
 
 
 def test_rule_4_a_released_lease_is_taken_at_once() -> None:
-    assert isinstance(act(released(OTHERS)), Take)
+    assert isinstance(act(released_lease(OTHERS)), Take)
 
 
 def test_rule_4_only_the_nodes_lock_makes_its_own_old_lease_free() -> None:

@@ -26,7 +26,7 @@ SLACK = 2.0  # for a machine with other things to do
 def seats(backend: Backend, tmp_path: Path) -> Iterator[Seats]:
     seats = Seats(backend, tmp_path, length=LENGTH, renew=RENEW)
     yield seats
-    seats.end_all()
+    seats.kill_all()
 
 
 def test_the_other_takes_over_when_the_holder_is_killed(seats: Seats) -> None:

@@ -26,7 +26,7 @@ _PATIENCE = 60
 
 def _two_seats(backends: Sequence[MySQLBackend], folder: Path, endings: ExitStack) -> Seats:
     seats = Seats(backends[0], folder, length=3.0, renew=1.0)
-    endings.callback(seats.end_all)
+    endings.callback(seats.kill_all)
     for number, backend in enumerate(backends):
         seats.start(str(number), backend=backend)
     return seats

@@ -13,7 +13,7 @@ from functools import partial
 
 from services.leadership.consensus.core import Raft
 from services.leadership.consensus.state import LEARNER
-from services.leadership.raft.member_changes import why_not_change
+from services.leadership.raft.member_changes import why_change_unsafe
 from tests.simulation.chaos import Chaos, suffer
 from tests.simulation.checker import BrokenPromiseError
 from tests.simulation.world import World
@@ -40,8 +40,8 @@ class ChangingMembers(Chaos):
         world.at(1.0, self._agree)
 
     def _agree(self) -> None:
-        """As ``services.leadership.raft.driver`` does: a leader checks the configuration of the others, and acts on the
-        result later."""
+        """As ``services.leadership.raft.driver`` does: a leader checks the configuration of the others, and
+        acts on the result later."""
         for name in self.world.leaders():
             leader = self.world.members[name].raft
             others = [self.world.members.get(one) for one in leader.configured]
@@ -183,7 +183,7 @@ class RequestedChanges(ChangingMembers):
         else:
             wanted = members - {leaving := self._random.choice(sorted(members - {raft.node_id}))}
         learners = {one.node_id for one in self.world.living() if one.is_learner}
-        if why_not_change(members, raft.voters, raft.answering(now) - learners, wanted):
+        if why_change_unsafe(members, raft.voters, raft.answering(now) - learners, wanted):
             return
         if raft.record_members(wanted, now, leaving=leaving) is not None:
             self.done += 1
@@ -198,7 +198,7 @@ class RequestedChanges(ChangingMembers):
 
     def _wipe(self) -> None:
         raft = self._current()
-        if raft is None or raft.wants_other_voters or len(raft.configured) < 3:
+        if raft is None or raft.needs_voter_change or len(raft.configured) < 3:
             return
         members = [self.world.members[name] for name in sorted(raft.configured)]
         is_settled = raft.log.voter_history.newest[0] <= min(one.state_at for one in members)

@@ -14,11 +14,11 @@ from itertools import combinations
 
 from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import CheckOutcome, ThreadState
-from services.model.records.cluster_record import Member, Membership, Role, Writes
+from services.model.records.cluster_record import Member, Membership, Role, WriteState
 from services.model.records.durability_record import HELD, NO_RECORD
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_promotion
-from services.planning.failover.frozen_cluster import Frozen
+from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.plan import FailoverPlan
 from services.planning.semi_sync.policy_changes import due_plans
 from services.planning.step_kinds import StepKind
@@ -27,7 +27,7 @@ from tests.unit.planning import stories
 WAS_WRITABLE = Membership(
     members=(Member(key=stories.key("m"), role=Role.MASTER),),
     master=stories.key("m"),
-    writes=Writes.WRITABLE,
+    writes=WriteState.WRITABLE,
     started_at=100,
 )
 
@@ -183,7 +183,7 @@ class Model:
         up = [one for one in self.replicas if one.is_up]
         for left in (each for size in range(1, len(up) + 1) for each in combinations(up, size)):
             names = {one.name for one in left}
-            frozen = Frozen(
+            frozen = FrozenCluster(
                 cluster_id="c",
                 failed=failed,
                 reachable=tuple(map(self._polled, left)),

@@ -47,8 +47,8 @@ class ForgetsExtension(Raft):
 class IgnoresExtension(Raft):
     """Extensions are granted but not honoured."""
 
-    def _stay_loyal(self, as_of: float) -> None:
-        super()._stay_loyal(self._now)
+    def _suspend_voting(self, as_of: float) -> None:
+        super()._suspend_voting(self._now)
 
 
 class ForgetsLog(Raft):
@@ -63,7 +63,7 @@ class CommitsByCountingOlderTerms(Raft):
     """An entry of any term that a majority has counts as committed."""
 
     def _advance_commit(self, leading: LeaderState) -> None:
-        index = leading.index_of_majority(self.log.last_index)
+        index = leading.majority_match_index(self.log.last_index)
         if index > self.commit_index:
             self.commit_index = index
             leading.announce_commit()
@@ -115,7 +115,7 @@ class NoStickyFollowers(Raft):
 
 
 class _CountsFromReceipt(LeaderState):
-    def _note_answer(self, peer: Progress, reply: AppendReply, now: float) -> None:
+    def _record_contact(self, peer: Progress, reply: AppendReply, now: float) -> None:
         peer.answered(reply.seq)
         peer.contact_at = now
 

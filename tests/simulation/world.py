@@ -17,7 +17,7 @@ from services.leadership.consensus.core import Raft
 from services.leadership.consensus.learners import may_handle
 from services.leadership.consensus.messages import Entry, Message
 from services.leadership.consensus.state import LEARNER, NotLeadingError, Ready, Role, Timing
-from services.leadership.raft.admission import PROTOCOL, Standing, refusal
+from services.leadership.raft.admission import PROTOCOL, AnnouncedStatus, why_not_admitted
 from tests.simulation.checker import BrokenPromiseError, Checker
 from tests.simulation.disk import Disk
 
@@ -64,8 +64,8 @@ class Member:
         return self.offset + self.rate * now
 
 
-def _standing(raft: Raft) -> Standing:
-    return Standing(members=raft.configured, stamp=raft.members_stamp, protocol=PROTOCOL)
+def _standing(raft: Raft) -> AnnouncedStatus:
+    return AnnouncedStatus(members=raft.configured, stamp=raft.members_stamp, protocol=PROTOCOL)
 
 
 class World:
@@ -305,14 +305,18 @@ class World:
             delay = self.random.uniform(0.0005, _LATE_SECONDS if late else 0.005)
             self._deliver(sender, theirs, member, message, self.now + delay)
 
-    def _deliver(self, sender: str, theirs: Standing, member: Member, message: Message, when: float) -> None:
+    def _deliver(
+        self, sender: str, theirs: AnnouncedStatus, member: Member, message: Message, when: float
+    ) -> None:
         """To whichever life of the member there is by then: a late message may reach the next one."""
 
         def arrive() -> None:
             self._at_life(member, self.now, receive)
 
         def receive() -> None:
-            if member.raft is None or refusal(member.name, own := _standing(member.raft), sender, theirs):
+            if member.raft is None or why_not_admitted(
+                member.name, own := _standing(member.raft), sender, theirs
+            ):
                 return
             if may_handle(message, own.members, theirs.members):
                 self._receive(sender, member, message)

@@ -23,7 +23,7 @@ from services.model.records.registrations import (
     HostnameUnresolve,
     InstanceTag,
     Maintenance,
-    RecoveriesOff,
+    RecoveriesDisabled,
 )
 from services.model.tags import TagTerm
 from services.store.clusters import ClusterRecord
@@ -125,7 +125,7 @@ CALLS: tuple[tuple[str, tuple[Any, ...], dict[str, Any]], ...] = (
     ("registrations.disable_recoveries", (), {}),
     (
         "registrations.disable_recoveries",
-        (RecoveriesOff(cluster_id="c1", owner="é", ends_at=LATER), _noted()),
+        (RecoveriesDisabled(cluster_id="c1", owner="é", ends_at=LATER), _noted()),
         {},
     ),
     ("registrations.enable_recoveries", (), {}),

@@ -4,9 +4,9 @@ import pytest
 
 from services.leadership.replicated_store.backup import (
     BackupError,
-    backup_in,
+    create_backup,
     read_backup,
-    restore_in,
+    restore_backup,
     write_backup,
 )
 from services.model.keys import InstanceKey
@@ -19,15 +19,15 @@ OLD, NEW = InstanceKey("db1", 3306), InstanceKey("db2", 3306)
 async def test_a_backup_moves_the_state_to_sqlite_and_back(store, tmp_path):
     await store.instances.add([OLD])
     await store.clusters.create(ClusterRecord(id="a" * 32, master_key=OLD))
-    before = await store.database.read(backup_in)
+    before = await store.database.read(create_backup)
     write_backup(before, tmp_path / "backup")
     await store.instances.add([NEW])
 
     other = await Store.open(tmp_path / "other.db")
     try:
         for target in (other, store):
-            await target.database.write(lambda one: restore_in(one, read_backup(tmp_path / "backup"), 40))
-            after = await target.database.read(backup_in)
+            await target.database.write(lambda one: restore_backup(one, read_backup(tmp_path / "backup"), 40))
+            after = await target.database.read(create_backup)
             assert (after.state, after.term, after.servers) == (before.state, 40, 1)
     finally:
         await other.close()
@@ -46,7 +46,7 @@ async def test_a_backup_moves_the_state_to_sqlite_and_back(store, tmp_path):
 )
 async def test_a_damaged_backup_is_refused(store, tmp_path, damage, message):
     file = tmp_path / "backup"
-    write_backup(await store.database.read(backup_in), file)
+    write_backup(await store.database.read(create_backup), file)
     file.write_bytes(damage(file.read_bytes()))
     with pytest.raises(BackupError, match=message):
         read_backup(file)

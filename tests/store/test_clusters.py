@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from sqlalchemy import Connection, insert
 
-from services.host.times import shifted
+from services.host.times import add_seconds
 from services.model.records.recoveries import DeposedMaster
 from services.store import clusters
 from services.store.backend import Backend
@@ -23,7 +23,7 @@ DEPOSED = DeposedMaster(
     cluster_id="c1",
     key=MASTER,
     deposed_at=T0,
-    until=shifted(T0, 86_400),
+    until=add_seconds(T0, 86_400),
     term=3,
     recovery_uid="1:a",
     executed_gtid_set="uuid:1-100",
@@ -97,9 +97,9 @@ async def test_a_promotion_in_an_earlier_term_is_refused(store: Store) -> None:
 
 async def test_a_deposed_master_is_seen_again_once(store: Store) -> None:
     await promote(store)
-    assert await store.clusters.seen_again("c1", MASTER, shifted(T0, 9))
-    assert not await store.clusters.seen_again("c1", MASTER, shifted(T0, 10))
-    assert await store.clusters.deposed_masters() == (replace(DEPOSED, seen_again_at=shifted(T0, 9)),)
+    assert await store.clusters.seen_again("c1", MASTER, add_seconds(T0, 9))
+    assert not await store.clusters.seen_again("c1", MASTER, add_seconds(T0, 10))
+    assert await store.clusters.deposed_masters() == (replace(DEPOSED, seen_again_at=add_seconds(T0, 9)),)
     assert not await store.clusters.seen_again("c1", OTHER, T0)
 
 

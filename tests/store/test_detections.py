@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from services.host.times import shifted
+from services.host.times import add_seconds
 from services.store.recoveries import RecoveryFilter, RecoveryOutcome
 from services.store.store import Store
 from tests.store.samples import MASTER, REPLICA, T0, detection, entry, recovery
@@ -23,7 +23,7 @@ async def register(store: Store, **kind: object) -> bool:
 async def test_a_failure_that_lasts_is_detected_once(store: Store) -> None:
     first = await store.detections.add(detection(), active_seconds=HOUR)
     assert first.is_new
-    later = detection(about=entry(code="DeadMasterAndSomeReplicas"), at=shifted(T0, HOUR - 1))
+    later = detection(about=entry(code="DeadMasterAndSomeReplicas"), at=add_seconds(T0, HOUR - 1))
     again = await store.detections.add(later, active_seconds=HOUR)
     assert not again.is_new
     assert again.detection == first.detection, "the one that is active, not the one handed in"
@@ -32,8 +32,8 @@ async def test_a_failure_that_lasts_is_detected_once(store: Store) -> None:
 
 async def test_after_its_active_period_it_is_detected_again(store: Store) -> None:
     assert await register(store)
-    assert await register(store, at=shifted(T0, HOUR))
-    newest, oldest = await store.detections.page(now=shifted(T0, HOUR))
+    assert await register(store, at=add_seconds(T0, HOUR))
+    newest, oldest = await store.detections.page(now=add_seconds(T0, HOUR))
     assert (newest.is_active, oldest.is_active) == (True, False)
 
 
@@ -85,7 +85,7 @@ async def test_acknowledging_a_cluster_or_an_instance_ends_it(
 async def test_they_are_listed_newest_first_by_page_id_and_alias(store: Store) -> None:
     for n in range(25):
         alias = "even" if n % 2 == 0 else "odd"
-        await register(store, about=entry(cluster_id=f"c{n}", alias=alias), at=shifted(T0, n * HOUR))
+        await register(store, about=entry(cluster_id=f"c{n}", alias=alias), at=add_seconds(T0, n * HOUR))
     first = await store.detections.page(now=T0)
     older = await store.detections.page(page=1, now=T0)
     ids = [one.id for one in (*first, *older)]
@@ -93,7 +93,7 @@ async def test_they_are_listed_newest_first_by_page_id_and_alias(store: Store) -
     assert (len(first), len(older)) == (20, 5)
     third_id = ids[22]
     (third,) = await store.detections.page(detection_id=third_id, now=T0)
-    assert (third.id, third.recovery_start_timestamp) == (third_id, shifted(T0, 2 * HOUR))
+    assert (third.id, third.recovery_start_timestamp) == (third_id, add_seconds(T0, 2 * HOUR))
     odd = await store.detections.page(cluster_alias="odd", now=T0)
     assert [one.id for one in odd] == ids[1::2]
     assert await store.detections.page(detection_id=2**70, now=T0) == ()

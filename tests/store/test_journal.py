@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from sqlalchemy import insert
 
-from services.host.times import shifted
+from services.host.times import add_seconds
 from services.model.keys import NO_KEY
 from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.store.backend import Backend
@@ -90,7 +90,7 @@ async def test_entries_written_together_are_written_all_or_none(store: Store) ->
 
 async def test_steps_written_together_keep_their_order_and_times(store: Store) -> None:
     await store.recoveries.begin(recovery("1:a"))
-    lines = [(shifted(T0, n), f"step {n}") for n in (3, 1, 2)]
+    lines = [(add_seconds(T0, n), f"step {n}") for n in (3, 1, 2)]
     await store.journal.add_steps("1:a", lines)
     await store.journal.add_steps("1:a", [])
     assert [(step.audit_at, step.message) for step in await store.journal.steps("1:a")] == lines

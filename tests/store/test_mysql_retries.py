@@ -13,10 +13,10 @@ from services.store.mysql_errors import (
     LOST,
     NOT_READY,
     READ_ONLY,
+    error_number,
     from_mysql,
-    number_of,
 )
-from services.store.mysql_retries import ATTEMPTS, CONFLICT_ATTEMPTS, Failed
+from services.store.mysql_retries import ATTEMPTS, CONFLICT_ATTEMPTS, FailedAttempt
 
 DIRECT = MySQLBackend(host="db", port=3306, database="d", user="u", password=Secret("p"))
 PROXIED = MySQLBackend(
@@ -34,7 +34,7 @@ def attempts(
     committing: bool = False,
 ) -> int:
     """How many there are if all fail in the same way; pauses are bounded."""
-    failed = Failed(number, is_new=is_new, committing=committing)
+    failed = FailedAttempt(number, is_new=is_new, committing=committing)
     for attempt in range(1, 100):
         pause = failed.pause_seconds(backend, attempt, left)
         if pause is None:
@@ -53,10 +53,10 @@ def test_what_another_wrote_first_is_tried_often_also_after_a_commit(number: int
 def test_a_deadlock_that_shows_at_the_commit_is_one() -> None:
     """Group Replication with several primaries, as seen."""
     told = Exception(1180, "Got error 149 - 'Lock deadlock; Retry transaction' during COMMIT")
-    assert number_of(told) in CONFLICTS
+    assert error_number(told) in CONFLICTS
     assert isinstance(from_mysql(told, "d", committing=True), StoreConflictError)
     other = Exception(1180, "Got error 5 - 'Input/output error' during COMMIT")
-    assert number_of(other) == 1180
+    assert error_number(other) == 1180
     assert isinstance(from_mysql(other, "d", committing=True), StoreTimeoutError)
 
 
@@ -68,7 +68,7 @@ def test_a_lock_is_awaited_again_while_that_can_come_to_an_end() -> None:
 @pytest.mark.parametrize("number", sorted(NOT_READY))
 def test_a_member_without_a_majority_is_left_and_tried_again(number: int) -> None:
     assert attempts(number) == ATTEMPTS
-    assert Failed(number, is_new=True, committing=False).ends_session(DIRECT)
+    assert FailedAttempt(number, is_new=True, committing=False).ends_session(DIRECT)
     with pytest.raises(StoreUnavailableError, match="belongs to no majority"):
         raise from_mysql(Exception(number, "x"), "d")
 
@@ -76,7 +76,7 @@ def test_a_member_without_a_majority_is_left_and_tried_again(number: int) -> Non
 @pytest.mark.parametrize("number", sorted(READ_ONLY))
 def test_a_read_only_server_is_left_only_behind_a_proxy(number: int) -> None:
     assert (attempts(number), attempts(number, PROXIED)) == (1, ATTEMPTS)
-    failed = Failed(number, is_new=True, committing=False)
+    failed = FailedAttempt(number, is_new=True, committing=False)
     assert (failed.ends_session(DIRECT), failed.ends_session(PROXIED)) == (False, True)
 
 

@@ -10,7 +10,7 @@ import pytest
 from sqlalchemy import insert
 from sqlalchemy.exc import IntegrityError
 
-from services.host.times import shifted
+from services.host.times import add_seconds
 from services.model.keys import NO_KEY
 from services.model.records.recoveries import Recovery
 from services.store.backend import Backend
@@ -49,7 +49,7 @@ FAILED = RecoveryOutcome(is_successful=False, all_errors=("no candidate",))
 
 
 def after(seconds: float) -> str:
-    return shifted(T0, seconds)
+    return add_seconds(T0, seconds)
 
 
 async def resolve(
@@ -424,7 +424,7 @@ async def test_a_detection_that_is_noted_late_finds_its_recovery(store: Store, s
     await store.recoveries.resolve("1:a", outcome, at=T0, term=1, block_seconds=HOUR)
     other = await store.detections.add(detection(about=entry(failed=REPLICA)), active_seconds=HOUR)
     early = await store.detections.add(detection(actionable=False), active_seconds=HOUR)
-    noticed = await store.detections.add(detection(at=shifted(T0, 1)), active_seconds=HOUR)
+    noticed = await store.detections.add(detection(at=add_seconds(T0, 1)), active_seconds=HOUR)
     assert noticed.detection.related_recovery_id == begun.id
     assert noticed.detection.is_active is not successful
     (seen,) = await store.recoveries.page(now=T0)
@@ -434,7 +434,7 @@ async def test_a_detection_that_is_noted_late_finds_its_recovery(store: Store, s
 
 async def test_a_detection_does_not_claim_a_recovery_of_long_ago(store: Store) -> None:
     await store.recoveries.begin(recovery("1:a"))
-    late = await store.detections.add(detection(at=shifted(T0, 60)), active_seconds=HOUR)
+    late = await store.detections.add(detection(at=add_seconds(T0, 60)), active_seconds=HOUR)
     assert late.detection.related_recovery_id == 0
 
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from services.host import times
-from services.host.times import shifted
+from services.host.times import add_seconds
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import AuditEntry
 from services.model.records.registrations import (
@@ -17,7 +17,7 @@ from services.model.records.registrations import (
     HostnameUnresolve,
     InstanceTag,
     Maintenance,
-    RecoveriesOff,
+    RecoveriesDisabled,
 )
 from services.model.tags import TagTerm
 from services.store.backend import Backend
@@ -51,27 +51,29 @@ async def test_instances_are_remembered_with_their_newest_facts(backend: Backend
 
 
 async def test_a_promotion_rule_lasts_until_it_expires(store: Store) -> None:
-    rule = CandidateRule(key=MASTER, promotion_rule="prefer", last_suggested=T0, expires_at=shifted(T0, 3600))
+    rule = CandidateRule(
+        key=MASTER, promotion_rule="prefer", last_suggested=T0, expires_at=add_seconds(T0, 3600)
+    )
     await store.registrations.register_candidate(rule)
-    assert await store.registrations.candidates(shifted(T0, 3599)) == (rule,)
-    assert await store.registrations.candidates(shifted(T0, 3600)) == ()
+    assert await store.registrations.candidates(add_seconds(T0, 3599)) == (rule,)
+    assert await store.registrations.candidates(add_seconds(T0, 3600)) == ()
     renewed = CandidateRule(
-        key=MASTER, promotion_rule="must_not", last_suggested=T0, expires_at=shifted(T0, 7200)
+        key=MASTER, promotion_rule="must_not", last_suggested=T0, expires_at=add_seconds(T0, 7200)
     )
     await store.registrations.register_candidate(renewed)
-    assert await store.registrations.candidates(shifted(T0, 3600)) == (renewed,)
+    assert await store.registrations.candidates(add_seconds(T0, 3600)) == (renewed,)
 
 
 async def test_a_downtime_lasts_from_its_begin_to_its_end(store: Store) -> None:
     planned = Downtime(
-        key=MASTER, owner="me", reason="disk", begins_at=shifted(T0, 10), ends_at=shifted(T0, 20)
+        key=MASTER, owner="me", reason="disk", begins_at=add_seconds(T0, 10), ends_at=add_seconds(T0, 20)
     )
     await store.registrations.begin_downtime(planned)
-    listed = [await store.registrations.downtimes(shifted(T0, second)) for second in (9, 10, 19, 20)]
+    listed = [await store.registrations.downtimes(add_seconds(T0, second)) for second in (9, 10, 19, 20)]
     assert listed == [(), (planned,), (planned,), ()]
     assert await store.registrations.end_downtime(MASTER)
     assert not await store.registrations.end_downtime(MASTER)
-    assert await store.registrations.downtimes(shifted(T0, 10)) == ()
+    assert await store.registrations.downtimes(add_seconds(T0, 10)) == ()
 
 
 def _entry(kind: str = "x") -> AuditEntry:
@@ -84,18 +86,20 @@ async def _audited(store: Store) -> list[tuple[str, InstanceKey, str]]:
 
 
 async def test_one_maintenance_of_a_server_at_a_time(store: Store) -> None:
-    wanted = Maintenance(key=MASTER, owner="me", reason="é" * 4000, begins_at=T0, ends_at=shifted(T0, 600))
+    wanted = Maintenance(
+        key=MASTER, owner="me", reason="é" * 4000, begins_at=T0, ends_at=add_seconds(T0, 600)
+    )
     registrations = store.registrations
     first = await registrations.begin_maintenance(wanted, _entry("begin"))
     assert first > 0
-    again = replace(wanted, owner="you", begins_at=shifted(T0, 599))
+    again = replace(wanted, owner="you", begins_at=add_seconds(T0, 599))
     assert await registrations.begin_maintenance(again, _entry("refused")) == 0
     assert await registrations.begin_maintenance(replace(wanted, key=OTHER)) > first
     oldest, _ = await registrations.maintenances(T0)
     assert (oldest.id, oldest.owner) == (first, "me")
-    assert [one.key for one in await registrations.maintenances(shifted(T0, 600))] == []
+    assert [one.key for one in await registrations.maintenances(add_seconds(T0, 600))] == []
     # one that is over and not removed yet is in nobody's way
-    later = replace(wanted, begins_at=shifted(T0, 600), ends_at=shifted(T0, 1200))
+    later = replace(wanted, begins_at=add_seconds(T0, 600), ends_at=add_seconds(T0, 1200))
     second = await registrations.begin_maintenance(later, _entry("begin"))
     assert second > first
     assert not await registrations.end_maintenance(MASTER, _entry("end"), number=first)
@@ -106,9 +110,9 @@ async def test_one_maintenance_of_a_server_at_a_time(store: Store) -> None:
 
 
 async def test_what_is_over_is_removed_with_an_audit_entry(store: Store) -> None:
-    registrations, end = store.registrations, shifted(T0, 60)
-    assert not await registrations.is_any_over(shifted(T0, 10**8))
-    for key, until in ((MASTER, end), (REPLICA, shifted(T0, 61))):
+    registrations, end = store.registrations, add_seconds(T0, 60)
+    assert not await registrations.is_any_over(add_seconds(T0, 10**8))
+    for key, until in ((MASTER, end), (REPLICA, add_seconds(T0, 61))):
         await registrations.begin_downtime(
             Downtime(key=key, owner="me", reason="disk", begins_at=T0, ends_at=until)
         )
@@ -125,8 +129,8 @@ async def test_what_is_over_is_removed_with_an_audit_entry(store: Store) -> None
         )
     await store.pools.submit("web", [MASTER, REPLICA], at=T0, expires_at=end)
     number = (await registrations.maintenances(T0))[0].id
-    assert not await registrations.is_any_over(shifted(T0, 59))
-    assert await registrations.expire(shifted(T0, 59)) == 0
+    assert not await registrations.is_any_over(add_seconds(T0, 59))
+    assert await registrations.expire(add_seconds(T0, 59)) == 0
     assert await registrations.is_any_over(end)
     assert await registrations.expire(end) == 5
     assert not await registrations.is_any_over(end)
@@ -147,13 +151,13 @@ async def test_what_is_over_is_removed_with_an_audit_entry(store: Store) -> None
 async def test_a_host_has_one_unresolved_name(store: Store) -> None:
     registrations = store.registrations
     name = HostnameUnresolve(
-        hostname="m.example", unresolved_hostname="v1", registered_at=T0, expires_at=shifted(T0, 60)
+        hostname="m.example", unresolved_hostname="v1", registered_at=T0, expires_at=add_seconds(T0, 60)
     )
     await registrations.register_unresolve(name, _entry())
     newer = replace(name, unresolved_hostname="v2")
     await registrations.register_unresolve(newer, _entry())
-    assert await registrations.unresolves(shifted(T0, 59)) == (newer,)
-    assert await registrations.unresolves(shifted(T0, 60)) == ()
+    assert await registrations.unresolves(add_seconds(T0, 59)) == (newer,)
+    assert await registrations.unresolves(add_seconds(T0, 60)) == ()
     assert await registrations.deregister_unresolve("m.example", _entry())
     assert not await registrations.deregister_unresolve("m.example", _entry())
     assert len(await _audited(store)) == 3
@@ -184,7 +188,7 @@ async def test_tags_are_kept_by_server_and_name(backend: Backend) -> None:
 
 
 async def test_a_pool_is_replaced_as_a_whole(store: Store) -> None:
-    until = {"at": T0, "expires_at": shifted(T0, 60)}
+    until = {"at": T0, "expires_at": add_seconds(T0, 60)}
     await store.pools.submit("web", [REPLICA, MASTER, MASTER], **until, audit=_entry())
     await store.pools.submit("batch", [OTHER], **until)
     assert [(one.pool, one.key) for one in await store.pools.members(T0)] == [
@@ -192,9 +196,9 @@ async def test_a_pool_is_replaced_as_a_whole(store: Store) -> None:
         ("web", MASTER),
         ("web", REPLICA),
     ]
-    await store.pools.submit("web", [OTHER], at=T0, expires_at=shifted(T0, 90))
+    await store.pools.submit("web", [OTHER], at=T0, expires_at=add_seconds(T0, 90))
     assert [one.key for one in await store.pools.members(T0, "web")] == [OTHER]
-    assert [one.pool for one in await store.pools.members(shifted(T0, 60))] == ["web"]
+    assert [one.pool for one in await store.pools.members(add_seconds(T0, 60))] == ["web"]
     await store.pools.submit("web", [], **until)
     assert await store.pools.members(T0, "web") == ()
     assert len(await _audited(store)) == 1
@@ -236,13 +240,13 @@ async def test_recoveries_are_enabled_until_they_are_disabled(backend: Backend) 
 
 
 async def test_recoveries_are_off_for_one_cluster_or_all_until_a_time(store: Store) -> None:
-    registrations, later = store.registrations, shifted(T0, 60)
-    of_one = RecoveriesOff(cluster_id="c1", owner="ann", reason="upgrade", begins_at=T0, ends_at=later)
+    registrations, later = store.registrations, add_seconds(T0, 60)
+    of_one = RecoveriesDisabled(cluster_id="c1", owner="ann", reason="upgrade", begins_at=T0, ends_at=later)
     await registrations.disable_recoveries(of_one, _entry())
     assert await registrations.recoveries_enabled(T0)
     assert await registrations.recoveries_off(T0) == (of_one,)
     assert await registrations.recoveries_off(later) == ()
-    of_all = RecoveriesOff(owner="bob", begins_at=T0)
+    of_all = RecoveriesDisabled(owner="bob", begins_at=T0)
     await registrations.disable_recoveries(of_all)
     assert await registrations.recoveries_off(T0) == (of_all, of_one)
     assert not await registrations.recoveries_enabled(later)
@@ -281,10 +285,10 @@ async def test_purging_removes_what_is_old_and_nothing_that_still_counts(store: 
     await store.detections.add(detection(), active_seconds=60)
     await store.detections.add(detection(about=entry(failed=REPLICA)), active_seconds=100 * DAY)
     await store.audit.add(AuditEntry(at=T0, type="x"))
-    await store.audit.add(AuditEntry(at=shifted(T0, 8 * DAY), type="y"))
+    await store.audit.add(AuditEntry(at=add_seconds(T0, 8 * DAY), type="y"))
 
-    assert await store.audit.purge(shifted(T0, 7 * DAY), days=7) == 0, "not old enough"
-    now = shifted(T0, 7 * DAY + 1)
+    assert await store.audit.purge(add_seconds(T0, 7 * DAY), days=7) == 0, "not old enough"
+    now = add_seconds(T0, 7 * DAY + 1)
     assert await store.audit.purge(now, days=7) == 3
 
     assert [one.uid for one in await store.recoveries.page(now=now)] == ["2:running", "1:x"]
@@ -299,17 +303,17 @@ async def test_purging_removes_what_is_old_and_nothing_that_still_counts(store: 
 async def test_an_id_is_never_given_twice(store: Store) -> None:
     await store.audit.add(AuditEntry(at=T0, type="x"))
     (first,) = await store.audit.page()
-    await store.audit.purge(shifted(T0, 9 * DAY), days=7)
+    await store.audit.purge(add_seconds(T0, 9 * DAY), days=7)
     await store.audit.add(AuditEntry(at=T0, type="y"))
     (second,) = await store.audit.page()
     assert second.id > first.id
 
 
 def test_times_sort_as_they_read() -> None:
-    assert shifted(T0, 0.1) == "2026-11-22T20:00:01Z", "up: an end never comes early"
-    assert shifted(T0, -1) == "2026-11-22T19:59:59Z"
-    assert times.checked(T0) == T0
-    assert times.checked(times.utc_now()) <= times.utc_now()
+    assert add_seconds(T0, 0.1) == "2026-11-22T20:00:01Z", "up: an end never comes early"
+    assert add_seconds(T0, -1) == "2026-11-22T19:59:59Z"
+    assert times.validate_timestamp(T0) == T0
+    assert times.validate_timestamp(times.utc_now()) <= times.utc_now()
     for text in ("2026-11-22 20:00:00", "", "2026-11-22T20:00:00+01:00"):
         with pytest.raises(ValueError, match="is not a time in UTC such as"):
-            times.checked(text)
+            times.validate_timestamp(text)

@@ -17,12 +17,12 @@ import pytest
 
 from api.wire.instances import instance_to_wire
 from api.wire.recoveries import recovery_to_wire
-from services.changes.journal.explanation import record_from, replay
+from services.changes.journal.explanation import read_explanation, replay
 from services.leadership.raft.storage import Storage
 from services.leadership.replicated_store.snapshot import dump
-from services.leadership.replicated_store.state_machine import StoreMachine
+from services.leadership.replicated_store.state_machine import StoreStateMachine
 from services.model.keys import InstanceKey
-from services.model.records.cluster_record import Membership, Writes
+from services.model.records.cluster_record import Membership, WriteState
 from services.monitoring import store_sync
 from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy
@@ -87,7 +87,7 @@ async def test_its_clusters_get_records_before_the_first_poll(store: Store, rele
     successor = InstanceKey(*reply("audit-recovery", release)[0]["SuccessorKey"].values())
     records = map(Membership.from_json, (await store.memberships.load()).values())
     (record,) = (one for one in records if one.master == successor)
-    assert record.writes is Writes.WRITABLE and record.gtid_set
+    assert record.writes is WriteState.WRITABLE and record.gtid_set
 
 
 @pytest.mark.parametrize("release", ["291b2ca"])
@@ -112,7 +112,7 @@ async def test_a_released_recovery_record_is_read_and_replayed(store: Store, rel
     (then,) = reply("audit-recovery", release)
     (recovery,) = await store.recoveries.page(RecoveryFilter(), now=WRITTEN_AT[release])
     assert common(then, json.loads(json.dumps(recovery_to_wire(recovery)))) == then
-    (decision,) = record_from(await store.journal.entries(recovery.uid)).decisions
+    (decision,) = read_explanation(await store.journal.entries(recovery.uid)).decisions
     assert decision.candidate == recovery.successor_key
     # That release promoted a downtimed replica, which is passed over here.
     assert [one.key for one in decision.frozen.reachable if one.is_downtimed] == [decision.candidate]
@@ -132,15 +132,15 @@ def as_of_then(dumped: dict[str, Any]) -> dict[str, Any]:
 
 
 @pytest.fixture
-async def member(tmp_path: Path) -> AsyncIterator[tuple[Store, StoreMachine]]:
+async def member(tmp_path: Path) -> AsyncIterator[tuple[Store, StoreStateMachine]]:
     """A raft member with an empty store."""
     opened = await Store.open(tmp_path / "member.db")
-    yield opened, StoreMachine(opened.database, reply("raft-state")["member"])
+    yield opened, StoreStateMachine(opened.database, reply("raft-state")["member"])
     await opened.close()
 
 
 async def test_a_released_raft_log_is_applied_whole(
-    member: tuple[Store, StoreMachine], tmp_path: Path
+    member: tuple[Store, StoreStateMachine], tmp_path: Path
 ) -> None:
     """It holds every kind of command."""
     store, machine = member
@@ -159,7 +159,7 @@ async def test_a_released_raft_log_is_applied_whole(
     assert as_of_then(await store.database.read(dump)) == reply("raft-state")
 
 
-async def test_a_released_raft_snapshot_is_restored(member: tuple[Store, StoreMachine]) -> None:
+async def test_a_released_raft_snapshot_is_restored(member: tuple[Store, StoreStateMachine]) -> None:
     store, machine = member
     await machine.begin(is_new=True)
     await machine.restore(71, (RELEASED / "raft-snapshot.bin").read_bytes())

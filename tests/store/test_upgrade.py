@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from sqlalchemy import Connection, NullPool, create_engine, inspect
 
-from services.host.times import shifted
+from services.host.times import add_seconds
 from services.model.records.recoveries import DeposedMaster, JournalEntry, JournalPhase
 from services.store.backend import Backend, MySQLBackend, SQLiteBackend
 from services.store.clusters import ClusterRecord
@@ -107,7 +107,7 @@ async def test_what_belongs_to_a_row_goes_with_it(backend: Backend) -> None:
     await store.recoveries.resolve(
         gone.uid, RecoveryOutcome(is_successful=False), at=T0, term=1, block_seconds=0
     )
-    assert await store.audit.purge(shifted(T0, 9 * DAY), days=7) == 1
+    assert await store.audit.purge(add_seconds(T0, 9 * DAY), days=7) == 1
     assert [one.uid for one in await store.recoveries.page(RecoveryFilter(), now=T0)] == [kept.uid]
     for uid, count in ((kept.uid, 1), (gone.uid, 0)):
         assert (len(await store.journal.steps(uid)), len(await store.journal.entries(uid))) == (count, count)

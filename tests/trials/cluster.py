@@ -121,7 +121,7 @@ class Cluster:
 
     def dialect(self, text: str) -> str:
         """MySQL's words as this flavour spells them."""
-        return self.flavour.worded(text)
+        return self.flavour.to_dialect(text)
 
     def execute(self, name: str, *statements: str) -> None:
         self[name].execute(*map(self.dialect, statements))

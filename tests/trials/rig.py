@@ -14,7 +14,7 @@ from pathlib import Path
 
 from services.sandbox.accounts import Accounts
 from services.sandbox.flavours import MARIADB
-from services.sandbox.kinds import program_for
+from services.sandbox.kinds import find_server_binary
 from tests.chaos.network import networked
 from tests.chaos.node import ChaosNode
 from tests.support.changes.healing import copy_hook
@@ -59,7 +59,7 @@ class Rig:
         settings: Mapping[str, object],
         versions: Mapping[str, str],
     ) -> None:
-        self._programs = {one: program_for(one, version=versions[one]) for one in set(flavours)}
+        self._programs = {one: find_server_binary(one, version=versions[one]) for one in set(flavours)}
         self._network, why_not = endings.enter_context(networked())
         assert not why_not, why_not
         self._folder = _scratch_folder()

@@ -13,7 +13,7 @@ from api.cli.client.commands import COMMANDS
 from api.cli.client.help import BUILT_IN, example
 from api.cli.client.main import refuse_unknown_flags
 from api.cli.client.options import ClientError, parse
-from api.cli.client.paths import path_of
+from api.cli.client.paths import request_path
 from api.cli.main import SUBCOMMANDS
 from tests.support.paths import ROOT
 
@@ -52,7 +52,7 @@ def fault_of(line: str) -> str:
             return "is not a command"
         refuse_unknown_flags(options.command, command, options)
         if command is not None and len(words) > 2:
-            path_of(command, options)
+            request_path(command, options)
     except ClientError as error:
         return str(error)
     return ""

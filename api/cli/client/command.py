@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from api.cli.client.options import Options
-from api.cli.client.printers import Printer, nothing
+from api.cli.client.printers import Printer, no_output
 
 __all__ = ["HINT", "Command", "Get", "change", "composed", "query"]
 
@@ -53,4 +53,4 @@ def change(names: str, path: str, printer: Printer, needs: str, description: str
 
 
 def composed(names: str, script: Script, needs: str, description: str, **more: Any) -> Command:
-    return query(names, "", nothing, needs, description, script=script, **more)
+    return query(names, "", no_output, needs, description, script=script, **more)

@@ -8,7 +8,7 @@ from api.cli.client.command import Command
 from api.cli.client.commands import COMMANDS
 from api.cli.client.options import OPTION_HELP
 
-__all__ = ["BUILT_IN", "all_commands", "example", "one_command", "suggestion"]
+__all__ = ["BUILT_IN", "command_help", "example", "general_help", "suggestion"]
 
 BUILT_IN = {
     "help": "Show available commands",
@@ -34,7 +34,7 @@ _EXAMPLES = {
 }
 
 
-def all_commands() -> Iterator[str]:
+def general_help() -> Iterator[str]:
     yield OPTION_HELP
     yield from (f'"{name}" {description}' for name, description in BUILT_IN.items())
     for command in dict.fromkeys(COMMANDS.values()):
@@ -46,7 +46,7 @@ def example(command: Command) -> str:
     return " ".join(["orchestray -c", command.names[0], *(_EXAMPLES[need] for need in command.needs)])
 
 
-def one_command(name: str) -> Iterator[str]:
+def command_help(name: str) -> Iterator[str]:
     command = COMMANDS.get(name)
     yield f"{name}: {command.description if command else BUILT_IN[name]}."
     yield ""

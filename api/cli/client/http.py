@@ -23,7 +23,7 @@ from urllib.parse import SplitResult, quote, unquote, urlsplit, urlunsplit
 from api.cli.client.options import ClientError
 from api.cli.client.unix_socket import SCHEME, UnixConnection
 
-__all__ = ["Api", "NoSuchRouteError", "api_of", "choose_api", "masked"]
+__all__ = ["Api", "NoSuchRouteError", "choose_api", "mask_credentials", "parse_endpoint"]
 
 RETRY_PAUSES_SECONDS = (0.1, 0.2, 0.5, 1.0, 2.0, 2.5, 5.0, 0.0)
 """The pause after each of the eight attempts, about 11.3 s in total. They match orchestrator-client's."""
@@ -87,7 +87,7 @@ class Api:
                 break
             time.sleep(pause_seconds)
         raise ClientError(
-            f"Cannot access orchestrator at {masked(self.url)}.  "
+            f"Cannot access orchestrator at {mask_credentials(self.url)}.  "
             "Check ORCHESTRATOR_API is configured correctly and orchestrator is running"
         )
 
@@ -98,7 +98,7 @@ class Api:
             status, body = _fetch(f"{self.url}/{path}", headers, READ_SECONDS, json.dumps(value).encode())
         except _NoReplyError as error:
             raise ClientError(
-                f"No reply from {masked(self.url)} ({error}): is a node running there?"
+                f"No reply from {mask_credentials(self.url)} ({error}): is a node running there?"
             ) from None
         if status == http.HTTPStatus.UNAUTHORIZED:
             raise _access_denied_error(self.url)
@@ -108,12 +108,13 @@ class Api:
                 raise ClientError(reply["Message"])
             return reply["Details"]
         raise ClientError(
-            f"{masked(self.url)} returned status {status} for {path}: check that it is an orchestray node"
+            f"{mask_credentials(self.url)} returned status {status} for {path}: "
+            "check that it is an orchestray node"
         )
 
     def _unknown_outcome_error(self, path: str, reason: str) -> ClientError:
         return ClientError(
-            f"No reply from {masked(self.url)} to {path.partition('?')[0]} ({reason}): "
+            f"No reply from {mask_credentials(self.url)} to {path.partition('?')[0]} ({reason}): "
             "the request may have been executed. Check the result before you retry"
         )
 
@@ -125,7 +126,7 @@ class Api:
             return 0
 
 
-def api_of(endpoint: str, *, auth: str = "", header: str = "") -> Api:
+def parse_endpoint(endpoint: str, *, auth: str = "", header: str = "") -> Api:
     """Parse an endpoint URL. The scheme, credentials, ``/api`` and a trailing slash are all optional."""
     if "://" not in endpoint:
         endpoint = f"http://{endpoint}"
@@ -150,7 +151,7 @@ def choose_api(endpoints: str, *, auth: str = "", header: str = "", changes: boo
 
     A read-only request may fall back to any reachable node. Raises ClientError if no endpoint qualifies.
     """
-    apis = [api_of(endpoint, auth=auth, header=header) for endpoint in endpoints.split()]
+    apis = [parse_endpoint(endpoint, auth=auth, header=header) for endpoint in endpoints.split()]
     if not apis:
         raise ClientError("no endpoint: set ORCHESTRATOR_API or -U")
     if len(apis) == 1:
@@ -161,9 +162,11 @@ def choose_api(endpoints: str, *, auth: str = "", header: str = "", changes: boo
             return leader
     serving = None if changes else _first_ok(apis, "lb-check")
     if serving is not None:
-        sys.stderr.write(f"There is currently no leader: reading from {masked(serving.url)}\n")
+        sys.stderr.write(f"There is currently no leader: reading from {mask_credentials(serving.url)}\n")
         return serving
-    raise ClientError(f"Cannot determine leader from {' '.join(masked(word) for word in endpoints.split())}")
+    raise ClientError(
+        f"Cannot determine leader from {' '.join(mask_credentials(word) for word in endpoints.split())}"
+    )
 
 
 def _first_ok(apis: Sequence[Api], path: str) -> Api | None:
@@ -176,7 +179,7 @@ def _first_ok(apis: Sequence[Api], path: str) -> Api | None:
     return None
 
 
-def masked(url: str) -> str:
+def mask_credentials(url: str) -> str:
     """Return the URL with its user name and password masked."""
     scheme, separator, rest = url.rpartition("://")
     authority, slash, path = rest.partition("/")
@@ -186,7 +189,7 @@ def masked(url: str) -> str:
 
 def _access_denied_error(url: str) -> ClientError:
     return ClientError(
-        f"Access to {masked(url)} was denied: 401 Unauthorized. Check ORCHESTRATOR_AUTH_USER and "
+        f"Access to {mask_credentials(url)} was denied: 401 Unauthorized. Check ORCHESTRATOR_AUTH_USER and "
         "ORCHESTRATOR_AUTH_PASSWORD, or -b"
     )
 
@@ -196,9 +199,9 @@ def _parse_url(url: str) -> SplitResult:
         parts = urlsplit(url)
         parts.port  # noqa: B018 - reading the port validates it
     except ValueError as error:
-        raise ClientError(f"{masked(url)} is not a valid URL: {error}") from error
+        raise ClientError(f"{mask_credentials(url)} is not a valid URL: {error}") from error
     if parts.scheme not in ("http", "https", SCHEME) or not parts.hostname:
-        raise ClientError(f"{masked(url)} is not a valid URL: it needs http or https, and a host")
+        raise ClientError(f"{mask_credentials(url)} is not a valid URL: it needs http or https, and a host")
     return parts
 
 

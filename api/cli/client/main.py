@@ -17,11 +17,11 @@ from typing import Any
 from api.cli.client.command import Command
 from api.cli.client.commands import COMMANDS
 from api.cli.client.commands.unsupported import UNSUPPORTED
-from api.cli.client.help import BUILT_IN, all_commands, one_command, suggestion
+from api.cli.client.help import BUILT_IN, command_help, general_help, suggestion
 from api.cli.client.http import Api, NoSuchRouteError, choose_api
 from api.cli.client.options import FLAGS, ClientError, Options, parse
-from api.cli.client.paths import UNSENDABLE, may_change, path_of
-from api.cli.client.printers import one_line, plan
+from api.cli.client.paths import UNSENDABLE, may_change, request_path
+from api.cli.client.printers import json_line, plan
 from api.cli.client.profile import environment_with_profile
 
 __all__ = ["refuse_unknown_flags", "run"]
@@ -49,10 +49,10 @@ def _run(options: Options) -> int:
         _print_error(f"{PROGRAM}[{os.getpid()}]: ignored: {ignored} (quote values that contain spaces)")
     name = _OLD_NAMES.get(options.command) or options.command.replace("slave", "replica", 1)
     if name == "help" or (options.wants_help and not name):
-        return _print(all_commands())
+        return _print(general_help())
     _refuse_unknown_command(name)
     if options.wants_help:
-        return _print(one_command(name))
+        return _print(command_help(name))
     return _run_command(name, options)
 
 
@@ -61,7 +61,7 @@ def _run_command(name: str, options: Options) -> int:
         raise ClientError("path must be provided")
     command = COMMANDS.get(name)
     refuse_unknown_flags(name, command, options)
-    path = path_of(command, options) if command else options.path
+    path = request_path(command, options) if command else options.path
     if name == "dump-config" and command is not None and command.script is not None:  # runs without a node
         return _print(command.script(str, options))
     changes = command.changes if command else name == "which-api" or may_change(path)
@@ -96,7 +96,7 @@ def _refuse_unknown_command(name: str) -> None:
 
 
 def _get(api: Api, command: Command, options: Options, template: str) -> Any:
-    path = path_of(replace(command, path=template), options)
+    path = request_path(replace(command, path=template), options)
     response = api.get(path, changes=command.changes and may_change(path))
     if _is_error(response) and path != "health":  # an unhealthy node's response still has details
         raise ClientError(str(response.get("Message", "")))
@@ -126,7 +126,7 @@ def _path_by_cluster_name(api: Api, command: Command, options: Options) -> str:
     hint = options.alias or options.instance
     for cluster in api.get("clusters-info"):
         if cluster["ClusterAlias"] == hint:
-            return path_of(command, replace(options, alias=str(cluster["ClusterName"])))
+            return request_path(command, replace(options, alias=str(cluster["ClusterName"])))
     raise ClientError(f"No cluster has the alias {hint}")
 
 
@@ -159,7 +159,7 @@ def _explain_unauthorized(api: Api, response: Any) -> Any:
 def _call_raw_path(api: Api, path: str) -> int:
     """Run ``-c api``: request any path and print the whole response, even if it is an error."""
     response = api.get(path, changes=may_change(path))
-    _print([one_line(response)])
+    _print([json_line(response)])
     return 1 if _is_error(response) else 0
 
 
@@ -179,7 +179,7 @@ def _fail(response: Any) -> int:
     """Print an error response: the message on one line without single quotes, then the details as JSON."""
     _print_error(" ".join(str(response.get("Message", "")).replace("'", "").split()))
     if response.get("Details") is not None:
-        _print([one_line(response["Details"])])
+        _print([json_line(response["Details"])])
     return 1
 
 

@@ -33,7 +33,7 @@ def rehearsal(response: Any) -> Iterator[str]:
     yield ""
     yield from _blocker_lines(response["HeldBackBy"])
     yield from candidates(response["Candidates"])
-    yield from lost(response["LostReplicas"])
+    yield from lost_replica_lines(response["LostReplicas"])
     if response["Steps"]:
         yield f"Steps after {response['Analysis']} (steps with the same number run in parallel):"
         yield from steps(response["Steps"])
@@ -81,7 +81,7 @@ def candidates(ranking: list[Any]) -> Iterator[str]:
         yield ""
 
 
-def lost(replicas: list[Any], which: str = "that would be lost") -> Iterator[str]:
+def lost_replica_lines(replicas: list[Any], which: str = "that would be lost") -> Iterator[str]:
     if replicas:
         yield f"Replicas {which}:"
         yield from (f"  - {_address(replica['InstanceKey'])}: {replica['Reason']}" for replica in replicas)
@@ -161,7 +161,7 @@ def _decision_lines(decision: Any) -> Iterator[str]:
     yield from (f"Note: {note}" for note in decision["Notes"])
     yield ""
     yield from candidates(decision["Candidates"])
-    yield from lost(decision["LostReplicas"], "that were lost")
+    yield from lost_replica_lines(decision["LostReplicas"], "that were lost")
 
 
 def duration(seconds: int) -> str:

@@ -9,7 +9,7 @@ from api.cli.client.commands import COMMANDS
 from api.cli.client.options import FLAGS, ClientError, Options
 from services.model.keys import host_and_port
 
-__all__ = ["UNSENDABLE", "may_change", "path_of"]
+__all__ = ["UNSENDABLE", "may_change", "request_path"]
 
 _READ_ONLY_ROUTES = frozenset(
     {
@@ -35,7 +35,7 @@ def may_change(path: str) -> bool:
     return path.strip("/").partition("/")[0].partition("?")[0] not in _READ_ONLY_ROUTES
 
 
-def path_of(command: Command, options: Options) -> str:
+def request_path(command: Command, options: Options) -> str:
     """Fill in the command's path template. Raises ClientError if a required option is missing."""
     for need in command.needs:
         if not any(getattr(options, name) for name in need.split("|")):

@@ -12,10 +12,9 @@ from typing import Any
 
 __all__ = [
     "Printer",
-    "allowed",
     "analysis",
     "bare_keys",
-    "broken",
+    "broken_replicas",
     "details_hostname",
     "details_instance",
     "details_instances",
@@ -30,16 +29,17 @@ __all__ = [
     "dominant_data_center",
     "field",
     "field_key",
-    "if_threads_are",
+    "json_line",
+    "key_if_allowed",
+    "key_if_threads_in_state",
     "key_text",
     "keys",
-    "nothing",
-    "one_line",
+    "no_output",
     "operation",
     "operations",
     "plan",
     "proxysql_servers",
-    "running",
+    "running_replicas",
     "text",
     "texts",
 ]
@@ -64,16 +64,16 @@ def _as_list(value: Any) -> list[Any]:
 
 def _raw_text(value: Any) -> str:
     """Format a value like ``jq -r``: a string without quotes, and anything else as JSON."""
-    return value if isinstance(value, str) else one_line(value)
+    return value if isinstance(value, str) else json_line(value)
 
 
-def one_line(value: Any) -> str:
+def json_line(value: Any) -> str:
     """Format JSON like orchestrator-client: jq's output, with each line break replaced by a space."""
     lines = json.dumps(value, indent=2, ensure_ascii=False).splitlines()
     return " ".join(line.strip() for line in lines)
 
 
-def nothing(_response: Any) -> Iterator[str]:
+def no_output(_response: Any) -> Iterator[str]:
     return iter(())
 
 
@@ -119,7 +119,7 @@ def field_key(name: str) -> Printer:
     return show
 
 
-def if_threads_are(state: int) -> Printer:
+def key_if_threads_in_state(state: int) -> Printer:
     def show(instance: Any) -> Iterator[str]:
         threads = (instance["ReplicationSQLThreadState"], instance["ReplicationIOThreadState"])
         if threads == (state, state):
@@ -128,7 +128,7 @@ def if_threads_are(state: int) -> Printer:
     return show
 
 
-def broken(response: Any) -> Iterator[str]:
+def broken_replicas(response: Any) -> Iterator[str]:
     for instance in _as_list(response):
         runs = instance["ReplicationSQLThreadRuning"] and instance["ReplicationIOThreadRuning"]
         if not runs and (instance["LastSQLError"] or instance["LastIOError"]):
@@ -179,7 +179,7 @@ def details_texts(response: Any) -> Iterator[str]:
 
 
 def details_json(response: Any) -> Iterator[str]:
-    yield one_line(_details(response))
+    yield json_line(_details(response))
 
 
 def details_relation(response: Any) -> Iterator[str]:
@@ -203,13 +203,13 @@ def proxysql_servers(response: Any) -> Iterator[str]:
         yield f"{row['Proxy']}\t{row['HostgroupID']}\t{key_text(row)}\t{row['Status']}\t{row['Weight']}"
 
 
-def running(response: Any) -> Iterator[str]:
+def running_replicas(response: Any) -> Iterator[str]:
     for instance in _as_list(response):
         if instance["ReplicationSQLThreadRuning"] and instance["ReplicationIOThreadRuning"]:
             yield key_text(instance["Key"])
 
 
-def allowed(response: Any) -> Iterator[str]:
+def key_if_allowed(response: Any) -> Iterator[str]:
     """Yield the instance key in ``Details`` if the response's message is ``true``."""
     if "true" in str(response.get("Message", "")):
         yield key_text(_details(response))

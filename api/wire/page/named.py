@@ -10,7 +10,7 @@ from typing import Any
 from api.wire.codecs import key_to_wire
 from services.model.keys import InstanceKey
 
-__all__ = ["named"]
+__all__ = ["dataclass_to_wire"]
 
 
 @lru_cache(maxsize=1024)
@@ -18,12 +18,14 @@ def _pascal_case(name: str) -> str:
     return "".join(part.capitalize() for part in name.split("_")).replace("Uid", "UID")
 
 
-def named(value: Any) -> Any:
+def dataclass_to_wire(value: Any) -> Any:
     """Convert a value to JSON recursively, with PascalCase keys: ``no_writes_ms`` becomes ``NoWritesMs``."""
     if isinstance(value, InstanceKey):
         return key_to_wire(value)
     if is_dataclass(value) and not isinstance(value, type):
-        return {_pascal_case(field.name): named(getattr(value, field.name)) for field in fields(value)}
+        return {
+            _pascal_case(field.name): dataclass_to_wire(getattr(value, field.name)) for field in fields(value)
+        }
     if isinstance(value, Sequence) and not isinstance(value, str):
-        return [named(item) for item in value]
+        return [dataclass_to_wire(item) for item in value]
     return value

@@ -16,16 +16,16 @@ from services.model.gtid import GtidSyntaxError
 from services.model.gtid_text import parse_gtids
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.records.registrations import InstanceTag, PoolMember, RecoveriesOff
-from services.model.rejoin_state import errant_or_extra
+from services.model.records.registrations import InstanceTag, PoolMember, RecoveriesDisabled
+from services.model.rejoin_state import errant_or_extra_gtids
 from services.node.interface import Node
-from services.planning.plan import Ranked
-from services.views.headline import ClusterHealth, headline_of
-from services.views.nodes import shown_names
+from services.planning.plan import RankingEntry
+from services.views.headline import ClusterHealth, build_headline
+from services.views.nodes import node_display_names
 from services.views.overview import ClusterLine, Overview
-from services.views.servers import lag_of, link_of, queued_transactions
-from services.views.succession import Succession
-from services.views.words import clock
+from services.views.servers import effective_lag, link_state, queued_transactions
+from services.views.succession import FailoverPrediction
+from services.views.words import format_time_of_day
 
 __all__ = [
     "Registered",
@@ -45,11 +45,11 @@ _THREADS = {
 
 def standing_to_wire(node: Node, overview: Overview) -> Standing:
     status, acting = node.status(), node.acting()
-    me, acting_name = shown_names(status, acting)
+    me, acting_name = node_display_names(status, acting)
     states = [
         ClusterHealth(line.cluster.name, line.cluster.alias, line.state.health) for line in overview.lines
     ]
-    headline = headline_of(states)
+    headline = build_headline(states)
     off = next((switch for switch in overview.holding.off if not switch.cluster_id), None)
     return {
         "Time": utc_now(),
@@ -60,7 +60,7 @@ def standing_to_wire(node: Node, overview: Overview) -> Standing:
         "Error": status.error,
         "Warnings": list(status.warnings),
         "RecoveriesEnabled": node.global_recoveries_enabled,
-        "RecoveriesOff": off_in_words(off),
+        "RecoveriesOff": describe_recoveries_off(off),
         "CountUnacknowledged": len(overview.unacknowledged),
         "Tone": cast(Tone, headline.tone),
         "Headline": headline.text,
@@ -70,14 +70,14 @@ def standing_to_wire(node: Node, overview: Overview) -> Standing:
     }
 
 
-def off_in_words(off: RecoveriesOff | None) -> str:
+def describe_recoveries_off(off: RecoveriesDisabled | None) -> str:
     if off is None:
         return ""
-    since = f" since {clock(off.begins_at, utc_now())}" if off.begins_at else ""
+    since = f" since {format_time_of_day(off.begins_at, utc_now())}" if off.begins_at else ""
     return f"switched off{since}{off.details}"
 
 
-def succession_to_wire(succession: Succession) -> Successor:
+def succession_to_wire(succession: FailoverPrediction) -> Successor:
     wire = {
         "Outcome": succession.outcome,
         "InstanceKey": key_to_wire(succession.key),
@@ -102,7 +102,7 @@ def cluster_state_to_wire(line: ClusterLine) -> ClusterState:
         "Sentence": state.sentence,
         "MasterKey": key_to_wire(cluster.master_key),
         "MasterName": line.about.name(cluster.master_key),
-        "IsMasterReachable": master is not None and master.last_check_outcome.is_answer,
+        "IsMasterReachable": master is not None and master.last_check_outcome.has_replied,
         "CountInstances": len(line.servers),
         "CountFindings": sum(status.tone in ("warn", "down") for status in line.statuses.values()),
         "LagSeconds": line.lag_seconds,
@@ -118,7 +118,7 @@ def cluster_state_to_wire(line: ClusterLine) -> ClusterState:
         "CandidateName": line.about.name(line.outlook.successor),
         "IsBlocked": any(why.kind == "blocked" for why in line.outlook.prevented_by),
         "HeldBackBy": next((why.text for why in line.outlook.prevented_by), ""),
-        "RecoveriesOff": off_in_words(line.recoveries_off),
+        "RecoveriesOff": describe_recoveries_off(line.recoveries_off),
         "RecoveryUID": state.recovery_uid,
         "Flavor": master.flavor if master is not None else "",
         "Versions": sorted({server.version for server in line.servers if server.seen_at}),
@@ -160,7 +160,7 @@ def server_states_to_wire(line: ClusterLine, node: Node, registered: Registered)
 def _promotion_positions(line: ClusterLine) -> dict[InstanceKey, str]:
     """Describe each replica's position in the promotion order, or why it would not be promoted."""
     rehearsal = line.outlook.supposed.rehearsal
-    ranking: Sequence[Ranked] = rehearsal.decided.ranking if rehearsal is not None else ()
+    ranking: Sequence[RankingEntry] = rehearsal.decided.ranking if rehearsal is not None else ()
     places, place = {line.cluster.master_key: "The failed master"}, 0
     for ranked in ranking:
         if ranked.promotable:
@@ -178,22 +178,22 @@ def _server_to_wire(
     count_replicas, place = more
     is_known = server.last_check_outcome is CheckOutcome.OK
     errors = (server.last_sql_error, server.last_io_error, "" if is_known else server.last_check_error)
-    is_master, errant = server.key == line.cluster.master_key, errant_or_extra(server, line.master)
+    is_master, errant = server.key == line.cluster.master_key, errant_or_extra_gtids(server, line.master)
     wire: dict[str, Any] = {
         "InstanceKey": key_to_wire(server.key),
         "Name": about.name(server.key),
         "Role": _role(server, line, count_replicas),
-        "SourceKey": key_to_wire(server.master_key if server.master_key.names_a_server else NO_KEY),
+        "SourceKey": key_to_wire(server.master_key if server.master_key.is_server_address else NO_KEY),
         "Depth": server.replication_depth,
         "CountReplicas": count_replicas,
         "Tone": status.tone,
         "Brief": status.brief,
         "Sentence": status.sentence,
-        "IsReachable": server.last_check_outcome.is_answer,
-        "Link": link_of(server, server, about),
+        "IsReachable": server.last_check_outcome.has_replied,
+        "Link": link_state(server, server, about),
         "Receiver": _THREADS[server.receiver_state] if is_known else "unknown",
         "Applier": _THREADS[server.applier_state] if is_known else "unknown",
-        "LagSeconds": lag_of(server) if is_known else None,
+        "LagSeconds": effective_lag(server) if is_known else None,
         "LagTrend": node.past.trend((server.key,), line.made_at),
         "DelaySeconds": server.sql_delay_seconds,
         "QueuedTransactions": queued_transactions(server) if is_known else None,
@@ -259,7 +259,7 @@ def _channel_to_wire(server: Instance, channel: Channel, line: ClusterLine) -> C
     wire = {
         "Name": channel.name,
         "SourceKey": key_to_wire(channel.master_key),
-        "Link": link_of(server, channel, line.about),
+        "Link": link_state(server, channel, line.about),
         "Receiver": _THREADS[channel.receiver_state],
         "Applier": _THREADS[channel.applier_state],
         "LagSeconds": channel.seconds_behind_master,

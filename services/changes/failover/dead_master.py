@@ -16,9 +16,9 @@ from services.changes.environment import Environment, Supervisor
 from services.changes.executor import Executor
 from services.changes.failover.interrupted_promotion import promoted_candidate
 from services.changes.failover.replica_reads import (
-    acknowledges_again,
-    moved_by_others,
-    read_again,
+    externally_moved_replicas,
+    reread_replicas,
+    wait_semi_sync_resumed,
     why_commits_hang,
     with_progress,
 )
@@ -26,30 +26,35 @@ from services.changes.journal.plans import plan_entry, restore_environment
 from services.changes.journal.recovery_record import Decision
 from services.changes.results import ChangeResult
 from services.changes.step_errors import (
-    MasterAnswersError,
+    MasterReachableError,
     NoProgressError,
     RecoveryInterruptedError,
     ServerFailedError,
     StepFailedError,
 )
-from services.changes.steps.living_master import as_closed
-from services.changes.steps.source_names import names_of
+from services.changes.steps.living_master import with_final_gtids
+from services.changes.steps.source_names import alias_map
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.notes import Note, NoteCode
 from services.model.records.recoveries import JournalEntry, JournalPhase
-from services.planning.eligibility import PromotionPolicy, for_co_master
+from services.planning.eligibility import PromotionPolicy, restrict_to_co_master
 from services.planning.failover.dead_master import (
-    closed_first,
+    plan_deferred_stops,
     plan_drain,
     plan_freeze,
-    plan_last_stops,
     plan_promotion,
+    prepend_read_only_step,
 )
-from services.planning.failover.followers import with_their_replicas
-from services.planning.failover.frozen_cluster import Frozen
-from services.planning.failover.replanning import after_failure, is_dispensable, plan_fetch, plan_substitutes
-from services.planning.plan import FailoverPlan, Refusal, Step, turning_point
+from services.planning.failover.followers import add_downstream_replicas
+from services.planning.failover.frozen_cluster import FrozenCluster
+from services.planning.failover.replanning import (
+    can_skip_slow_replica,
+    plan_fetch,
+    plan_substitutes,
+    policy_after_failure,
+)
+from services.planning.plan import FailoverPlan, Refusal, Step, point_of_no_return
 from services.planning.step_kinds import StepKind
 
 __all__ = ["DeadMasterRecovery"]
@@ -86,7 +91,7 @@ class DeadMasterRecovery(Supervisor):
         self._announce = announce
         self._executor = Executor(self._env)
         self._touched: list[Step] = []
-        self._frozen = Frozen(
+        self._frozen = FrozenCluster(
             cluster_id=cluster_id, failed=Instance(key=failed), reachable=(), unreachable=()
         )
         self._policy = PromotionPolicy()
@@ -111,13 +116,13 @@ class DeadMasterRecovery(Supervisor):
 
         After MandateOverError, RecoveryInterruptedError or a journal error, the recovery must be resumed.
         """
-        self._policy = for_co_master(failed, replicas, policy)
-        self._env.sessions.know((*below, *replicas))
+        self._policy = restrict_to_co_master(failed, replicas, policy)
+        self._env.sessions.register_instances((*below, *replicas))
         self._env.state.before.update({replica.key: replica for replica in replicas})
-        self._env.state.names.update(names_of((failed, *replicas)))
+        self._env.state.names.update(alias_map((failed, *replicas)))
         freeze = plan_freeze(self._cluster_id, failed, replicas)
         if is_alive:
-            freeze = closed_first(freeze)
+            freeze = prepend_read_only_step(freeze)
         self._executor.announce(plan_entry(self._env, freeze, replicas, failed.executed))
         self._touched += freeze.steps
         self._env.state.ahead.with_stop = {replica.key: replica for replica in replicas}
@@ -127,7 +132,7 @@ class DeadMasterRecovery(Supervisor):
             return await self._abandon(error=str(error))
         self._env.state.ahead.with_stop = {}
         if is_alive:
-            failed = as_closed(failed, self._env.state.decided[freeze.steps[0].number])
+            failed = with_final_gtids(failed, self._env.state.decided[freeze.steps[0].number])
         seen = tuple(replica for replica in replicas if replica.seen_at)
         frozen = replace(
             self._frozen,
@@ -137,7 +142,7 @@ class DeadMasterRecovery(Supervisor):
             below=tuple(below),
             strays=tuple(strays),
         )
-        self._frozen = await read_again(self._env, frozen, unstopped)
+        self._frozen = await reread_replicas(self._env, frozen, unstopped)
         await self._drain_by_position()
         return await self._promote_best_candidate()
 
@@ -151,7 +156,7 @@ class DeadMasterRecovery(Supervisor):
             before = self._frozen
             try:
                 return await self._promote(plan)
-            except MasterAnswersError as error:
+            except MasterReachableError as error:
                 if why := await self._fetch_from_old_master(plan.successor, error):
                     return await self._abandon(error=why)
                 self._frozen = await with_progress(self._env, before)
@@ -161,7 +166,7 @@ class DeadMasterRecovery(Supervisor):
                 await self._env.journal.note(f"trying the next candidate after a failure: {error}")
                 self._frozen = await with_progress(self._env, before)
                 is_slow, is_down = isinstance(error, NoProgressError), isinstance(error, ServerFailedError)
-                self._policy = after_failure(
+                self._policy = policy_after_failure(
                     self._policy, error.step, error.reason, is_slow=is_slow, is_own_fault=is_down
                 )
         return await self._abandon(error="no candidate could be prepared")
@@ -171,9 +176,9 @@ class DeadMasterRecovery(Supervisor):
         first = self._next_step()
         plan = plan_promotion(self._frozen, self._policy, first_step=first)
         if isinstance(plan, FailoverPlan) and (
-            stops := plan_last_stops(self._frozen, plan, first_step=first)
+            stops := plan_deferred_stops(self._frozen, plan, first_step=first)
         ):
-            self._frozen = await read_again(self._env, self._frozen, await self._run(stops))
+            self._frozen = await reread_replicas(self._env, self._frozen, await self._run(stops))
             first = self._next_step()
             plan = plan_promotion(self._frozen, self._policy, first_step=first)
         decision = Decision(frozen=self._frozen, policy=self._policy, first_step=first, decided=plan)
@@ -205,12 +210,12 @@ class DeadMasterRecovery(Supervisor):
                 run.step.instance for run in self._env.record.steps if run.step.by_position and not run.error
             }
             policy = replace(policy, drained=frozenset(done))
-        if is_dispensable(step.instance, await with_progress(self._env, self._frozen), policy):
+        if can_skip_slow_replica(step.instance, await with_progress(self._env, self._frozen), policy):
             raise NoProgressError(
                 step, f"it has not applied its relay log after {waited:.0f} s, and another replica is ready"
             )
 
-    async def _fetch_from_old_master(self, candidate: InstanceKey, back: MasterAnswersError) -> str:
+    async def _fetch_from_old_master(self, candidate: InstanceKey, back: MasterReachableError) -> str:
         """Fetch the extra transactions of a master that restarted read-only, so the failover can continue.
 
         Return the reason why the failover must be abandoned instead, or "".
@@ -243,11 +248,11 @@ class DeadMasterRecovery(Supervisor):
             begun = {entry.step_no for entry in entries if entry.phase is JournalPhase.INTENT}
             self._touched = [step for step in steps if step.number in begun]
             return await self._abandon(error="it was interrupted before a server was promoted")
-        turning = turning_point(steps)
+        turning = point_of_no_return(steps)
         rest = [step for step in steps if step.number > turning.number]
         what = "made writable" if turning.kind is StepKind.OPEN else "promoted"
         await self._env.journal.note(f"{master} was {what} before the interruption: completing the recovery")
-        for key in await moved_by_others(self._env, steps):
+        for key in await externally_moved_replicas(self._env, steps):
             await self._env.journal.note(f"{key} is skipped: it was moved or promoted in the meantime")
             rest = [step for step in rest if step.instance != key]
         lost = dict(plans[-1].left_out)
@@ -262,7 +267,7 @@ class DeadMasterRecovery(Supervisor):
         undrained = await self._run(plan)
         for key, reason in undrained.items():
             await self._env.journal.note(f"{key} did not apply its relay log: {reason}")
-        self._frozen = await read_again(self._env, self._frozen, {})
+        self._frozen = await reread_replicas(self._env, self._frozen, {})
         drained = frozenset(step.instance for step in plan.steps) - undrained.keys()
         self._policy = replace(
             self._policy, drained=drained, undrainable=self._policy.undrainable | undrained.keys()
@@ -270,7 +275,7 @@ class DeadMasterRecovery(Supervisor):
 
     async def _promote(self, plan: FailoverPlan) -> ChangeResult:
         self._executor.announce(plan_entry(self._env, plan))
-        turning = turning_point(plan.steps)
+        turning = point_of_no_return(plan.steps)
         opening = turning.stage
         self._touched += [step for step in plan.steps if step.stage < opening]
         repointed = (step for step in plan.steps if step.kind is StepKind.REPOINT and not step.place)
@@ -311,12 +316,12 @@ class DeadMasterRecovery(Supervisor):
         warning = await why_commits_hang(self._env, plan.successor, plan.steps, at_most=len(able))
         old = self._frozen.failed
         is_follower = old.master_key == plan.successor and old.semi_sync_replica_enabled
-        if not warning or not is_follower or old.last_check_outcome.is_unanswered:
+        if not warning or not is_follower or old.last_check_outcome.is_timeout:
             return warning
         # The old co-master's host is up, so it will acknowledge as soon as its mysqld has restarted.
         if self._announce is not None:
             await self._announce(outcome)
-        if not await acknowledges_again(self._env, old):
+        if not await wait_semi_sync_resumed(self._env, old):
             return warning
         return await why_commits_hang(self._env, plan.successor, plan.steps, at_most=len(able) + 1)
 
@@ -343,12 +348,12 @@ class DeadMasterRecovery(Supervisor):
                 errors.append(f"{key}: {reason}")
             else:
                 lost[key] = reason
-        lost = with_their_replicas(lost, self._frozen.below)
+        lost = add_downstream_replicas(lost, self._frozen.below)
         for key, reason in sorted(lost.items()):
             await self._env.journal.note(f"{key} is lost: {reason}")
         # A replica that was unreachable a moment ago would only cost another connect timeout.
         silent = {
-            replica.key for replica in self._frozen.unreachable if replica.last_check_outcome.is_unanswered
+            replica.key for replica in self._frozen.unreachable if replica.last_check_outcome.is_timeout
         }
         attached = sorted(lost.keys() - silent - {replica.key for replica in self._frozen.below})
         if self._env.detach_lost and attached:

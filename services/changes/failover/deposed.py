@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from services.changes.steps.fencing import accounts_not_bound, fence, is_fenced
+from services.changes.steps.fencing import fence, is_fenced, read_only_warnings
 from services.changes.steps.relay_logs import executed_on
 from services.changes.steps.scheduled_events import set_scheduler
 from services.host.times import utc_now
 from services.model.gtid import GtidSyntaxError
 from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance
-from services.model.plurals import many
+from services.model.plurals import pluralize
 from services.model.records.recoveries import DeposedMaster
 from services.model.transactions import TransactionSet
 from services.mysql.connection import Connection, Login
 from services.mysql.dialect import Dialect
 from services.mysql.errors import MySQLError, StatementError
-from services.mysql.session import ActingSession, Mandate, MandateOverError
+from services.mysql.session import FencedSession, Mandate, MandateOverError
 from services.store.store import Store
 
 __all__ = ["fence_deposed"]
@@ -30,7 +30,7 @@ async def fence_deposed(
     login: Login,
     mandate: Mandate,
     store: Store,
-    examine: Callable[[ActingSession, str], Awaitable[None]] | None = None,
+    examine: Callable[[FencedSession, str], Awaitable[None]] | None = None,
 ) -> str:
     """Set a deposed master read-only and kill its client connections, unless it is already fenced.
 
@@ -45,11 +45,11 @@ async def fence_deposed(
     if not first and is_fenced(instance):
         return ""
     try:
-        session = await ActingSession.open(instance.key, login, mandate)
+        session = await FencedSession.open(instance.key, login, mandate)
         try:
             if not is_fenced(instance):
                 await fence(session, step="deposed")
-            findings = (*await _stop_events(instance, session), *await accounts_not_bound(session))
+            findings = (*await _stop_events(instance, session), *await read_only_warnings(session))
             if first and examine is not None:
                 await examine(session, deposed[-1].recovery_uid)
             executed = await executed_on(session)
@@ -71,7 +71,7 @@ async def fence_deposed(
     return text
 
 
-async def _stop_events(instance: Instance, session: ActingSession) -> tuple[str, ...]:
+async def _stop_events(instance: Instance, session: FencedSession) -> tuple[str, ...]:
     if not instance.events_may_ignore_read_only:
         return ()
     try:
@@ -102,4 +102,4 @@ async def _describe_loss(
         return f"; it could not be compared with {master}: {error}"
     if not lost:
         return f"; it has no transaction that {master} lacks"
-    return f"; it has {many(lost.count, 'transaction')} that {master} lacks: {lost}"
+    return f"; it has {pluralize(lost.count, 'transaction')} that {master} lacks: {lost}"

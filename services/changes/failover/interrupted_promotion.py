@@ -11,7 +11,7 @@ from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.mysql.errors import ConnectError, LostError
-from services.planning.plan import Step, turning_point
+from services.planning.plan import Step, point_of_no_return
 from services.planning.step_kinds import StepKind
 
 __all__ = ["promoted_candidate"]
@@ -30,7 +30,7 @@ async def promoted_candidate(
         return await _writable_candidate(env, failed, entries, is_forced)
     if not any(entry.kind == StepKind.DEPOSE.value for entry in entries):
         return None
-    candidate = turning_point(steps).source
+    candidate = point_of_no_return(steps).source
     return candidate if await env.cluster.is_master(candidate) else None
 
 

@@ -9,17 +9,23 @@ from contextlib import suppress
 from dataclasses import replace
 
 from services.changes.environment import Environment
-from services.changes.steps.source_names import named_as_known
+from services.changes.steps.source_names import with_known_source_name
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.mysql.connection import Connection
 from services.mysql.errors import MySQLError
-from services.planning.failover.frozen_cluster import Frozen, is_spared
-from services.planning.failover.hanging_writes import hanging_writes, semi_sync_of
+from services.planning.failover.frozen_cluster import FrozenCluster, is_stop_deferred
+from services.planning.failover.hanging_writes import blocked_commits_warning, planned_semi_sync
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = ["acknowledges_again", "moved_by_others", "read_again", "why_commits_hang", "with_progress"]
+__all__ = [
+    "externally_moved_replicas",
+    "reread_replicas",
+    "wait_semi_sync_resumed",
+    "why_commits_hang",
+    "with_progress",
+]
 
 _CLIENTS = r"SHOW GLOBAL STATUS LIKE 'Rpl\_semi\_sync\_%\_clients'"
 _CLIENTS_SECONDS = 2.0
@@ -27,7 +33,9 @@ _RESTART_SECONDS = 8.0
 _RESTART_PAUSE_SECONDS = 0.2
 
 
-async def read_again(env: Environment, frozen: Frozen, unstopped: Mapping[InstanceKey, str]) -> Frozen:
+async def reread_replicas(
+    env: Environment, frozen: FrozenCluster, unstopped: Mapping[InstanceKey, str]
+) -> FrozenCluster:
     """Return ``frozen`` with its reachable replicas read again. Replicas that fail count as unreachable."""
     stopped = [replica for replica in frozen.reachable if replica.key not in unstopped]
     reads = await asyncio.gather(*(_read(env, replica) for replica in stopped), return_exceptions=True)
@@ -35,7 +43,7 @@ async def read_again(env: Environment, frozen: Frozen, unstopped: Mapping[Instan
     for replica, read in zip(stopped, reads, strict=True):
         if not isinstance(read, Instance):
             why[replica.key] = f"it could not be read after its IO thread was stopped: {read}"
-        elif read.receiver_state is ThreadState.RUNNING and not is_spared(read):
+        elif read.receiver_state is ThreadState.RUNNING and not is_stop_deferred(read):
             why[replica.key] = "its IO thread was restarted by another program or an operator"
         else:
             reachable.append(read)
@@ -55,7 +63,7 @@ async def read_again(env: Environment, frozen: Frozen, unstopped: Mapping[Instan
     )
 
 
-async def with_progress(env: Environment, frozen: Frozen) -> Frozen:
+async def with_progress(env: Environment, frozen: FrozenCluster) -> FrozenCluster:
     """Return ``frozen`` with the replicas' current executed state. Retrieved sets stay as at the freeze."""
     reads = await asyncio.gather(
         *(_read(env, replica) for replica in frozen.reachable), return_exceptions=True
@@ -77,7 +85,7 @@ async def with_progress(env: Environment, frozen: Frozen) -> Frozen:
     return replace(frozen, reachable=reachable)
 
 
-async def moved_by_others(env: Environment, steps: Sequence[Step]) -> list[InstanceKey]:
+async def externally_moved_replicas(env: Environment, steps: Sequence[Step]) -> list[InstanceKey]:
     """Return the replicas that were detached, or moved to another replica, since the failover stopped."""
     keys = sorted(
         {step.instance for step in steps if step.kind is StepKind.REPOINT} & env.state.before.keys()
@@ -98,7 +106,7 @@ async def _read(env: Environment, replica: Instance) -> Instance:
         read = await session.read_replica(replica, timeout=env.timing.statement)
     # ReplicationLagQuery is not run again here, and a stopped channel reports no lag.
     lags = [lag for lag in (replica.replication_lag_seconds, read.replication_lag_seconds) if lag]
-    return named_as_known(replace(read, replication_lag_seconds=max(lags, default=None)), env)
+    return with_known_source_name(replace(read, replication_lag_seconds=max(lags, default=None)), env)
 
 
 async def why_commits_hang(
@@ -108,10 +116,10 @@ async def why_commits_hang(
 
     ``at_most`` caps the number of clients, because the server may still count a dead co-master's connection.
     """
-    semi_sync = semi_sync_of(steps)
-    if at_most is not None and (warning := hanging_writes(master, semi_sync, at_most)):
+    semi_sync = planned_semi_sync(steps)
+    if at_most is not None and (warning := blocked_commits_warning(master, semi_sync, at_most)):
         return warning
-    warning, deadline = hanging_writes(master, semi_sync, 0), time.monotonic() + _CLIENTS_SECONDS
+    warning, deadline = blocked_commits_warning(master, semi_sync, 0), time.monotonic() + _CLIENTS_SECONDS
     while warning and time.monotonic() < deadline:
         try:
             rows = await (await env.sessions.on(master)).read(_CLIENTS)
@@ -119,15 +127,15 @@ async def why_commits_hang(
             rows = []
         if not rows:
             return ""
-        if warning := hanging_writes(master, semi_sync, sum(int(row["Value"]) for row in rows)):
+        if warning := blocked_commits_warning(master, semi_sync, sum(int(row["Value"]) for row in rows)):
             await asyncio.sleep(env.timing.poll * 10)
     return warning
 
 
-async def acknowledges_again(env: Environment, server: Instance) -> bool:
+async def wait_semi_sync_resumed(env: Environment, server: Instance) -> bool:
     """Wait briefly for a restarting replica to resume semi-sync, and return whether it did.
 
-    This uses a plain connection, because an ActingSession would kill the one that fences a deposed master.
+    This uses a plain connection, because a FencedSession would kill the one that fences a deposed master.
     """
     query = f"SHOW GLOBAL STATUS LIKE '{server.semi_sync_replica_names.replica_status}'"
     deadline = time.monotonic() + _RESTART_SECONDS

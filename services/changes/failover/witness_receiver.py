@@ -14,11 +14,11 @@ from services.model.network_errors import NETWORK_ERRNOS
 from services.mysql.channels_from_rows import apply_replica_status
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 
 __all__ = [
-    "Found",
     "Report",
+    "WitnessVerdict",
     "choose_channel",
     "reconnect",
     "set_net_timeout",
@@ -34,7 +34,7 @@ _POLL_SECONDS = 0.02
 _STOP_SECONDS = 10.0
 
 
-class Found(Enum):
+class WitnessVerdict(Enum):
     """A witness's verdict on the master."""
 
     ALIVE = "alive"
@@ -44,16 +44,16 @@ class Found(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    found: Found
+    found: WitnessVerdict
     text: str
     was_restarted: bool = False
 
 
-async def choose_channel(session: ActingSession) -> Instance:
+async def choose_channel(session: FencedSession) -> Instance:
     """Read the replica's status, and bind the session to the channel that the API reports."""
     rows = await session.read(session.dialect.channels)
     replica = apply_replica_status(Instance(key=session.key), rows)
-    session.use_channel_of(replica)
+    session.select_channel(replica)
     return replica
 
 
@@ -62,11 +62,11 @@ def stop_seconds(replica: Instance) -> int:
     return _KILL_SECONDS if replica.is_mariadb and replica.semi_sync_replica_status else 0
 
 
-async def set_net_timeout(session: ActingSession, seconds: int) -> None:
+async def set_net_timeout(session: FencedSession, seconds: int) -> None:
     await session.act(f"SET GLOBAL {session.dialect.net_timeout} = {seconds:d}", step="witness")
 
 
-async def reconnect(session: ActingSession, net_timeout: int) -> None:
+async def reconnect(session: FencedSession, net_timeout: int) -> None:
     """Restart the IO thread with a network timeout of ``net_timeout`` seconds, so that it reconnects."""
     await set_net_timeout(session, net_timeout)
     dialect = session.dialect
@@ -83,7 +83,7 @@ async def reconnect(session: ActingSession, net_timeout: int) -> None:
         await session.act(dialect.start_receiver, step="witness", timeout=_STOP_SECONDS)
 
 
-async def watch(session: ActingSession, wait_seconds: float, *, was_restarted: bool) -> Report:
+async def watch(session: FencedSession, wait_seconds: float, *, was_restarted: bool) -> Report:
     """Watch the IO thread for up to ``wait_seconds``, and report whether it reaches the master.
 
     MariaDB shows "Preparing" between the login and the first read, for about a dozen round trips. If the
@@ -95,19 +95,21 @@ async def watch(session: ActingSession, wait_seconds: float, *, was_restarted: b
         channel: Row = await channel_of(session) or {}
         state, errno = str(channel.get("Replica_IO_Running", "")), int(str(channel.get("Last_IO_Errno") or 0))
         if state == "Yes":
-            return Report(Found.ALIVE, f"{key} is connected to the master")
+            return Report(WitnessVerdict.ALIVE, f"{key} is connected to the master")
         if errno:
-            answered = Found.ALIVE if was_restarted else Found.UNKNOWN  # the error may be old
-            found = Found.DEAD if errno in NETWORK_ERRNOS else answered
+            answered = (
+                WitnessVerdict.ALIVE if was_restarted else WitnessVerdict.UNKNOWN
+            )  # the error may be old
+            found = WitnessVerdict.DEAD if errno in NETWORK_ERRNOS else answered
             return Report(found, f"{key} could not connect: {channel['Last_IO_Error']!r} [{errno}]")
         if state == "Preparing" and connects_now:
-            return Report(Found.ALIVE, f"{key} logged in to the master")
+            return Report(WitnessVerdict.ALIVE, f"{key} logged in to the master")
         if state not in ("Connecting", "Preparing"):
-            return Report(Found.UNKNOWN, f"{key} gives no evidence: its IO thread was stopped")
+            return Report(WitnessVerdict.UNKNOWN, f"{key} gives no evidence: its IO thread was stopped")
         connects_now = connects_now or state == "Connecting"
         if time.monotonic() > deadline:
             if state == "Preparing":
                 why = "it logged in earlier, but has not received any events yet"
-                return Report(Found.UNKNOWN, f"{key} gives no evidence: {why}")
-            return Report(Found.DEAD, f"{key} could not connect within {wait_seconds:g} s")
+                return Report(WitnessVerdict.UNKNOWN, f"{key} gives no evidence: {why}")
+            return Report(WitnessVerdict.DEAD, f"{key} could not connect within {wait_seconds:g} s")
         await asyncio.sleep(_POLL_SECONDS)

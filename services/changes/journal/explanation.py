@@ -20,11 +20,18 @@ from services.model.records.recoveries import JournalEntry
 from services.monitoring.instance_json import instance_from_json, instance_to_json
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_promotion
-from services.planning.failover.frozen_cluster import Frozen
-from services.planning.plan import Cause, FailoverPlan, Ranked, Refusal, RefusalCode, Step
+from services.planning.failover.frozen_cluster import FrozenCluster
+from services.planning.plan import Cause, FailoverPlan, RankingEntry, Refusal, RefusalCode, Step
 from services.version import VERSION
 
-__all__ = ["RECORD_KIND", "Explained", "RecordedDecision", "record_from", "record_to_json", "replay"]
+__all__ = [
+    "RECORD_KIND",
+    "RecordedDecision",
+    "StoredExplanation",
+    "read_explanation",
+    "record_to_json",
+    "replay",
+]
 
 RECORD_KIND = "record"
 """The kind of the journal entry that holds the record."""
@@ -42,14 +49,14 @@ _POLICY_FIELDS = (
 class RecordedDecision:
     """A promotion decision read from the journal, with its inputs and its original result."""
 
-    frozen: Frozen
+    frozen: FrozenCluster
     policy: PromotionPolicy
     first_step: int
     steps: tuple[Step, ...]
     candidate: InstanceKey
     """The replica that was chosen, or NO_KEY if the promotion was refused."""
     refusal: str
-    ranking: tuple[Ranked, ...]
+    ranking: tuple[RankingEntry, ...]
     lost: Mapping[InstanceKey, str]
     notes: tuple[str, ...]
     abandoned: str = ""
@@ -58,7 +65,7 @@ class RecordedDecision:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Explained:
+class StoredExplanation:
     version: str = ""
     decisions: tuple[RecordedDecision, ...] = ()
     steps: tuple[StepRun, ...] = ()
@@ -161,14 +168,14 @@ def _reason_rows(why: Mapping[InstanceKey, str]) -> list[tuple[str, int, str]]:
     return [(*_to_pair(key), text) for key, text in sorted(why.items())]
 
 
-def record_from(entries: Iterable[JournalEntry]) -> Explained:
+def read_explanation(entries: Iterable[JournalEntry]) -> StoredExplanation:
     """Read the record from a journal. Raises ValueError, KeyError or TypeError if it is malformed.
 
     The result is empty if the recovery is still running, was interrupted, or was run by an earlier version.
     """
     text = next((entry.detail for entry in entries if entry.kind == RECORD_KIND), "")
     if not text:
-        return Explained()
+        return StoredExplanation()
     values = json.loads(text)
     steps = decode_steps(values["steps"])
     runs = (
@@ -176,7 +183,7 @@ def record_from(entries: Iterable[JournalEntry]) -> Explained:
         for step, run in zip(steps, values["runs"], strict=True)
     )
     decisions = tuple(map(_decode_decision, values.get("decisions", ())))
-    return Explained(version=str(values["version"]), decisions=decisions, steps=tuple(runs))
+    return StoredExplanation(version=str(values["version"]), decisions=decisions, steps=tuple(runs))
 
 
 def _decode_decision(values: Mapping[str, Any]) -> RecordedDecision:
@@ -186,7 +193,7 @@ def _decode_decision(values: Mapping[str, Any]) -> RecordedDecision:
     if "membership" in values:
         failed = replace(failed, membership=Membership.from_json(values["membership"]))
     return RecordedDecision(
-        frozen=Frozen(
+        frozen=FrozenCluster(
             cluster_id=values["cluster_id"],
             failed=failed,
             reachable=_decode_servers(values["reachable"]),
@@ -212,7 +219,7 @@ def _decode_decision(values: Mapping[str, Any]) -> RecordedDecision:
         refusal=values["refusal"],
         cause=_decode_cause(values["cause"]) if values.get("cause") else None,
         ranking=tuple(
-            Ranked(
+            RankingEntry(
                 key=InstanceKey(host, port),
                 promotable=promotable,
                 reasons=tuple(why),

@@ -12,7 +12,7 @@ from services.changes.journal.store_journal import FACTS_KIND
 from services.model.records.notes import NoteCode
 from services.model.records.recoveries import JournalEntry, Recovery, RecoveryStep
 
-__all__ = ["Fact", "facts_in", "noted_facts"]
+__all__ = ["Fact", "facts_from_journal", "read_facts"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,13 +24,13 @@ class Fact:
     fields: Mapping[str, Any] = field(default_factory=dict)
 
 
-def facts_in(
+def read_facts(
     recovery: Recovery, journal: Sequence[JournalEntry], lines: Iterable[RecoveryStep]
 ) -> list[Fact]:
-    return noted_facts(journal) or list(_parse_legacy_notes(recovery, lines))
+    return facts_from_journal(journal) or list(_parse_legacy_notes(recovery, lines))
 
 
-def noted_facts(journal: Sequence[JournalEntry]) -> list[Fact]:
+def facts_from_journal(journal: Sequence[JournalEntry]) -> list[Fact]:
     batches = (json.loads(entry.detail) for entry in journal if entry.kind == FACTS_KIND)
     return [Fact(**values) for batch in batches for values in batch]
 

@@ -26,11 +26,11 @@ __all__ = [
     "OPERATION_KIND",
     "PLAN_KIND",
     "JournalledPlan",
-    "channels_in",
     "decode_steps",
     "encode_steps",
     "plan_entry",
-    "plans_in",
+    "read_channel_templates",
+    "read_plans",
     "restore_environment",
 ]
 
@@ -71,9 +71,11 @@ def plan_entry(
         "subject": str(plan.subject),
         "successor": str(plan.successor) if plan.successor != NO_KEY else "",
         "sources": {
-            str(server.key): str(server.master_key) for server in before if server.master_key.names_a_server
+            str(server.key): str(server.master_key)
+            for server in before
+            if server.master_key.is_server_address
         },
-        "named_channels": json.loads(state_to_json(server for server in before if server.must_name_channel)),
+        "named_channels": json.loads(state_to_json(server for server in before if server.needs_channel_name)),
     }
     return env.entry(OPERATION_KIND, json.dumps(values), first)
 
@@ -82,7 +84,7 @@ def _pair(key: InstanceKey) -> tuple[str, int]:
     return key.hostname, key.port
 
 
-def plans_in(entries: Iterable[JournalEntry], failed: InstanceKey = NO_KEY) -> list[JournalledPlan]:
+def read_plans(entries: Iterable[JournalEntry], failed: InstanceKey = NO_KEY) -> list[JournalledPlan]:
     """Return the journalled plans in the order they were started. ``failed`` is a failover's old master."""
     return [_decode_plan(entry, failed) for entry in entries if entry.kind in (PLAN_KIND, OPERATION_KIND)]
 
@@ -129,7 +131,7 @@ def _infer_legacy_states(values: Mapping[str, Any], plan: Plan) -> dict[Instance
     return states
 
 
-def channels_in(entries: Iterable[JournalEntry]) -> dict[InstanceKey, ChannelTemplate]:
+def read_channel_templates(entries: Iterable[JournalEntry]) -> dict[InstanceKey, ChannelTemplate]:
     return {
         entry.instance: ChannelTemplate(**json.loads(entry.detail))
         for entry in entries
@@ -141,7 +143,7 @@ def restore_environment(
     env: Environment, entries: Sequence[JournalEntry], failed: InstanceKey = NO_KEY
 ) -> list[Plan]:
     """Restore the state of an interrupted change from its journal into ``env``, and return its plans."""
-    plans = plans_in(entries, failed)
+    plans = read_plans(entries, failed)
     for journalled in plans:
         env.state.before.update(journalled.before)
         env.state.names.update(journalled.names)
@@ -150,10 +152,10 @@ def restore_environment(
             env.state.before.update(state_from_json(entry.detail))
         elif entry.kind == DECIDED_KIND:
             env.state.decided[entry.step_no] = entry.detail
-    env.sessions.know(env.state.before.values())
-    for key, template in channels_in(entries).items():
+    env.sessions.register_instances(env.state.before.values())
+    for key, template in read_channel_templates(entries).items():
         env.state.channels[key] = template
-        env.sessions.name_channel(key, template.name)
+        env.sessions.set_channel_name(key, template.name)
     return [journalled.plan for journalled in plans]
 
 

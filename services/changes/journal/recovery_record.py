@@ -9,7 +9,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.frozen_cluster import Frozen
+from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.plan import FailoverPlan, Refusal, Step
 
 __all__ = ["Decision", "RecoveryRecord", "StepRun", "remark"]
@@ -28,7 +28,7 @@ def remark(text: str) -> None:
 class Decision:
     """The arguments and the result of one call to ``plan_promotion``."""
 
-    frozen: Frozen
+    frozen: FrozenCluster
     policy: PromotionPolicy
     first_step: int
     decided: FailoverPlan | Refusal

@@ -50,7 +50,7 @@ class StoreJournal:
         self._closed = False
 
     @classmethod
-    def of_ended(cls, store: Store, uid: str, term: int) -> StoreJournal:
+    def for_ended_recovery(cls, store: Store, uid: str, term: int) -> StoreJournal:
         """Create an unbuffered journal for hooks that run after their recovery has ended."""
         journal = cls(store, uid, term)
         journal._closed = True

@@ -11,7 +11,7 @@ import re
 import time
 
 from services.mysql.connection import Row
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 
 __all__ = ["Progress"]
 
@@ -37,7 +37,7 @@ disk may be hung), or the thread may belong to another channel."""
 class Progress:
     """Tracks the progress of one applier. ``patience`` is the stall timeout in seconds."""
 
-    def __init__(self, session: ActingSession, patience: float) -> None:
+    def __init__(self, session: FencedSession, patience: float) -> None:
         self._session = session
         self._patience = patience
         self._positions = ""

@@ -15,14 +15,14 @@ from services.changes.steps.relay_logs import channel_of, start_would_discard
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.literals import quoted_file
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
 __all__ = [
     "abort_applier",
+    "check_applier_not_blocked",
     "pin_relay_log",
-    "refuse_blocked_applier",
     "start_without_delay",
     "stop_both_threads",
 ]
@@ -37,7 +37,7 @@ _LOCK_WAIT = re.compile(r"Waiting for .*\block\b")
 _URGENT_KINDS = frozenset({StepKind.REPOINT, StepKind.FORGET_SOURCE, StepKind.ABORT_APPLIER, StepKind.DRAIN})
 
 
-async def stop_both_threads(step: Step, env: Environment, session: ActingSession) -> None:
+async def stop_both_threads(step: Step, env: Environment, session: FencedSession) -> None:
     """Run STOP REPLICA. During a promotion, kill an applier that delays it; its transaction rolls back."""
     await env.sessions.stopped(step.instance)
     is_urgent = step.kind in _URGENT_KINDS
@@ -55,7 +55,7 @@ async def stop_both_threads(step: Step, env: Environment, session: ActingSession
         stopping.cancel()
 
 
-async def _kill_applier(step: Step, session: ActingSession, stopping: asyncio.Task[list[Row]]) -> None:
+async def _kill_applier(step: Step, session: FencedSession, stopping: asyncio.Task[list[Row]]) -> None:
     if session.several_channels:
         return  # the process list does not show which channel a thread belongs to
     second, deadline = await session.second_session(), time.monotonic() + _BUSY_SECONDS
@@ -73,7 +73,7 @@ async def _kill_applier(step: Step, session: ActingSession, stopping: asyncio.Ta
         await second.close()
 
 
-def _is_applier(row: Row, session: ActingSession) -> bool:
+def _is_applier(row: Row, session: FencedSession) -> bool:
     if session.dialect.mariadb:
         return row["Command"] in ("Slave_SQL", "Slave_worker")
     return (
@@ -89,7 +89,7 @@ def _is_waiting(row: Row) -> bool:
     return "waiting" in state and "handler commit" not in state
 
 
-async def refuse_blocked_applier(step: Step, session: ActingSession) -> None:
+async def check_applier_not_blocked(step: Step, session: FencedSession) -> None:
     """Raise StepFailedError if the SQL thread is stuck waiting for a lock, such as a backup lock.
 
     A blocked thread cannot catch up, and a STOP would hang and take effect long after the operation ended.
@@ -123,7 +123,7 @@ async def pin_relay_log(step: Step, env: Environment) -> None:
         await _change_keeping_relay_log(step, session, {})
 
 
-async def start_without_delay(step: Step, env: Environment, session: ActingSession) -> None:
+async def start_without_delay(step: Step, env: Environment, session: FencedSession) -> None:
     """Make a stopped or delayed replica apply its relay log immediately. Its IO thread must be stopped."""
     await env.sessions.stopped(step.instance)
     dialect, channel, number = session.dialect, await channel_of(session), str(step.number)
@@ -138,7 +138,7 @@ async def start_without_delay(step: Step, env: Environment, session: ActingSessi
     await session.act(dialect.start_applier, step=number)
 
 
-async def _change_keeping_relay_log(step: Step, session: ActingSession, options: dict[str, str]) -> None:
+async def _change_keeping_relay_log(step: Step, session: FencedSession, options: dict[str, str]) -> None:
     channel = await channel_of(session)
     if channel is None:
         return

@@ -11,13 +11,13 @@ from services.changes.step_errors import StepFailedError
 from services.model.backoff import Backoff
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.mysql.statement_kinds import is_read
 from services.planning.operations.takeover import END_TRANSACTIONS
 from services.planning.plan import Step
 from services.planning.step_options import TakeoverOptions
 
-__all__ = ["blocking_sessions", "listed", "wait_until_unblocked"]
+__all__ = ["blocking_sessions", "format_blockers", "wait_until_unblocked"]
 
 _STATEMENT_SECONDS = 1
 """A write that has already run this long is expected to outlast the allowed write pause."""
@@ -46,7 +46,7 @@ class BlockingSession:
         return f"session {self.id} of {self.account} {self.what}"
 
 
-async def wait_until_unblocked(step: Step, env: Environment, master: ActingSession) -> None:
+async def wait_until_unblocked(step: Step, env: Environment, master: FencedSession) -> None:
     """Wait until no session blocks read_only, killing blockers if the step's options ask for that."""
     began, backoff, killed = time.monotonic(), Backoff(env.timing.poll, 0.15), set[int]()
     kills = step.options_as(TakeoverOptions).kills_blockers
@@ -58,7 +58,7 @@ async def wait_until_unblocked(step: Step, env: Environment, master: ActingSessi
             )
             fix = f"wait for them to finish{'' if kills else flag}"
             raise StepFailedError(
-                step, f"{step.source} could not be set read-only at once: {listed(blockers)}; {fix}"
+                step, f"{step.source} could not be set read-only at once: {format_blockers(blockers)}; {fix}"
             )
         for blocker in blockers:
             if kills and not blocker.is_rolling_back and blocker.id not in killed:
@@ -69,7 +69,7 @@ async def wait_until_unblocked(step: Step, env: Environment, master: ActingSessi
         # InnoDB refreshes innodb_trx only if the table has not been read for 0.1 s.
 
 
-async def _kill(step: Step, env: Environment, master: ActingSession, session: BlockingSession) -> None:
+async def _kill(step: Step, env: Environment, master: FencedSession, session: BlockingSession) -> None:
     await env.journal.note(f"{step.source}: killing a blocking connection: {session}")
     try:
         await master.act(f"KILL {session.id}", step=str(step.number))
@@ -78,13 +78,13 @@ async def _kill(step: Step, env: Environment, master: ActingSession, session: Bl
             raise
 
 
-def listed(blockers: list[BlockingSession]) -> str:
+def format_blockers(blockers: list[BlockingSession]) -> str:
     more = len(blockers) - _MAX_LISTED
     return "; ".join(map(str, blockers[:_MAX_LISTED])) + (f"; and {more} more" if more > 0 else "")
 
 
 async def blocking_sessions(
-    session: ActingSession, *, longer_than: int = _STATEMENT_SECONDS
+    session: FencedSession, *, longer_than: int = _STATEMENT_SECONDS
 ) -> list[BlockingSession]:
     """List writes running for ``longer_than`` seconds, old write transactions, and rollbacks of either."""
     rows, transactions, (ours,) = await session.read_all(

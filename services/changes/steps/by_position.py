@@ -13,14 +13,14 @@ from services.changes.environment import Environment
 from services.changes.step_errors import NoProgressError, StepFailedError
 from services.changes.steps.applier_progress import Progress
 from services.changes.steps.appliers import stop_both_threads
-from services.changes.steps.relay_logs import channel_of, is_torn
+from services.changes.steps.relay_logs import channel_of, is_applier_behind
 from services.mysql.connection import Row
 from services.mysql.literals import quoted_file
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_options import RepointOptions
 
-__all__ = ["next_relay_log", "see_log_end", "stop_for_position", "wait_relay_log_executed"]
+__all__ = ["check_binlog_end", "next_relay_log", "stop_for_position", "wait_relay_log_executed"]
 
 _SETTLE_SECONDS = 0.5
 """The applier's position is final after this long without a change. The server updates it every 0.3 s."""
@@ -28,7 +28,7 @@ _PAGE_SIZE = 500
 _MAX_PAGES = 40
 
 
-async def wait_relay_log_executed(step: Step, env: Environment, session: ActingSession) -> None:
+async def wait_relay_log_executed(step: Step, env: Environment, session: FencedSession) -> None:
     """Wait until every complete transaction in the relay log is applied. Fail if the applier stalls."""
     started, progress_at, last, backoff = False, time.monotonic(), "", env.timing.polling()
     progress = Progress(session, env.timing.no_progress)
@@ -60,7 +60,7 @@ async def wait_relay_log_executed(step: Step, env: Environment, session: ActingS
         await asyncio.sleep(backoff.next())
 
 
-async def see_log_end(step: Step, session: ActingSession) -> None:
+async def check_binlog_end(step: Step, session: FencedSession) -> None:
     rows = await session.read(session.dialect.binary_log_status)
     ends = f"{rows[0]['File']}:{rows[0]['Position']}" if rows else "an unknown position"
     if ends != step.place:
@@ -69,16 +69,16 @@ async def see_log_end(step: Step, session: ActingSession) -> None:
         )
 
 
-async def stop_for_position(step: Step, env: Environment, session: ActingSession, channel: Row) -> None:
+async def stop_for_position(step: Step, env: Environment, session: FencedSession, channel: Row) -> None:
     """Stop replication for a move to ``step.place``, and check that the executed position is as planned."""
     if channel["Replica_IO_Running"] != "No":
         await session.act(session.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
         channel = await channel_of(session) or channel
     expected = step.options_as(RepointOptions).expected_position
-    if expected and (is_torn(channel) or _exec_pos(channel) != expected):
+    if expected and (is_applier_behind(channel) or _exec_pos(channel) != expected):
         at = _exec_pos(channel)
         raise StepFailedError(step, f"it is at {at}, but its new position is only valid from {expected}")
-    if is_torn(channel):
+    if is_applier_behind(channel):
         # The next transaction would wait forever for the incomplete one. With both threads stopped, the
         # CHANGE discards the relay log.
         await stop_both_threads(step, env, session)
@@ -88,7 +88,7 @@ def _exec_pos(channel: Row) -> str:
     return f"{channel['Relay_Source_Log_File']}:{channel['Exec_Source_Log_Pos']}"
 
 
-async def _has_unapplied(session: ActingSession, channel: Row) -> bool:
+async def _has_unapplied(session: FencedSession, channel: Row) -> bool:
     """Return whether the relay log holds a complete, unapplied transaction. Return True if unknown."""
     file, position, skipped = str(channel["Relay_Log_File"]), int(channel["Relay_Log_Pos"]), 0
     for _ in range(_MAX_PAGES):

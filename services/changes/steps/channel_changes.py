@@ -20,11 +20,11 @@ from services.changes.steps.channel_settings import (
 )
 from services.changes.steps.relay_logs import channel_of, replicates_by_gtid
 from services.changes.steps.replication_account import NO_ACCOUNT
-from services.changes.steps.retrieved import execute_retrieved, why_not_retrieved_again
+from services.changes.steps.retrieved import apply_relay_log, why_relay_log_needed
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError
 from services.mysql.literals import quoted_text
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import DelayOptions
@@ -100,7 +100,7 @@ def _executed_position(channel: Row) -> dict[str, str]:
 
 
 @contextlib.asynccontextmanager
-async def _paused(step: Step, env: Environment, session: ActingSession, stops: str) -> AsyncIterator[Row]:
+async def _paused(step: Step, env: Environment, session: FencedSession, stops: str) -> AsyncIterator[Row]:
     """Stop at least the threads in ``stops``. Start ``step.threads`` on exit, even if the body fails."""
     channel = await channel_of(session)
     if channel is None:
@@ -113,8 +113,8 @@ async def _paused(step: Step, env: Environment, session: ActingSession, stops: s
             await session.act(dialect.stop_receiver, step=number, timeout=env.timing.stop)
         else:
             # A stopped SQL thread is not started if the source can send the relay log again.
-            if channel["Replica_SQL_Running"] == "Yes" or await why_not_retrieved_again(env, session):
-                await execute_retrieved(step, env)
+            if channel["Replica_SQL_Running"] == "Yes" or await why_relay_log_needed(env, session):
+                await apply_relay_log(step, env)
             await session.act(dialect.stop_replica, step=number, timeout=env.timing.stop)
         yield await channel_of(session) or channel
     except (StepFailedError, MySQLError):
@@ -124,7 +124,7 @@ async def _paused(step: Step, env: Environment, session: ActingSession, stops: s
     await _restart(step, env, session)
 
 
-async def _restart(step: Step, env: Environment, session: ActingSession) -> None:
+async def _restart(step: Step, env: Environment, session: FencedSession) -> None:
     if start := start_statements(
         session, receiver=step.threads.has_receiver, applier=step.threads.has_applier
     ):

@@ -12,18 +12,18 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from services.changes.step_errors import StepFailedError
-from services.changes.steps.relay_logs import read_text
+from services.changes.steps.relay_logs import parse_set
 from services.model.keys import InstanceKey
 from services.model.semi_sync_names import SemiSyncNames
 from services.model.transactions import TransactionSet
-from services.mysql.channel_options import CHANNEL_OPTIONS, options_in
+from services.mysql.channel_options import CHANNEL_OPTIONS, parse_channel_options
 from services.mysql.channels_from_rows import default_channel
 from services.mysql.column_values import flag
 from services.mysql.connection import Row
 from services.mysql.dialect import modern_columns
 from services.mysql.errors import StatementError, secret_statement
 from services.mysql.literals import quoted_file, quoted_text
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.planning.plan import Step
 
 __all__ = [
@@ -56,11 +56,11 @@ class ChannelState:
 
     @property
     def connection_options(self) -> dict[str, str]:
-        options = options_in(self.settings)
+        options = parse_channel_options(self.settings)
         return {name: value for name, value in options.items() if not CHANNEL_OPTIONS[name].is_of_applier}
 
 
-async def read_channel(session: ActingSession, semi_sync: SemiSyncNames | None = None) -> ChannelState:
+async def read_channel(session: FencedSession, semi_sync: SemiSyncNames | None = None) -> ChannelState:
     """Read the channel's state, in one round trip if the account can read performance_schema.
 
     ``semi_sync`` gives the variable names of the replica's plugin. Raise StatementError if it is not loaded.
@@ -75,20 +75,20 @@ async def read_channel(session: ActingSession, semi_sync: SemiSyncNames | None =
     for extra in (modern_columns(row) for table in tables for row in table if row["CHANNEL_NAME"] == name):
         shown |= {column: value for column, value in extra.items() if column not in _IDENTITY_COLUMNS}
     settings = {column: "" if value is None else str(value) for column, value in shown.items()}
-    return ChannelState(status, read_text(session, row["executed"]), settings, flag(row["semi_sync"]))
+    return ChannelState(status, parse_set(session, row["executed"]), settings, flag(row["semi_sync"]))
 
 
-async def _read_accessible_tables(session: ActingSession, variables: str) -> list[list[Row]]:
+async def _read_accessible_tables(session: FencedSession, variables: str) -> list[list[Row]]:
     always = session.dialect.channels, variables
     for tables in session.dialect.channel_tables:
         with contextlib.suppress(StatementError):
-            return await session.read_texts(*always, *tables)
-    return await session.read_texts(*always)
+            return await session.read_as_strings(*always, *tables)
+    return await session.read_as_strings(*always)
 
 
 async def change_source(
     step: Step,
-    session: ActingSession,
+    session: FencedSession,
     source: InstanceKey,
     options: Mapping[str, str] | None = None,
     *,
@@ -105,7 +105,7 @@ async def change_source(
 
 
 async def change_channel(
-    step: Step, session: ActingSession, options: Mapping[str, str], *, then: Sequence[str] = ()
+    step: Step, session: FencedSession, options: Mapping[str, str], *, then: Sequence[str] = ()
 ) -> None:
     change = session.dialect.change_options(options)
     escapes = ["SET SESSION sql_mode = ''"] if "\\" in change else []  # clears NO_BACKSLASH_ESCAPES
@@ -117,14 +117,14 @@ def at_position(file: object, position: int | str) -> dict[str, str]:
     return {"LOG_FILE": quoted_file(str(file)), "LOG_POS": str(int(position))}
 
 
-def start_statements(session: ActingSession, *, receiver: bool, applier: bool) -> tuple[str, ...]:
+def start_statements(session: FencedSession, *, receiver: bool, applier: bool) -> tuple[str, ...]:
     dialect = session.dialect
     if receiver:
         return (dialect.start_replica if applier else dialect.start_receiver,)
     return (dialect.start_applier,) if applier else ()
 
 
-async def check_settings(step: Step, session: ActingSession, before: ChannelState) -> None:
+async def check_settings(step: Step, session: FencedSession, before: ChannelState) -> None:
     """Raise StepFailedError, listing the differences, if the channel's settings differ from ``before``."""
     now = (await read_channel(session)).settings
     changed = [

@@ -10,19 +10,19 @@ from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.fencing import fence
 from services.changes.steps.relay_logs import channel_of, start_would_discard
-from services.changes.steps.retrieved import execute_retrieved, why_not_retrieved_again
+from services.changes.steps.retrieved import apply_relay_log, why_relay_log_needed
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
 from services.mysql.literals import quoted_file
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import KillOptions, PurgeOptions, ReadOnlyOptions, SemiSyncOptions
 
 __all__ = [
-    "close",
     "flush_logs",
     "kill_query",
+    "make_read_only",
     "purge_logs",
     "restart_applier",
     "restart_receiver",
@@ -41,7 +41,7 @@ _SOURCE_SIDE = ("rpl_semi_sync_source_enabled", "rpl_semi_sync_master_enabled")
 _REPLICA_SIDE = ("rpl_semi_sync_replica_enabled", "rpl_semi_sync_slave_enabled")
 
 
-async def _set_semi_sync(session: ActingSession, names: tuple[str, ...], value: int, step: Step) -> None:
+async def _set_semi_sync(session: FencedSession, names: tuple[str, ...], value: int, step: Step) -> None:
     """Set a semi-sync variable whose name depends on the version. A missing variable counts as off."""
     for name in names:
         try:
@@ -81,14 +81,14 @@ async def start_replication(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     await env.sessions.stopped(step.instance)
     if await start_would_discard(session):  # only on MariaDB
-        lost = await why_not_retrieved_again(env, session)
+        lost = await why_relay_log_needed(env, session)
         if lost:
             raise StepFailedError(step, f"starting replication would discard its relay log, and {lost}")
     await session.act(session.dialect.start_replica, step=str(step.number), timeout=env.timing.stop)
     await _wait_running(step, env, session, "Replica_IO_Running", "Replica_SQL_Running")
 
 
-async def _wait_running(step: Step, env: Environment, session: ActingSession, *threads: str) -> None:
+async def _wait_running(step: Step, env: Environment, session: FencedSession, *threads: str) -> None:
     deadline, backoff = time.monotonic() + _RUNNING_SECONDS, env.timing.polling()
     while not _are_running(channel := await channel_of(session), threads):
         if time.monotonic() > deadline:
@@ -105,8 +105,8 @@ def _are_running(channel: Row | None, threads: tuple[str, ...]) -> bool:
 async def stop_replication(step: Step, env: Environment) -> None:
     """Stop replication. On MariaDB, first apply what only the relay log holds, as START would discard it."""
     session = await env.sessions.on(step.instance)
-    if session.dialect.mariadb and await why_not_retrieved_again(env, session):
-        await execute_retrieved(step, env)
+    if session.dialect.mariadb and await why_relay_log_needed(env, session):
+        await apply_relay_log(step, env)
     await session.act(session.dialect.stop_replica, step=str(step.number), timeout=env.timing.stop)
 
 
@@ -117,7 +117,7 @@ async def restart_receiver(step: Step, env: Environment) -> None:
     if channel is None:
         return
     if dialect.mariadb and channel.get("Using_Gtid") != "No" and channel["Replica_SQL_Running"] != "Yes":
-        lost = await why_not_retrieved_again(env, session)
+        lost = await why_relay_log_needed(env, session)
         if lost:
             raise StepFailedError(step, f"restarting its IO thread would discard its relay log, and {lost}")
     await session.act(dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
@@ -134,7 +134,7 @@ async def restart_applier(step: Step, env: Environment) -> None:
 
 
 @implements(StepKind.CLOSE)
-async def close(step: Step, env: Environment) -> None:
+async def make_read_only(step: Step, env: Environment) -> None:
     session, options = await env.sessions.on(step.instance), step.options_as(ReadOnlyOptions)
     if options.fences:
         await fence(session, step=str(step.number))

@@ -15,7 +15,7 @@ from services.changes.steps.relay_logs import channel_of, executed_on, has_backl
 from services.changes.steps.source_names import source_of
 from services.model.keys import InstanceKey
 from services.mysql.connection import Row
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
@@ -56,6 +56,6 @@ async def detach(step: Step, env: Environment) -> None:
     await change_source(step, session, detached, position, then=start)
 
 
-async def _check_no_backlog(step: Step, session: ActingSession, channel: Row) -> None:
+async def _check_no_backlog(step: Step, session: FencedSession, channel: Row) -> None:
     if has_backlog(session, channel, await executed_on(session)):
         raise StepFailedError(step, "detaching it would discard its unapplied relay log")

@@ -15,9 +15,9 @@ from services.changes.steps.by_position import wait_relay_log_executed
 from services.changes.steps.relay_logs import (
     channel_of,
     executed_on,
-    read_text,
+    parse_set,
 )
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ApplierOptions
@@ -36,12 +36,12 @@ async def drain(step: Step, env: Environment) -> None:
         await wait_executed(step, env, session)
 
 
-async def wait_executed(step: Step, env: Environment, session: ActingSession) -> None:
+async def wait_executed(step: Step, env: Environment, session: FencedSession) -> None:
     """Wait until the server has executed ``step.gtid_set``. Fail if its applier stops making progress."""
     started, began, backoff = False, time.monotonic(), env.timing.polling()
     missing: int | None = None
     progress = Progress(session, env.timing.no_progress)
-    wanted = read_text(session, step.gtid_set)
+    wanted = parse_set(session, step.gtid_set)
     while True:
         executed = await executed_on(session)
         missing = (wanted - executed).count if missing is None else missing

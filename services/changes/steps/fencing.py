@@ -26,9 +26,9 @@ from services.model.instance import Instance
 from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import StatementError, advice_for
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 
-__all__ = ["accounts_not_bound", "end_client_sessions", "fence", "is_fenced"]
+__all__ = ["fence", "is_fenced", "kill_client_sessions", "read_only_warnings"]
 
 _MAX_LISTED = 10
 
@@ -53,7 +53,7 @@ class _Client:
     is_idle: bool
 
 
-async def fence(session: ActingSession, *, step: str) -> None:
+async def fence(session: FencedSession, *, step: str) -> None:
     """Set the server read-only and kill its client connections. May raise the same errors as ``act``."""
     for attempt in range(_ATTEMPTS):
         pending_set = asyncio.ensure_future(session.set_read_only(step=step))
@@ -68,16 +68,16 @@ async def fence(session: ActingSession, *, step: str) -> None:
                 raise await _detailed_error(session, error, step) from None
         finally:
             pending_set.cancel()
-    await end_client_sessions(session, step=step)
+    await kill_client_sessions(session, step=step)
 
 
-async def _unblock_read_only(session: ActingSession, pending_set: asyncio.Task[None], step: str) -> None:
+async def _unblock_read_only(session: FencedSession, pending_set: asyncio.Task[None], step: str) -> None:
     """Use a second session to kill the connections and release the commits that block ``pending_set``."""
     second = await session.second_session()
     try:
         while not pending_set.done():
             if await _is_waiting_for_lock(second, session.thread_id):
-                killed = await end_client_sessions(second, step=step)
+                killed = await kill_client_sessions(second, step=step)
                 await asyncio.wait({pending_set}, timeout=_KILLED_SECONDS)
                 if not pending_set.done() and not await _could_report_success(second, killed):
                     await _release_waiting_commits(second, step)
@@ -86,14 +86,14 @@ async def _unblock_read_only(session: ActingSession, pending_set: asyncio.Task[N
         await second.close()
 
 
-async def _is_waiting_for_lock(session: ActingSession, thread_id: int) -> bool:
+async def _is_waiting_for_lock(session: FencedSession, thread_id: int) -> bool:
     return any(
         row["Id"] == thread_id and str(row["State"]).startswith("Waiting for ")
         for row in await session.read(_SESSIONS)
     )
 
 
-async def _could_report_success(session: ActingSession, killed: Collection[int]) -> bool:
+async def _could_report_success(session: FencedSession, killed: Collection[int]) -> bool:
     """Return whether releasing the waiting commits could report success to a client in ``killed``.
 
     Connections opened after the KILL are ignored, because they cannot start a write.
@@ -104,12 +104,12 @@ async def _could_report_success(session: ActingSession, killed: Collection[int])
     return bool(left) and not {client.id for client in left}.isdisjoint(await _ids_in_transaction(session))
 
 
-async def _ids_in_transaction(session: ActingSession) -> set[int]:
+async def _ids_in_transaction(session: FencedSession) -> set[int]:
     rows = await session.read("SELECT trx_mysql_thread_id AS id FROM information_schema.innodb_trx")
     return {int(row["id"]) for row in rows}
 
 
-async def _clients(session: ActingSession) -> list[_Client]:
+async def _clients(session: FencedSession) -> list[_Client]:
     (ours,) = await session.read("SELECT CONNECTION_ID() AS id, SUBSTRING_INDEX(USER(), '@', 1) AS user")
     spared = {"system user", "event_scheduler", ours["user"]}
     return [
@@ -121,7 +121,7 @@ async def _clients(session: ActingSession) -> list[_Client]:
     ]
 
 
-async def _release_waiting_commits(session: ActingSession, step: str) -> None:
+async def _release_waiting_commits(session: FencedSession, step: str) -> None:
     for names in (NEW_NAMES, OLD_NAMES):
         try:
             await session.act(f"SET GLOBAL {names.source_enabled} = 0", step=step)
@@ -130,8 +130,8 @@ async def _release_waiting_commits(session: ActingSession, step: str) -> None:
                 raise
 
 
-async def end_client_sessions(
-    session: ActingSession, *, step: str, users: Collection[str] | None = None
+async def kill_client_sessions(
+    session: FencedSession, *, step: str, users: Collection[str] | None = None
 ) -> frozenset[int]:
     """Kill all client connections, or only those of ``users``, and return their IDs."""
     ids = frozenset(
@@ -148,9 +148,9 @@ async def end_client_sessions(
     return ids
 
 
-async def _detailed_error(session: ActingSession, error: StatementError, step: str) -> StatementError:
+async def _detailed_error(session: FencedSession, error: StatementError, step: str) -> StatementError:
     """Retry the KILL, and return the error with a list of the connections that survived it."""
-    killed = await end_client_sessions(session, step=step)
+    killed = await kill_client_sessions(session, step=step)
     left = [f"{client.id} ({client.account})" for client in await _clients(session) if client.id in killed]
     if not left:
         return error
@@ -166,11 +166,11 @@ def _abridge(names: Sequence[str]) -> str:
 def is_fenced(instance: Instance) -> bool:
     """Return whether the server is fully read-only. MariaDB before 12.0.1 has no ``super_read_only``."""
     return instance.read_only and (
-        instance.super_read_only or not dialect_for(instance.version).stops_privileged
+        instance.super_read_only or not dialect_for(instance.version).blocks_privileged_writes
     )
 
 
-async def accounts_not_bound(session: ActingSession) -> tuple[str, ...]:
+async def read_only_warnings(session: FencedSession) -> tuple[str, ...]:
     """Return a warning about accounts that bypass ``read_only`` on a server without ``super_read_only``."""
     statement = session.dialect.accounts_ignoring_read_only
     if not statement:

@@ -16,18 +16,18 @@ from services.changes.steps.relay_logs import (
     channel_and_executed,
     channel_of,
     executed_on,
-    read_text,
+    parse_set,
     retrieved_by,
 )
 from services.changes.steps.replication_account import NO_ACCOUNT, ChannelTemplate
 from services.changes.steps.source_names import configured_source, source_endpoint, source_of
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.plurals import many
-from services.model.rejoin_state import forgotten
+from services.model.plurals import pluralize
+from services.model.rejoin_state import why_gtid_state_incomplete
 from services.model.transactions import TransactionSet
-from services.mysql.channel_options import options_in
+from services.mysql.channel_options import parse_channel_options
 from services.mysql.errors import ConnectError, StatementError
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import RejoinOptions
@@ -63,7 +63,7 @@ async def copy_channel(step: Step, env: Environment, model: InstanceKey, to: Ins
         theirs, ours = await env.sessions.on(model), await env.sessions.on(to)
         known, template = await read_channel(theirs), env.state.channels.get(model, ChannelTemplate())
         if known.status is not None:
-            template = ChannelTemplate(theirs.dialect.channel or "", options_in(known.settings))
+            template = ChannelTemplate(theirs.dialect.channel or "", parse_channel_options(known.settings))
         if await channel_of(ours) is not None:  # a leftover channel is reused
             template = replace(template, name=ours.dialect.channel or "")
         await env.remember_channel(step, to, template)
@@ -81,7 +81,7 @@ async def copy_channel(step: Step, env: Environment, model: InstanceKey, to: Ins
 async def _create_channel(step: Step, env: Environment, model: InstanceKey) -> None:
     template = await copy_channel(step, env, model, step.instance)
     assert template.account is not None
-    env.sessions.name_channel(step.instance, template.name)
+    env.sessions.set_channel_name(step.instance, template.name)
     session = await env.sessions.on(step.instance)
     if step.semi_sync_replica:
         await semi_sync_replica_on(step, session)
@@ -93,7 +93,7 @@ async def _create_channel(step: Step, env: Environment, model: InstanceKey) -> N
     )
 
 
-async def _start_options(step: Step, env: Environment, session: ActingSession) -> dict[str, str]:
+async def _start_options(step: Step, env: Environment, session: FencedSession) -> dict[str, str]:
     """Return the CHANGE options that set the position at which replication starts.
 
     Without GTID, this is the current end of the source's binary log. That is correct while the source still
@@ -109,12 +109,12 @@ async def _start_options(step: Step, env: Environment, session: ActingSession) -
             await _set_replica_position(step, session)
         else:
             await wait_until_source_has(
-                step, env, read_text(session, await _set_replica_position(step, session))
+                step, env, parse_set(session, await _set_replica_position(step, session))
             )
     return session.dialect.by_gtid
 
 
-async def _refuse_if_ahead(step: Step, env: Environment, session: ActingSession) -> None:
+async def _refuse_if_ahead(step: Step, env: Environment, session: FencedSession) -> None:
     try:
         source = await env.sessions.on(step.source)
     except ConnectError:
@@ -125,7 +125,7 @@ async def _refuse_if_ahead(step: Step, env: Environment, session: ActingSession)
         )
 
 
-async def _set_replica_position(step: Step, session: ActingSession) -> str:
+async def _set_replica_position(step: Step, session: FencedSession) -> str:
     """Set gtid_slave_pos, which omits a MariaDB master's own writes, to the binlog position. Return it."""
     # Empty binary logs mean that a DBA has reset them and set the position manually.
     position = "COALESCE(NULLIF(@@global.gtid_binlog_pos, ''), @@global.gtid_slave_pos)"
@@ -158,10 +158,12 @@ async def rejoin(step: Step, env: Environment) -> None:
     errant = executed - theirs
     if errant:
         raise StepFailedError(
-            step, f"it has {many(errant.count, 'transaction')} that {step.source} lacks: {errant}"
+            step, f"it has {pluralize(errant.count, 'transaction')} that {step.source} lacks: {errant}"
         )
     # A rebuilt server was already compared with its donor, whose GTID set may have been empty.
-    if step.gtid_set and (reason := forgotten(read_text(session, step.gtid_set), executed, theirs)):
+    if step.gtid_set and (
+        reason := why_gtid_state_incomplete(parse_set(session, step.gtid_set), executed, theirs)
+    ):
         raise StepFailedError(step, reason)
     await follow(step, env, like=step.options_as(RejoinOptions).template)
 
@@ -172,18 +174,18 @@ async def check_no_extra(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     channel, held = await channel_and_executed(session)
     if channel is not None:
-        held = held | read_text(session, retrieved_by(channel))
+        held = held | parse_set(session, retrieved_by(channel))
     if (
         extra := held
         - await _logged_gtids(await env.sessions.on(step.source))
-        - read_text(session, step.gtid_set)
+        - parse_set(session, step.gtid_set)
     ):
         raise StepFailedError(step, f"it has transactions that {step.source} lacks: {extra}")
 
 
-async def _logged_gtids(master: ActingSession) -> TransactionSet:
+async def _logged_gtids(master: FencedSession) -> TransactionSet:
     """Return the executed transactions plus those waiting for semi-sync, which replicas may already have."""
     if master.dialect.mariadb:
         return await executed_on(master)
     (row,) = await master.read("SELECT @@global.gtid_owned AS owned")  # read first, so no commit is missed
-    return read_text(master, re.sub(r"#\d+", "", row["owned"] or "")) | await executed_on(master)
+    return parse_set(master, re.sub(r"#\d+", "", row["owned"] or "")) | await executed_on(master)

@@ -19,19 +19,19 @@ from services.changes.steps.promotion import fence_and_read
 from services.model.instance import Instance
 from services.model.log_prefix import LogPrefix
 from services.mysql.errors import LostError, MySQLError
-from services.planning.holdings import executed_by, holdings_of, none_of
+from services.planning.holdings import empty_set_for, executed_by, replica_transactions
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = ["as_closed", "close_master"]
+__all__ = ["fence_live_master", "with_final_gtids"]
 
 _CONNECT_ATTEMPTS = 3
 
 
 @implements(StepKind.CLOSE_MASTER)
-async def close_master(step: Step, env: Environment) -> None:
+async def fence_live_master(step: Step, env: Environment) -> None:
     replicas = [server for key, server in env.state.before.items() if key != step.instance]
-    if isinstance(none_of(Instance(key=step.instance), replicas), LogPrefix):
+    if isinstance(empty_set_for(Instance(key=step.instance), replicas), LogPrefix):
         raise StepFailedError(
             step, "it was not set read-only: without GTID it is unknown which replica has caught up"
         )
@@ -44,7 +44,9 @@ async def close_master(step: Step, env: Environment) -> None:
         except MySQLError as error:
             raise StepFailedError(step, f"it could not be set read-only: {error.reason}") from None
         await env.decide(step, executed)
-        missing = await _wait_for_any_replica(as_closed(Instance(key=step.instance), executed), replicas, env)
+        missing = await _wait_for_any_replica(
+            with_final_gtids(Instance(key=step.instance), executed), replicas, env
+        )
         if missing:
             raise StepFailedError(step, f"no replica has caught up with it: {missing}")
         await env.journal.note(f"{step.instance} is read-only, and a replica has caught up")
@@ -52,20 +54,22 @@ async def close_master(step: Step, env: Environment) -> None:
     raise StepFailedError(step, "it drops every connection and could not be set read-only")
 
 
-def as_closed(master: Instance, executed: str) -> Instance:
+def with_final_gtids(master: Instance, executed: str) -> Instance:
     """Return the master with the executed GTID set that was recorded when it was set read-only."""
     return replace(master, executed_gtid_set=executed)
 
 
 async def _wait_for_any_replica(master: Instance, replicas: Sequence[Instance], env: Environment) -> str:
     """Wait for a replica to catch up and return "". On timeout, return what the most advanced one lacks."""
-    deadline, none = time.monotonic() + env.timing.switch, none_of(master, replicas)
+    deadline, none = time.monotonic() + env.timing.switch, empty_set_for(master, replicas)
     executed = executed_by(master, like=none)
     while True:
         reads = await asyncio.gather(*(_reread(replica, env) for replica in replicas), return_exceptions=True)
         missing = [
             executed - holdings.executed - holdings.retrieved
-            for holdings in (holdings_of(master, read, none) for read in reads if isinstance(read, Instance))
+            for holdings in (
+                replica_transactions(master, read, none) for read in reads if isinstance(read, Instance)
+            )
         ]
         if not all(missing):
             return ""

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
-from services.changes.steps.appliers import refuse_blocked_applier
+from services.changes.steps.appliers import check_applier_not_blocked
 from services.changes.steps.channel_settings import (
     ChannelState,
     change_source,
@@ -22,32 +22,32 @@ from services.changes.steps.channel_settings import (
     read_channel,
     start_statements,
 )
-from services.changes.steps.moving_by_position import connect_again
+from services.changes.steps.moving_by_position import reconnect_source
 from services.changes.steps.pointing import point_and_start, wait_receiving
 from services.changes.steps.promotion import semi_sync_replica_on
 from services.changes.steps.relay_logs import (
     channel_and_executed,
     channel_of,
+    check_relay_log_safe,
     executed_on,
-    keep_nothing_unexecuted,
-    read_text,
+    parse_set,
     replicates_by_gtid,
     retrieved_by,
     start_would_discard,
 )
-from services.changes.steps.retrieved import why_not_retrieved_again
+from services.changes.steps.retrieved import why_relay_log_needed
 from services.changes.steps.source_names import configured_source, source_of
 from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import MoveOptions
 
-__all__ = ["check_source_has_all", "move", "wait_until_source_has"]
+__all__ = ["check_source_caught_up", "move", "wait_until_source_has"]
 
 
 @implements(StepKind.MOVE)
@@ -63,10 +63,10 @@ async def move(step: Step, env: Environment) -> None:
     if is_there and channel["Replica_IO_Running"] == "Yes" and not step.options_as(MoveOptions).reconnects:
         return
     if is_there and not replicates_by_gtid(session, channel):
-        await connect_again(step, env, session)
+        await reconnect_source(step, env, session)
         return
     if session.dialect.mariadb:
-        await refuse_blocked_applier(step, session)
+        await check_applier_not_blocked(step, session)
     try:
         await _stop_receiver(step, env, session, applies=channel["Replica_SQL_Running"] == "Yes")
         await point_and_start(step, env, session)
@@ -78,13 +78,13 @@ async def move(step: Step, env: Environment) -> None:
         raise
 
 
-async def _stop_receiver(step: Step, env: Environment, session: ActingSession, *, applies: bool) -> None:
+async def _stop_receiver(step: Step, env: Environment, session: FencedSession, *, applies: bool) -> None:
     """Stop the IO thread. If the CHANGE will discard the relay log, check that the source can resend it."""
     if session.dialect.mariadb or not applies:
         # Check before the STOP too: on MariaDB, any START discards the relay log once both threads stop.
-        await check_source_has_all(step, env, session)
+        await check_source_caught_up(step, env, session)
     await session.act(session.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
-    await check_source_has_all(step, env, session)
+    await check_source_caught_up(step, env, session)
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,7 +122,7 @@ async def _restore_origin(
         if (
             not origin.applies
             and await start_would_discard(session)
-            and await why_not_retrieved_again(env, session)
+            and await why_relay_log_needed(env, session)
         ):
             return
         if start := start_statements(session, receiver=origin.receives, applier=origin.applies):
@@ -133,19 +133,19 @@ async def _restore_origin(
         ) from None
 
 
-async def check_source_has_all(step: Step, env: Environment, session: ActingSession) -> None:
+async def check_source_caught_up(step: Step, env: Environment, session: FencedSession) -> None:
     channel, executed = await channel_and_executed(session)
     if channel is None:
         raise StepFailedError(step, "it no longer has a replication channel")
-    retrieved, applies = read_text(session, retrieved_by(channel)), channel["Replica_SQL_Running"] == "Yes"
+    retrieved, applies = parse_set(session, retrieved_by(channel)), channel["Replica_SQL_Running"] == "Yes"
     if session.dialect.mariadb:  # a MariaDB source also rejects a replica that is ahead of it
         variable = "gtid_current_pos" if channel.get("Using_Gtid") == "Current_Pos" else "gtid_slave_pos"
         (row,) = await session.read(f"SELECT @@global.{variable} AS place")
-        await wait_until_source_has(step, env, retrieved | read_text(session, row["place"]))
+        await wait_until_source_has(step, env, retrieved | parse_set(session, row["place"]))
     elif not applies:
         await wait_until_source_has(step, env, retrieved - executed)
     if not applies:
-        await keep_nothing_unexecuted(step, env.sessions, session, channel, executed)
+        await check_relay_log_safe(step, env.sessions, session, channel, executed)
 
 
 async def wait_until_source_has(step: Step, env: Environment, held: TransactionSet) -> None:

@@ -34,12 +34,12 @@ from services.model.keys import InstanceKey
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError
 from services.mysql.literals import quoted_file
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import MoveOptions
 
-__all__ = ["connect_again", "move_below", "move_up"]
+__all__ = ["move_below", "move_up", "reconnect_source"]
 
 _ATTEMPTS = 5
 
@@ -74,7 +74,7 @@ async def move_up(step: Step, env: Environment) -> None:
         await _repoint(step, env, replica, place, back=end)
 
 
-async def connect_again(step: Step, env: Environment, session: ActingSession) -> None:
+async def reconnect_source(step: Step, env: Environment, session: FencedSession) -> None:
     """Reconnect to the current source at the executed position. The source resends all later events."""
     try:
         await _execute(step, env, session, session.dialect.stop_applier)
@@ -92,7 +92,7 @@ async def connect_again(step: Step, env: Environment, session: ActingSession) ->
 @asynccontextmanager
 async def _session_pair(
     step: Step, env: Environment, partner: InstanceKey
-) -> AsyncIterator[tuple[ActingSession, ActingSession]]:
+) -> AsyncIterator[tuple[FencedSession, FencedSession]]:
     """Yield sessions on the replica and on ``partner``, and restart replication on both on exit.
 
     An earlier leader may have left them stopped, so each is restarted even if the other is unreachable.
@@ -100,7 +100,7 @@ async def _session_pair(
     results = await asyncio.gather(
         env.sessions.on(step.instance), env.sessions.on(partner), return_exceptions=True
     )
-    reached = [session for session in results if isinstance(session, ActingSession)]
+    reached = [session for session in results if isinstance(session, FencedSession)]
     try:
         for error in results:
             if isinstance(error, BaseException):
@@ -111,7 +111,7 @@ async def _session_pair(
             await _try_start(step, env, session)
 
 
-async def _resume_if_moved(step: Step, env: Environment, replica: ActingSession) -> bool:
+async def _resume_if_moved(step: Step, env: Environment, replica: FencedSession) -> bool:
     """Start the replica and return True if an earlier leader has already changed its source."""
     if source_of(await _status(step, replica), env) != step.source:
         return False
@@ -121,7 +121,7 @@ async def _resume_if_moved(step: Step, env: Environment, replica: ActingSession)
 
 
 async def _stop_at_same_position(
-    step: Step, env: Environment, replica: ActingSession, sibling: ActingSession
+    step: Step, env: Environment, replica: FencedSession, sibling: FencedSession
 ) -> BinlogCoordinates:
     """Stop both appliers at the same position in their source's binary log, and return that position."""
     for _ in range(_ATTEMPTS):
@@ -140,7 +140,7 @@ async def _stop_at_same_position(
 
 
 async def _repoint(
-    step: Step, env: Environment, replica: ActingSession, place: BinlogCoordinates, *, back: BinlogCoordinates
+    step: Step, env: Environment, replica: FencedSession, place: BinlogCoordinates, *, back: BinlogCoordinates
 ) -> None:
     """Point the replica to ``place`` on the new source. On failure, return it to ``back`` on the old one."""
     previous, known = configured_source(await _status(step, replica)), await read_channel(replica)
@@ -161,23 +161,23 @@ async def _repoint(
         raise
 
 
-async def _start_as_planned(step: Step, env: Environment, session: ActingSession) -> None:
+async def _start_as_planned(step: Step, env: Environment, session: FencedSession) -> None:
     if start := start_statements(session, receiver=step.starts_receiver, applier=step.starts_applier):
         await _execute(step, env, session, *start)
 
 
-async def _execute(step: Step, env: Environment, session: ActingSession, *statements: str) -> None:
+async def _execute(step: Step, env: Environment, session: FencedSession, *statements: str) -> None:
     await session.act(*statements, step=str(step.number), timeout=env.timing.stop)
 
 
-async def _try_start(step: Step, env: Environment, session: ActingSession) -> None:
+async def _try_start(step: Step, env: Environment, session: FencedSession) -> None:
     try:
         await _start_as_planned(step, env, session)
     except MySQLError as error:
         await env.journal.note(f"replication could not be restarted on {session.key}: {error}")
 
 
-async def _status(step: Step, session: ActingSession) -> Row:
+async def _status(step: Step, session: FencedSession) -> Row:
     channel = await channel_of(session)
     if channel is None:
         raise StepFailedError(step, f"{session.key} has no replication channel")
@@ -196,7 +196,7 @@ def _read_pos(channel: Row) -> BinlogCoordinates:
     return BinlogCoordinates(str(channel["Source_Log_File"]), int(channel["Read_Source_Log_Pos"]))
 
 
-async def _binlog_end(step: Step, session: ActingSession) -> BinlogCoordinates:
+async def _binlog_end(step: Step, session: FencedSession) -> BinlogCoordinates:
     rows = await session.read(session.dialect.binary_log_status)
     if not rows:
         raise StepFailedError(step, f"{session.key} has no binary log")
@@ -204,7 +204,7 @@ async def _binlog_end(step: Step, session: ActingSession) -> BinlogCoordinates:
 
 
 async def _wait_until(
-    step: Step, env: Environment, session: ActingSession, reached: Callable[[Row], bool], what: str
+    step: Step, env: Environment, session: FencedSession, reached: Callable[[Row], bool], what: str
 ) -> None:
     """Wait until the channel satisfies ``reached``. Fail if its positions stop advancing."""
     backoff, at, since = env.timing.polling(), "", time.monotonic()

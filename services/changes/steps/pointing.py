@@ -23,11 +23,11 @@ from services.changes.steps.draining import wait_executed
 from services.changes.steps.relay_logs import (
     channel_and_executed,
     channel_of,
+    check_relay_log_safe,
     executed_on,
     keep_applier_running,
-    keep_nothing_unexecuted,
+    parse_set,
     purged_on,
-    read_text,
     replicates_by_gtid,
     retrieved_by,
 )
@@ -35,7 +35,7 @@ from services.changes.steps.source_names import configured_source, source_endpoi
 from services.model.coordinates import BinlogCoordinates
 from services.model.transactions import TransactionSet
 from services.mysql.connection import Row
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import RepointOptions
@@ -47,7 +47,7 @@ _STEADY_SECONDS = 0.1
 
 
 async def point_and_start(
-    step: Step, env: Environment, session: ActingSession, known: ChannelState | None = None
+    step: Step, env: Environment, session: FencedSession, known: ChannelState | None = None
 ) -> None:
     """Point the replica to ``step.source`` and start it. Auto-positioning keeps the applier and relay log."""
     source = await source_endpoint(step, env)
@@ -76,29 +76,29 @@ async def point_and_start(
         elif channel["Replica_IO_Running"] != "No":
             await session.act(dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
         if step.kind is StepKind.REPOINT:
-            await keep_nothing_unexecuted(step, env.sessions, session, channel, known.executed)
+            await check_relay_log_safe(step, env.sessions, session, channel, known.executed)
     await change_source(step, session, source, position, known=known, then=start)
 
 
-async def _stop_before_surplus(step: Step, env: Environment, session: ActingSession, channel: Row) -> None:
+async def _stop_before_surplus(step: Step, env: Environment, session: FencedSession, channel: Row) -> None:
     """Stop both threads, so that the CHANGE discards the unacknowledged transactions in the relay log."""
     await stop_both_threads(step, env, session)
     source, executed = await env.sessions.on(step.source), await executed_on(session)
-    surplus = read_text(session, step.gtid_set) - await executed_on(source)
+    surplus = parse_set(session, step.gtid_set) - await executed_on(source)
     if surplus & executed:  # they were applied after the plan was made
         raise StepFailedError(
             step,
             f"it has executed {surplus & executed}, which {step.source} lacks: replace its data with "
             f"`orchestray -c rebuild -i {step.instance} --confirm`",
         )
-    await keep_nothing_unexecuted(
+    await check_relay_log_safe(
         step, env.sessions, session, await channel_of(session) or channel, executed | surplus
     )
     remark(f"discarded {surplus} from its relay log: never acknowledged to a client")
 
 
 async def _stop_mariadb(
-    step: Step, env: Environment, session: ActingSession, channel: Row, executed: TransactionSet
+    step: Step, env: Environment, session: FencedSession, channel: Row, executed: TransactionSet
 ) -> None:
     """Stop a MariaDB replica. The CHANGE drops its relay log, so first apply what the new source purged."""
     if channel["Replica_IO_Running"] != "No":
@@ -107,14 +107,14 @@ async def _stop_mariadb(
         await session.act(session.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
         now, executed = await channel_and_executed(session)
         channel = now or channel
-    backlog = read_text(session, retrieved_by(channel)) - executed
+    backlog = parse_set(session, retrieved_by(channel)) - executed
     if backlog and channel["Replica_SQL_Running"] == "Yes" and not int(channel["SQL_Delay"]):
         needed = backlog & await purged_on(await env.sessions.on(step.source))
         if needed:
             await wait_executed(replace(step, gtid_set=str(needed)), env, session)
             executed = await executed_on(session)
     try:
-        await keep_nothing_unexecuted(step, env.sessions, session, channel, executed)
+        await check_relay_log_safe(step, env.sessions, session, channel, executed)
     except StepFailedError:
         if step.kind is StepKind.REPOINT:
             await pin_relay_log(step, env)
@@ -122,7 +122,7 @@ async def _stop_mariadb(
     await stop_both_threads(step, env, session)
 
 
-async def wait_receiving(step: Step, env: Environment, session: ActingSession) -> None:
+async def wait_receiving(step: Step, env: Environment, session: FencedSession) -> None:
     """Wait until the source starts sending events, because it can still reject a replica after the login.
 
     MySQL with GTID shows Source_Log_File only from that moment. MariaDB and non-GTID channels show it sooner.

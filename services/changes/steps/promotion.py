@@ -7,13 +7,13 @@ from functools import partial
 
 from services.changes.environment import Environment
 from services.changes.journal.recovery_record import remark
-from services.changes.step_errors import MasterAnswersError, StepFailedError
+from services.changes.step_errors import MasterReachableError, StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.appliers import stop_both_threads
-from services.changes.steps.by_position import see_log_end
+from services.changes.steps.by_position import check_binlog_end
 from services.changes.steps.channel_settings import ChannelState, read_channel
 from services.changes.steps.draining import wait_executed
-from services.changes.steps.fencing import accounts_not_bound, fence
+from services.changes.steps.fencing import fence, read_only_warnings
 from services.changes.steps.pointing import point_and_start, wait_receiving
 from services.changes.steps.receivers import await_stop, issue_stop
 from services.changes.steps.relay_logs import (
@@ -21,22 +21,22 @@ from services.changes.steps.relay_logs import (
     executed_on,
     has_backlog,
     keep_applier_running,
-    read_text,
+    parse_set,
     replicates_by_gtid,
     retrieved_by,
 )
 from services.changes.steps.replication_account import ChannelTemplate
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.model.plurals import many
+from services.model.plurals import pluralize
 from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES
 from services.model.transactions import TransactionSet
-from services.mysql.channel_options import options_in
+from services.mysql.channel_options import parse_channel_options
 from services.mysql.column_values import flag
 from services.mysql.errors import ConnectError, LostError, MySQLError, StatementError
 from services.mysql.instance_from_rows import apply_semi_sync
 from services.mysql.poll_queries import SEMI_SYNC_VARIABLES
-from services.mysql.session import ActingSession, MandateOverError
+from services.mysql.session import FencedSession, MandateOverError
 from services.planning.plan import (
     SemiSync,
     Step,
@@ -89,7 +89,7 @@ async def stop_receiver(step: Step, env: Environment) -> None:
 
 
 @implements(StepKind.COVER)
-async def cover(step: Step, env: Environment) -> None:
+async def fetch_missing_transactions(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     await point_and_start(step, env, session)
     stop = partial(session.act, session.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
@@ -102,7 +102,7 @@ async def cover(step: Step, env: Environment) -> None:
 
 
 @implements(StepKind.DIAL_OLD_MASTER)
-async def dial_old_master(step: Step, env: Environment) -> None:
+async def recheck_old_master(step: Step, env: Environment) -> None:
     """Recheck the old master (rule 12 in docs/recovery.md). Fence it if it is up, and abort if it is ahead.
 
     Its state is journalled before it is fenced, so that any rollback, even after a crash, can restore writes.
@@ -113,44 +113,44 @@ async def dial_old_master(step: Step, env: Environment) -> None:
             session = await env.sessions.dial(step.instance)
             if options.has_lost_data:
                 if not await session.is_read_only():
-                    raise MasterAnswersError(step, "it has been made writable in the meantime")
+                    raise MasterReachableError(step, "it has been made writable in the meantime")
                 remark("it is read-only")
                 return
             executed = await fence_and_read(step, env, session)
         except ConnectError as error:
-            if not error.outcome.is_answer:
+            if not error.outcome.has_replied:
                 remark(f"unreachable: {error.text}")
                 return
-            raise MasterAnswersError(step, f"it is reachable: {error.text}") from None
+            raise MasterReachableError(step, f"it is reachable: {error.text}") from None
         except LostError:
             continue  # it responded a moment ago, so only a failed reconnect proves that it is dead
         except StatementError as error:
-            raise MasterAnswersError(step, f"it is reachable, but cannot be fenced: {error.text}") from None
+            raise MasterReachableError(step, f"it is reachable, but cannot be fenced: {error.text}") from None
         if not options.even_if_writable:
             await env.journal.note(_check_old_master(step, env, session, executed))
         return
-    raise MasterAnswersError(step, "it is reachable, but drops every connection")
+    raise MasterReachableError(step, "it is reachable, but drops every connection")
 
 
-def _check_old_master(step: Step, env: Environment, session: ActingSession, executed: TransactionSet) -> str:
+def _check_old_master(step: Step, env: Environment, session: FencedSession, executed: TransactionSet) -> str:
     """Explain why the failover may continue although the old master is up, or raise MasterAnswersError."""
     is_read_only = env.state.before[step.instance].read_only
     if step.by_position and is_read_only:
         return f"{step.instance} is back, read-only; without GTID, its last transactions are not fetched"
     if step.by_position:
-        raise MasterAnswersError(
+        raise MasterReachableError(
             step, "it is reachable again, and without GTID its transactions cannot be compared"
         )
-    kept = read_text(session, step.gtid_set)
+    kept = parse_set(session, step.gtid_set)
     if kept and executed and not kept & executed:
         return f"{step.instance} is now a server with unrelated data: it is read-only"
     if ahead := executed - kept:
-        reason = f"it is reachable again and has {many(ahead.count, 'extra transaction')}: {ahead}"
-        raise MasterAnswersError(step, reason, surplus=str(ahead) if is_read_only else "")
+        reason = f"it is reachable again and has {pluralize(ahead.count, 'extra transaction')}: {ahead}"
+        raise MasterReachableError(step, reason, surplus=str(ahead) if is_read_only else "")
     return f"{step.instance} is reachable again: it is now read-only and has no extra transactions"
 
 
-async def fence_and_read(step: Step, env: Environment, session: ActingSession) -> TransactionSet:
+async def fence_and_read(step: Step, env: Environment, session: FencedSession) -> TransactionSet:
     """Journal a master's current state, fence it, and return its executed GTID set."""
     variables = session.dialect.variables
     names = [name for name in ("read_only", "super_read_only") if name in variables]
@@ -161,9 +161,9 @@ async def fence_and_read(step: Step, env: Environment, session: ActingSession) -
         super_read_only=flag(row.get("super_read_only", 0)),
     )
     semi_sync = await session.read(SEMI_SYNC_VARIABLES)
-    await env.remember(apply_semi_sync(was, semi_sync, status=()), step)
+    await env.save_prior_state(apply_semi_sync(was, semi_sync, status=()), step)
     await fence(session, step=str(step.number))
-    for finding in await accounts_not_bound(session):
+    for finding in await read_only_warnings(session):
         await env.journal.note(f"{step.instance}: {finding}")
     return await executed_on(session)
 
@@ -180,7 +180,7 @@ async def semi_sync_source(step: Step, env: Environment) -> None:
 
 
 async def apply_semi_sync_source(
-    session: ActingSession, wanted: SemiSync, *, enabled: bool, step: str
+    session: FencedSession, wanted: SemiSync, *, enabled: bool, step: str
 ) -> str:
     """Configure source-side semi-sync. Return a description of any settings that did not apply, or ""."""
     for names in dict.fromkeys((session.semi_sync_names, NEW_NAMES, OLD_NAMES)):
@@ -210,7 +210,7 @@ async def apply_semi_sync_source(
 
 
 @implements(StepKind.FENCE)
-async def fence_processes(step: Step, env: Environment) -> None:
+async def run_fence_hooks(step: Step, env: Environment) -> None:
     if env.mandate.remaining_seconds() <= 0:
         raise MandateOverError(f"{step.title}: the leader's lease has ended (term {env.mandate.term})")
     failure = await env.hooks.fence(step.instance, step.source) if env.hooks is not None else ""
@@ -224,10 +224,10 @@ async def depose(step: Step, env: Environment) -> None:
 
 
 @implements(StepKind.OPEN)
-async def open_for_writes(step: Step, env: Environment) -> None:
+async def make_writable(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     try:
-        await session.prepare_opening(timeout=env.timing.statement)
+        await session.prepare_set_writable(timeout=env.timing.statement)
     except LostError as error:
         if error.timed_out:
             raise
@@ -240,7 +240,7 @@ async def open_for_writes(step: Step, env: Environment) -> None:
 
 async def _prefetch_channel(key: InstanceKey, env: Environment) -> ChannelState | None:
     """Prefetch a replica's channel. Return None if it has a backlog or cannot be read immediately."""
-    if (session := env.sessions.at_hand(key)) is None:
+    if (session := env.sessions.get_if_ready(key)) is None:
         return None
     before = env.state.before.get(key)
     names = before.semi_sync_replica_names if before and before.semi_sync_replica_enabled else None
@@ -252,7 +252,7 @@ async def _prefetch_channel(key: InstanceKey, env: Environment) -> ChannelState 
         return None
     # MySQL's parallel applier updates its position only at checkpoints, and GTIDs do not depend on it.
     if not session.dialect.mariadb and replicates_by_gtid(session, known.status):
-        return None if read_text(session, retrieved_by(known.status)) - known.executed else known
+        return None if parse_set(session, retrieved_by(known.status)) - known.executed else known
     return None if has_backlog(session, known.status, known.executed) else known
 
 
@@ -263,7 +263,7 @@ async def forget_source(step: Step, env: Environment) -> None:
     if known.status is None:
         return
     if step.instance not in env.state.channels:  # in a two-server cluster, a rejoin has no other template
-        template = ChannelTemplate(session.dialect.channel or "", options_in(known.settings))
+        template = ChannelTemplate(session.dialect.channel or "", parse_channel_options(known.settings))
         await env.remember_channel(step, step.instance, template)
     await stop_both_threads(step, env, session)
     await session.act(session.dialect.reset_replica_all, step=str(step.number), timeout=env.timing.statement)
@@ -280,7 +280,7 @@ async def repoint(step: Step, env: Environment) -> None:
     await wait_receiving(step, env, session)
 
 
-async def semi_sync_replica_on(step: Step, session: ActingSession) -> None:
+async def semi_sync_replica_on(step: Step, session: FencedSession) -> None:
     try:
         await session.act(f"SET GLOBAL {NEW_NAMES.replica_enabled} = 1", step=str(step.number))
     except StatementError as error:
@@ -293,7 +293,7 @@ async def semi_sync_replica_on(step: Step, session: ActingSession) -> None:
 async def verify(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     if step.place:
-        await see_log_end(step, session)
+        await check_binlog_end(step, session)
         return
     if await session.is_read_only():
         raise StepFailedError(step, "it is read-only")

@@ -10,7 +10,7 @@ from contextlib import suppress
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
-from services.changes.steps.relay_logs import executed_on, read_text
+from services.changes.steps.relay_logs import executed_on, parse_set
 from services.model.abilities import Ability
 from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet
@@ -44,7 +44,7 @@ _RESTART_MARKER = "restart-pending.invalid:1"
 
 
 async def _query(env: Environment, key: InstanceKey, *statements: str) -> list[list[Row]]:
-    """Query over a plain connection, because an ActingSession would kill a failover's session on a donor."""
+    """Query over a plain connection, because a FencedSession would kill a failover's session on a donor."""
     connection = await Connection.open(key, env.login, timeout=_READ_SECONDS)
     try:
         return await connection.query("; ".join(statements), timeout=_READ_SECONDS)
@@ -195,7 +195,7 @@ async def await_restart(step: Step, env: Environment) -> None:
             session = await env.sessions.on(step.instance)
             # Until it shuts down, the server is still reachable and reports its old GTIDs.
             if _has_restarted(await session.read(_DONORS)):
-                _check_copied(step, read_text(session, step.gtid_set), await executed_on(session))
+                _check_copied(step, parse_set(session, step.gtid_set), await executed_on(session))
                 return
         except MySQLError as error:
             why = str(error)

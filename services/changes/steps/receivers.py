@@ -23,7 +23,7 @@ from services.changes.step_errors import StepFailedError
 from services.changes.steps.relay_logs import channel_of
 from services.host import round_trips
 from services.mysql.errors import MySQLError
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.planning.plan import Step
 
 __all__ = ["await_stop", "issue_stop"]
@@ -40,7 +40,9 @@ async def issue_stop(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     deadline = time.monotonic() + (_SLOW_STOP_SECONDS if session.dialect.mariadb else env.timing.statement)
     deadline += round_trips.allowance(round_trips.LOGIN, session.key.hostname)  # for the second session
-    stopping = env.sessions.stop_beside(session, step=str(step.number), timeout=env.timing.stop)
+    stopping = env.sessions.stop_receiver_in_background(
+        session, step=str(step.number), timeout=env.timing.stop
+    )
     while True:
         await asyncio.wait({stopping}, timeout=_POLL_SECONDS)
         state = await _io_thread_state(session)
@@ -68,12 +70,12 @@ async def await_stop(step: Step, env: Environment) -> None:
         await asyncio.sleep(_POLL_SECONDS)
 
 
-async def _io_thread_state(session: ActingSession) -> str:
+async def _io_thread_state(session: FencedSession) -> str:
     channel = await channel_of(session)
     return "No" if channel is None else str(channel["Replica_IO_Running"])
 
 
-async def _is_stopping(session: ActingSession) -> bool:
+async def _is_stopping(session: FencedSession) -> bool:
     """Return whether a STOP from any session has signalled the IO thread and is waiting for it to exit."""
     channel = session.dialect.channel
     stopping = [

@@ -15,20 +15,20 @@ from services.model.gtid_text import parse_gtids
 from services.model.transactions import TransactionSet
 from services.mysql.channels_from_rows import default_channel
 from services.mysql.connection import Row
-from services.mysql.instance_from_answers import binlog_start_of
-from services.mysql.session import ActingSession
+from services.mysql.instance_from_answers import parse_binlog_start
+from services.mysql.session import FencedSession
 from services.planning.plan import Step
 
 __all__ = [
     "channel_and_executed",
     "channel_of",
+    "check_relay_log_safe",
     "executed_on",
     "has_backlog",
-    "is_torn",
+    "is_applier_behind",
     "keep_applier_running",
-    "keep_nothing_unexecuted",
+    "parse_set",
     "purged_on",
-    "read_text",
     "replicates_by_gtid",
     "retrieved_by",
     "start_would_discard",
@@ -37,41 +37,41 @@ __all__ = [
 _APPLIER_SECONDS = 0.5
 
 
-async def channel_of(session: ActingSession) -> Row | None:
+async def channel_of(session: FencedSession) -> Row | None:
     """Return the channel's status row with text values, or None if no channel is configured."""
-    (channels,) = await session.read_texts(session.dialect.replica_status)
+    (channels,) = await session.read_as_strings(session.dialect.replica_status)
     return default_channel(channels, session.dialect.channel)
 
 
-def read_text(session: ActingSession, text: object) -> TransactionSet:
+def parse_set(session: FencedSession, text: object) -> TransactionSet:
     """Parse a GTID set in the format of the server's flavour. Raise GtidSyntaxError if it is invalid."""
     return parse_gtids(str(text or ""), mariadb=session.dialect.mariadb)
 
 
-async def channel_and_executed(session: ActingSession) -> tuple[Row | None, TransactionSet]:
+async def channel_and_executed(session: FencedSession) -> tuple[Row | None, TransactionSet]:
     """Read the channel status and the executed GTID set in one round trip, so that they are consistent."""
     dialect = session.dialect
     channels, rows = await session.read_all(dialect.replica_status, _executed_query(session))
-    return default_channel(channels, dialect.channel), read_text(session, rows[0]["executed"])
+    return default_channel(channels, dialect.channel), parse_set(session, rows[0]["executed"])
 
 
-def _executed_query(session: ActingSession) -> str:
+def _executed_query(session: FencedSession) -> str:
     return f"SELECT {session.dialect.executed} AS executed"
 
 
-async def executed_on(session: ActingSession) -> TransactionSet:
+async def executed_on(session: FencedSession) -> TransactionSet:
     rows = await session.read(_executed_query(session))
-    return read_text(session, rows[0]["executed"])
+    return parse_set(session, rows[0]["executed"])
 
 
-async def keep_nothing_unexecuted(
-    step: Step, sessions: Sessions, session: ActingSession, channel: Row, executed: TransactionSet
+async def check_relay_log_safe(
+    step: Step, sessions: Sessions, session: FencedSession, channel: Row, executed: TransactionSet
 ) -> None:
     """Raise StepFailedError unless the new source can resend every unapplied transaction in the relay log."""
-    if session.dialect.mariadb and channel.get("Using_Gtid") == "No" and is_torn(channel):
+    if session.dialect.mariadb and channel.get("Using_Gtid") == "No" and is_applier_behind(channel):
         at, to = _executed_and_read_positions(channel)
         raise StepFailedError(step, f"it does not use GTID, and has retrieved {to} but applied only {at}")
-    left = read_text(session, retrieved_by(channel)) - executed
+    left = parse_set(session, retrieved_by(channel)) - executed
     if not left:
         return
     source = await sessions.on(step.source)
@@ -82,15 +82,15 @@ async def keep_nothing_unexecuted(
         raise StepFailedError(step, f"its relay log has transactions that {step.source} has purged: {purged}")
 
 
-async def purged_on(session: ActingSession) -> TransactionSet:
+async def purged_on(session: FencedSession) -> TransactionSet:
     """Return the transactions that the server has executed but can no longer send to a replica."""
     if session.dialect.mariadb:
-        return read_text(session, binlog_start_of(await session.read(session.dialect.binary_log_start)))
+        return parse_set(session, parse_binlog_start(await session.read(session.dialect.binary_log_start)))
     (row,) = await session.read("SELECT @@global.gtid_purged AS purged")
-    return read_text(session, row["purged"])
+    return parse_set(session, row["purged"])
 
 
-async def keep_applier_running(step: Step, session: ActingSession) -> None:
+async def keep_applier_running(step: Step, session: FencedSession) -> None:
     """Start a MariaDB replica's SQL thread before its IO thread is stopped, to preserve the relay log.
     If the thread cannot run, no error is raised: the plan then treats the relay log as lost."""
     if not session.dialect.mariadb:
@@ -105,7 +105,7 @@ async def keep_applier_running(step: Step, session: ActingSession) -> None:
         channel = await channel_of(session)
 
 
-async def start_would_discard(session: ActingSession) -> str:
+async def start_would_discard(session: FencedSession) -> str:
     """Return the transactions that a START would discard from the relay log, or "" if there are none."""
     if not session.dialect.mariadb:
         return ""
@@ -114,15 +114,15 @@ async def start_would_discard(session: ActingSession) -> str:
         return ""
     if channel["Replica_IO_Running"] != "No" or channel["Replica_SQL_Running"] != "No":
         return ""
-    return str(read_text(session, retrieved_by(channel)) - executed)
+    return str(parse_set(session, retrieved_by(channel)) - executed)
 
 
-def has_backlog(session: ActingSession, channel: Row, executed: TransactionSet) -> bool:
+def has_backlog(session: FencedSession, channel: Row, executed: TransactionSet) -> bool:
     """Return whether the relay log has unapplied events. After ``pin_relay_log``, only GTIDs reveal them."""
-    return is_torn(channel) or bool(read_text(session, retrieved_by(channel)) - executed)
+    return is_applier_behind(channel) or bool(parse_set(session, retrieved_by(channel)) - executed)
 
 
-def is_torn(channel: Row) -> bool:
+def is_applier_behind(channel: Row) -> bool:
     """Return whether the executed position trails the read position, as when mid-transaction or stopped."""
     executed, read = _executed_and_read_positions(channel)
     return executed != read
@@ -139,7 +139,7 @@ def retrieved_by(channel: Row) -> object:
     return channel.get("Retrieved_Gtid_Set") or channel.get("Gtid_IO_Pos")
 
 
-def replicates_by_gtid(session: ActingSession, channel: Row) -> bool:
+def replicates_by_gtid(session: FencedSession, channel: Row) -> bool:
     if session.dialect.mariadb:
         return channel.get("Using_Gtid") != "No"
     return str(channel.get("Auto_Position", 0)) == "1"

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from services.mysql.errors import StatementError, secret_statement
 from services.mysql.literals import quoted_text
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 
 __all__ = ["NO_ACCOUNT", "ChannelTemplate", "ReplicationAccount", "read_account"]
 
@@ -45,7 +45,7 @@ class ChannelTemplate:
     account: ReplicationAccount | None = None
 
 
-async def read_account(session: ActingSession, query: str = "") -> ReplicationAccount | None:
+async def read_account(session: FencedSession, query: str = "") -> ReplicationAccount | None:
     """Read the account with which a replica connects to its source. Return None if it cannot be read.
 
     Without ``query``, the account is read from mysql.slave_master_info, which MariaDB does not have.
@@ -55,10 +55,10 @@ async def read_account(session: ActingSession, query: str = "") -> ReplicationAc
             rows = await session.read(query)
         values = [str(value or "") for value in rows[0].values()] if rows else []
         return ReplicationAccount(*values[:5]) if len(values) > 1 and values[0] else None
-    if not session.dialect.kept_account:
+    if not session.dialect.stored_credentials_query:
         return None
     try:
-        rows = await session.read(session.dialect.kept_account)
+        rows = await session.read(session.dialect.stored_credentials_query)
     except StatementError:  # no SELECT privilege on the table
         return None
     return (

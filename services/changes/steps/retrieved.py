@@ -18,25 +18,25 @@ from services.changes.steps.relay_logs import (
     channel_and_executed,
     channel_of,
     executed_on,
-    is_torn,
+    is_applier_behind,
     keep_applier_running,
-    read_text,
+    parse_set,
     replicates_by_gtid,
     retrieved_by,
 )
 from services.changes.steps.source_names import source_of
 from services.model.keys import InstanceKey
 from services.mysql.errors import MySQLError
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import RelayLogOptions
 
-__all__ = ["execute_retrieved", "why_not_retrieved_again"]
+__all__ = ["apply_relay_log", "why_relay_log_needed"]
 
 
 @implements(StepKind.EXECUTE_RETRIEVED)
-async def execute_retrieved(step: Step, env: Environment) -> None:
+async def apply_relay_log(step: Step, env: Environment) -> None:
     """Stop the IO thread and wait until the relay log is applied. On failure, restart the IO thread."""
     session = await env.sessions.on(step.instance)
     await env.sessions.stopped(step.instance)
@@ -52,7 +52,7 @@ async def execute_retrieved(step: Step, env: Environment) -> None:
     except (StepFailedError, MySQLError) as error:
         reason = error.reason
         if not _must_apply_all(step) and isinstance(error, NoProgressError):
-            lost = await why_not_retrieved_again(env, session)
+            lost = await why_relay_log_needed(env, session)
             if not lost:
                 return
             reason = f"{reason}; its relay log cannot be discarded, because {lost}"
@@ -62,14 +62,14 @@ async def execute_retrieved(step: Step, env: Environment) -> None:
         raise StepFailedError(step, reason) from None
 
 
-async def _wait_applied(step: Step, env: Environment, session: ActingSession) -> None:
+async def _wait_applied(step: Step, env: Environment, session: FencedSession) -> None:
     channel, executed = await channel_and_executed(session)
     if channel is None:
         return
     if not replicates_by_gtid(session, channel):
         await wait_relay_log_executed(step, env, session)
         return
-    retrieved = read_text(session, retrieved_by(channel))
+    retrieved = parse_set(session, retrieved_by(channel))
     if retrieved <= executed:
         return
     if int(channel.get("SQL_Delay") or 0) and not _must_apply_all(step):
@@ -84,14 +84,14 @@ def _must_apply_all(step: Step) -> bool:
     return isinstance(step.options, RelayLogOptions) and step.options.applies_all
 
 
-async def why_not_retrieved_again(env: Environment, session: ActingSession) -> str:
+async def why_relay_log_needed(env: Environment, session: FencedSession) -> str:
     """Return why discarding the relay log would lose data, or "" if it is applied or can be fetched again."""
     channel, executed = await channel_and_executed(session)
     if channel is None:
         return ""
     by_gtid = replicates_by_gtid(session, channel)
-    left = read_text(session, retrieved_by(channel)) - executed
-    if not left and (by_gtid or not is_torn(channel)):
+    left = parse_set(session, retrieved_by(channel)) - executed
+    if not left and (by_gtid or not is_applier_behind(channel)):
         return ""
     source = source_of(channel, env)
     source = InstanceKey(source.hostname.lstrip("/"), source.port)

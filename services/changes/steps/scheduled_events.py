@@ -8,7 +8,7 @@ from services.changes.steps.actions import implements
 from services.model.versions import Version
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import EventOptions
@@ -21,7 +21,7 @@ _EVENTS = (
 )
 
 
-async def set_scheduler(session: ActingSession, state: str, *, step: str) -> None:
+async def set_scheduler(session: FencedSession, state: str, *, step: str) -> None:
     """Set event_scheduler only if its value differs, because changing it requires SUPER on MariaDB."""
     (row,) = await session.read("SELECT @@global.event_scheduler AS state")
     if (row["state"] == "ON") != (state == "ON"):
@@ -94,7 +94,7 @@ async def disable_events(step: Step, env: Environment) -> None:
         await stop_scheduler(step, env)
 
 
-async def _alter_event(step: Step, session: ActingSession, event: Row, status: str) -> str:
+async def _alter_event(step: Step, session: FencedSession, event: Row, status: str) -> str:
     """Set an event's status, keeping the definer and charset that ALTER resets. Return an error, or ""."""
     user, _, host = event["definer"].rpartition("@")
     definer = f"{_quoted(user)}@{_quoted(host)}" if host else _quoted(user)

@@ -22,14 +22,14 @@ from services.changes.steps.relay_logs import (
     executed_on,
     replicates_by_gtid,
 )
-from services.changes.steps.retrieved import why_not_retrieved_again
+from services.changes.steps.retrieved import why_relay_log_needed
 from services.model.gtid import GtidSet
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.literals import quoted_file, quoted_text
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.mysql.worker_errors import STOPPED_BY_ANOTHER_WORKER
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
@@ -66,7 +66,7 @@ async def skip_transaction(step: Step, env: Environment) -> None:
     await env.journal.note(f"{step.instance}: skipped transaction {failed}")
 
 
-async def _find_failed_transaction(step: Step, env: Environment, session: ActingSession) -> str:
+async def _find_failed_transaction(step: Step, env: Environment, session: FencedSession) -> str:
     """Return the failed transaction's GTID, or ``at file:position`` without GTID, or "" if none fails."""
     await _retry_with_one_worker(step, env, session)
     channel, executed = await channel_and_executed(session)
@@ -86,7 +86,7 @@ async def _find_failed_transaction(step: Step, env: Environment, session: Acting
     return pending[0]
 
 
-async def _has_gtids(session: ActingSession, channel: Row) -> bool:
+async def _has_gtids(session: FencedSession, channel: Row) -> bool:
     if session.dialect.mariadb:
         return replicates_by_gtid(session, channel)
     (row,) = await session.read("SELECT @@global.gtid_mode AS mode")
@@ -97,7 +97,7 @@ def _position_label(channel: Row) -> str:
     return f"{_POSITION_TAG}{channel['Relay_Source_Log_File']}:{channel['Exec_Source_Log_Pos']}"
 
 
-async def _retry_with_one_worker(step: Step, env: Environment, session: ActingSession) -> None:
+async def _retry_with_one_worker(step: Step, env: Environment, session: FencedSession) -> None:
     """Rerun MySQL's applier with one worker until it fails or times out. MariaDB stops at the right GTID."""
     if session.dialect.mariadb:
         return
@@ -129,7 +129,7 @@ def _has_failed(channel: Row) -> bool:
     return channel["Replica_SQL_Running"] == "No" and int(channel["Last_SQL_Errno"]) != 0
 
 
-async def _next_transactions(session: ActingSession, channel: Row, executed: TransactionSet) -> list[str]:
+async def _next_transactions(session: FencedSession, channel: Row, executed: TransactionSet) -> list[str]:
     """Return the next unexecuted GTIDs after the applier's position, from one page of relay log events."""
     file, position, skipped = str(channel["Relay_Log_File"]), int(channel["Relay_Log_Pos"]), 0
     for _ in range(_MAX_PAGES):
@@ -158,20 +158,20 @@ def _as_set(gtid: str, *, mariadb: bool) -> TransactionSet:
     return MariadbGtidSet.parse(f"{domain_and_server}-{sequence}..{sequence}")
 
 
-async def _skip_by_position(step: Step, session: ActingSession, place: str) -> None:
+async def _skip_by_position(step: Step, session: FencedSession, place: str) -> None:
     channel = await channel_of(session)
     if channel is not None and _position_label(channel) == place:
-        await session.act(session.dialect.skip_one, step=str(step.number))
+        await session.act(session.dialect.skip_transaction_statement, step=str(step.number))
 
 
-async def _skip_on_mariadb(step: Step, env: Environment, session: ActingSession, gtid: str) -> None:
+async def _skip_on_mariadb(step: Step, env: Environment, session: FencedSession, gtid: str) -> None:
     """Advance gtid_slave_pos past the transaction. Later events are fetched from the source again."""
     (row,) = await session.read("SELECT @@global.gtid_slave_pos AS place")
     domain = gtid.partition("-")[0]
     position = {entry.partition("-")[0]: entry for entry in str(row["place"] or "").split(",") if entry}
     if int(position.get(domain, "0-0-0").rpartition("-")[2]) >= int(gtid.rpartition("-")[2]):
         return
-    lost = await why_not_retrieved_again(env, session)
+    lost = await why_relay_log_needed(env, session)
     if lost:
         raise StepFailedError(step, f"skipping the transaction would discard its relay log, and {lost}")
     place = quoted_text(",".join({**position, domain: gtid}.values()))
@@ -179,7 +179,7 @@ async def _skip_on_mariadb(step: Step, env: Environment, session: ActingSession,
     await session.act(f"SET GLOBAL gtid_slave_pos = {place}", step=str(step.number))
 
 
-async def _commit_empty(step: Step, session: ActingSession, gtids: list[str]) -> None:
+async def _commit_empty(step: Step, session: FencedSession, gtids: list[str]) -> None:
     """Commit empty transactions under one guard, as nothing may run between them. Disconnect on failure."""
     batch = "; ".join(f"SET SESSION GTID_NEXT = {quoted_text(gtid)}; BEGIN; COMMIT" for gtid in gtids)
     try:
@@ -194,7 +194,7 @@ async def inject_empty(step: Step, env: Environment) -> None:
     """Inject the empty transactions that the master still lacks, so that a repeated step does the rest."""
     session = await env.sessions.on(step.instance)
     missing = GtidSet.parse(step.gtid_set) - GtidSet.parse(str(await executed_on(session)))
-    gtids = missing.each()
+    gtids = missing.iter_gtids()
     while batch := list(islice(gtids, _BATCH)):
         await _commit_empty(step, session, batch)
     left = GtidSet.parse(step.gtid_set) - GtidSet.parse(str(await executed_on(session)))

@@ -20,15 +20,15 @@ from services.mysql.literals import quoted_host
 from services.mysql.server_identity import is_same_server
 from services.planning.plan import Step
 
-__all__ = ["configured_source", "named_as_known", "names_of", "source_endpoint", "source_of"]
+__all__ = ["alias_map", "configured_source", "source_endpoint", "source_of", "with_known_source_name"]
 
 
-def names_of(instances: Iterable[Instance]) -> dict[InstanceKey, InstanceKey]:
+def alias_map(instances: Iterable[Instance]) -> dict[InstanceKey, InstanceKey]:
     """Map each alternative name of the instances to its instance key, for ``ChangeState.names``."""
     return {name: instance.key for instance in instances for name in instance.also_known_as}
 
 
-def named_as_known(read: Instance, env: Environment) -> Instance:
+def with_known_source_name(read: Instance, env: Environment) -> Instance:
     """Return the replica's state, with its source renamed to the known instance key."""
     known = env.state.names.get(read.master_key)
     return read if known is None else replace(read, master_key=known)

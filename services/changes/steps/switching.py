@@ -23,15 +23,20 @@ from collections.abc import Collection
 from services.changes.environment import Environment
 from services.changes.step_errors import RecoveryInterruptedError, StepFailedError
 from services.changes.steps.actions import implements
-from services.changes.steps.blocking_sessions import blocking_sessions, listed
-from services.changes.steps.fencing import end_client_sessions
+from services.changes.steps.blocking_sessions import blocking_sessions, format_blockers
+from services.changes.steps.fencing import kill_client_sessions
 from services.changes.steps.promotion import apply_semi_sync_source
-from services.changes.steps.takeover_checks import position_in, position_of, position_query, wait_for_all
+from services.changes.steps.takeover_checks import (
+    parse_position,
+    position_of,
+    position_query,
+    wait_for_position,
+)
 from services.host import round_trips
 from services.model.records.notes import Note, NoteCode
 from services.mysql.errors import LostError, MySQLError, StatementError
-from services.mysql.server_socket import ignore_outcome
-from services.mysql.session import ActingSession, MandateOverError
+from services.mysql.server_socket import discard_result
+from services.mysql.session import FencedSession, MandateOverError
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
@@ -77,14 +82,14 @@ async def _attempt_switch(step: Step, env: Environment) -> None:
 async def _hand_over(
     step: Step,
     env: Environment,
-    on_old: tuple[ActingSession, ActingSession],
-    new: ActingSession,
+    on_old: tuple[FencedSession, FencedSession],
+    new: FencedSession,
     privileged: Collection[str] | None,
 ) -> None:
     (old, second), number = on_old, str(step.number)
     semi_sync = [f"SET GLOBAL {new.semi_sync_names.source_enabled} = 1"] if step.semi_sync is not None else []
     clock = asyncio.ensure_future(new.read_clock())  # runs concurrently, so it does not extend the pause
-    clock.add_done_callback(ignore_outcome)
+    clock.add_done_callback(discard_result)
     began = time.monotonic()
     try:
         executed = await _set_read_only(step, env, old, second)
@@ -108,7 +113,7 @@ async def _hand_over(
     await env.journal.note(Note.of(NoteCode.PAUSE, f"writes paused for {seconds:.3f} s", seconds=seconds))
 
 
-async def _set_read_only(step: Step, env: Environment, old: ActingSession, second: ActingSession) -> str:
+async def _set_read_only(step: Step, env: Environment, old: FencedSession, second: FencedSession) -> str:
     """Set the old master read-only and return its position. Cancel the SET from ``second`` on timeout."""
     pending_set = asyncio.ensure_future(
         old.act(
@@ -127,13 +132,13 @@ async def _set_read_only(step: Step, env: Environment, old: ActingSession, secon
             if error.errno != _INTERRUPTED:
                 raise
             why = f"{step.source} could not be set read-only within {env.timing.close:g} s"
-            named = f": {listed(blockers)}" if blockers else ""
+            named = f": {format_blockers(blockers)}" if blockers else ""
             raise _ReadOnlyTimeoutError(step, f"{why}{named}") from None
-    return position_in(await pending_set)
+    return parse_position(await pending_set)
 
 
-async def _wait_executed(step: Step, env: Environment, new: ActingSession, executed: str) -> None:
-    if not await wait_for_all(step, new, executed, env.timing.switch):
+async def _wait_executed(step: Step, env: Environment, new: FencedSession, executed: str) -> None:
+    if not await wait_for_position(step, new, executed, env.timing.switch):
         late = f"it has not caught up with {step.source} after {env.timing.switch:g} s"
         raise StepFailedError(step, late)
 
@@ -141,7 +146,7 @@ async def _wait_executed(step: Step, env: Environment, new: ActingSession, execu
 _USER = re.compile(r"'(.*)'@'[^']*'")
 
 
-async def _users_bypassing_read_only(session: ActingSession) -> Collection[str] | None:
+async def _users_bypassing_read_only(session: FencedSession) -> Collection[str] | None:
     """Return the users that can write despite read_only, or None if the grants cannot be read."""
     statement = session.dialect.accounts_ignoring_read_only
     if not statement:
@@ -156,10 +161,10 @@ async def _users_bypassing_read_only(session: ActingSession) -> Collection[str] 
 
 
 async def _kill_privileged(
-    step: Step, env: Environment, old: ActingSession, users: Collection[str] | None
+    step: Step, env: Environment, old: FencedSession, users: Collection[str] | None
 ) -> str:
     """Kill the connections of ``users``, or of all clients if it is None. Return the position afterwards."""
-    killed = await end_client_sessions(old, step=str(step.number), users=users)
+    killed = await kill_client_sessions(old, step=str(step.number), users=users)
     deadline = time.monotonic() + env.timing.switch
     while killed:  # a killed session may still finish its commit
         if time.monotonic() > deadline:

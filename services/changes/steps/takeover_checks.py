@@ -14,23 +14,23 @@ from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.blocking_sessions import wait_until_unblocked
-from services.changes.steps.fencing import accounts_not_bound
+from services.changes.steps.fencing import read_only_warnings
 from services.changes.steps.relay_logs import channel_of, executed_on
 from services.host import round_trips
 from services.mysql.connection import Row
 from services.mysql.literals import quoted_file, quoted_text
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import TakeoverOptions
 
 __all__ = [
     "check_takeover",
-    "position_in",
+    "parse_position",
     "position_of",
     "position_query",
     "predict_takeover",
-    "wait_for_all",
+    "wait_for_position",
 ]
 
 _TARGET_LAG, _TOLERABLE_LAG = 0.2, 0.7
@@ -44,7 +44,7 @@ async def check_takeover(step: Step, env: Environment) -> None:
     """Check that ``step.instance`` is ready to replace ``step.source``, which is still writable."""
     new, old = await env.sessions.on(step.instance), await env.sessions.on(step.source)
     if step.stage == 1:
-        for finding in await accounts_not_bound(old):
+        for finding in await read_only_warnings(old):
             await env.journal.note(f"{step.source}: {finding}")
     if not step.by_position:
         await _check_no_errant(step, env, new, old)
@@ -61,7 +61,7 @@ async def predict_takeover(step: Step, env: Environment) -> None:
         await wait_until_unblocked(step, env, old)
 
 
-async def _catch_up(step: Step, env: Environment, new: ActingSession, old: ActingSession) -> None:
+async def _catch_up(step: Step, env: Environment, new: FencedSession, old: FencedSession) -> None:
     """Wait until the candidate's lag is small enough to be cleared during the write pause."""
     timing, least = env.timing, math.inf
     began = improved_at = time.monotonic()
@@ -80,9 +80,9 @@ async def _catch_up(step: Step, env: Environment, new: ActingSession, old: Actin
             )
 
 
-async def _time_to_reach(step: Step, env: Environment, new: ActingSession, position: str) -> float:
+async def _time_to_reach(step: Step, env: Environment, new: FencedSession, position: str) -> float:
     began = time.monotonic()
-    while not await wait_for_all(step, new, position, _SLICE_SECONDS):
+    while not await wait_for_position(step, new, position, _SLICE_SECONDS):
         waited, channel = time.monotonic() - began, await channel_of(new) or {}
         await env.supervisor.reconsider(step, waited)
         if channel.get("Replica_SQL_Running") != "Yes":
@@ -94,7 +94,7 @@ async def _time_to_reach(step: Step, env: Environment, new: ActingSession, posit
     return time.monotonic() - began
 
 
-async def _check_no_errant(step: Step, env: Environment, new: ActingSession, old: ActingSession) -> None:
+async def _check_no_errant(step: Step, env: Environment, new: FencedSession, old: FencedSession) -> None:
     """Fail on errant transactions. Retry first: a semi-sync replica can commit just before its master."""
     deadline, errant = time.monotonic() + env.timing.switch, await executed_on(new)
     while errant := errant - await executed_on(old):
@@ -103,11 +103,11 @@ async def _check_no_errant(step: Step, env: Environment, new: ActingSession, old
         await asyncio.sleep(env.timing.poll)
 
 
-async def position_of(step: Step, session: ActingSession) -> str:
-    return position_in(await session.read(position_query(step, session)))
+async def position_of(step: Step, session: FencedSession) -> str:
+    return parse_position(await session.read(position_query(step, session)))
 
 
-def position_query(step: Step, session: ActingSession) -> str:
+def position_query(step: Step, session: FencedSession) -> str:
     """Return the query for a master's current position, as a GTID set or as a file and offset."""
     if step.by_position:
         return session.dialect.binary_log_status
@@ -116,20 +116,20 @@ def position_query(step: Step, session: ActingSession) -> str:
     return f"SELECT {place} AS place"
 
 
-def position_in(rows: list[Row]) -> str:
-    """Convert the result of ``position_query`` to the format that ``wait_for_all`` expects."""
+def parse_position(rows: list[Row]) -> str:
+    """Convert the result of ``position_query`` to the format that ``wait_for_position`` expects."""
     row = rows[0]
     return str(row["place"] or "").replace("\n", "") if "place" in row else f"{row['File']}:{row['Position']}"
 
 
-async def wait_for_all(step: Step, session: ActingSession, place: str, seconds: float) -> bool:
+async def wait_for_position(step: Step, session: FencedSession, place: str, seconds: float) -> bool:
     """Wait up to ``seconds`` for the replica to reach the position ``place``, and return whether it did."""
     rows = await session.read(_wait_query(step, session, place, seconds), timeout=seconds + 1.0)
     late = rows[0]["late"]
     return late is not None and (int(late) >= 0 if step.by_position else int(late) == 0)
 
 
-def _wait_query(step: Step, session: ActingSession, place: str, seconds: float) -> str:
+def _wait_query(step: Step, session: FencedSession, place: str, seconds: float) -> str:
     dialect = session.dialect
     if step.by_position:
         file, _, position = place.rpartition(":")

@@ -9,7 +9,7 @@ from services.changes.steps.channel_settings import change_source
 from services.changes.steps.controls import restart_receiver, semi_sync_source_off, set_semi_sync_replica
 from services.changes.steps.promotion import apply_semi_sync_source
 from services.changes.steps.relay_logs import start_would_discard
-from services.changes.steps.retrieved import why_not_retrieved_again
+from services.changes.steps.retrieved import why_relay_log_needed
 from services.model.instance import ThreadState
 from services.model.keys import InstanceKey
 from services.mysql.errors import StatementError
@@ -84,7 +84,7 @@ async def restore_threads(step: Step, env: Environment) -> None:
     await env.sessions.stopped(before.key)
     starts = before.receiver_state is not ThreadState.STOPPED or before.applier_state is ThreadState.RUNNING
     held = await start_would_discard(session) if starts else ""
-    if held and await why_not_retrieved_again(env, session):
+    if held and await why_relay_log_needed(env, session):
         raise StepFailedError(step, f"replication stays stopped: START would discard its relay log: {held}")
     try:
         if before.receiver_state is not ThreadState.STOPPED:

@@ -19,7 +19,7 @@ from services.changes.steps.channel_changes import use_gtid, use_position
 from services.changes.steps.pointing import wait_receiving
 from services.changes.steps.relay_logs import channel_of
 from services.model.keys import NO_KEY
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import Threads
@@ -55,7 +55,7 @@ async def release_writes(step: Step, env: Environment) -> None:
         await master.act(f"FLUSH {what}", step=str(step.number))
 
 
-async def commit_counters(master: ActingSession) -> tuple[int, int]:
+async def commit_counters(master: FencedSession) -> tuple[int, int]:
     """Return the number of sessions waiting for an acknowledgement, and of acknowledged commits."""
     waiting, acknowledged = (
         sum(int(row["Value"]) for row in rows) for rows in await master.read_all(*_COUNTERS)
@@ -63,7 +63,7 @@ async def commit_counters(master: ActingSession) -> tuple[int, int]:
     return waiting, acknowledged
 
 
-async def _is_stuck(env: Environment, master: ActingSession) -> bool:
+async def _is_stuck(env: Environment, master: FencedSession) -> bool:
     deadline, first = time.monotonic() + _STUCK_SECONDS, None
     while True:
         waiting, acknowledged = await commit_counters(master)

@@ -11,7 +11,7 @@ from services.model.keys import InstanceKey, InvalidInstanceKeyError
 from services.model.topology.lookup import short_name_key
 from services.model.topology.tree import Cluster, Topology
 
-__all__ = ["AgentRequestError", "answer"]
+__all__ = ["AgentRequestError", "agent_check_response"]
 
 _USAGE = 'use agent-send "writer HOST:PORT ALIAS\\n" or "reader HOST:PORT ALIAS\\n"'
 
@@ -20,7 +20,7 @@ class AgentRequestError(Exception):
     """HAProxy is misconfigured. The message explains how to fix the configuration."""
 
 
-def answer(request: str, topology: Topology, *, default_port: int, lag_seconds: int) -> str:
+def agent_check_response(request: str, topology: Topology, *, default_port: int, lag_seconds: int) -> str:
     """Return the response to an agent check. Raise AgentRequestError if the request is invalid."""
     role, name, alias, *_ = *request.strip().split(maxsplit=2), "", "", ""
     if role not in ("writer", "reader") or not alias:

@@ -22,11 +22,11 @@ __all__ = [
     "SHUNNED",
     "Hostgroups",
     "ServerRow",
-    "as_configured",
-    "held",
-    "led_to",
-    "owner_of",
-    "released",
+    "configured_rows",
+    "find_owning_cluster",
+    "hold_writers",
+    "release_writers",
+    "route_to_master",
 ]
 
 ONLINE, OFFLINE_SOFT, OFFLINE_HARD, SHUNNED = "ONLINE", "OFFLINE_SOFT", "OFFLINE_HARD", "SHUNNED"
@@ -59,7 +59,7 @@ Names = Mapping[InstanceKey, InstanceKey]
 """Maps each address that the proxy uses to the key of the known server."""
 
 
-def as_configured(runtime: Rows, memory: Rows) -> list[ServerRow]:
+def configured_rows(runtime: Rows, memory: Rows) -> list[ServerRow]:
     """Return the runtime rows, with the statuses that an administrator set according to the memory table.
 
     The runtime alone is ambiguous: ProxySQL also shuns servers, and briefly shows deleted rows OFFLINE_HARD.
@@ -73,7 +73,7 @@ def as_configured(runtime: Rows, memory: Rows) -> list[ServerRow]:
     return list(rows.values())
 
 
-def owner_of(
+def find_owning_cluster(
     rows: Rows, groups: Hostgroups, names: Names, claims: Sequence[PublishedMaster]
 ) -> PublishedMaster | str:
     """Return the master of the cluster whose servers are in these hostgroups, or an error message.
@@ -93,7 +93,7 @@ def owner_of(
     )
 
 
-def held(
+def hold_writers(
     rows: Rows, groups: Hostgroups, names: Names, master: InstanceKey, *, by_weight: bool = False
 ) -> list[ServerRow]:
     """Return the rows with all writers paused. Open transactions continue, and new ones wait in the proxy."""
@@ -102,7 +102,7 @@ def held(
     return [_hold(row) if _belongs_to(row, groups, names, master) else row for row in rows]
 
 
-def released(rows: Rows, groups: Hostgroups, names: Names, master: InstanceKey) -> list[ServerRow]:
+def release_writers(rows: Rows, groups: Hostgroups, names: Names, master: InstanceKey) -> list[ServerRow]:
     """Return the rows with the paused writers back in service."""
     return [
         _release(row) if row.hostgroup == groups.writer or _belongs_to(row, groups, names, master) else row
@@ -114,7 +114,7 @@ def _belongs_to(row: ServerRow, groups: Hostgroups, names: Names, server: Instan
     return row.hostgroup in (groups.writer, groups.reader) and names.get(row.key) == server
 
 
-def led_to(rows: Rows, groups: Hostgroups, names: Names, master: PublishedMaster) -> list[ServerRow]:
+def route_to_master(rows: Rows, groups: Hostgroups, names: Names, master: PublishedMaster) -> list[ServerRow]:
     """Return the rows with the master as the only writer. Old writers serve reads once they replicate."""
     writers = [_release(row) for row in _rows_in(rows, groups.writer)]
     old_writers = [row for row in writers if row.status == ONLINE and names.get(row.key) != master.key]

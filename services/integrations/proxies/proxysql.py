@@ -1,7 +1,8 @@
 """Points all configured ProxySQL servers at the current masters, and pauses writes during a master change.
 
-Each proxy has its own `Keeper`, so an unreachable proxy does not delay the others. A takeover or recovery
-only sets the desired state of its cluster's writers. The keepers apply that state and correct any drift.
+Each proxy has its own `ProxySQLKeeper`, so an unreachable proxy does not delay the others. A takeover or
+recovery only sets the desired state of its cluster's writers. The keepers apply that state and correct any
+drift.
 """
 
 from __future__ import annotations
@@ -18,8 +19,12 @@ from services.config import Settings, settings_for
 from services.host.tasks import TaskSet
 from services.integrations.proxies.hostgroups import Hostgroups
 from services.integrations.proxies.proxysql_admin import ProxySQLAdmin
-from services.integrations.proxies.proxysql_keeper import Claims, Keeper, Surroundings, Writers
-from services.integrations.proxies.proxysql_settings import all_proxies, hostgroups_of, proxies_of
+from services.integrations.proxies.proxysql_keeper import Claims, KeeperContext, ProxySQLKeeper, WriterRouting
+from services.integrations.proxies.proxysql_settings import (
+    all_proxies,
+    configured_hostgroups,
+    configured_proxies,
+)
 from services.integrations.publish.current_masters import CurrentMasters
 from services.integrations.publish.host_addresses import HostAddresses
 from services.integrations.publish.masters import PublishedMaster
@@ -31,7 +36,7 @@ T = TypeVar("T")
 
 _TRANSITION_SECONDS = 2.0
 _PROBE_SECONDS = 1.0
-_BEFORE_FAILOVER = {"none": Writers.FOLLOW, "weight_zero": Writers.WAIT_BY_WEIGHT}
+_BEFORE_FAILOVER = {"none": WriterRouting.FOLLOW, "weight_zero": WriterRouting.WAIT_BY_WEIGHT}
 
 
 class ProxySQL:
@@ -46,7 +51,7 @@ class ProxySQL:
         report: Callable[[str], None],
     ) -> None:
         self._settings, self._masters = settings, masters
-        self._context = Surroundings(
+        self._context = KeeperContext(
             masters=masters,
             addresses=HostAddresses(),
             writers=self._writer_state,
@@ -54,9 +59,9 @@ class ProxySQL:
             acts=acts,
             report=report,
         )
-        self._keepers: dict[InstanceKey, Keeper] = {}
+        self._keepers: dict[InstanceKey, ProxySQLKeeper] = {}
         self._claims: dict[InstanceKey, dict[Hostgroups, list[str]]] = {}
-        self._writer_states: dict[str, tuple[Writers, float]] = {}
+        self._writer_states: dict[str, tuple[WriterRouting, float]] = {}
         """The desired writer state of each cluster, with the time at which it expires."""
         self._tasks = TaskSet()
 
@@ -68,7 +73,7 @@ class ProxySQL:
         """Run a keeper for each proxy that is configured for a cluster, until cancelled."""
         running: dict[InstanceKey, asyncio.Task[None]] = {}
         try:
-            with self._masters.following() as changed:
+            with self._masters.subscribe() as changed:
                 while True:
                     changed.clear()
                     self._update_claims()
@@ -80,7 +85,7 @@ class ProxySQL:
                             ProxySQLAdmin(address, self._settings),
                             partial(self._claims_for, address),
                         )
-                        self._keepers[address] = Keeper(admin, claims, self._context)
+                        self._keepers[address] = ProxySQLKeeper(admin, claims, self._context)
                         running[address] = self._spawn(self._keepers[address].run())
                     awaited = {self._spawn(changed.wait()), *running.values()}
                     for ended in (await asyncio.wait(awaited, return_when=asyncio.FIRST_COMPLETED))[0]:
@@ -92,14 +97,14 @@ class ProxySQL:
 
     def promoted(self, cluster_id: str, new: InstanceKey) -> None:
         """Send writes to the promoted server at once, without waiting for the rest of the recovery."""
-        if self._writer_state(cluster_id) is not Writers.GO_ON:
+        if self._writer_state(cluster_id) is not WriterRouting.GO_ON:
             self._writer_states.pop(cluster_id, None)
         self._masters.promoted(cluster_id, new)
 
     @contextmanager
     def kept_from_failed(self, cluster_id: str) -> Iterator[None]:
         action = self._cluster_settings(cluster_id).ProxySQLPreFailoverAction
-        with self._with_writer_state(cluster_id, _BEFORE_FAILOVER.get(action, Writers.WAIT)):
+        with self._with_writer_state(cluster_id, _BEFORE_FAILOVER.get(action, WriterRouting.WAIT)):
             self._masters.wake()
             yield
 
@@ -109,28 +114,32 @@ class ProxySQL:
     ) -> AsyncIterator[None]:
         seconds = self._cluster_settings(cluster_id).ProxySQLDrainMilliseconds / 1000
         keepers = await self._live_keepers(cluster_id, note) if seconds else []
-        with self._with_writer_state(cluster_id, Writers.WAIT if seconds else Writers.FOLLOW):
+        with self._with_writer_state(cluster_id, WriterRouting.WAIT if seconds else WriterRouting.FOLLOW):
             drained = await self._gather(seconds, {keeper: keeper.drain(cluster_id) for keeper in keepers})
             for keeper in keepers:
                 late = f"may still be using {old} after {seconds:g} s (ProxySQLDrainMilliseconds)"
                 await note(f"clients of {keeper.name} {'are held' if drained.get(keeper) else late}")
             yield
-            self._writer_states[cluster_id] = Writers.GO_ON, time.monotonic() + _TRANSITION_SECONDS
+            self._writer_states[cluster_id] = WriterRouting.GO_ON, time.monotonic() + _TRANSITION_SECONDS
             self._masters.promoted(cluster_id, new)
 
-    async def _live_keepers(self, cluster_id: str, note: Callable[[str], Awaitable[None]]) -> list[Keeper]:
+    async def _live_keepers(
+        self, cluster_id: str, note: Callable[[str], Awaitable[None]]
+    ) -> list[ProxySQLKeeper]:
         """Find the responsive proxies before holding clients, so a hung proxy cannot prolong the pause."""
-        named = proxies_of(self._cluster_settings(cluster_id))
+        named = configured_proxies(self._cluster_settings(cluster_id))
         keepers = [self._keepers[address] for address in named if address in self._keepers]
         answered = await self._gather(_PROBE_SECONDS, {keeper: keeper.arrange() for keeper in keepers})
         for keeper in keepers:
             if keeper not in answered:
                 await note(f"clients are not held: {keeper.name} is unreachable")
-            elif keeper.problems and not keeper.serves(cluster_id):
+            elif keeper.problems and not keeper.manages_cluster(cluster_id):
                 await note(f"clients are not held: {'; '.join(keeper.problems)}")
-        return [keeper for keeper in answered if keeper.serves(cluster_id)]
+        return [keeper for keeper in answered if keeper.manages_cluster(cluster_id)]
 
-    async def _gather(self, seconds: float, work: dict[Keeper, Coroutine[Any, Any, T]]) -> dict[Keeper, T]:
+    async def _gather(
+        self, seconds: float, work: dict[ProxySQLKeeper, Coroutine[Any, Any, T]]
+    ) -> dict[ProxySQLKeeper, T]:
         """Return the results that are ready in time. Late tasks keep running, to avoid partial changes."""
         tasks = {keeper: self._spawn(coroutine) for keeper, coroutine in work.items()}
         if not tasks:
@@ -140,18 +149,21 @@ class ProxySQL:
         return {keeper: task.result() for keeper, task in tasks.items() if task in succeeded}
 
     @contextmanager
-    def _with_writer_state(self, cluster_id: str, state: Writers) -> Iterator[None]:
+    def _with_writer_state(self, cluster_id: str, state: WriterRouting) -> Iterator[None]:
         self._writer_states[cluster_id] = state, math.inf
         try:
             yield
         finally:
             if self._writer_states.get(cluster_id) == (state, math.inf):
-                self._writer_states[cluster_id] = Writers.GO_BACK, time.monotonic() + _TRANSITION_SECONDS
+                self._writer_states[cluster_id] = (
+                    WriterRouting.GO_BACK,
+                    time.monotonic() + _TRANSITION_SECONDS,
+                )
                 self._masters.wake()
 
-    def _writer_state(self, cluster_id: str) -> Writers:
-        state, until = self._writer_states.get(cluster_id, (Writers.FOLLOW, math.inf))
-        return state if time.monotonic() < until else Writers.FOLLOW
+    def _writer_state(self, cluster_id: str) -> WriterRouting:
+        state, until = self._writer_states.get(cluster_id, (WriterRouting.FOLLOW, math.inf))
+        return state if time.monotonic() < until else WriterRouting.FOLLOW
 
     def _cluster_settings(self, cluster_id: str) -> Settings:
         master = self._masters.get(cluster_id)
@@ -162,8 +174,8 @@ class ProxySQL:
         self._claims = {}
         for cluster_id in self._masters.by_cluster():
             settings = self._cluster_settings(cluster_id)
-            for groups in hostgroups_of(settings):
-                for address in proxies_of(settings):
+            for groups in configured_hostgroups(settings):
+                for address in configured_proxies(settings):
                     self._claims.setdefault(address, {}).setdefault(groups, []).append(cluster_id)
 
     def _claims_for(self, address: InstanceKey) -> Claims:

@@ -9,14 +9,14 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from services.config import Settings
-from services.integrations.proxies.hostgroups import Hostgroups, ServerRow, as_configured
+from services.integrations.proxies.hostgroups import Hostgroups, ServerRow, configured_rows
 from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Login, Row, TlsFiles
 from services.mysql.errors import ConnectError, LostError, MySQLError, StatementError
-from services.mysql.server_socket import Threads
+from services.mysql.server_socket import ThreadPools
 
-__all__ = ["Monitored", "ProxySQLAdmin", "ProxySQLError"]
+__all__ = ["MonitoredHostgroups", "ProxySQLAdmin", "ProxySQLError"]
 
 _CALL_SECONDS = 2.0
 _MONITORS = ("replication", "group_replication", "galera", "aws_aurora")
@@ -28,7 +28,7 @@ class ProxySQLError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Monitored:
+class MonitoredHostgroups:
     """The hostgroups that ProxySQL's own monitor manages."""
 
     tables: Mapping[int, str]
@@ -38,7 +38,7 @@ class Monitored:
 
 
 class _ProxyConnection(Connection):
-    threads = Threads("proxysql")
+    threads = ThreadPools("proxysql")
 
 
 class ProxySQLAdmin:
@@ -58,9 +58,9 @@ class ProxySQLAdmin:
             raise ProxySQLError(f"has unknown columns in {table}: is this ProxySQL?") from None
 
     async def configured(self) -> list[ServerRow]:
-        return as_configured(await self.servers(), await self.servers("mysql_servers"))
+        return configured_rows(await self.servers(), await self.servers("mysql_servers"))
 
-    async def monitored(self) -> Monitored:
+    async def monitored_hostgroups(self) -> MonitoredHostgroups:
         tables: dict[int, str] = {}
         pairs: dict[int, Hostgroups] = {}
         for table in (f"mysql_{kind}_hostgroups" for kind in _MONITORS):
@@ -72,7 +72,7 @@ class ProxySQLAdmin:
                 if table == "mysql_replication_hostgroups":
                     writer = int(row["writer_hostgroup"])
                     pairs[writer] = Hostgroups(writer, int(row["reader_hostgroup"]), is_monitored=True)
-        return Monitored(tables, pairs)
+        return MonitoredHostgroups(tables, pairs)
 
     async def variable(self, name: str) -> str:
         """Return the runtime value of a global variable, or "" if it does not exist."""

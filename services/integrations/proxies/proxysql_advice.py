@@ -9,12 +9,12 @@ from services.integrations.publish.host_addresses import HostAddresses
 from services.model.addresses import is_loopback
 from services.model.keys import InstanceKey
 
-__all__ = ["advice_for"]
+__all__ = ["configuration_warnings"]
 
 _MULTIPLEX_DELAY = "mysql-auto_increment_delay_multiplex"
 
 
-async def advice_for(
+async def configuration_warnings(
     admin: ProxySQLAdmin, named: Collection[InstanceKey], addresses: HostAddresses
 ) -> list[str]:
     """Return a proxy's warnings, or raise ProxySQLError. ``named`` lists all configured proxies."""

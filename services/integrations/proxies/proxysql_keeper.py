@@ -15,19 +15,19 @@ from services.integrations.proxies.hostgroups import (
     Hostgroups,
     Names,
     Rows,
-    held,
-    led_to,
-    owner_of,
-    released,
+    find_owning_cluster,
+    hold_writers,
+    release_writers,
+    route_to_master,
 )
-from services.integrations.proxies.proxysql_admin import Monitored, ProxySQLAdmin, ProxySQLError
-from services.integrations.proxies.proxysql_advice import advice_for
-from services.integrations.publish.current_masters import CurrentMasters, next_change
+from services.integrations.proxies.proxysql_admin import MonitoredHostgroups, ProxySQLAdmin, ProxySQLError
+from services.integrations.proxies.proxysql_advice import configuration_warnings
+from services.integrations.publish.current_masters import CurrentMasters, wait_for_change
 from services.integrations.publish.host_addresses import HostAddresses
 from services.integrations.publish.masters import PublishedMaster
 from services.model.keys import InstanceKey
 
-__all__ = ["Claims", "Keeper", "Surroundings", "Writers"]
+__all__ = ["Claims", "KeeperContext", "ProxySQLKeeper", "WriterRouting"]
 
 _CHECK_SECONDS = 5.0
 _AGAIN_SECONDS = 1.0
@@ -38,7 +38,7 @@ Claims = Mapping[Hostgroups, Sequence[PublishedMaster]]
 """Maps the hostgroups of one proxy to the masters of the clusters that are configured to use them."""
 
 
-class Writers(Enum):
+class WriterRouting(Enum):
     """The desired routing of the clients that write to a cluster."""
 
     FOLLOW = auto()
@@ -52,21 +52,21 @@ class Writers(Enum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Surroundings:
+class KeeperContext:
     """The dependencies that all keepers share. ``writers`` takes a cluster ID."""
 
     masters: CurrentMasters
     addresses: HostAddresses
-    writers: Callable[[str], Writers]
+    writers: Callable[[str], WriterRouting]
     named: Callable[[], Collection[InstanceKey]]
     acts: Callable[[], bool]
     report: Callable[[str], None]
 
 
-class Keeper:
+class ProxySQLKeeper:
     """Keeps the hostgroups of one proxy in the desired state. Use it from a single event loop."""
 
-    def __init__(self, admin: ProxySQLAdmin, claims: Callable[[], Claims], around: Surroundings) -> None:
+    def __init__(self, admin: ProxySQLAdmin, claims: Callable[[], Claims], around: KeeperContext) -> None:
         self.name = admin.name
         self.problems: tuple[str, ...] = ()
         self.advice: tuple[str, ...] = ()
@@ -77,19 +77,19 @@ class Keeper:
         self._is_saved = True
         self._awaits_master = False
 
-    def serves(self, cluster_id: str) -> bool:
+    def manages_cluster(self, cluster_id: str) -> bool:
         """Return whether the proxy was reachable at the last check and has managed rows for this cluster."""
         return cluster_id in self._owners.values()
 
     async def run(self) -> None:
         """Reconcile the proxy periodically and whenever a master changes, until cancelled."""
-        with self._context.masters.following() as changed, contextlib.closing(self._admin):
+        with self._context.masters.subscribe() as changed, contextlib.closing(self._admin):
             while True:
                 changed.clear()
                 await self.arrange()
                 await self._check_configuration()
                 seconds = _AGAIN_SECONDS if self.problems or self._awaits_master else _CHECK_SECONDS
-                await next_change(changed, seconds)
+                await wait_for_change(changed, seconds)
 
     async def arrange(self) -> None:
         """Bring the proxy to the desired state. Record failures in ``problems``, and report each once."""
@@ -118,7 +118,9 @@ class Keeper:
         self._advice_due = time.monotonic() + _ADVICE_SECONDS
         with contextlib.suppress(ProxySQLError):  # `arrange` reports it
             async with self._lock:
-                advice = await advice_for(self._admin, self._context.named(), self._context.addresses)
+                advice = await configuration_warnings(
+                    self._admin, self._context.named(), self._context.addresses
+                )
             before, self.advice = self.advice, tuple(f"{self.name} {text}" for text in advice)
             for text in self.advice:
                 if text not in before:
@@ -128,7 +130,7 @@ class Keeper:
         """Wait until no writer connection of the cluster is in use. Return False if that is not confirmed."""
         await self.arrange()
         while writers := {groups.writer for groups, owner in self._owners.items() if owner == cluster_id}:
-            if self._context.writers(cluster_id) is not Writers.WAIT:
+            if self._context.writers(cluster_id) is not WriterRouting.WAIT:
                 break
             try:
                 async with self._lock:
@@ -140,12 +142,14 @@ class Keeper:
         return False
 
     async def _reconcile(self) -> list[str]:
-        current, monitored = await self._admin.configured(), await self._admin.monitored()
+        current, monitored = await self._admin.configured(), await self._admin.monitored_hostgroups()
         claims = {_effective_pair(groups, monitored): claiming for groups, claiming in self._claims().items()}
         names = await self._resolve_names(current, claims)
         problems, owners = [], {}
         for groups, claiming in claims.items():
-            owner = _why_unmanageable(groups, monitored) or owner_of(current, groups, names, claiming)
+            owner = _why_unmanageable(groups, monitored) or find_owning_cluster(
+                current, groups, names, claiming
+            )
             if isinstance(owner, str):
                 problems.append(owner)
             else:
@@ -172,7 +176,7 @@ class Keeper:
         return problems
 
     def _is_held(self, cluster_id: str) -> bool:
-        return self._context.writers(cluster_id) in (Writers.WAIT, Writers.WAIT_BY_WEIGHT)
+        return self._context.writers(cluster_id) in (WriterRouting.WAIT, WriterRouting.WAIT_BY_WEIGHT)
 
     async def _plan_rows(
         self, rows: Rows, names: Names, owners: Mapping[Hostgroups, PublishedMaster]
@@ -181,9 +185,9 @@ class Keeper:
         unconfirmed = {
             owner.key
             for groups, owner in owners.items()
-            if writers(owner.cluster_id) is Writers.FOLLOW
+            if writers(owner.cluster_id) is WriterRouting.FOLLOW
             and owner.is_verified
-            and _changed_groups(rows, led_to(rows, groups, names, owner))
+            and _changed_groups(rows, route_to_master(rows, groups, names, owner))
         }
         answers = await asyncio.gather(*map(masters.confirm, unconfirmed))
         confirmed = {key for key, answer in zip(unconfirmed, answers, strict=True) if answer}
@@ -192,11 +196,13 @@ class Keeper:
             # The master and the desired state may both have changed during the confirmation.
             master, state = masters.get(owner.cluster_id) or owner, writers(owner.cluster_id)
             if self._is_held(master.cluster_id):
-                rows = held(rows, groups, names, master.key, by_weight=state is Writers.WAIT_BY_WEIGHT)
-            elif state is Writers.GO_BACK:
-                rows = released(rows, groups, names, master.key)
-            elif state is Writers.GO_ON or master.key in confirmed:
-                rows = led_to(rows, groups, names, master)
+                rows = hold_writers(
+                    rows, groups, names, master.key, by_weight=state is WriterRouting.WAIT_BY_WEIGHT
+                )
+            elif state is WriterRouting.GO_BACK:
+                rows = release_writers(rows, groups, names, master.key)
+            elif state is WriterRouting.GO_ON or master.key in confirmed:
+                rows = route_to_master(rows, groups, names, master)
         return rows
 
     async def _resolve_names(self, rows: Rows, claims: Claims) -> Names:
@@ -233,12 +239,12 @@ class Keeper:
                 self._context.report(f"{self.name}: {moved}")
 
 
-def _effective_pair(groups: Hostgroups, monitored: Monitored) -> Hostgroups:
+def _effective_pair(groups: Hostgroups, monitored: MonitoredHostgroups) -> Hostgroups:
     pair = monitored.pairs.get(groups.writer)
     return pair if pair is not None and groups.reader in (None, pair.reader) else groups
 
 
-def _why_unmanageable(groups: Hostgroups, monitored: Monitored) -> str:
+def _why_unmanageable(groups: Hostgroups, monitored: MonitoredHostgroups) -> str:
     """Return an error if ProxySQL manages a hostgroup by other rules, which would undo our changes."""
     for number in () if groups.is_monitored else (groups.writer, groups.reader):
         if number is not None and number in monitored.tables:
@@ -260,7 +266,7 @@ def _offline_masters(rows: Rows, names: Names, owners: Mapping[Hostgroups, Publi
     ]
 
 
-def _is_loaded(before: Rows, wanted: Rows, after: Rows, monitored: Monitored) -> bool:
+def _is_loaded(before: Rows, wanted: Rows, after: Rows, monitored: MonitoredHostgroups) -> bool:
     """Return whether the change took effect, allowing for a next writer that the monitor already added."""
     if not _normalize(wanted) - _normalize(before) <= _normalize(after):
         return False

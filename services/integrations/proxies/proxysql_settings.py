@@ -6,7 +6,7 @@ from services.config import Settings
 from services.integrations.proxies.hostgroups import Hostgroups
 from services.model.keys import InstanceKey
 
-__all__ = ["all_proxies", "hostgroups_of", "proxies_of", "uses_proxysql"]
+__all__ = ["all_proxies", "configured_hostgroups", "configured_proxies", "uses_proxysql"]
 
 
 def uses_proxysql(settings: Settings) -> bool:
@@ -17,12 +17,12 @@ def all_proxies(settings: Settings) -> list[InstanceKey]:
     return _parse_addresses(",".join(_all_addresses(settings)), settings.ProxySQLAdminPort)
 
 
-def proxies_of(settings: Settings) -> list[InstanceKey]:
+def configured_proxies(settings: Settings) -> list[InstanceKey]:
     """Return the admin addresses of the proxies in one cluster's settings."""
     return _parse_addresses(settings.ProxySQLAdminAddress, settings.ProxySQLAdminPort)
 
 
-def hostgroups_of(settings: Settings) -> tuple[Hostgroups, ...]:
+def configured_hostgroups(settings: Settings) -> tuple[Hostgroups, ...]:
     """Return the writer and reader hostgroups in one cluster's settings."""
     if settings.ProxySQLHostgroups:
         pairs = (pair.partition("/") for pair in settings.ProxySQLHostgroups)

@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 from services.integrations.publish.key_values import NO_TLS_FILES, KeyValueError, StoreTls, call_json
 
-__all__ = ["Consul", "OtherDataCenters"]
+__all__ = ["Consul", "MultiDataCenterConsul"]
 
 
 class Consul:
@@ -70,7 +70,7 @@ class Consul:
             await self._session.close()
 
 
-class OtherDataCenters:
+class MultiDataCenterConsul:
     """Writes to the key-value stores of all data centers that Consul knows, if there is more than one."""
 
     name = "Consul in other data centers"

@@ -15,13 +15,13 @@ from dataclasses import replace
 from services.integrations.publish.masters import PublishedMaster
 from services.model.keys import InstanceKey
 
-__all__ = ["CurrentMasters", "next_change"]
+__all__ = ["CurrentMasters", "wait_for_change"]
 
 _OUTDATED_SECONDS = 10.0
 """For this long after a promotion, a report that names a different master is treated as outdated."""
 
 
-async def next_change(changed: asyncio.Event, seconds: float) -> None:
+async def wait_for_change(changed: asyncio.Event, seconds: float) -> None:
     """Wait up to ``seconds`` for the event. Before Python 3.12, ``wait_for`` could swallow a cancellation."""
     timer = asyncio.get_running_loop().call_later(seconds, changed.set)
     try:
@@ -64,7 +64,7 @@ class CurrentMasters:
         self.wake()
 
     @contextmanager
-    def following(self) -> Iterator[asyncio.Event]:
+    def subscribe(self) -> Iterator[asyncio.Event]:
         """Yield an event that is set whenever there may be a change to publish."""
         changed = asyncio.Event()
         self._subscribers.add(changed)

@@ -19,11 +19,11 @@ import structlog
 
 from services.host.tasks import TaskSet
 from services.integrations.publish.hook_context import HookContext
-from services.integrations.publish.processes import Limits, StopReason, never, run_shell_text
-from services.integrations.publish.shell_text import UnsafeValueError, shell_text
+from services.integrations.publish.processes import Limits, StopReason, never_stop, run_shell_script
+from services.integrations.publish.shell_text import UnsafeValueError, substitute_placeholders
 from services.model.records.notes import Note, NoteCode
 
-__all__ = ["HookKind", "HookPolicy", "HookRunner", "Report", "own_limit_seconds"]
+__all__ = ["HookKind", "HookPolicy", "HookRunner", "Report", "command_timeout_seconds"]
 
 Report = Callable[[str], Awaitable[None]]
 """Writes one line to the audit log. Background commands may call it after the event is over."""
@@ -89,13 +89,13 @@ class HookPolicy:
         }
         return {**inherited, **variables}
 
-    def seconds_for(self, kind: HookKind, command: str) -> float:
+    def timeout_for(self, kind: HookKind, command: str) -> float:
         """Return the timeout of a foreground command, in seconds."""
         if kind in (HookKind.PRE_REBUILD, HookKind.REBUILD):
             return self.rebuild_seconds
         if kind is not HookKind.PRE_FAILOVER:
             return self.seconds
-        own = own_limit_seconds(command)
+        own = command_timeout_seconds(command)
         return self.pre_failover_seconds or max(self.seconds, own + _SPARE_SECONDS if own else 0.0)
 
     def masked(self, text: str) -> str:
@@ -132,7 +132,7 @@ class HookRunner:
         report: Report,
         *,
         to_the_end: bool,
-        stop_reason: StopReason = never,
+        stop_reason: StopReason = never_stop,
     ) -> tuple[str, ...]:
         """Run the commands of an event, and return a description of each failure.
 
@@ -158,14 +158,14 @@ class HookRunner:
         command = command.removesuffix("&").rstrip()
         shown = policy.masked(command if len(command) <= _SHOWN_CHARS else command[:_SHOWN_CHARS] + "…")
         try:
-            text = shell_text(command, event.variables, policy.interpreter)
+            text = substitute_placeholders(command, event.variables, policy.interpreter)
         except UnsafeValueError as error:
             await report(f"{title} not run: {error}: {shown}")
             return f"not run: {error}"
         await report(f"{title} started{'' if waits else ' in the background'}: {shown}")
         if waits:
             return await event.run(
-                title, text, policy.seconds_for(event.kind, command), stop_reason=event.stop_reason
+                title, text, policy.timeout_for(event.kind, command), stop_reason=event.stop_reason
             )
         if len(self._asynchronous) >= _ASYNCHRONOUS_MAX:
             await report(f"{title} not run: {_ASYNCHRONOUS_MAX} background hooks are still running")
@@ -211,11 +211,13 @@ class _Event:
         }
         return cls(kind, policy, servers, tuple(servers.values()), report, stop_reason)
 
-    async def run(self, title: _Label, text: str, seconds: float, *, stop_reason: StopReason = never) -> str:
+    async def run(
+        self, title: _Label, text: str, seconds: float, *, stop_reason: StopReason = never_stop
+    ) -> str:
         policy = self.policy
         limits = Limits(seconds, policy.output_bytes, stop_reason)
         environment = policy.environment(self.variables)
-        ended = await run_shell_text(policy.interpreter, text, environment, limits, self.arguments)
+        ended = await run_shell_script(policy.interpreter, text, environment, limits, self.arguments)
         output = policy.masked(ended.output)
         line = f"{title} ended in {ended.seconds:.3f} s: {ended.failure or 'exit code 0'}"
         if ended.failure:
@@ -233,7 +235,7 @@ class _Event:
         return ended.failure
 
 
-def own_limit_seconds(command: str) -> float:
+def command_timeout_seconds(command: str) -> float:
     """Return the sum of the timeouts that the command line itself specifies, or 0.0 if there are none."""
     by_flag = (number for duration in _TIMEOUT_OPTION.findall(command) for number in _PART.findall(duration))
     given = (*by_flag, *_TIMEOUT_COMMAND.findall(command))

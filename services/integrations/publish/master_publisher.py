@@ -9,10 +9,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
-from services.integrations.publish.current_masters import CurrentMasters, next_change
+from services.integrations.publish.current_masters import CurrentMasters, wait_for_change
 from services.integrations.publish.host_addresses import HostAddresses
 from services.integrations.publish.key_values import KeyValueError, KeyValueStore
-from services.integrations.publish.masters import PublishedMaster, pairs_of
+from services.integrations.publish.masters import PublishedMaster, key_value_pairs
 
 __all__ = ["MasterPublisher"]
 
@@ -48,11 +48,11 @@ class MasterPublisher:
 
     async def _sync_forever(self, store: KeyValueStore) -> None:
         try:
-            with self._masters.following() as changed:
+            with self._masters.subscribe() as changed:
                 while True:
                     changed.clear()
                     is_done = not self._is_leader() or await self._sync_once(store)
-                    await next_change(changed, _CHECK_SECONDS if is_done else _AGAIN_SECONDS)
+                    await wait_for_change(changed, _CHECK_SECONDS if is_done else _AGAIN_SECONDS)
         finally:
             await store.close()
 
@@ -121,4 +121,4 @@ class MasterPublisher:
 
     async def _key_value_pairs(self, master: PublishedMaster) -> Mapping[str, str]:
         await self._addresses.look_up(master.key.hostname)
-        return pairs_of(master, self._prefix(), self._addresses.known(master.key.hostname))
+        return key_value_pairs(master, self._prefix(), self._addresses.known(master.key.hostname))

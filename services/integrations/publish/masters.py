@@ -9,7 +9,7 @@ from services.model.fast_pickle import fast_pickle
 from services.model.keys import InstanceKey
 from services.model.topology.tree import Cluster, Topology
 
-__all__ = ["PublishedMaster", "masters_of", "pairs_of"]
+__all__ = ["PublishedMaster", "key_value_pairs", "masters_to_publish"]
 
 
 @fast_pickle
@@ -32,7 +32,7 @@ class PublishedMaster:
         return self.cluster_id if self.alias in ("", self.cluster_name) else self.alias
 
 
-def masters_of(topology: Topology, *, with_servers: bool = False) -> tuple[PublishedMaster, ...]:
+def masters_to_publish(topology: Topology, *, with_servers: bool = False) -> tuple[PublishedMaster, ...]:
     """Return the master of every cluster that has an ID. ``with_servers`` fills in the per-server fields."""
     names: dict[str, dict[InstanceKey, InstanceKey]] = {}
     for cluster in topology.clusters if with_servers else ():
@@ -63,7 +63,7 @@ def _build_master(
     )
 
 
-def pairs_of(master: PublishedMaster, prefix: str, addresses: Iterable[str]) -> Mapping[str, str]:
+def key_value_pairs(master: PublishedMaster, prefix: str, addresses: Iterable[str]) -> Mapping[str, str]:
     """Return a master's entries in orchestrator's format. ``addresses`` are its IPv4 and IPv6 addresses."""
     top = f"{prefix.strip('/')}/{master.name}".lstrip("/")
     ips = sorted(addresses)

@@ -20,7 +20,7 @@ from pathlib import Path
 
 from services.host.timeouts import wait_for
 
-__all__ = ["Limits", "ScriptResult", "StopReason", "never", "run_shell_text"]
+__all__ = ["Limits", "ScriptResult", "StopReason", "never_stop", "run_shell_script"]
 
 StopReason = Callable[[], str]
 """A callback that is polled while a script runs. It returns a reason to stop the script, or "" otherwise."""
@@ -35,7 +35,7 @@ _READ_BYTES = 65_536
 _LAST_READS = 64  # limits the final reads, because a surviving process could fill the pipe forever
 
 
-def never() -> str:
+def never_stop() -> str:
     """Return no stop reason, so that the script runs until it exits or times out."""
     return ""
 
@@ -44,7 +44,7 @@ def never() -> str:
 class Limits:
     seconds: float
     output_bytes: int
-    stop_reason: StopReason = never
+    stop_reason: StopReason = never_stop
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -116,7 +116,7 @@ class _OutputPipe:
         return bool(data)
 
 
-async def run_shell_text(
+async def run_shell_script(
     interpreter: str,
     text: str,
     environment: Mapping[str, str],

@@ -24,7 +24,7 @@ from pathlib import PurePath
 
 from services.config.hook_commands import PLACEHOLDER, PLACEHOLDERS
 
-__all__ = ["UnsafeValueError", "shell_text"]
+__all__ = ["UnsafeValueError", "substitute_placeholders"]
 
 _HARMLESS = re.compile(r"[A-Za-z0-9_.,:/@%+-]*")
 _HARMLESS_WITH_SPACES = re.compile(r"[A-Za-z0-9_.,:/@%+ -]*")
@@ -53,7 +53,7 @@ class _Quoting(Enum):
     OTHER = "other"  # ${…}, $'…', a heredoc
 
 
-def shell_text(command: str, variables: Mapping[str, str], interpreter: str = "bash") -> str:
+def substitute_placeholders(command: str, variables: Mapping[str, str], interpreter: str = "bash") -> str:
     """Substitute the placeholders in a command, leaving those without a value unchanged.
 
     The result must be run with ``variables`` in its environment. Raise UnsafeValueError for an unsafe value.

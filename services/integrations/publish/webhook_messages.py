@@ -24,7 +24,7 @@ __all__ = [
     "as_pagerduty",
     "as_slack",
     "as_teams",
-    "body_of",
+    "encode_body",
     "signed_headers",
 ]
 
@@ -191,5 +191,5 @@ def _signing_key(secret: str) -> bytes:
     return secret.encode()
 
 
-def body_of(message: Mapping[str, Any]) -> bytes:
+def encode_body(message: Mapping[str, Any]) -> bytes:
     return json.dumps(message, ensure_ascii=False).encode("utf-8", "replace")

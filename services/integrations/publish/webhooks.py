@@ -17,7 +17,7 @@ from email.utils import parsedate_to_datetime
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from services.integrations.publish.webhook_messages import FORMS, Incident, body_of, signed_headers
+from services.integrations.publish.webhook_messages import FORMS, Incident, encode_body, signed_headers
 
 if TYPE_CHECKING:
     import aiohttp
@@ -90,7 +90,9 @@ class Webhooks:
             message = FORMS[name](incident, policy.pagerduty_key)
             if message is None or not policy.address_of(name):
                 return
-            failure, retry_after = await _post(policy.address_of(name), incident.id, body_of(message), policy)
+            failure, retry_after = await _post(
+                policy.address_of(name), incident.id, encode_body(message), policy
+            )
             if not failure:
                 return
             pause = max(retry_after, _PAUSES[min(tries, len(_PAUSES) - 1)])

@@ -187,7 +187,7 @@ class Raft(LeaderElection):
             raise NotLeadingError
         self._become_follower(self.hard.term)
 
-    def stand_back(self, now: float) -> None:
+    def postpone_election(self, now: float) -> None:
         """Postpone this member's next election. Call this repeatedly while the member is unfit to lead."""
         self._advance_clock(now)
         if self._leading is None:
@@ -195,9 +195,9 @@ class Raft(LeaderElection):
             if self._now - self._leader_seen_at >= self.timing.election_max:
                 self.leader = None  # the last known leader has timed out
 
-    def matches(self) -> dict[str, int]:
+    def match_indexes(self) -> dict[str, int]:
         """Return the highest index known to be replicated on each peer, or nothing if not the leader."""
-        return {} if self._leading is None else self._leading.matches()
+        return {} if self._leading is None else self._leading.match_indexes()
 
     def answering(self, now: float) -> Members:
         """Return this member and the peers that have recently replied, or nothing if not the leader."""
@@ -206,7 +206,7 @@ class Raft(LeaderElection):
     # Membership changes (section 6 of the raft paper)
 
     @property
-    def wants_other_voters(self) -> bool:
+    def needs_voter_change(self) -> bool:
         """Return whether the set of voters differs from the configured members."""
         return self._agreed_voters != self.configured
 
@@ -227,7 +227,7 @@ class Raft(LeaderElection):
         written, ready = self.log.voter_history.newest[1], leading.voters_with_log(self.commit_index)
         # A new member learns the current voters from the log, so these are written before the first change.
         wanted = next_voters(self._agreed_voters, self.configured, ready) if written else self._agreed_voters
-        if wanted != written and self.wants_other_voters:
+        if wanted != written and self.needs_voter_change:
             self._write_voters(leading, wanted)
             self._advance_commit(leading)
 

@@ -133,7 +133,7 @@ class LeaderState:
         """Return ``majority_contact``, or the term's start if later. Use for check-quorum, never a lease."""
         return max(self.majority_contact(now), self._started)
 
-    def index_of_majority(self, own_last: int) -> int:
+    def majority_match_index(self, own_last: int) -> int:
         return int(self._majority_value(own_last, lambda peer: peer.match, 0))
 
     def _majority_value(self, own: float, value_of: Callable[[Progress], float], default: float) -> float:
@@ -156,17 +156,17 @@ class LeaderState:
     def answered(self, sender: str, reply: AppendReply, now: float) -> None:
         peer = self._progress[sender]
         peer.is_voter = reply.is_voter
-        self._note_answer(peer, reply, now)
+        self._record_contact(peer, reply, now)
         if reply.accepted:
             peer.accepted(reply.index)
         else:
             peer.refused(reply.index)
 
-    def matches(self) -> dict[str, int]:
+    def match_indexes(self) -> dict[str, int]:
         """Return the highest index known to be replicated on each peer."""
         return {name: peer.match for name, peer in self._progress.items()}
 
-    def _note_answer(self, peer: Progress, reply: AppendReply, now: float) -> None:
+    def _record_contact(self, peer: Progress, reply: AppendReply, now: float) -> None:
         peer.answered(reply.seq, reply.extension * (1 - self._timing.drift))
 
     # Sending
@@ -233,11 +233,11 @@ class LeaderState:
         if self.successor is None:
             self.successor, self._handed_over_at = successor, max(now, self.extended_until)
 
-    def successor_is_due(self, sender: str, last_index: int, now: float) -> bool:
+    def is_successor_ready(self, sender: str, last_index: int, now: float) -> bool:
         """Return whether ``sender`` is the successor and has the whole log, and the lease has expired."""
         if sender != self.successor or now < self._handed_over_at + self._timing.lease:
             return False
         return self._progress[sender].match == last_index
 
-    def handing_over_failed(self, now: float) -> bool:
+    def transfer_timed_out(self, now: float) -> bool:
         return now >= self._handed_over_at + self._timing.lease + self._timing.election_max

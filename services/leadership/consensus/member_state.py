@@ -117,7 +117,7 @@ class MemberState:
         that this member sent just before it stopped."""
         return now + (self.timing.extension_max if self._extends_leases else 0.0)
 
-    def _stay_loyal(self, as_of: float) -> None:
+    def _suspend_voting(self, as_of: float) -> None:
         """Suspend voting and campaigning as if a leader was seen at ``as_of``, which may be in the future."""
         self._leader_seen_at = max(self._leader_seen_at, self._now, as_of)
         self._election_at = self._next_election()
@@ -141,7 +141,7 @@ class MemberState:
     def _become_follower(self, term: int, leader: str | None = None) -> None:
         if self._leading is not None:
             # The leader is part of the majority behind its own lease, so it must not vote until that expires.
-            self._stay_loyal(self._leading.extended_until)
+            self._suspend_voting(self._leading.extended_until)
             self._leading = None
         self.role = Role.FOLLOWER
         if term > self.hard.term:
@@ -155,4 +155,4 @@ class MemberState:
         if after != self.hard.votes_after:
             self.hard = HardState(self.hard.term, self.hard.voted_for, after)
             if after > 0:  # the member may have granted a lease extension before it lost its disk
-                self._stay_loyal(self._started_at + self.timing.extension_max)
+                self._suspend_voting(self._started_at + self.timing.extension_max)

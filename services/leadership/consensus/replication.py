@@ -23,7 +23,7 @@ class Replication(MemberState):
             raise ConsensusError(f"{sender} claims to be the leader of term {term}, and so does this member")
         self._become_follower(term, sender)
         self._extends_leases |= extension > 0
-        self._stay_loyal(self._now + extension)
+        self._suspend_voting(self._now + extension)
         return True
 
     def _on_append(self, sender: str, append: AppendEntries) -> None:
@@ -76,7 +76,7 @@ class Replication(MemberState):
         if self._now - leading.majority_contact_or_start(self._now) >= self.timing.election_max:
             self._become_follower(self.hard.term)
             return
-        if leading.handing_over_failed(self._now):
+        if leading.transfer_timed_out(self._now):
             self._become_follower(self.hard.term)
             return
         leading.tick(self._now)
@@ -91,13 +91,13 @@ class Replication(MemberState):
             raise ConsensusError(f"{sender} acknowledged entry {reply.index}, which this leader never wrote")
         self._leading.answered(sender, reply, self._now)
         self._advance_commit(self._leading)
-        if self._leading.successor_is_due(sender, self.log.last_index, self._now):
+        if self._leading.is_successor_ready(sender, self.log.last_index, self._now):
             self._send(sender, TimeoutNow(self.hard.term))
 
     def _advance_commit(self, leading: LeaderState) -> None:
         """Commit the entries that a majority has stored. An entry of an earlier term is never committed on
         its own, because it could still be overwritten (figure 8 of the raft paper)."""
-        index = leading.index_of_majority(self.log.last_index)
+        index = leading.majority_match_index(self.log.last_index)
         if index > self.commit_index and self.log.term_at(index) == self.hard.term:
             self.commit_index = index
             leading.announce_commit()

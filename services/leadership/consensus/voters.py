@@ -20,7 +20,7 @@ __all__ = [
     "ListHistory",
     "ListKind",
     "Members",
-    "is_list",
+    "is_membership_command",
     "majority",
     "next_voters",
     "snapshot_data",
@@ -46,7 +46,7 @@ class ListKind(Enum):
         return frozenset(command[len(self.value) :].decode().split("\n"))
 
 
-def is_list(command: bytes) -> bool:
+def is_membership_command(command: bytes) -> bool:
     return any(command.startswith(kind.value) for kind in ListKind)
 
 

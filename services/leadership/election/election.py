@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Protocol
 
-__all__ = ["Election", "Holder", "Leadership"]
+__all__ = ["Election", "Leadership", "LeaseHolder"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,7 +21,7 @@ class Leadership:
 
 
 @dataclass(frozen=True, slots=True)
-class Holder:
+class LeaseHolder:
     """The lease holder as of the last read. ``node_id`` is empty if the lease was released."""
 
     node_id: str
@@ -40,7 +40,7 @@ class Election(Protocol):
         """Return the term and deadline if this node is the leader. Every call checks the clock."""
         ...
 
-    def current_holder(self) -> Holder | None:
+    def current_holder(self) -> LeaseHolder | None:
         """Return the last known leader."""
         ...
 

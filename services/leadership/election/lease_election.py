@@ -18,8 +18,8 @@ from sqlalchemy import Connection
 
 from services.host.clock import boottime
 from services.host.timeouts import wait_for
-from services.leadership.election.election import Holder, Leadership
-from services.leadership.election.lease_rules import Renew, Seen, Take, Wait, decide, released
+from services.leadership.election.election import Leadership, LeaseHolder
+from services.leadership.election.lease_rules import ObservedLease, Renew, Take, Wait, decide, released_lease
 from services.store.database import Database
 from services.store.errors import StoreConflictError, StoreError
 from services.store.lease import Lease, read, renew, replace
@@ -68,7 +68,7 @@ class LeaseElection:
         self._renew = renew
         self._holds_node_lock = holds_node_lock
         self._clock = clock
-        self._seen: Seen | None = None
+        self._seen: ObservedLease | None = None
         self._held: Leadership | None = None  # kept past the deadline, until the term is lost
         self._renewed: Lease | None = None
         """The lease written by the last step. No other node changes it before the deadline: skip the read."""
@@ -84,10 +84,10 @@ class LeaseElection:
         held = self._held
         return held if held is not None and self._paused_until <= self._clock() < held.deadline else None
 
-    def current_holder(self) -> Holder | None:
+    def current_holder(self) -> LeaseHolder | None:
         """Return the lease holder as of the last step, or None if there has never been one."""
         lease = None if self._seen is None else self._seen.lease
-        return None if lease is None else Holder(lease.node_id, lease.term)
+        return None if lease is None else LeaseHolder(lease.node_id, lease.term)
 
     async def step(self) -> None:
         """Read the lease and renew or acquire it if due. Runs in bounded time and never raises StoreError."""
@@ -111,7 +111,7 @@ class LeaseElection:
             await wait_for(self._wakeup.wait(), self._wait)
         self._wakeup.clear()
 
-    def hurry(self) -> None:
+    def wake_up(self) -> None:
         """Trigger the next step immediately, because another node has just released the lease."""
         self._wakeup.set()
 
@@ -153,7 +153,7 @@ class LeaseElection:
         def release_if_ours(connection: Connection) -> None:
             lease = read(connection)
             if lease is not None and lease.term == held.term and lease.node_id == self.node_id:
-                replace(connection, lease, released(lease))
+                replace(connection, lease, released_lease(lease))
 
         try:
             await self._database.write(release_if_ours, limit_seconds=self._store_timeout)
@@ -217,9 +217,9 @@ class LeaseElection:
         self._abstention = (-math.inf, "")
         return False
 
-    def _record_lease(self, lease: Lease | None) -> Seen:
+    def _record_lease(self, lease: Lease | None) -> ObservedLease:
         now = self._clock()  # expiry counts from after the read (rule 2 in ``lease_rules``)
-        self._seen = Seen(lease, now) if self._seen is None else self._seen.then(lease, now)
+        self._seen = ObservedLease(lease, now) if self._seen is None else self._seen.after_read(lease, now)
         if lease is not None:
             self._newest_term = max(self._newest_term, lease.term)
         return self._seen

@@ -19,21 +19,30 @@ from dataclasses import dataclass
 
 from services.store.lease import Lease
 
-__all__ = ["TAKE_AFTER", "Renew", "Seen", "Take", "Wait", "decide", "next_counter", "released"]
+__all__ = [
+    "TAKE_AFTER",
+    "ObservedLease",
+    "Renew",
+    "Take",
+    "Wait",
+    "decide",
+    "released_lease",
+    "renewed_lease",
+]
 
 TAKE_AFTER = 1.1
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class ObservedLease:
     """The last lease row that was read (None if missing), and the time when it was first seen unchanged."""
 
     lease: Lease | None
     since: float
 
-    def then(self, lease: Lease | None, now: float) -> Seen:
+    def after_read(self, lease: Lease | None, now: float) -> ObservedLease:
         """Return the updated observation after a read that completed at ``now``."""
-        return self if lease == self.lease else Seen(lease, now)
+        return self if lease == self.lease else ObservedLease(lease, now)
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +69,7 @@ class Take:
 
 
 def decide(
-    seen: Seen,
+    seen: ObservedLease,
     now: float,
     *,
     node_id: str,
@@ -79,7 +88,7 @@ def decide(
     if lease is None:
         return Take(None, Lease(node_id, newest_term + 1, 1, length_ms))
     if term is not None and lease.term == term and lease.node_id == node_id:
-        return Renew(lease, next_counter(lease, length_ms))
+        return Renew(lease, renewed_lease(lease, length_ms))
     taken = Lease(node_id, max(lease.term, newest_term) + 1, lease.counter + 1, length_ms)
     if not lease.node_id or (holds_node_lock and lease.node_id == node_id):
         return Take(lease, taken)
@@ -87,10 +96,10 @@ def decide(
     return Wait(left) if left > 0 else Take(lease, taken)
 
 
-def next_counter(lease: Lease, length_ms: int) -> Lease:
+def renewed_lease(lease: Lease, length_ms: int) -> Lease:
     return Lease(lease.node_id, lease.term, lease.counter + 1, length_ms)
 
 
-def released(lease: Lease) -> Lease:
+def released_lease(lease: Lease) -> Lease:
     """Return a lease row that any node may acquire immediately. The term is kept so that it keeps rising."""
     return Lease("", lease.term, lease.counter + 1, lease.length_ms)

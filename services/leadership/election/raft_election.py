@@ -17,15 +17,15 @@ import structlog
 from services.host import round_trips
 from services.host.timeouts import wait_for
 from services.leadership.consensus.state import Role
-from services.leadership.election.election import Holder, Leadership
-from services.leadership.election.raft_status import status_of
+from services.leadership.election.election import Leadership, LeaseHolder
+from services.leadership.election.raft_status import build_member_status
 from services.leadership.raft.config import RaftConfig
 from services.leadership.raft.errors import CommitUnconfirmedError, RaftError
 from services.leadership.raft.member_queries import QueryHandler, refuse_queries
 from services.leadership.raft.node import RaftNode
 from services.leadership.raft.status import MemberStatus
 from services.leadership.replicated_store.commands import needs_upgrade
-from services.leadership.replicated_store.state_machine import CommandResult, StoreMachine
+from services.leadership.replicated_store.state_machine import CommandResult, StoreStateMachine
 from services.leadership.replicated_store.store import as_store_error
 from services.store.database import Database
 from services.store.errors import StoreError, StoreNotUpgradedError, StoreUnavailableError
@@ -56,7 +56,7 @@ class RaftElection:
     ) -> None:
         """``applied`` receives each store part that any node changes. ``answer`` handles peer queries."""
         self._uri, self._prepare = uri, prepare
-        self._machine = StoreMachine(database, config.node_id, changed=applied)
+        self._machine = StoreStateMachine(database, config.node_id, changed=applied)
         self._changed = asyncio.Event()
         self.node = RaftNode(config, self._machine, changed=self._changed.set, answer=answer)
         self._announced_term = 0
@@ -78,9 +78,9 @@ class RaftElection:
             return None
         return Leadership(held.term, held.deadline)
 
-    def current_holder(self) -> Holder | None:
+    def current_holder(self) -> LeaseHolder | None:
         leader = self.node.leader
-        return None if leader is None else Holder(leader, self.node.state().term)
+        return None if leader is None else LeaseHolder(leader, self.node.state().term)
 
     @property
     def leader_uri(self) -> str:
@@ -176,4 +176,4 @@ class RaftElection:
     # status
 
     def status(self) -> MemberStatus:
-        return status_of(self.node, acts=self.leadership() is not None, leader_uri=self.leader_uri)
+        return build_member_status(self.node, acts=self.leadership() is not None, leader_uri=self.leader_uri)

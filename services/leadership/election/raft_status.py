@@ -9,10 +9,10 @@ from services.leadership.consensus.voters import majority
 from services.leadership.raft.node import RaftNode
 from services.leadership.raft.state import PeerState, RaftState
 from services.leadership.raft.status import CANDIDATE, FOLLOWER, LEADER, SHUTDOWN, Member, MemberStatus
-from services.model.plurals import many
+from services.model.plurals import pluralize
 from services.version import VERSION
 
-__all__ = ["status_of"]
+__all__ = ["build_member_status"]
 
 _LOCKOUT_NOTE = (
     "raft members have different secrets. Without RaftSecret, the secret is derived from the MySQL password "
@@ -22,7 +22,7 @@ _LOCKOUT_NOTE = (
 _LEARNER_NOTE = "is new or has lost its log: it cannot vote until it has copied the log"
 
 
-def status_of(node: RaftNode, *, acts: bool, leader_uri: str) -> MemberStatus:
+def build_member_status(node: RaftNode, *, acts: bool, leader_uri: str) -> MemberStatus:
     state, peers = node.state(), node.peers()
     unready = _why_not_ready(state)
     own = Member(address=state.node_id, is_reached=True, version=VERSION, problem=state.error or unready)
@@ -96,7 +96,7 @@ def _notes(node: RaftNode, state: RaftState, members: Sequence[Member]) -> Itera
     if earlier := [member.address for member in others if member.is_reached and not member.version]:
         yield f"an earlier release runs on {', '.join(earlier)}: cluster records are stored after its upgrade"
     if len(state.voters) == 2 or len(state.voters) == 1 < len(node.config.members):
-        count = many(len(state.voters), "voter")
+        count = pluralize(len(state.voters), "voter")
         yield f"raft has only {count} and cannot tolerate a node failure: see `orchestray raft add`"
     if len(node.config.members) == 1 < len(state.members):
         yield "RaftNodes lists only this node: add the others, or a disk loss would create a second cluster"

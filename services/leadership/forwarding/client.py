@@ -15,8 +15,8 @@ from services.leadership.forwarding.signing import (
     HEADER,
     REFUSED_SECRET_HEADER,
     Claims,
-    digest_of,
     name_digest,
+    request_digest,
     sign,
 )
 from services.model.request_errors import RequestUnconfirmedError, UnavailableError
@@ -24,7 +24,15 @@ from services.model.request_errors import RequestUnconfirmedError, UnavailableEr
 if TYPE_CHECKING:
     import aiohttp
 
-__all__ = ["CHALLENGE_PATH", "Challenge", "Change", "Reply", "Target", "forward", "request_challenge"]
+__all__ = [
+    "CHALLENGE_PATH",
+    "Challenge",
+    "ForwardedRequest",
+    "Reply",
+    "Target",
+    "forward",
+    "request_challenge",
+]
 
 CHALLENGE_PATH = "/api/passing-on"
 """The unauthenticated endpoint that reports whether a node is the leader and, if so, issues a challenge."""
@@ -52,7 +60,7 @@ class Target:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Change:
+class ForwardedRequest:
     """The request to forward. ``path`` includes the query string, exactly as received."""
 
     method: str
@@ -90,7 +98,7 @@ async def request_challenge(target: Target, *, timeout: float = CHALLENGE_SECOND
 
 async def forward(
     target: Target,
-    change: Change,
+    change: ForwardedRequest,
     secrets: Sequence[Secret],
     *,
     still_acts: Callable[[], bool] = lambda: True,
@@ -107,7 +115,7 @@ async def forward(
                 "as the leader"
             )
         claims = Claims(
-            request=digest_of(change.method, change.path, change.body),
+            request=request_digest(change.method, change.path, change.body),
             user=change.user,
             peer=change.peer,
             front=change.front,
@@ -140,7 +148,9 @@ async def _wait_for_reply(
     return await sending
 
 
-async def _send(session: aiohttp.ClientSession, target: Target, change: Change, signed: str) -> Reply:
+async def _send(
+    session: aiohttp.ClientSession, target: Target, change: ForwardedRequest, signed: str
+) -> Reply:
     import aiohttp
 
     headers = {HEADER: signed}

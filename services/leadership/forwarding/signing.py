@@ -23,9 +23,9 @@ __all__ = [
     "REFUSED_SECRET_HEADER",
     "Claims",
     "InvalidSignatureError",
-    "OtherSecretError",
-    "digest_of",
+    "UnknownSecretError",
     "name_digest",
+    "request_digest",
     "sign",
     "verify",
 ]
@@ -40,7 +40,7 @@ class InvalidSignatureError(Exception):
     """The request was not signed by a node of this setup, or the signature belongs to another request."""
 
 
-class OtherSecretError(InvalidSignatureError):
+class UnknownSecretError(InvalidSignatureError):
     """The request was signed with an unknown secret. The sender may retry with its second secret."""
 
 
@@ -58,7 +58,7 @@ class Claims:
     challenge: str
 
 
-def digest_of(method: str, target: str, body: bytes) -> str:
+def request_digest(method: str, target: str, body: bytes) -> str:
     """Return the digest of a request. ``target`` is the raw path and query string."""
     parts = (method.upper().encode(), target.encode("utf-8", "surrogateescape"), body)
     whole = b"".join(len(part).to_bytes(8, "big") + part for part in parts)
@@ -84,7 +84,7 @@ def verify(secrets: Sequence[Secret], header: str) -> Claims:
     except (binascii.Error, ValueError):
         raise InvalidSignatureError("it is not signed") from None
     if not any(hmac.compare_digest(_mac(secret, payload), mac) for secret in secrets):
-        raise OtherSecretError("its signature does not match this setup's secret")
+        raise UnknownSecretError("its signature does not match this setup's secret")
     try:
         claims = Claims(**json.loads(payload))
     except (TypeError, ValueError):

@@ -8,10 +8,10 @@ from functools import partial
 from services.config import Settings
 from services.host.tls_files import current_context
 
-__all__ = ["tls_of_nodes"]
+__all__ = ["peer_tls_context"]
 
 
-def tls_of_nodes(settings: Settings) -> ssl.SSLContext | None:
+def peer_tls_context(settings: Settings) -> ssl.SSLContext | None:
     """Return the TLS context for connecting to other nodes. Raises OSError if a file cannot be read.
 
     Without ``UseSSL``, return None: another node may be behind a proxy whose certificate the system trusts.

@@ -5,7 +5,15 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-__all__ = ["PROTOCOL", "Standing", "founding_id", "must_yield", "recovered_id", "refusal", "supersedes"]
+__all__ = [
+    "PROTOCOL",
+    "AnnouncedStatus",
+    "must_yield",
+    "original_cluster_id",
+    "recovered_cluster_id",
+    "supersedes",
+    "why_not_admitted",
+]
 
 PROTOCOL = 2
 """The protocol version. Version 2 adds status announcements, member lists and stored cluster records."""
@@ -14,7 +22,7 @@ _NO_LIST = (0, 0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Standing:
+class AnnouncedStatus:
     """The status that a node announces to its peers. Earlier releases announce only ``members``."""
 
     members: frozenset[str] = frozenset()
@@ -46,7 +54,7 @@ class Standing:
         }
 
     @classmethod
-    def from_wire(cls, data: Any) -> Standing:
+    def from_wire(cls, data: Any) -> AnnouncedStatus:
         """Parse an announcement, ignoring fields of later releases. Raises ValueError or TypeError."""
         if isinstance(data, list):
             return cls(members=frozenset(map(str, data)))
@@ -66,22 +74,22 @@ class Standing:
             raise ValueError(f"the status announcement lacks the field {error}") from None
 
 
-def recovered_id(new: str, former: str) -> str:
+def recovered_cluster_id(new: str, former: str) -> str:
     """Return the id of a recovered cluster. It includes the former ids, so that the former members stop."""
     return f"{new}{_ID_SEPARATOR}{former}" if former else new
 
 
-def founding_id(cluster: str) -> str:
+def original_cluster_id(cluster: str) -> str:
     """Return the id that the cluster's first leader wrote into the log."""
     return cluster.rpartition(_ID_SEPARATOR)[2]
 
 
-def supersedes(member: str, new: Standing, old: Standing) -> bool:
+def supersedes(member: str, new: AnnouncedStatus, old: AnnouncedStatus) -> bool:
     """Return whether ``member`` ran disaster recovery on the cluster ``old``, of which it was a member."""
     return bool(old.cluster) and new.cluster.endswith(_ID_SEPARATOR + old.cluster) and member in old.members
 
 
-def must_yield(me: str, own: Standing, theirs: Standing) -> bool:
+def must_yield(me: str, own: AnnouncedStatus, theirs: AnnouncedStatus) -> bool:
     """Return whether a single-node cluster must yield to another working cluster in its ``RaftNodes``."""
     is_rival = own.members == {me} and theirs.has_leader and theirs.cluster not in ("", own.cluster)
     if not is_rival or supersedes(me, own, theirs):
@@ -89,7 +97,7 @@ def must_yield(me: str, own: Standing, theirs: Standing) -> bool:
     return len(theirs.members) > 1 or theirs.cluster < own.cluster
 
 
-def refusal(me: str, own: Standing, peer: str, theirs: Standing) -> str:
+def why_not_admitted(me: str, own: AnnouncedStatus, peer: str, theirs: AnnouncedStatus) -> str:
     """Return why two nodes must not exchange messages, or "" if they may.
 
     Each node must be in the other's member list, unless that list is the older of the two.

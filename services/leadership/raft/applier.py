@@ -18,12 +18,12 @@ import structlog
 from services.host.timeouts import wait_for
 from services.leadership.consensus.core import Raft
 from services.leadership.consensus.messages import Entry, Snapshot
-from services.leadership.consensus.voters import is_list, split_snapshot_data
+from services.leadership.consensus.voters import is_membership_command, split_snapshot_data
 from services.leadership.raft.errors import (
     CommandFailedError,
     CommitUnconfirmedError,
-    MachineUnavailableError,
     ProposalLostError,
+    StateMachineUnavailableError,
 )
 from services.leadership.raft.wire import SNAPSHOT_BYTES_MAX
 
@@ -194,7 +194,7 @@ class Applier:
         while True:
             try:
                 result = await self._run_timed(work)
-            except MachineUnavailableError as error:
+            except StateMachineUnavailableError as error:
                 self._set_blocked_by(str(error))
             except Exception as error:
                 self._set_blocked_by(f"{what}: {error!r}")
@@ -236,7 +236,7 @@ class Applier:
         if entry.index <= self.at:
             return
         result: object = None
-        if entry.command is not None and not is_list(entry.command):
+        if entry.command is not None and not is_membership_command(entry.command):
             try:
                 result = await self._apply_with_retries(entry.index, entry.command)
             except ValueError as error:
@@ -256,7 +256,7 @@ class Applier:
         while True:
             try:
                 result = await self._run_timed(lambda: self._machine.apply(index, command))
-            except MachineUnavailableError as error:
+            except StateMachineUnavailableError as error:
                 self._set_blocked_by(str(error))
             except ValueError:
                 self._set_blocked_by("")

@@ -4,11 +4,11 @@ The handshake starts with a greeting from each side, containing a fresh X25519 k
 secret is configured, both sides derive one key per direction from the secret, the X25519 shared value and
 both greetings. All later frames are encrypted with ChaCha20-Poly1305, with a frame counter as the nonce.
 Without the secret, frames cannot be read, forged, replayed, dropped or copied from another connection. Each
-side then sends its own id, the id that it expects of the peer, and its `Standing`, which the caller uses to
-admit or refuse the peer. With TLS, a member's certificate must name its id or host.
+side then sends its own id, the id that it expects of the peer, and its `AnnouncedStatus`, which the caller
+uses to admit or refuse the peer. With TLS, a member's certificate must name its id or host.
 
-Earlier releases exchange only the member list instead of the `Standing`. Later releases identify themselves
-with a tag in the greeting's random bytes, which earlier releases ignore.
+Earlier releases exchange only the member list instead of the `AnnouncedStatus`. Later releases identify
+themselves with a tag in the greeting's random bytes, which earlier releases ignore.
 
 A frame is a four-byte length followed by the payload. Long messages are split into several frames.
 """
@@ -29,11 +29,11 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
-from services.leadership.raft.admission import Standing
+from services.leadership.raft.admission import AnnouncedStatus
 from services.leadership.raft.config import RaftConfig
-from services.leadership.raft.errors import OtherSecretError, PeerError
+from services.leadership.raft.errors import PeerError, SecretMismatchError
 
-__all__ = ["FRAME_BYTES_MAX", "Channel", "accept", "check_name", "greet"]
+__all__ = ["FRAME_BYTES_MAX", "Channel", "check_certificate_name", "client_handshake", "server_handshake"]
 
 FRAME_BYTES_MAX = 1024 * 1024
 _HANDSHAKE_FRAME_BYTES_MAX = 4096
@@ -60,7 +60,9 @@ class _FrameCipher:
         try:
             return self._cipher.decrypt(self._nonce(), data, None)
         except InvalidTag:
-            raise OtherSecretError("the peer has another secret, or data was modified in transit") from None
+            raise SecretMismatchError(
+                "the peer has another secret, or data was modified in transit"
+            ) from None
 
 
 @dataclass(slots=True)
@@ -70,7 +72,7 @@ class Channel:
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
     member: str = ""
-    standing: Standing = field(default_factory=Standing)
+    standing: AnnouncedStatus = field(default_factory=AnnouncedStatus)
     _sending: _FrameCipher | None = None
     _receiving: _FrameCipher | None = None
 
@@ -99,8 +101,8 @@ class Channel:
         self.writer.transport.abort()
 
 
-async def greet(
-    channel: Channel, config: RaftConfig, standing: Standing, member: str, secret: str | None
+async def client_handshake(
+    channel: Channel, config: RaftConfig, standing: AnnouncedStatus, member: str, secret: str | None
 ) -> None:
     """Perform the client side of the handshake with ``member``. Raises PeerError."""
     own, theirs, private = await _exchange_greetings(channel)
@@ -114,13 +116,13 @@ async def greet(
         why = "it has another secret, or this node is not in its RaftNodes; check its health status and log"
         if _is_tagged(theirs):
             why = "it has another secret, or does not accept this node's certificate or address"
-        raise OtherSecretError(f"the peer aborted the handshake ({error}): {why}") from error
+        raise SecretMismatchError(f"the peer aborted the handshake ({error}): {why}") from error
     _verify_identity(channel, config, identity)
     if channel.member != member:
         raise PeerError(f"the peer identified itself as {channel.member!r} instead of {member}")
 
 
-async def accept(channel: Channel, config: RaftConfig, standing: Standing) -> None:
+async def server_handshake(channel: Channel, config: RaftConfig, standing: AnnouncedStatus) -> None:
     """Perform the server side of the handshake. Raises PeerError."""
     own, theirs, private = await _exchange_greetings(channel)
     frame = await channel.read(_HANDSHAKE_FRAME_BYTES_MAX)
@@ -133,7 +135,7 @@ async def accept(channel: Channel, config: RaftConfig, standing: Standing) -> No
                 channel, config, frame if channel._receiving is None else channel._receiving.decrypt(frame)
             )
             break
-        except OtherSecretError:
+        except SecretMismatchError:
             channel._receiving = channel._sending = None
             if number == len(config.secrets):
                 raise
@@ -171,7 +173,7 @@ def _derive_keys(
     return client_key, hmac.new(root, b"to the dialler", hashlib.sha256).digest()
 
 
-def _encode_identity(config: RaftConfig, standing: Standing, to: str, their_greeting: bytes) -> bytes:
+def _encode_identity(config: RaftConfig, standing: AnnouncedStatus, to: str, their_greeting: bytes) -> bytes:
     announced = standing.to_wire() if _is_tagged(their_greeting) else sorted(standing.members)
     return bytes(msgpack.packb([config.node_id, to, announced]))
 
@@ -179,20 +181,20 @@ def _encode_identity(config: RaftConfig, standing: Standing, to: str, their_gree
 def _verify_identity(channel: Channel, config: RaftConfig, identity: bytes) -> None:
     try:
         member, to, announced = msgpack.unpackb(identity)
-        standing = Standing.from_wire(announced)
+        standing = AnnouncedStatus.from_wire(announced)
         config.address_of(member)
     except (ValueError, TypeError, AttributeError, msgpack.UnpackException) as error:
-        raise OtherSecretError("the peer has another secret, or did not send its id") from error
+        raise SecretMismatchError("the peer has another secret, or did not send its id") from error
     if to != config.node_id:
         raise PeerError(f"{member} tried to reach {to!r}, but reached {config.node_id}: an address is wrong")
     if member == config.node_id:
         raise PeerError(f"the peer uses the same id as this node, {member}")
     if config.tls is not None:
-        check_name(channel.writer.get_extra_info("peercert") or {}, config, member)
+        check_certificate_name(channel.writer.get_extra_info("peercert") or {}, config, member)
     channel.member, channel.standing = member, standing
 
 
-def check_name(certificate: dict[str, Any], config: RaftConfig, member: str) -> None:
+def check_certificate_name(certificate: dict[str, Any], config: RaftConfig, member: str) -> None:
     """Raise PeerError unless the certificate names the member's id or host."""
     names = {name for _, name in certificate.get("subjectAltName", ())}
     host = config.address_of(member).host

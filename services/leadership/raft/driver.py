@@ -23,7 +23,7 @@ from services.host.timeouts import wait_for
 from services.leadership.consensus.core import Raft
 from services.leadership.consensus.messages import AppendEntries, InstallSnapshot, Message
 from services.leadership.consensus.state import ConsensusError, Leadership, Ready, Role
-from services.leadership.raft.admission import PROTOCOL, Standing, founding_id
+from services.leadership.raft.admission import PROTOCOL, AnnouncedStatus, original_cluster_id
 from services.leadership.raft.applier import Applier, StateMachine
 from services.leadership.raft.config import RaftConfig
 from services.leadership.raft.errors import (
@@ -31,9 +31,9 @@ from services.leadership.raft.errors import (
 )
 from services.leadership.raft.member_changes import MemberChanges
 from services.leadership.raft.member_queries import QueryHandler
-from services.leadership.raft.own_end import OwnEnd
+from services.leadership.raft.own_end import LocalEndpoint
 from services.leadership.raft.peers import Peers
-from services.leadership.raft.state import CatchingUp, PeerState, RaftState
+from services.leadership.raft.state import CatchUpTracker, PeerState, RaftState
 from services.leadership.raft.storage import Storage
 from services.version import VERSION
 
@@ -71,12 +71,12 @@ class Driver:
             machine, snapshot_every=config.snapshot_every, keep=config.keep_entries, wake=self._wake.set
         )
         self._machine = machine
-        self._own = OwnEnd(config, self._on_superseded)
+        self._own = LocalEndpoint(config, self._on_superseded)
         self._superseded_by = ""
         self._credential_warnings: tuple[str, ...] = ()
         self._peers = Peers(self._own, self._receive, answer)
         self._changes = MemberChanges(self._leading_core, self._peers, clock, self._wake.set)
-        self._catching_up = CatchingUp()
+        self._catching_up = CatchUpTracker()
         self._tasks: list[asyncio.Task[None]] = []
 
     async def start(self) -> None:
@@ -128,7 +128,7 @@ class Driver:
     @property
     def _blocked_reason(self) -> str:
         """Return why this member must not be the leader, or "" if it may."""
-        return self._applier.blocked_reason or self._own.rival()
+        return self._applier.blocked_reason or self._own.rival_cluster_error()
 
     @property
     def _problem(self) -> str:
@@ -161,7 +161,7 @@ class Driver:
         )
 
     def peers(self) -> tuple[PeerState, ...]:
-        matches = {} if self._core is None else self._core.matches()
+        matches = {} if self._core is None else self._core.match_indexes()
         return tuple(
             PeerState(
                 member=name,
@@ -176,7 +176,7 @@ class Driver:
                 problem=standing.problem,
             )
             for name, peer in sorted(self._peers.members.items())
-            for standing in (self._peers.standing_of(name) or Standing(),)
+            for standing in (self._peers.announced_status(name) or AnnouncedStatus(),)
             if name in self.members
         )
 
@@ -185,7 +185,7 @@ class Driver:
 
     def connection_problems(self) -> tuple[str, ...]:
         """Return warnings about mismatched member lists, refused connections and unusable TLS files."""
-        others = self._peers.differently_configured.items()
+        others = self._peers.mismatched_member_lists.items()
         lists = (f"{member} has other RaftNodes: {', '.join(sorted(theirs))}" for member, theirs in others)
         return (*lists, *self._peers.refused, *self._credential_warnings)
 
@@ -234,7 +234,7 @@ class Driver:
             timing=self.config.timing,
         )
         self._applier.begin(core, is_new=core.log.last_index == 0)
-        self._core, self._error, self._catching_up = core, "", CatchingUp()
+        self._core, self._error, self._catching_up = core, "", CatchUpTracker()
         while True:
             self._wake.clear()
             if self._failure is not None:
@@ -268,12 +268,12 @@ class Driver:
             raise await self._storage.retire(self._superseded_by)
         log_id = self._machine.log_id if self._applier.has_begun else ""
         self._storage.cluster = self._storage.cluster or log_id
-        if log_id and log_id != founding_id(self._storage.cluster):
-            raise self._storage.foreign_store()
+        if log_id and log_id != original_cluster_id(self._storage.cluster):
+            raise self._storage.cluster_mismatch_error()
 
     def _announce_status(self, core: Raft) -> None:
         if self._storage.cluster or self._applier.has_begun or not core.log.last_index:
-            standing = Standing(
+            standing = AnnouncedStatus(
                 members=core.configured,
                 stamp=core.members_stamp,
                 cluster=self._storage.cluster,
@@ -292,7 +292,7 @@ class Driver:
     def _avoid_leadership(self, core: Raft) -> None:
         """Transfer leadership if a successor is available, or postpone elections if not the leader."""
         if core.role is not Role.LEADER:
-            core.stand_back(self._clock())
+            core.postpone_election(self._clock())
             return
         if able := self._successors(core):
             core.transfer(able[0], self._clock())
@@ -352,7 +352,7 @@ class Driver:
                 self._announce_problem()
             return  # replies would only accumulate until the write finishes
         if not self._storage.cluster and isinstance(message, AppendEntries | InstallSnapshot):
-            self._storage.cluster = (self._peers.standing_of(sender) or Standing()).cluster
+            self._storage.cluster = (self._peers.announced_status(sender) or AnnouncedStatus()).cluster
         try:
             core.step(sender, message, now)
             self._announce_status(core)

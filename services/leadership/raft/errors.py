@@ -18,14 +18,14 @@ __all__ = [
     "BusyError",
     "CommandFailedError",
     "CommitUnconfirmedError",
-    "MachineUnavailableError",
     "NotAdmittedError",
     "NotLeadingError",
-    "OtherSecretError",
     "PeerError",
     "ProposalLostError",
     "RaftConfigurationError",
     "RaftError",
+    "SecretMismatchError",
+    "StateMachineUnavailableError",
     "StorageError",
 ]
 
@@ -47,7 +47,7 @@ class StorageError(RaftError):
         self.repairable = repairable
 
 
-class MachineUnavailableError(RaftError):
+class StateMachineUnavailableError(RaftError):
     """A local problem, such as a full disk, blocks the state machine. The entry must not be skipped."""
 
 
@@ -55,7 +55,7 @@ class PeerError(RaftError):
     """A connection to or from a peer failed."""
 
 
-class OtherSecretError(PeerError):
+class SecretMismatchError(PeerError):
     """The handshake failed in a way that suggests that the peer uses a different secret."""
 
 

@@ -10,7 +10,7 @@ import json
 from pathlib import Path
 
 from services.config import Settings
-from services.config.raft_rules import raft_members, raft_self
+from services.config.raft_rules import own_raft_address, raft_members
 from services.leadership.consensus.state import Timing
 from services.leadership.raft.config import Address, RaftConfig, TlsFiles
 from services.leadership.raft.errors import RaftConfigurationError
@@ -30,7 +30,7 @@ def raft_config(settings: Settings) -> RaftConfig:
     members = _apply_legacy_members_file(Path(settings.RaftDataDir), configured)
     tls = (settings.RaftSSLCertFile, settings.RaftSSLPrivateKeyFile, settings.RaftSSLCAFile)
     return RaftConfig(
-        node_id=str(_address(raft_self(settings))),
+        node_id=str(_address(own_raft_address(settings))),
         members={member: _address(InstanceKey.parse(member)) for member in members},
         bind=_address(InstanceKey.parse(settings.RaftBind, settings.DefaultRaftPort)),
         file=Path(settings.RaftDataDir) / _LOG_FILE,
@@ -71,7 +71,7 @@ def http_uri(settings: Settings) -> str:
         return settings.HTTPAdvertise
     _, port = settings.listen_endpoint
     scheme = "https" if settings.UseSSL else "http"
-    return f"{scheme}://{Address(raft_self(settings).hostname, port)}"
+    return f"{scheme}://{Address(own_raft_address(settings).hostname, port)}"
 
 
 def shared_http_uri(settings: Settings, hostname: str) -> str:

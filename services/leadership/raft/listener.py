@@ -21,14 +21,14 @@ from services.host import round_trips
 from services.host.clock import boottime
 from services.host.tasks import TaskSet, cancel_and_wait
 from services.host.timeouts import wait_for
-from services.leadership.raft.channel import FRAME_BYTES_MAX, Channel, accept
+from services.leadership.raft.channel import FRAME_BYTES_MAX, Channel, server_handshake
 from services.leadership.raft.errors import (
     NotAdmittedError,
-    OtherSecretError,
     PeerError,
     RaftConfigurationError,
+    SecretMismatchError,
 )
-from services.leadership.raft.own_end import OwnEnd
+from services.leadership.raft.own_end import LocalEndpoint
 
 __all__ = ["HANDSHAKE_SECONDS", "Listener"]
 
@@ -53,7 +53,7 @@ class _RefusedConnection(NamedTuple):
 class Listener:
     """Listens on the raft port, and runs ``receive`` on each admitted connection until it closes."""
 
-    def __init__(self, own: OwnEnd, receive: Receive) -> None:
+    def __init__(self, own: LocalEndpoint, receive: Receive) -> None:
         self.channels: dict[str, Channel] = {}
         """The admitted connections, keyed by member id."""
         self._own, self._receive = own, receive
@@ -153,7 +153,7 @@ class Listener:
             raise
         channel = Channel(reader, asyncio.StreamWriter(transport, protocol, reader, loop))
         try:
-            await accept(channel, self._own.config, self._own.standing)
+            await server_handshake(channel, self._own.config, self._own.standing)
             self._own.admit(channel)
         except NotAdmittedError:
             channel.writer.close()  # flush this node's status, so that the peer can explain the refusal
@@ -178,7 +178,7 @@ class Listener:
             _log.warning("raft: a connection was refused", host=host, reason=why)
         while len(self._refused) >= _REFUSED_MAX:
             del self._refused[next(iter(self._refused))]
-        self._refused[host] = _RefusedConnection(boottime(), why, isinstance(error, OtherSecretError))
+        self._refused[host] = _RefusedConnection(boottime(), why, isinstance(error, SecretMismatchError))
 
 
 async def _open_sockets(host: str, port: int) -> list[socket.socket]:

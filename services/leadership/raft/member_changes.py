@@ -15,7 +15,7 @@ from services.leadership.raft.admission import PROTOCOL
 from services.leadership.raft.errors import NotLeadingError, RaftError
 from services.leadership.raft.peers import Peers
 
-__all__ = ["MEMBERS_QUERY", "MemberChanges", "members_reply", "why_not_change"]
+__all__ = ["MEMBERS_QUERY", "MemberChanges", "members_reply", "why_change_unsafe"]
 
 MEMBERS_QUERY = b'{"ask":"members"}'
 """Asks for a peer's member list. The first release never replies, so it is never sent a voter list."""
@@ -29,7 +29,7 @@ def members_reply(members: Members) -> bytes:
     return json.dumps(sorted(members)).encode()
 
 
-def why_not_change(members: Members, voters: Members, up: Members, wanted: Members) -> str:
+def why_change_unsafe(members: Members, voters: Members, up: Members, wanted: Members) -> str:
     """Return why adding or removing one member would endanger the quorum, or "" if the change is safe.
 
     ``up`` contains the members that are in contact with the leader and able to vote.
@@ -71,7 +71,7 @@ class MemberChanges:
         while True:
             await asyncio.sleep(_STEP_SECONDS)
             core = self._leading()
-            if core is None or (core.are_members_recorded and not core.wants_other_voters):
+            if core is None or (core.are_members_recorded and not core.needs_voter_change):
                 continue
             members = core.configured
             if not core.are_members_recorded and not await self._all_members_agree(core):
@@ -88,14 +88,14 @@ class MemberChanges:
         """Return the members that are not known to support member lists in the log."""
         if core.members_stamp > (0, 0):
             return []
-        standings = {name: self._peers.standing_of(name) for name in sorted(members - {core.node_id})}
+        standings = {name: self._peers.announced_status(name) for name in sorted(members - {core.node_id})}
         return [name for name, status in standings.items() if status is None or status.protocol < PROTOCOL]
 
     async def _all_members_agree(self, core: Raft) -> bool:
         members, same = core.configured, {core.node_id}
-        if self._peers.differently_configured.keys() & members:
+        if self._peers.mismatched_member_lists.keys() & members:
             return False
-        if self.outdated(members, core) and not core.wants_other_voters:
+        if self.outdated(members, core) and not core.needs_voter_change:
             return False  # there is no change that every member could read
         expected = members_reply(members)
 
@@ -119,9 +119,9 @@ class MemberChanges:
         unable = {
             name
             for name in members
-            if (status := self._peers.standing_of(name)) and (status.is_learner or status.problem)
+            if (status := self._peers.announced_status(name)) and (status.is_learner or status.problem)
         }
-        why = why_not_change(members, core.voters, core.answering(self._clock()) - unable, wanted)
+        why = why_change_unsafe(members, core.voters, core.answering(self._clock()) - unable, wanted)
         if not why and (old := self.outdated(wanted & members, core)):
             why = f"{', '.join(old)} is down or runs an earlier release: upgrade it first, or edit RaftNodes"
         if why:

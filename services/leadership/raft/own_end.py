@@ -9,17 +9,23 @@ from collections.abc import Callable
 from dataclasses import astuple, replace
 
 from services.host.clock import boottime
-from services.leadership.raft.admission import PROTOCOL, Standing, must_yield, refusal, supersedes
-from services.leadership.raft.channel import Channel, check_name
+from services.leadership.raft.admission import (
+    PROTOCOL,
+    AnnouncedStatus,
+    must_yield,
+    supersedes,
+    why_not_admitted,
+)
+from services.leadership.raft.channel import Channel, check_certificate_name
 from services.leadership.raft.config import RaftConfig, TlsFiles
 from services.leadership.raft.errors import NotAdmittedError, PeerError, RaftConfigurationError
 
-__all__ = ["OwnEnd", "verified_tls_contexts"]
+__all__ = ["LocalEndpoint", "verified_tls_contexts"]
 
 _RIVAL_SECONDS = 5.0
 
 
-class OwnEnd:
+class LocalEndpoint:
     """The local side of all raft connections. Raises RaftConfigurationError if the TLS files are unusable.
 
     ``superseded`` is called with the id of any peer that has run disaster recovery without this member.
@@ -27,13 +33,13 @@ class OwnEnd:
 
     def __init__(self, config: RaftConfig, superseded: Callable[[str], None] = lambda member: None) -> None:
         self.config = config
-        self.standing = Standing(members=frozenset(config.members), protocol=PROTOCOL)
+        self.standing = AnnouncedStatus(members=frozenset(config.members), protocol=PROTOCOL)
         self.is_ready = asyncio.Event()
         """Set once ``standing`` has been loaded from the log. No connections are made until then."""
         self.server_context, self.client_context = tls_contexts(config.tls)
         self._tls_material = _read_tls_files(config.tls)
         self._on_superseded = superseded
-        self.refused: dict[str, tuple[float, Standing]] = {}
+        self.refused: dict[str, tuple[float, AnnouncedStatus]] = {}
         """The time and the announced status of the last refusal of each configured or former member."""
 
     def use_credentials(self, config: RaftConfig) -> bool:
@@ -49,7 +55,7 @@ class OwnEnd:
         return True
 
     def refusal(self, channel: Channel) -> str:
-        return refusal(self.config.node_id, self.standing, channel.member, channel.standing)
+        return why_not_admitted(self.config.node_id, self.standing, channel.member, channel.standing)
 
     def admit(self, channel: Channel) -> None:
         """Raise NotAdmittedError unless the authenticated peer belongs to this cluster."""
@@ -59,7 +65,7 @@ class OwnEnd:
             self.refused[channel.member] = boottime(), channel.standing
             raise NotAdmittedError(channel.member, reason)
 
-    def rival(self) -> str:
+    def rival_cluster_error(self) -> str:
         """Return an error message if this member must yield to another working cluster, or else ""."""
         me, oldest = self.config.node_id, boottime() - _RIVAL_SECONDS
         for member, (at, theirs) in self.refused.items():
@@ -89,7 +95,7 @@ def verified_tls_contexts(config: RaftConfig) -> tuple[ssl.SSLContext | None, ss
         for end in ends * 2:
             with contextlib.suppress(ssl.SSLWantReadError):
                 end.do_handshake()
-        check_name(ends[0].getpeercert() or {}, config, config.node_id)
+        check_certificate_name(ends[0].getpeercert() or {}, config, config.node_id)
     except (ssl.SSLError, PeerError) as error:
         raise RaftConfigurationError(
             f"{config.tls.certificate} would be refused ({getattr(error, 'verify_message', error)}): it must "

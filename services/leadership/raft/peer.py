@@ -24,11 +24,11 @@ from services.host.tasks import cancel_and_wait
 from services.host.timeouts import wait_for
 from services.leadership.consensus.messages import AppendEntries, AppendReply, InstallSnapshot, Message
 from services.leadership.raft.admission import PROTOCOL
-from services.leadership.raft.channel import FRAME_BYTES_MAX, Channel, greet
-from services.leadership.raft.errors import OtherSecretError, PeerError
+from services.leadership.raft.channel import FRAME_BYTES_MAX, Channel, client_handshake
+from services.leadership.raft.errors import PeerError, SecretMismatchError
 from services.leadership.raft.listener import HANDSHAKE_SECONDS
 from services.leadership.raft.name_resolver import NameResolver
-from services.leadership.raft.own_end import OwnEnd
+from services.leadership.raft.own_end import LocalEndpoint
 from services.leadership.raft.wire import STANDING, encode, extension_frame
 from services.model.addresses import is_loopback
 from services.model.backoff import Backoff
@@ -48,7 +48,7 @@ _RECENTLY_REACHED_SECONDS = 5.0
 class Peer:
     """Maintains the connection to one peer. While it is down, ``error`` gives the reason."""
 
-    def __init__(self, own: OwnEnd, member: str) -> None:
+    def __init__(self, own: LocalEndpoint, member: str) -> None:
         self.member = member
         self.address = own.config.address_of(member)
         self.connected = False
@@ -154,14 +154,14 @@ class Peer:
         # A failed handshake is more informative than an unreachable address.
         failure = next((error for error in failures if isinstance(error, PeerError)), failures[-1])
         if self._names.error:
-            kind = OtherSecretError if isinstance(failure, OtherSecretError) else PeerError
+            kind = SecretMismatchError if isinstance(failure, SecretMismatchError) else PeerError
             raise kind(f"{self._names.error}; at its last known address: {_error_text(failure)}")
         raise failure
 
     async def _connect_with_any_secret(self, address: str) -> Channel:
         *first, last = self._own.config.secrets
         for secret in first:
-            with contextlib.suppress(OtherSecretError):
+            with contextlib.suppress(SecretMismatchError):
                 return await self._connect_to(address, secret)
         return await self._connect_to(address, last)
 
@@ -185,7 +185,7 @@ class Peer:
             _configure_socket(channel)
             seconds = HANDSHAKE_SECONDS + round_trips.allowance(3, address)
             self._announced = own.standing
-            await wait_for(greet(channel, own.config, own.standing, self.member, secret), seconds)
+            await wait_for(client_handshake(channel, own.config, own.standing, self.member, secret), seconds)
             own.admit(channel)
             round_trips.measure(address, channel.writer.get_extra_info("socket"))
         except BaseException:
@@ -238,7 +238,7 @@ class Peer:
         if text != self.error:
             _log.info("raft: no connection", member=self.member, address=str(self.address), error=text)
         self.error = text
-        self.has_other_secret = isinstance(error, OtherSecretError)
+        self.has_other_secret = isinstance(error, SecretMismatchError)
 
 
 def _error_text(error: BaseException) -> str:

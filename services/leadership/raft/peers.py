@@ -13,15 +13,15 @@ import msgpack
 from services.host.tasks import cancel_and_wait
 from services.leadership.consensus.learners import may_handle
 from services.leadership.consensus.messages import AppendEntries, AppendReply, Message
-from services.leadership.raft.admission import Standing
+from services.leadership.raft.admission import AnnouncedStatus
 from services.leadership.raft.channel import Channel
 from services.leadership.raft.config import RaftConfig
 from services.leadership.raft.errors import PeerError
 from services.leadership.raft.listener import Listener
 from services.leadership.raft.member_queries import QUERY, REPLY, MemberQueries, QueryHandler, refuse_queries
-from services.leadership.raft.own_end import OwnEnd
+from services.leadership.raft.own_end import LocalEndpoint
 from services.leadership.raft.peer import PART_BYTES, Peer
-from services.leadership.raft.wire import SNAPSHOT_BYTES_MAX, STANDING, decode, extension_in
+from services.leadership.raft.wire import SNAPSHOT_BYTES_MAX, STANDING, decode, parse_extension
 
 __all__ = ["Peers"]
 
@@ -45,7 +45,7 @@ class Peers:
     ``members`` also includes admitted peers that joined the cluster while this member was down.
     """
 
-    def __init__(self, own: OwnEnd, receive: Receive, answer: QueryHandler = refuse_queries) -> None:
+    def __init__(self, own: LocalEndpoint, receive: Receive, answer: QueryHandler = refuse_queries) -> None:
         self.members: dict[str, Peer] = {}
         self.queries = MemberQueries(self._send_frame, answer)
         self._own, self._receive = own, receive
@@ -65,7 +65,7 @@ class Peers:
         await self._listener.stop()
         await self.queries.stop()
 
-    def stand(self, standing: Standing) -> None:
+    def stand(self, standing: AnnouncedStatus) -> None:
         """Announce this member's status, and connect to the members that it lists."""
         self._own.is_ready.set()
         if standing != self._own.standing:
@@ -89,13 +89,13 @@ class Peers:
     def _send_frame(self, member: str, frame: bytes) -> bool:
         return member in self.members and self.members[member].send_frame(frame)
 
-    def standing_of(self, member: str) -> Standing | None:
+    def announced_status(self, member: str) -> AnnouncedStatus | None:
         """Return a peer's announced status, or None if there is no admitted connection from that peer."""
         channel = self._listener.channels.get(member)
         return None if channel is None or self._own.refusal(channel) else channel.standing
 
     def can_receive_from(self, member: str) -> bool:
-        return self.standing_of(member) is not None
+        return self.announced_status(member) is not None
 
     @property
     def has_secret_mismatch(self) -> bool:
@@ -110,10 +110,10 @@ class Peers:
         return self._listener.refused
 
     @property
-    def differently_configured(self) -> dict[str, frozenset[str]]:
+    def mismatched_member_lists(self) -> dict[str, frozenset[str]]:
         """Return the connected peers whose member list differs from the local one, with their lists."""
         own = self._own.standing.members
-        standings = {name: self.standing_of(name) for name in self._listener.channels}
+        standings = {name: self.announced_status(name) for name in self._listener.channels}
         return {
             name: status.members for name, status in standings.items() if status and status.members != own
         }
@@ -148,7 +148,7 @@ class Peers:
         self._connect_required_peers()
         while True:
             frame = await channel.read()
-            extension, announced = announced, extension_in(frame)
+            extension, announced = announced, parse_extension(frame)
             kind, data = frame[:1], frame[1:]
             if kind in (QUERY, REPLY):
                 self.queries.received(channel.member, kind, data)
@@ -167,9 +167,9 @@ class Peers:
             self._receive(channel.member, message)
 
 
-def _decode_status(data: bytes) -> Standing:
+def _decode_status(data: bytes) -> AnnouncedStatus:
     try:
-        return Standing.from_wire(msgpack.unpackb(data))
+        return AnnouncedStatus.from_wire(msgpack.unpackb(data))
     except (ValueError, TypeError, msgpack.UnpackException) as error:
         raise PeerError("received a malformed status announcement") from error
 

@@ -11,12 +11,19 @@ from services.leadership.consensus.log import Log
 from services.leadership.consensus.messages import Entry, Snapshot
 from services.leadership.consensus.state import HardState, Persist, Stored
 from services.leadership.consensus.voters import ListKind, snapshot_data
-from services.leadership.raft.admission import recovered_id
+from services.leadership.raft.admission import recovered_cluster_id
 from services.leadership.raft.config import RaftConfig
 from services.leadership.raft.errors import StorageError
 from services.leadership.raft.storage import Storage
 
-__all__ = ["TERMS_SKIPPED", "Survivor", "found_cluster", "new_cluster_id", "recover", "survivor_of"]
+__all__ = [
+    "TERMS_SKIPPED",
+    "LogSummary",
+    "bootstrap_cluster",
+    "new_cluster_id",
+    "read_log_summary",
+    "recover",
+]
 
 TERMS_SKIPPED = 32
 """The number of terms that a recovery skips, because the lost members may have reached later terms. A leader
@@ -24,7 +31,7 @@ detects the locks of terms up to twice this far ahead."""
 
 
 @dataclass(frozen=True, slots=True)
-class Survivor:
+class LogSummary:
     """A summary of the surviving member's log."""
 
     cluster: str
@@ -44,17 +51,17 @@ async def _open_storage(config: RaftConfig) -> AsyncIterator[tuple[Storage, Stor
 
 
 def new_cluster_id(former: str) -> str:
-    return recovered_id(secrets.token_hex(16), former)
+    return recovered_cluster_id(secrets.token_hex(16), former)
 
 
-async def survivor_of(config: RaftConfig) -> Survivor:
+async def read_log_summary(config: RaftConfig) -> LogSummary:
     """Read a summary of the local log. Raises StorageError if the log is unreadable or still in use."""
     if not config.file.exists():
-        return Survivor("", 0, 0, ())
+        return LogSummary("", 0, 0, ())
     async with _open_storage(config) as (storage, stored):
         log = Log(stored)
         members = log.member_history.newest[1] or frozenset(config.members)
-        return Survivor(
+        return LogSummary(
             storage.cluster, stored.hard.term, log.last_index, tuple(sorted(members - {config.node_id}))
         )
 
@@ -87,7 +94,7 @@ async def recover(config: RaftConfig, log_id: str) -> None:
         )
 
 
-async def found_cluster(config: RaftConfig, cluster: str, term: int, state: bytes) -> None:
+async def bootstrap_cluster(config: RaftConfig, cluster: str, term: int, state: bytes) -> None:
     """Create a single-node cluster, replacing the local log with one that starts from ``state``."""
     for suffix in ("", "-wal"):
         config.file.with_name(config.file.name + suffix).unlink(missing_ok=True)

@@ -9,15 +9,15 @@ from dataclasses import replace
 from services.leadership.consensus.voters import majority
 from services.leadership.raft.config import RaftConfig
 from services.leadership.raft.errors import RaftError
-from services.leadership.raft.own_end import OwnEnd
+from services.leadership.raft.own_end import LocalEndpoint
 from services.leadership.raft.peer import Peer
 
-__all__ = ["refuse_working_cluster"]
+__all__ = ["require_cluster_down"]
 
 
-async def refuse_working_cluster(config: RaftConfig, others: Iterable[str]) -> None:
+async def require_cluster_down(config: RaftConfig, others: Iterable[str]) -> None:
     """Raise RaftError if any of ``others`` has a leader, or if enough of them are up to elect one."""
-    own = OwnEnd(config)
+    own = LocalEndpoint(config)
     own.standing = replace(own.standing, members=frozenset())  # so that no node admits this connection
     names = sorted({*others, *config.members} - {config.node_id})
     peers = [Peer(own, name) for name in names]

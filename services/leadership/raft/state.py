@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from services.leadership.consensus.state import Role
 
-__all__ = ["CatchingUp", "PeerState", "RaftState"]
+__all__ = ["CatchUpTracker", "PeerState", "RaftState"]
 
 _BEHIND_SECONDS = 2.0
 
@@ -53,7 +53,7 @@ class PeerState:
     problem: str  # as announced by the peer
 
 
-class CatchingUp:
+class CatchUpTracker:
     """Tracks when a member was last up to date with the leader's commit index."""
 
     def __init__(self) -> None:

@@ -81,7 +81,7 @@ class Storage:
             repairable=False,
         )
 
-    def foreign_store(self) -> StorageError:
+    def cluster_mismatch_error(self) -> StorageError:
         return StorageError(
             f"{self._file} and this node's store come from different raft clusters: {_HOW_TO_REPLACE}",
             repairable=False,

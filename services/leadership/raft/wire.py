@@ -27,7 +27,7 @@ __all__ = [
     "decode",
     "encode",
     "extension_frame",
-    "extension_in",
+    "parse_extension",
 ]
 
 STANDING = b"\4"
@@ -71,7 +71,7 @@ def extension_frame(seconds: float) -> bytes:
     return _EXTENSION_PREFIX + _EXTENSION.pack(seconds)
 
 
-def extension_in(frame: bytes) -> float:
+def parse_extension(frame: bytes) -> float:
     """Return the lease extension in a frame, in seconds, or 0 if it is not an extension frame."""
     if len(frame) != len(_EXTENSION_PREFIX) + _EXTENSION.size or not frame.startswith(_EXTENSION_PREFIX):
         return 0.0

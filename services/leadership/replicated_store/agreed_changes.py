@@ -29,7 +29,7 @@ from services.store.tags_and_pools import AttributeStore, PoolStore, TagStore
 from services.store.tokens import TokenStore
 from services.store.witnesses import WitnessStore
 
-__all__ = ["NEWER_OPERATIONS", "OPERATIONS", "PARTS", "Operation", "operation_of"]
+__all__ = ["NEWER_OPERATIONS", "OPERATIONS", "PARTS", "Operation", "find_operation"]
 
 PARTS: dict[str, tuple[type[Any], tuple[str, ...]]] = {
     "raft": (RaftStateStore, ("begin_log", "begin_term")),
@@ -124,6 +124,6 @@ OPERATIONS: dict[str, Operation] = {operation.name: operation for operation in _
 """All replicated operations, keyed by their name in the raft log."""
 
 
-def operation_of(part: str, method: str) -> Operation | None:
+def find_operation(part: str, method: str) -> Operation | None:
     """Return the replicated operation for a store method, or None if the method is local."""
     return _BY_METHOD.get((part, method))

@@ -29,11 +29,11 @@ from services.version import VERSION
 __all__ = [
     "Backup",
     "BackupError",
-    "backup_in",
+    "create_backup",
     "is_in_use",
     "newest_term",
     "read_backup",
-    "restore_in",
+    "restore_backup",
     "write_backup",
 ]
 
@@ -66,7 +66,7 @@ def newest_term(connection: Connection) -> int:
     return 0 if lease is None else lease.term
 
 
-def backup_in(connection: Connection) -> Backup:
+def create_backup(connection: Connection) -> Backup:
     log_id = connection.execute(select(RAFT_STATE.c.log_id)).scalar() or ""
     return Backup(
         made_at=utc_now(),
@@ -84,7 +84,7 @@ def is_in_use(connection: Connection) -> bool:
     )
 
 
-def restore_in(connection: Connection, backup: Backup, term: int) -> None:
+def restore_backup(connection: Connection, backup: Backup, term: int) -> None:
     """Replace the contents of the store with a backup. Subsequent terms will be higher than ``term``.
 
     Stored poll results are discarded and running recoveries are ended, because both are out of date.

@@ -20,7 +20,7 @@ from typing import Any, TypeVar
 import structlog
 from sqlalchemy import Connection, update
 
-from services.leadership.raft.errors import CommitUnconfirmedError, MachineUnavailableError
+from services.leadership.raft.errors import CommitUnconfirmedError, StateMachineUnavailableError
 from services.leadership.replicated_store.agreed_changes import OPERATIONS, PARTS
 from services.leadership.replicated_store.applied_index import (
     AlreadyAppliedError,
@@ -34,7 +34,7 @@ from services.store.database import Database
 from services.store.errors import StoreError, StoreRefusedError
 from services.store.schema import RAFT_STATE
 
-__all__ = ["CommandResult", "StoreMachine"]
+__all__ = ["CommandResult", "StoreStateMachine"]
 
 T = TypeVar("T")
 
@@ -55,7 +55,7 @@ class CommandResult:
         return self.value
 
 
-class StoreMachine:
+class StoreStateMachine:
     """Applies commands, and calls ``changed`` for each modified store part (every part after a snapshot)."""
 
     def __init__(
@@ -101,7 +101,7 @@ class StoreMachine:
         try:
             operation, bound = decode(command)
         except UnknownCommandError as error:
-            raise MachineUnavailableError(
+            raise StateMachineUnavailableError(
                 f"entry {index} was written by another version of orchestray, upgrade this node: {error}"
             ) from error
         self._applying.begin(index)
@@ -124,7 +124,7 @@ class StoreMachine:
         except StoreRefusedError as error:
             return CommandResult(error=error)
         except StoreError as error:
-            raise MachineUnavailableError(str(error)) from error
+            raise StateMachineUnavailableError(str(error)) from error
         except ValueError as error:  # invalid arguments fail identically on every member
             return CommandResult(error=error)
 
@@ -135,7 +135,7 @@ class StoreMachine:
         except AlreadyAppliedError:
             return
         except StoreError as error:
-            raise MachineUnavailableError(str(error)) from error
+            raise StateMachineUnavailableError(str(error)) from error
 
     async def check(self) -> None:
         same = update(RAFT_STATE).values(applied_index=RAFT_STATE.c.applied_index)
@@ -171,4 +171,4 @@ class StoreMachine:
         try:
             return await work()
         except StoreError as error:
-            raise MachineUnavailableError(str(error)) from error
+            raise StateMachineUnavailableError(str(error)) from error

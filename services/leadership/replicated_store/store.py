@@ -17,18 +17,18 @@ from services.leadership.raft.errors import (
     ProposalLostError,
     RaftError,
 )
-from services.leadership.replicated_store.agreed_changes import PARTS, Operation, operation_of
+from services.leadership.replicated_store.agreed_changes import PARTS, Operation, find_operation
 from services.leadership.replicated_store.commands import encode
 from services.store.errors import StoreError, StoreTimeoutError, StoreUnavailableError
 from services.store.store import Store
 
-__all__ = ["Propose", "agreed_store", "as_store_error"]
+__all__ = ["Propose", "as_store_error", "make_replicated_store"]
 
 Propose = Callable[[bytes], Awaitable[Any]]
 """A function that commits and applies a command, and returns its result. Raises StoreError."""
 
 
-def agreed_store(store: Store, propose: Propose) -> Store:
+def make_replicated_store(store: Store, propose: Propose) -> Store:
     """Wrap a store so that the methods in PARTS go through raft. Closing either store closes both."""
     agreed = Store(store.database)
     for part in PARTS:
@@ -44,7 +44,7 @@ class _ReplicatedPart:
         self._local, self._name, self._propose = local, name, propose
 
     def __getattr__(self, name: str) -> Any:
-        operation = operation_of(self._name, name)
+        operation = find_operation(self._name, name)
         return getattr(self._local, name) if operation is None else partial(self._replicate, operation)
 
     async def _replicate(self, operation: Operation, /, *arguments: Any, **named: Any) -> Any:

@@ -5,14 +5,14 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-__all__ = ["DowntimeBegun", "TermBegun"]
+__all__ = ["DowntimeStartedMessage", "TermStartedMessage"]
 
 _DOWNTIME = re.compile(r"owner: (.*?), reason: (.*), until (\S+?)(?:, by .*)?", re.DOTALL)
 _TERM = re.compile(r"(.+) acts with term (\d+)")
 
 
 @dataclass(frozen=True, slots=True)
-class DowntimeBegun:
+class DowntimeStartedMessage:
     owner: str
     reason: str
     ends_at: str
@@ -21,13 +21,13 @@ class DowntimeBegun:
         return f"owner: {self.owner}, reason: {self.reason}, until {self.ends_at}"
 
     @classmethod
-    def decode(cls, message: str) -> DowntimeBegun | None:
+    def decode(cls, message: str) -> DowntimeStartedMessage | None:
         match = _DOWNTIME.fullmatch(message)
         return cls(*match.groups()) if match else None
 
 
 @dataclass(frozen=True, slots=True)
-class TermBegun:
+class TermStartedMessage:
     node: str
     term: int
 
@@ -35,6 +35,6 @@ class TermBegun:
         return f"{self.node} acts with term {self.term}"
 
     @classmethod
-    def decode(cls, message: str) -> TermBegun | None:
+    def decode(cls, message: str) -> TermStartedMessage | None:
         match = _TERM.fullmatch(message)
         return cls(match[1], int(match[2])) if match else None

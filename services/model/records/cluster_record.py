@@ -20,7 +20,7 @@ __all__ = [
     "Member",
     "Membership",
     "Role",
-    "Writes",
+    "WriteState",
 ]
 
 
@@ -37,7 +37,7 @@ class Role(str, Enum):
     GROUP_MEMBER = "group-member"
 
 
-class Writes(str, Enum):
+class WriteState(str, Enum):
     """The last observed write state of the master. Restarting in read-only mode does not change it."""
 
     NEVER = "never"
@@ -86,7 +86,7 @@ class Membership:
     kind: ClusterKind = ClusterKind.ASYNCHRONOUS
     members: tuple[Member, ...] = ()
     master: InstanceKey = NO_KEY
-    writes: Writes = Writes.NEVER
+    writes: WriteState = WriteState.NEVER
     started_at: int = 0
     """The master's start time when ``writes`` was observed."""
     gtid_set: str = ""
@@ -99,7 +99,7 @@ class Membership:
     def member(self, key: InstanceKey) -> Member | None:
         return next((member for member in self.members if member.key == key), None)
 
-    def is_other_run(self, started_at: int) -> bool:
+    def has_different_start_time(self, started_at: int) -> bool:
         """Return whether the master has restarted. Two readings of one start time can differ by a second."""
         return abs(started_at - self.started_at) > 1
 
@@ -123,7 +123,7 @@ class Membership:
                 kind=ClusterKind(values["kind"]),
                 members=members,
                 master=InstanceKey(*values["master"]),
-                writes=Writes(values["writes"]),
+                writes=WriteState(values["writes"]),
                 started_at=values["started_at"],
                 gtid_set=values["gtid_set"],
                 semi_sync=tuple(values["semi_sync"]),

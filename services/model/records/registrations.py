@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from services.model.keys import InstanceKey
-from services.model.records.audit_messages import DowntimeBegun
+from services.model.records.audit_messages import DowntimeStartedMessage
 
 __all__ = [
     "CandidateRule",
@@ -18,7 +18,7 @@ __all__ = [
     "InstanceTag",
     "Maintenance",
     "PoolMember",
-    "RecoveriesOff",
+    "RecoveriesDisabled",
 ]
 
 
@@ -45,7 +45,7 @@ class Downtime:
     @property
     def summary(self) -> str:
         """Return the audit message for the start of the downtime."""
-        return DowntimeBegun(self.owner, self.reason, self.ends_at).encode()
+        return DowntimeStartedMessage(self.owner, self.reason, self.ends_at).encode()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,7 +61,7 @@ class Maintenance:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RecoveriesOff:
+class RecoveriesDisabled:
     """A record that automatic recoveries are disabled, for one cluster or globally."""
 
     cluster_id: str = ""

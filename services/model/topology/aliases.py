@@ -20,17 +20,17 @@ from dataclasses import dataclass, replace
 from services.model.cluster import Cluster, ClusterIdentity
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
-from services.model.topology.ancestry import TreePlace
+from services.model.topology.ancestry import TreeNode
 
 __all__ = [
     "LOST_IN_RECOVERY",
     "REBUILDING",
-    "AliasContest",
+    "AliasResolver",
     "AliasesByName",
     "ClusterClaim",
-    "claims",
+    "alias_claims",
+    "suggest_aliases",
     "suggested_alias",
-    "suggestions",
     "with_aliases",
 ]
 
@@ -65,8 +65,8 @@ class ClusterClaim:
     strength: _ClaimStrength
 
 
-def suggestions(
-    grown: Iterable[list[TreePlace]],
+def suggest_aliases(
+    grown: Iterable[list[TreeNode]],
     clusters: Sequence[Cluster],
     identities: Iterable[ClusterIdentity],
     by_name: AliasesByName,
@@ -90,7 +90,7 @@ def suggestions(
     return suggested
 
 
-def claims(
+def alias_claims(
     clusters: Iterable[Cluster],
     known: Mapping[InstanceKey, Instance],
     suggested: Mapping[InstanceKey, str],
@@ -104,11 +104,11 @@ def claims(
 
 def with_aliases(claims: Iterable[ClusterClaim]) -> tuple[Cluster, ...]:
     """Return the clusters with their aliases, sorted by master. A cluster without an alias uses its name."""
-    clusters = AliasContest().replace((), claims).values()
+    clusters = AliasResolver().replace((), claims).values()
     return tuple(sorted(clusters, key=lambda cluster: cluster.master_key))
 
 
-class AliasContest:
+class AliasResolver:
     """Tracks which clusters claim each alias, so that a change requires comparing only a few of them."""
 
     def __init__(self) -> None:

@@ -11,14 +11,14 @@ from services.model.gtid import GtidSet, GtidSyntaxError
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 
-__all__ = ["NO_UUID", "TreePlace", "ancestry_of", "errant_transactions", "is_unread", "trees"]
+__all__ = ["NO_UUID", "TreeNode", "ancestry_of", "build_trees", "errant_transactions", "was_never_polled"]
 
 _NEVER_READ = "Unknown"  # the version that the API shows for a server that was never polled successfully
 NO_UUID = "No"  # the UUID that the API shows for a source without one (MariaDB)
 
 
 @dataclass(frozen=True, slots=True)
-class TreePlace:
+class TreeNode:
     """The position of an instance in its replication tree."""
 
     instance: Instance
@@ -33,14 +33,14 @@ class TreePlace:
         return self.instance.key
 
 
-def is_unread(instance: Instance) -> bool:
+def was_never_polled(instance: Instance) -> bool:
     """Return whether the server was never polled successfully. It may not exist, or may be a duplicate."""
     return instance.version == _NEVER_READ and not instance.seen_at
 
 
-def trees(
+def build_trees(
     known: Mapping[InstanceKey, Instance], masters: Collection[InstanceKey]
-) -> Iterator[list[TreePlace]]:
+) -> Iterator[list[TreeNode]]:
     """Yield the replication trees, listing sources before replicas. Each instance is in exactly one tree.
 
     A ring also counts as a tree. Its root is chosen by preferring a member of ``masters``, then a writable
@@ -54,13 +54,13 @@ def trees(
         children[parent].append(key)
     placed: set[InstanceKey] = set()
 
-    def place(key: InstanceKey, depth: int) -> TreePlace:
+    def place(key: InstanceKey, depth: int) -> TreeNode:
         placed.add(key)
         parent = parents[key]
         is_co_master = parent is not None and parents[parent] == key
-        return TreePlace(known[key], known[parent] if parent else None, depth, is_co_master)
+        return TreeNode(known[key], known[parent] if parent else None, depth, is_co_master)
 
-    def build_tree(top: InstanceKey) -> list[TreePlace]:
+    def build_tree(top: InstanceKey) -> list[TreeNode]:
         tree = [place(top, 0)]
         for above in tree:  # the list grows during the iteration
             tree += [place(key, above.depth + 1) for key in children[above.key] if key not in placed]
@@ -87,11 +87,11 @@ def _sources_of_unpolled(
     unread = {
         key
         for key, instance in known.items()
-        if is_unread(instance) and not instance.master_key.names_a_server and key not in sources
+        if was_never_polled(instance) and not instance.master_key.is_server_address and key not in sources
     }
     if not unread:
         return {}
-    readable = [instance for instance in known.values() if not is_unread(instance)]
+    readable = [instance for instance in known.values() if not was_never_polled(instance)]
     return {key: source.key for source in readable for key in source.replicas if key in unread}
 
 
@@ -115,7 +115,7 @@ def _ring_root(
     return min(ring, key=lambda key: (key not in masters, known[key].read_only, str(key) not in names, key))
 
 
-def ancestry_of(place: TreePlace, ancestries: Mapping[InstanceKey, tuple[str, ...]]) -> tuple[str, ...]:
+def ancestry_of(place: TreeNode, ancestries: Mapping[InstanceKey, tuple[str, ...]]) -> tuple[str, ...]:
     """Return the UUIDs from the root master down to this server, followed by its group name.
 
     ``ancestries`` holds the results for the servers that precede this one in its tree.

@@ -18,7 +18,7 @@ from dataclasses import replace
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.reported_replica import ReportedReplica
-from services.model.topology.ancestry import is_unread
+from services.model.topology.ancestry import was_never_polled
 
 __all__ = ["possible_duplicates", "without_duplicates"]
 
@@ -35,7 +35,7 @@ def without_duplicates(
 
     The keys in ``masters`` are never removed.
     """
-    unread = {key for key, instance in known.items() if is_unread(instance)}
+    unread = {key for key, instance in known.items() if was_never_polled(instance)}
     if not unread:
         return dict(known)
     readable = {key: instance for key, instance in known.items() if key not in unread}

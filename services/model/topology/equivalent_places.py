@@ -8,12 +8,12 @@ from services.model.coordinates import BinlogCoordinates
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 
-__all__ = ["equivalent_places"]
+__all__ = ["equivalent_coordinates"]
 
 Place = tuple[InstanceKey, BinlogCoordinates]
 
 
-def equivalent_places(instances: Iterable[Instance], place: Place) -> tuple[Place, ...]:
+def equivalent_coordinates(instances: Iterable[Instance], place: Place) -> tuple[Place, ...]:
     """Return the other binary log positions that are known to be equivalent to the given one.
 
     A replica with a stopped SQL thread provides an equivalent pair: the end of its own binary log, and its

@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.model.topology.ancestry import NO_UUID, is_unread
+from services.model.topology.ancestry import NO_UUID, was_never_polled
 
 __all__ = ["Links"]
 
@@ -67,17 +67,17 @@ class Links:
             if link in self._instances:
                 yield link  # type: ignore[misc] # only keys are known instances
             yield from self._linked[link]
-        if is_unread(self._instances[key]):
+        if was_never_polled(self._instances[key]):
             yield from self._listed_by.get(key, ())
         for listed in self._listed.get(key, ()):
             known = self._instances.get(listed)
-            if known is not None and is_unread(known):
+            if known is not None and was_never_polled(known):
                 yield listed
 
 
 def _links_of(instance: Instance) -> Iterator[_Link]:
     for key in {instance.master_key, instance.replication_group_primary_key}:
-        if key.names_a_server:
+        if key.is_server_address:
             yield key
     uuids = {instance.server_uuid, instance.master_uuid, instance.replication_group_name}
     yield from uuids - {"", NO_UUID}

@@ -15,19 +15,19 @@ from itertools import chain
 from services.model.cluster import Cluster, ClusterIdentity
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.model.topology.aliases import AliasContest
+from services.model.topology.aliases import AliasResolver
 from services.model.topology.change_log import ChangeLog
 from services.model.topology.deadlines import Deadlines
 from services.model.topology.links import Links
 from services.model.topology.places import (
     LinkedServers,
-    Place,
+    Placement,
     TreePolicy,
-    errant_of,
+    compute_placements,
+    errant_gtids_of,
     next_change,
-    place,
-    shown,
-    state_of,
+    placement_inputs,
+    with_derived_fields,
 )
 from services.model.topology.snapshot import Topology, TopologyChanges
 
@@ -51,7 +51,7 @@ class LiveTopology:
         """The cluster ids, indexed by the keys of their current and deposed masters."""
         self._links = Links(known)
         self._linked: dict[InstanceKey, LinkedServers] = {}
-        self._aliases = AliasContest()
+        self._aliases = AliasResolver()
         self._deadlines = Deadlines()
         self._snapshot = Topology({}, (), 0.0)
         self._needs_placement: set[InstanceKey] = set()
@@ -71,7 +71,7 @@ class LiveTopology:
 
     def changed(self, before: Instance | None, after: Instance) -> None:
         """Record that a server has changed. ``before`` is None for a newly discovered server."""
-        if before is None or state_of(before) != state_of(after):
+        if before is None or placement_inputs(before) != placement_inputs(after):
             self._links.put(after)
             self._needs_placement.add(after.key)
         else:
@@ -125,7 +125,7 @@ class LiveTopology:
     def _reset(self) -> None:
         """Discard all derived state after an error, so that the next update recomputes everything."""
         before, self._snapshot = self._snapshot, Topology({}, (), 0.0)
-        self._linked, self._aliases, self._deadlines = {}, AliasContest(), Deadlines()
+        self._linked, self._aliases, self._deadlines = {}, AliasResolver(), Deadlines()
         self._needs_placement = set(self._known)
         self.instances.note(before.instances)
         self.clusters.note(cluster.name for cluster in before.clusters)
@@ -158,10 +158,10 @@ class LiveTopology:
             self.clusters.note(placed.names)
         return self._snapshot
 
-    def _derive_instance(self, key: InstanceKey, place: Place, now: float) -> Instance:
+    def _derive_instance(self, key: InstanceKey, place: Placement, now: float) -> Instance:
         instance = self._known[key]
         self._deadlines.set(key, next_change(instance, self._policy, now))
-        return shown(instance, place, self._known, self._policy, now)
+        return with_derived_fields(instance, place, self._known, self._policy, now)
 
     def _replicas_with_errant_changes(self, sources: Iterable[InstanceKey]) -> set[InstanceKey]:
         """Return the replicas whose errant transactions have changed because their source's GTID set has."""
@@ -172,7 +172,7 @@ class LiveTopology:
                 continue
             for key in linked.below.get(source, ()):
                 before = self._snapshot.instances.get(key)
-                errant = errant_of(self._known[key], linked.places[key], self._known)
+                errant = errant_gtids_of(self._known[key], linked.places[key], self._known)
                 if before is None or before.gtid_errant != errant:
                     changed.add(key)
         return changed
@@ -219,7 +219,9 @@ class LiveTopology:
         instances = [self._known[key] for key in keys]
         named = {*keys, *(instance.master_key for instance in instances)}
         ids = {cluster_id for key in named for cluster_id in self._identities_of.get(key, ())}
-        return place(instances, [self._identities[cluster_id] for cluster_id in ids], self._policy)
+        return compute_placements(
+            instances, [self._identities[cluster_id] for cluster_id in ids], self._policy
+        )
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from services.model.classification import previous_classification
+from services.model.classification import merge_classification
 from services.model.coordinates import NO_COORDINATES
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.instance_fields import FIELD_NAMES, with_fields
 from services.model.keys import NO_KEY
-from services.model.poll_reports import Difference
+from services.model.poll_reports import DeltaReport
 from services.model.records.departure import NO_POSITION
 
 __all__ = ["LOSSLESS_TIMEOUT_MS", "as_promoted", "has_lossless_settings", "merge", "merge_difference"]
@@ -100,7 +100,7 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
         fresh,
         {
             **{name: getattr(known, name) for name in _REGISTERED},
-            **previous_classification(fresh, known, seen.detected_fields),
+            **merge_classification(fresh, known, seen.detected_fields),
             **_timing_fields(known, seen.latency_seconds, began, utc),
             "key": seen.key,
             "last_check_outcome": seen.outcome,
@@ -121,14 +121,14 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
 
 
 def _detachment_fields(known: Instance, fresh: Instance, began: float) -> dict[str, Any]:
-    if fresh.master_key.names_a_server:
+    if fresh.master_key.is_server_address:
         return {}
-    if known.master_key.names_a_server:
+    if known.master_key.is_server_address:
         return {"former_master_key": known.master_key, "detached_at": began}
     return {"former_master_key": known.former_master_key, "detached_at": known.detached_at}
 
 
-def merge_difference(known: Instance, seen: Difference, *, now: float, utc: str) -> Instance:
+def merge_difference(known: Instance, seen: DeltaReport, *, now: float, utc: str) -> Instance:
     """Merge a delta report, from a poll that found no change or only routine progress."""
     began = now - seen.age_seconds
     if known.last_check_outcome is not CheckOutcome.OK:  # a delta implies that the outcome is unchanged

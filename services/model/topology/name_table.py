@@ -23,7 +23,14 @@ from services.model.addresses import is_address, is_loopback
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 
-__all__ = ["NamePolicy", "NameTable", "ResolvedName", "mentions_host", "own_name", "with_known_names"]
+__all__ = [
+    "NamePolicy",
+    "NameTable",
+    "ResolvedName",
+    "mentions_host",
+    "self_reported_key",
+    "with_known_names",
+]
 
 _LOOKUP_METHODS = ("cname", "ip")
 _BY_HOSTNAME = ("default", "hostname", "@@hostname")
@@ -45,7 +52,7 @@ class NamePolicy:
     expiry_seconds: float = 3600.0
 
     @property
-    def looks_up(self) -> bool:
+    def uses_dns(self) -> bool:
         return self.method in _LOOKUP_METHODS
 
     def rejects(self, name: str) -> bool:
@@ -60,7 +67,9 @@ class ResolvedName:
     until: float
 
 
-def own_name(key: InstanceKey, hostname: str, report_host: str, policy: NamePolicy) -> InstanceKey | None:
+def self_reported_key(
+    key: InstanceKey, hostname: str, report_host: str, policy: NamePolicy
+) -> InstanceKey | None:
     """Return the key that a server reports for itself, or None if it reports none or the same as ``key``.
 
     ``hostname`` and ``report_host`` are the server's variables. A loopback address is never replaced by
@@ -97,10 +106,10 @@ class NameTable:
 
     def resolve(self, key: InstanceKey) -> InstanceKey:
         """Return the instance key for an endpoint, using only cached results."""
-        if not key.names_a_server:
+        if not key.is_server_address:
             return key
         host = self._hosts.get(key.hostname)
-        named = InstanceKey(host.name, key.port) if host is not None and self.policy.looks_up else key
+        named = InstanceKey(host.name, key.port) if host is not None and self.policy.uses_dns else key
         own = self._endpoints.get(named)
         return own if own is not None else self._endpoints.get(key, named)
 
@@ -112,7 +121,7 @@ class NameTable:
     def restore(self, endpoint: InstanceKey, own: InstanceKey, now: float) -> None:
         """Restore a mapping from before a restart, and schedule a new lookup if lookups are enabled."""
         self.add_name(endpoint, own, now)
-        if self.policy.looks_up and not is_address(endpoint.hostname) and len(self._pending) < _MAX_PENDING:
+        if self.policy.uses_dns and not is_address(endpoint.hostname) and len(self._pending) < _MAX_PENDING:
             self._pending.add(endpoint.hostname)
 
     def set_claims(self, claims: Mapping[InstanceKey, InstanceKey]) -> None:
@@ -121,9 +130,9 @@ class NameTable:
             self._claims = dict(claims)
             self._refuted &= claims.keys()
 
-    def is_settled(self, key: InstanceKey) -> bool:
+    def is_resolved(self, key: InstanceKey) -> bool:
         """Return whether the name is usable without a lookup. If not, queue it for `names_to_look_up`."""
-        if not self.policy.looks_up or not key.names_a_server or not _can_resolve(key.hostname):
+        if not self.policy.uses_dns or not key.is_server_address or not _can_resolve(key.hostname):
             return True
         if key.hostname in self._hosts or key in self._endpoints or is_address(key.hostname):
             return True
@@ -133,7 +142,7 @@ class NameTable:
 
     def names_to_look_up(self, now: float) -> frozenset[str]:
         """Return the host names that are new or whose cached result has expired."""
-        if not self.policy.looks_up:
+        if not self.policy.uses_dns:
             return frozenset()
         return frozenset(self._pending) | {host for host, known in self._hosts.items() if known.until <= now}
 
@@ -219,7 +228,7 @@ class NameTable:
             endpoints[own].append(endpoint)
         hosts: defaultdict[str, list[str]] = defaultdict(list)
         for host, known in self._hosts.items():
-            if known.name != host and self.policy.looks_up:
+            if known.name != host and self.policy.uses_dns:
                 hosts[known.name].append(host)
         return {own: tuple(sorted(names)) for own, names in endpoints.items()}, dict(hosts)
 

@@ -2,7 +2,7 @@
 
 A server can affect the placement of another only if they are linked (`services.model.topology.links`), so
 each set of linked servers is computed separately. Placement does not depend on the time or on routine
-progress, such as log positions. `shown` adds the fields that do.
+progress, such as log positions. `with_derived_fields` adds the fields that do.
 """
 
 from __future__ import annotations
@@ -18,11 +18,26 @@ from services.model.gtid import GtidSet
 from services.model.instance import CheckOutcome, Instance
 from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.topology.aliases import ClusterClaim, claims, suggestions
-from services.model.topology.ancestry import TreePlace, ancestry_of, errant_transactions, is_unread, trees
+from services.model.topology.aliases import ClusterClaim, alias_claims, suggest_aliases
+from services.model.topology.ancestry import (
+    TreeNode,
+    ancestry_of,
+    build_trees,
+    errant_transactions,
+    was_never_polled,
+)
 from services.model.topology.duplicate_names import without_duplicates
 
-__all__ = ["LinkedServers", "Place", "TreePolicy", "errant_of", "next_change", "place", "shown", "state_of"]
+__all__ = [
+    "LinkedServers",
+    "Placement",
+    "TreePolicy",
+    "compute_placements",
+    "errant_gtids_of",
+    "next_change",
+    "placement_inputs",
+    "with_derived_fields",
+]
 
 _DUPLICATE_UUID = "duplicate_server_uuid"
 """The problem code for a UUID that another endpoint also reports. orchestrator has no such code."""
@@ -39,9 +54,9 @@ _state = attrgetter(
 )  # fmt: skip
 
 
-def state_of(instance: Instance) -> tuple[Any, ...]:
+def placement_inputs(instance: Instance) -> tuple[Any, ...]:
     """Return the values of an instance that affect its placement."""
-    return *_state(instance), is_unread(instance)
+    return *_state(instance), was_never_polled(instance)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,7 +70,7 @@ class TreePolicy:
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class Placement:
     """The placement of a server in the topology, derived from its links."""
 
     source: InstanceKey | None
@@ -74,14 +89,14 @@ class LinkedServers:
     """The placements of a set of servers. A duplicate name appears in ``keys``, but not in ``places``."""
 
     keys: frozenset[InstanceKey]
-    places: Mapping[InstanceKey, Place]
+    places: Mapping[InstanceKey, Placement]
     below: Mapping[InstanceKey, tuple[InstanceKey, ...]]
     """The replicas of each source."""
     claims: tuple[ClusterClaim, ...]
     """The clusters of these servers, each with the alias that it claims."""
 
 
-def place(
+def compute_placements(
     instances: Iterable[Instance], identities: Sequence[ClusterIdentity], policy: TreePolicy
 ) -> LinkedServers:
     """Compute placements. ``identities`` must cover each current or deposed master that the servers name."""
@@ -90,13 +105,13 @@ def place(
     known = _with_primaries(polled)
     masters = {key for identity in identities for key in (identity.master_key, *identity.deposed)}
     known = without_duplicates(known, masters)
-    forest = list(trees(known, {identity.master_key for identity in identities}))
+    forest = list(build_trees(known, {identity.master_key for identity in identities}))
     clusters = [_build_cluster(head, places, identities, known) for head, places in _cluster_roots(forest)]
-    suggested = suggestions(forest, clusters, identities, policy.aliases_by_name)
+    suggested = suggest_aliases(forest, clusters, identities, policy.aliases_by_name)
     cluster_of = {key: cluster for cluster in clusters for key in cluster.instance_keys}
     uuids = Counter(instance.server_uuid for instance in known.values() if instance.server_uuid)
     ancestries: dict[InstanceKey, tuple[str, ...]] = {}
-    places: dict[InstanceKey, Place] = {}
+    places: dict[InstanceKey, Placement] = {}
     below: defaultdict[InstanceKey, list[InstanceKey]] = defaultdict(list)
     for node in (node for tree in forest for node in tree):
         key, cluster = node.key, cluster_of[node.key]
@@ -115,7 +130,7 @@ def place(
             fields |= {name: getattr(node.instance, name) for name in _ADDRESS_FIELDS}
         # A co-master's own writes are not errant.
         kept = "" if node.is_co_master else node.instance.server_uuid
-        places[key] = Place(
+        places[key] = Placement(
             source=node.source.key if node.source is not None else None,
             ancestors=frozenset(uuid for uuid in ancestry if uuid != kept),
             source_uuid=node.source.server_uuid if node.source is not None else "",
@@ -126,7 +141,7 @@ def place(
         keys=frozenset(polled),
         places={key: places[key] for key in known},
         below={source: tuple(keys) for source, keys in below.items()},
-        claims=claims(clusters, known, suggested, identities),
+        claims=alias_claims(clusters, known, suggested, identities),
     )
 
 
@@ -156,12 +171,12 @@ class _ClusterRoot:
     tops: tuple[InstanceKey, ...]
 
 
-def _cluster_roots(forest: Iterable[list[TreePlace]]) -> Iterator[tuple[_ClusterRoot, list[TreePlace]]]:
+def _cluster_roots(forest: Iterable[list[TreeNode]]) -> Iterator[tuple[_ClusterRoot, list[TreeNode]]]:
     """Yield one cluster per tree, merging the trees whose roots replicate from the same unknown server."""
-    orphaned: defaultdict[InstanceKey, list[list[TreePlace]]] = defaultdict(list)
+    orphaned: defaultdict[InstanceKey, list[list[TreeNode]]] = defaultdict(list)
     for tree in forest:
         top, master = tree[0], tree[0].instance.master_key
-        if top.source is None and master.names_a_server and master != top.key:
+        if top.source is None and master.is_server_address and master != top.key:
             orphaned[master].append(tree)
         else:
             yield _ClusterRoot(top.key, (top.key,)), tree
@@ -173,7 +188,7 @@ def _cluster_roots(forest: Iterable[list[TreePlace]]) -> Iterator[tuple[_Cluster
 
 def _build_cluster(
     head: _ClusterRoot,
-    places: list[TreePlace],
+    places: list[TreeNode],
     identities: Sequence[ClusterIdentity],
     known: Mapping[InstanceKey, Instance],
 ) -> Cluster:
@@ -191,7 +206,7 @@ def _build_cluster(
 
 
 def _find_identity(
-    head: _ClusterRoot, places: list[TreePlace], identities: Sequence[ClusterIdentity]
+    head: _ClusterRoot, places: list[TreeNode], identities: Sequence[ClusterIdentity]
 ) -> tuple[ClusterIdentity | None, bool]:
     """Return the identity of a cluster, and whether the cluster is only a fragment.
 
@@ -209,8 +224,12 @@ def _find_identity(
     return next((by_master[place.key] for place in places if place.key in by_master), None), False
 
 
-def shown(
-    instance: Instance, place: Place, known: Mapping[InstanceKey, Instance], policy: TreePolicy, now: float
+def with_derived_fields(
+    instance: Instance,
+    place: Placement,
+    known: Mapping[InstanceKey, Instance],
+    policy: TreePolicy,
+    now: float,
 ) -> Instance:
     """Return the instance with its derived fields filled in. ``known`` must contain its source.
 
@@ -220,7 +239,7 @@ def shown(
     checked_ago = int(now - instance.checked_at) if instance.checked_at else None
     is_valid = instance.last_check_outcome is CheckOutcome.OK
     is_recent = checked_ago is not None and checked_ago <= _RECENT_POLLS * policy.instance_poll_seconds
-    errant = errant_of(instance, place, known)
+    errant = errant_gtids_of(instance, place, known)
     problems = (
         _first_problem(instance, is_valid, is_recent, policy),
         errant and "errant_gtid",
@@ -240,7 +259,7 @@ def shown(
     )
 
 
-def errant_of(instance: Instance, place: Place, known: Mapping[InstanceKey, Instance]) -> str:
+def errant_gtids_of(instance: Instance, place: Placement, known: Mapping[InstanceKey, Instance]) -> str:
     """Return the errant transactions of an instance. ``known`` must contain its source."""
     if place.source is None:
         return ""

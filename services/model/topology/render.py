@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
-from services.model.topology.ancestry import is_unread
+from services.model.topology.ancestry import was_never_polled
 
 __all__ = ["RenderPolicy", "tokens", "topology_tabulated", "topology_tags", "topology_text"]
 
@@ -151,7 +151,7 @@ def _in_display_order(instances: Iterable[Instance]) -> Iterator[tuple[int, Inst
     tops: list[Instance] = []
     for instance in by_key.values():
         parent = _parent(instance, by_key)
-        if parent is None and is_unread(instance) and instance.replication_depth:
+        if parent is None and was_never_polled(instance) and instance.replication_depth:
             parent = listed.get(instance.key)
         if parent is None:
             tops.append(instance)

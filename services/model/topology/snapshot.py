@@ -72,11 +72,11 @@ class Topology:
 
     def replicas_of(self, key: InstanceKey) -> tuple[Instance, ...]:
         """Return the known replicas of a server, in any state, sorted by key."""
-        if not key.names_a_server:
+        if not key.is_server_address:
             return ()
         return tuple(map(self.instances.__getitem__, self._index.replicas.get(key, ())))
 
-    def side_replicas_of(self, key: InstanceKey) -> tuple[Instance, ...]:
+    def multi_source_replicas_of(self, key: InstanceKey) -> tuple[Instance, ...]:
         """Return the multi-source replicas listed under another source, showing their channel to ``key``."""
         return tuple(
             with_fields(replica, channel_fields(channel))

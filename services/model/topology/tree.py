@@ -21,7 +21,7 @@ from services.model.cluster import Cluster, ClusterIdentity
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.topology.aliases import LOST_IN_RECOVERY, suggested_alias, with_aliases
-from services.model.topology.places import TreePolicy, place, shown
+from services.model.topology.places import TreePolicy, compute_placements, with_derived_fields
 from services.model.topology.snapshot import Topology
 
 __all__ = [
@@ -45,8 +45,11 @@ def derive(
     (see `roots_without_identity`).
     """
     known = {instance.key: instance for instance in instances}
-    linked = place(known.values(), identities, policy)
-    derived = {key: shown(known[key], place, known, policy, now) for key, place in linked.places.items()}
+    linked = compute_placements(known.values(), identities, policy)
+    derived = {
+        key: with_derived_fields(known[key], place, known, policy, now)
+        for key, place in linked.places.items()
+    }
     return Topology(derived, with_aliases(linked.claims), now)
 
 

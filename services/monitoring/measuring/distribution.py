@@ -9,11 +9,11 @@ from dataclasses import dataclass
 
 from services.monitoring.measuring.samples import CheckSample
 
-__all__ = ["NO_SPREAD", "Spread", "concurrent_checks", "spread_of"]
+__all__ = ["NO_SPREAD", "SummaryStats", "concurrent_checks", "summary_stats"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Spread:
+class SummaryStats:
     least: float
     mean: float
     median: float
@@ -21,15 +21,15 @@ class Spread:
     most: float
 
 
-NO_SPREAD = Spread(least=0.0, mean=0.0, median=0.0, p95=0.0, most=0.0)
+NO_SPREAD = SummaryStats(least=0.0, mean=0.0, median=0.0, p95=0.0, most=0.0)
 
 
-def spread_of(values: Sequence[float]) -> Spread:
+def summary_stats(values: Sequence[float]) -> SummaryStats:
     """Return summary statistics of the values, or zeros if there are none."""
     if not values:
         return NO_SPREAD
     ordered = sorted(values)
-    return Spread(
+    return SummaryStats(
         least=ordered[0],
         mean=statistics.fmean(ordered),
         median=statistics.median(ordered),

@@ -8,13 +8,13 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.monitoring.measuring.poll_minutes import PollMinutes
 
-__all__ = ["TREND_MINUTES", "Past"]
+__all__ = ["TREND_MINUTES", "ReplicationHistory"]
 
 TREND_MINUTES = 30
 _MINUTE = 60
 
 
-class Past:
+class ReplicationHistory:
     """The history since this process started. It has entries only for servers that lagged or stopped."""
 
     def __init__(self) -> None:
@@ -38,7 +38,7 @@ class Past:
                     del lags[next(iter(lags))]
             if instance.replication_running or not instance.is_replica:
                 self._stopped.pop(instance.key, None)
-            elif instance.last_check_outcome.is_answer:
+            elif instance.last_check_outcome.has_replied:
                 self._stopped.setdefault(instance.key, at if instance.key in self._known else "")
             self._known.add(instance.key)
 

@@ -14,9 +14,9 @@ from itertools import count
 
 from services.model.instance import Observation
 from services.model.keys import InstanceKey
-from services.model.poll_reports import Changes, Difference, News, Report, WholeReport, difference
+from services.model.poll_reports import ChangeLevel, Changes, DeltaReport, FullReport, Report, difference
 
-__all__ = ["ReadReports", "ReportReader", "ReportSender", "decoded", "encoded"]
+__all__ = ["ReceivedReports", "ReportReader", "ReportSender", "decode_reports", "encode_reports"]
 
 Sent = tuple[InstanceKey, Report]
 
@@ -28,27 +28,29 @@ _REPORTS_MAX = 200
 class _QueuedObservation:
     observation: Observation
     since: float
-    delta: tuple[News, Changes] | None
+    delta: tuple[ChangeLevel, Changes] | None
     """The `difference` from the last report sent, or None if a full report is needed."""
 
     @property
     def sort_key(self) -> tuple[bool, bool]:
         """Return a sort key that puts explicitly requested polls first, followed by state changes."""
-        return not self.observation.is_awaited, self.delta is not None and self.delta[0] is not News.STATE
+        return not self.observation.is_awaited, self.delta is not None and self.delta[
+            0
+        ] is not ChangeLevel.STATE
 
 
-def encoded(reports: Iterable[Sent]) -> bytes:
+def encode_reports(reports: Iterable[Sent]) -> bytes:
     """Serialize reports for transfer. Tuples are used because objects take ten times as long to pickle."""
     rows = [
-        (key.hostname, key.port, tuple(report) if isinstance(report, Difference) else report)
+        (key.hostname, key.port, tuple(report) if isinstance(report, DeltaReport) else report)
         for key, report in reports
     ]
     return pickle.dumps(rows, protocol=5)
 
 
-def decoded(sent: bytes) -> list[Sent]:
+def decode_reports(sent: bytes) -> list[Sent]:
     return [
-        (InstanceKey(host, port), Difference._make(report) if type(report) is tuple else report)
+        (InstanceKey(host, port), DeltaReport._make(report) if type(report) is tuple else report)
         for host, port, report in pickle.loads(sent)  # noqa: S301 - sent by this node's own probe
     ]
 
@@ -63,19 +65,19 @@ class ReportSender:
         self._in_flight: dict[InstanceKey, _QueuedObservation] = {}
         self._has_backlog = False
 
-    def add(self, observation: Observation, now: float) -> News:
+    def add(self, observation: Observation, now: float) -> ChangeLevel:
         """Queue an observation, and return how significantly it differs from the last one sent."""
         sent = self._sent.get(observation.key)
         delta = difference(sent[1], observation) if sent is not None else None
         self._waiting[observation.key] = _QueuedObservation(observation, now, delta)
-        return News.STATE if delta is None else delta[0]
+        return ChangeLevel.STATE if delta is None else delta[0]
 
     @property
-    def number_waiting(self) -> int:
+    def queue_length(self) -> int:
         return len(self._waiting)
 
     def take(self, now: float) -> list[Sent]:
-        """Return the next batch of reports. Call `taken_over` or `failed` before taking another batch."""
+        """Return the next batch of reports. Call `confirm_delivery` or `failed` before taking another."""
         keys = list(self._waiting)
         if len(keys) > _REPORTS_MAX:
             keys.sort(key=lambda key: self._waiting[key].sort_key)
@@ -83,7 +85,7 @@ class ReportSender:
         self._has_backlog = bool(self._waiting)
         return [(key, self._build_report(key, waiting, now)) for key, waiting in self._in_flight.items()]
 
-    def taken_over(self, lacking: Collection[InstanceKey]) -> bool:
+    def confirm_delivery(self, lacking: Collection[InstanceKey]) -> bool:
         """Confirm delivery, requeue the servers in ``lacking``, and return whether more must be sent."""
         self._requeue_in_full(lacking)
         self._in_flight = {}
@@ -108,23 +110,23 @@ class ReportSender:
     def _build_report(self, key: InstanceKey, waiting: _QueuedObservation, now: float) -> Report:
         seen, age = waiting.observation, waiting.observation.age_seconds + now - waiting.since
         sent = self._sent.get(key)
-        if waiting.delta is None or sent is None or waiting.delta[0] is News.STATE:
+        if waiting.delta is None or sent is None or waiting.delta[0] is ChangeLevel.STATE:
             number = next(self._numbers)
             self._sent[key] = number, seen
-            return WholeReport(number, replace(seen, age_seconds=age, is_awaited=False))
+            return FullReport(number, replace(seen, age_seconds=age, is_awaited=False))
         base, (_, changes) = sent[0], waiting.delta
         number = next(self._numbers) if changes else base
         self._sent[key] = number, seen  # even if unchanged, because the next uptime is compared with it
         uptime = 0 if seen.instance is None else seen.instance.uptime_seconds
-        return Difference(base, number, age, seen.latency_seconds, uptime, changes)
+        return DeltaReport(base, number, age, seen.latency_seconds, uptime, changes)
 
 
 @dataclass(frozen=True, slots=True)
-class ReadReports:
+class ReceivedReports:
     """A batch of received reports, with at most one poll per server."""
 
     whole: tuple[Observation, ...]
-    differences: tuple[tuple[InstanceKey, Difference], ...]
+    differences: tuple[tuple[InstanceKey, DeltaReport], ...]
     """Deltas relative to the last known state of each server."""
     lacking: tuple[InstanceKey, ...]
     """Servers for which a full report is needed."""
@@ -136,12 +138,12 @@ class ReportReader:
     def __init__(self) -> None:
         self._last: dict[InstanceKey, int] = {}
 
-    def read(self, reports: Iterable[Sent]) -> ReadReports:
+    def read(self, reports: Iterable[Sent]) -> ReceivedReports:
         whole: list[Observation] = []
-        differences: list[tuple[InstanceKey, Difference]] = []
+        differences: list[tuple[InstanceKey, DeltaReport]] = []
         lacking: list[InstanceKey] = []
         for key, report in reports:
-            if isinstance(report, WholeReport):
+            if isinstance(report, FullReport):
                 whole.append(report.observation)
             elif self._last.get(key) in (report.base, report.number):  # number matches on a redelivery
                 differences.append((key, report))
@@ -149,7 +151,7 @@ class ReportReader:
                 lacking.append(key)
                 continue
             self._last[key] = report.number
-        return ReadReports(tuple(whole), tuple(differences), tuple(lacking))
+        return ReceivedReports(tuple(whole), tuple(differences), tuple(lacking))
 
     def forget(self, keys: Iterable[InstanceKey]) -> None:
         """Require full reports for these servers, because their state was changed by other means."""

@@ -11,7 +11,7 @@ from services.model.instance_fields import Changed, changed_fields, with_changed
 from services.model.keys import InstanceKey
 from services.model.topology.snapshot import Topology, TopologyChanges
 
-__all__ = ["TopologyDifference", "difference", "with_difference"]
+__all__ = ["TopologyDifference", "apply_difference", "difference"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +53,7 @@ def difference(before: Topology, after: Topology, keys: Iterable[InstanceKey]) -
     )
 
 
-def with_difference(before: Topology, difference: TopologyDifference) -> Topology:
+def apply_difference(before: Topology, difference: TopologyDifference) -> Topology:
     known = before.instances
     instances = {key: with_changed_fields(known[key], fields) for key, fields in difference.changed}
     return before.after(

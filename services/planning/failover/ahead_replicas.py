@@ -12,23 +12,23 @@ from dataclasses import dataclass
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.log_prefix import LogPrefix
-from services.model.plurals import many
+from services.model.plurals import pluralize
 from services.model.topology.merging import has_lossless_settings
 from services.model.transactions import TransactionSet
-from services.planning.holdings import holdings_of, none_of, numbered_by_others
+from services.planning.holdings import empty_set_for, exclude_originated_on, replica_transactions
 
-__all__ = ["Ahead", "seen_ahead"]
+__all__ = ["AheadReplica", "find_ahead_replicas"]
 
 
 @dataclass(frozen=True, slots=True)
-class Ahead:
+class AheadReplica:
     """An unreachable replica that was ahead. ``what`` describes the transactions that only it has."""
 
     key: InstanceKey
     what: str
 
 
-def seen_ahead(failed: Instance, replicas: Sequence[Instance]) -> tuple[Ahead, ...]:
+def find_ahead_replicas(failed: Instance, replicas: Sequence[Instance]) -> tuple[AheadReplica, ...]:
     """Return the unreachable replicas that were last seen with transactions that no reachable replica has.
 
     Downtimed replicas are not expected back. Lossless semi-sync is left to rule 3 in docs/recovery.md.
@@ -37,20 +37,20 @@ def seen_ahead(failed: Instance, replicas: Sequence[Instance]) -> tuple[Ahead, .
     down = [replica for replica in replicas if not replica.is_last_check_valid and not replica.is_downtimed]
     if not down or not reachable or has_lossless_settings(failed):
         return ()
-    none = none_of(failed, reachable)
+    none = empty_set_for(failed, reachable)
     held = none
     for replica in reachable:
-        held = held | holdings_of(failed, replica, none).all
+        held = held | replica_transactions(failed, replica, none).all
     ahead = []
     for replica in down:
-        extra = holdings_of(failed, replica, none).all - held
-        extra = extra - numbered_by_others(extra, failed, replicas)  # errant transactions are not a loss
+        extra = replica_transactions(failed, replica, none).all - held
+        extra = extra - exclude_originated_on(extra, failed, replicas)  # errant transactions are not a loss
         if extra:
-            ahead.append(Ahead(replica.key, _describe(extra)))
+            ahead.append(AheadReplica(replica.key, _describe(extra)))
     return tuple(ahead)
 
 
 def _describe(extra: TransactionSet) -> str:
     if isinstance(extra, LogPrefix):
         return f"the master's binary log up to {extra}"
-    return many(extra.count, "transaction")
+    return pluralize(extra.count, "transaction")

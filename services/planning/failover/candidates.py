@@ -10,20 +10,20 @@ from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.log_prefix import LogPrefix
 from services.model.transactions import TransactionSet
-from services.planning.eligibility import PromotionPolicy, bans_of, replicates_by_gtid
+from services.planning.eligibility import PromotionPolicy, promotion_bans, replicates_by_gtid
 from services.planning.holdings import (
-    Holdings,
+    ReplicaTransactions,
+    empty_set_for,
+    exclude_originated_on,
     executed_by,
-    holdings_of,
-    is_trapped,
-    none_of,
-    numbered_by_others,
+    replica_transactions,
+    start_discards_relay_log,
 )
 
-__all__ = ["Candidate", "Stall", "assess"]
+__all__ = ["Candidate", "StallReason", "assess"]
 
 
-class Stall(Enum):
+class StallReason(Enum):
     """The reason why a replica is not applying its relay log."""
 
     STOPPED = "its SQL thread is stopped"
@@ -46,7 +46,7 @@ class Candidate:
     errant: TransactionSet
     purged: TransactionSet
     bans: tuple[str, ...] = ()  # the reasons why it may not be promoted
-    stall: Stall | None = None
+    stall: StallReason | None = None
     is_usable_source: bool = True
     unknown: str = ""  # the reason why it may have more transactions than are known
     holds: TransactionSet = field(init=False)  # executed or retrieved, excluding errant transactions
@@ -57,18 +57,18 @@ class Candidate:
         # Computed once, because candidates are compared pairwise and there may be hundreds.
         holds = (self.executed | self.retrieved) - self.errant
         object.__setattr__(self, "holds", holds)
-        object.__setattr__(self, "gives", holds if self.drainable else self.executed - self.errant)
+        object.__setattr__(self, "gives", holds if self.can_apply_relay_log else self.executed - self.errant)
 
     @property
     def key(self) -> InstanceKey:
         return self.instance.key
 
     @property
-    def drainable(self) -> bool:
+    def can_apply_relay_log(self) -> bool:
         return self.stall is None
 
     @property
-    def undrained(self) -> TransactionSet:
+    def unapplied_transactions(self) -> TransactionSet:
         return self.retrieved - self.executed
 
     @property
@@ -77,7 +77,7 @@ class Candidate:
         return isinstance(self.executed, LogPrefix)
 
     @property
-    def can_serve(self) -> bool:
+    def can_be_source(self) -> bool:
         """Return whether the replica can be a source. With filters, it would log GTIDs without rows."""
         instance = self.instance
         logs_all = instance.log_bin_enabled and instance.log_replica_updates_enabled
@@ -101,7 +101,7 @@ def assess(
     master neither generated it nor was seen to have it. A transaction that two multi-source replicas have in
     common is also errant, because it may come from another source that they share.
     """
-    none = none_of(failed, replicas)
+    none = empty_set_for(failed, replicas)
     held = {replica.key: _holdings(failed, replica, none, policy) for replica in replicas}
     known = executed_by(failed, like=none)
     for holdings in held.values():
@@ -116,11 +116,11 @@ def assess(
     candidates = []
     for replica in replicas:
         holdings = held[replica.key]
-        errant = numbered_by_others(holdings.executed - known, failed, replicas)
+        errant = exclude_originated_on(holdings.executed - known, failed, replicas)
         for key, others in held.items() if errant else ():
             if key != replica.key and not {key, replica.key} <= multi_source:
                 errant = errant - others.executed
-        bans = bans_of(failed, replica, policy, str(errant))
+        bans = promotion_bans(failed, replica, policy, str(errant))
         if not policy.is_takeover:  # a live master supplies all transactions itself
             if not isinstance(none, LogPrefix) and not replicates_by_gtid(replica):
                 bans.append("does not replicate by GTID")
@@ -144,21 +144,25 @@ def assess(
     return tuple(candidates)
 
 
-def _stall_reason(replica: Instance, holdings: Holdings, policy: PromotionPolicy) -> Stall | None:
+def _stall_reason(
+    replica: Instance, holdings: ReplicaTransactions, policy: PromotionPolicy
+) -> StallReason | None:
     is_stopped = replica.applier_state is ThreadState.STOPPED
     if is_stopped and replica.last_sql_errno:
-        return Stall.BROKEN
+        return StallReason.BROKEN
     if replica.key in policy.undrainable:
-        return Stall.STUCK
-    if is_trapped(replica) and not holdings.executed >= holdings.retrieved:
-        return Stall.TRAPPED
+        return StallReason.STUCK
+    if start_discards_relay_log(replica) and not holdings.executed >= holdings.retrieved:
+        return StallReason.TRAPPED
     if is_stopped:
-        return Stall.STOPPED
-    return Stall.DELAYED if replica.sql_delay_seconds > policy.delay_limit_seconds else None
+        return StallReason.STOPPED
+    return StallReason.DELAYED if replica.sql_delay_seconds > policy.delay_limit_seconds else None
 
 
-def _holdings(failed: Instance, replica: Instance, none: TransactionSet, policy: PromotionPolicy) -> Holdings:
-    holdings = holdings_of(failed, replica, none)
+def _holdings(
+    failed: Instance, replica: Instance, none: TransactionSet, policy: PromotionPolicy
+) -> ReplicaTransactions:
+    holdings = replica_transactions(failed, replica, none)
     if replica.key in policy.drained:  # the rest of the relay log is an incomplete transaction
         return replace(holdings, retrieved=holdings.executed)
     return holdings

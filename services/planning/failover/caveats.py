@@ -8,7 +8,7 @@ from services.model.instance import Instance, ThreadState
 from services.model.log_prefix import LogPrefix
 from services.model.topology.merging import has_lossless_settings
 from services.planning.failover.frozen_cluster import acknowledges
-from services.planning.holdings import none_of
+from services.planning.holdings import empty_set_for
 
 __all__ = ["caveats"]
 
@@ -45,7 +45,7 @@ _SEMI_SYNC_REPLICA_CHECKS: tuple[tuple[Callable[[Instance], bool], str], ...] = 
 
 
 def caveats(master: Instance, replicas: Sequence[Instance]) -> Iterator[str]:
-    if len(replicas) > 1 and isinstance(none_of(master, replicas), LogPrefix):
+    if len(replicas) > 1 and isinstance(empty_set_for(master, replicas), LogPrefix):
         effect = (
             ", and without it commits on the new master may hang" if has_lossless_settings(master) else ""
         )

@@ -16,25 +16,25 @@ from services.model.records.durability_record import NO_RECORD
 from services.model.transactions import TransactionSet
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.candidates import Candidate, assess
-from services.planning.failover.frozen_cluster import Frozen, is_spared
-from services.planning.failover.loss import known_loss
-from services.planning.failover.promotion import promotion_of
+from services.planning.failover.frozen_cluster import FrozenCluster, is_stop_deferred
+from services.planning.failover.loss import describe_known_loss
+from services.planning.failover.promotion import build_promotion_plan
 from services.planning.failover.refusals import (
-    abandons_too_much,
-    accepting_loss,
-    acknowledged_and_gone,
-    may_still_acknowledge,
-    refusal_of_any,
-    way_to_a_candidate,
+    accept_loss_advice,
+    check_abandoned_backlog,
+    check_acknowledged_writes,
+    check_cluster_preconditions,
+    check_missing_commits,
+    no_candidate_advice,
 )
-from services.planning.failover.succession import Succession
-from services.planning.holdings import none_of
+from services.planning.failover.succession import SuccessionCheck
+from services.planning.holdings import empty_set_for
 from services.planning.plan import Cause, FailoverPlan, Refusal, RefusalCode, Step
-from services.planning.ranking import Option, may_apply, rank
+from services.planning.ranking import PromotionOption, may_run_applier, rank
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ApplierOptions
 
-__all__ = ["closed_first", "plan_drain", "plan_freeze", "plan_last_stops", "plan_promotion"]
+__all__ = ["plan_deferred_stops", "plan_drain", "plan_freeze", "plan_promotion", "prepend_read_only_step"]
 
 
 def plan_freeze(cluster_id: str, failed: Instance, replicas: Sequence[Instance]) -> FailoverPlan:
@@ -46,7 +46,7 @@ def plan_freeze(cluster_id: str, failed: Instance, replicas: Sequence[Instance])
             kind=StepKind.STOP_RECEIVER,
             instance=replica.key,
             required=False,
-            may_hang=failed.last_check_outcome.is_unanswered,
+            may_hang=failed.last_check_outcome.is_timeout,
             what="stop the IO thread, so that nothing more can be acknowledged",
             undo="start the IO thread" if replica.receiver_state is not ThreadState.STOPPED else "",
         )
@@ -55,9 +55,11 @@ def plan_freeze(cluster_id: str, failed: Instance, replicas: Sequence[Instance])
     return FailoverPlan(cluster_id=cluster_id, subject=failed.key, successor=NO_KEY, steps=steps)
 
 
-def plan_last_stops(frozen: Frozen, promotion: FailoverPlan, *, first_step: int) -> FailoverPlan | None:
+def plan_deferred_stops(
+    frozen: FrozenCluster, promotion: FailoverPlan, *, first_step: int
+) -> FailoverPlan | None:
     """Plan to stop the IO threads that the freeze skipped, once a promotion is possible, or return None."""
-    spared = [replica for replica in frozen.reachable if is_spared(replica)]
+    spared = [replica for replica in frozen.reachable if is_stop_deferred(replica)]
     if not spared:
         return None
     starting, stalled = ApplierOptions(starts_applier=True), ApplierOptions(even_if_stalled=True)
@@ -70,15 +72,15 @@ def plan_last_stops(frozen: Frozen, promotion: FailoverPlan, *, first_step: int)
     return replace(plan, steps=tuple(steps))
 
 
-def plan_drain(frozen: Frozen, policy: PromotionPolicy, *, first_step: int) -> FailoverPlan | None:
+def plan_drain(frozen: FrozenCluster, policy: PromotionPolicy, *, first_step: int) -> FailoverPlan | None:
     """Plan to apply the relay logs of replicas without GTID, so that their positions can be compared.
 
     Return None if GTID is in use, in which case ``plan_promotion`` applies relay logs where needed.
     """
-    if not isinstance(none_of(frozen.failed, frozen.reachable), LogPrefix):
+    if not isinstance(empty_set_for(frozen.failed, frozen.reachable), LogPrefix):
         return None
     candidates = assess(frozen.failed, frozen.reachable, policy)
-    able = [candidate for candidate in candidates if may_apply(candidate, candidates, policy)]
+    able = [candidate for candidate in candidates if may_run_applier(candidate, candidates, policy)]
     steps = tuple(
         Step(
             number=number,
@@ -97,13 +99,13 @@ def plan_drain(frozen: Frozen, policy: PromotionPolicy, *, first_step: int) -> F
 
 
 def plan_promotion(
-    frozen: Frozen, policy: PromotionPolicy, *, first_step: int = 100
+    frozen: FrozenCluster, policy: PromotionPolicy, *, first_step: int = 100
 ) -> FailoverPlan | Refusal:
     """Plan to promote the best replica and re-point the others to it, or return a refusal."""
-    refusal = refusal_of_any(frozen)
+    refusal = check_cluster_preconditions(frozen)
     if refusal is not None:
         return refusal
-    succession = Succession(frozen, policy)
+    succession = SuccessionCheck(frozen, policy)
     frozen, policy = succession.frozen, succession.policy
     if not policy.durability.is_managed and frozen.failed.durability != NO_RECORD:
         frozen = replace(frozen, failed=replace(frozen.failed, durability=NO_RECORD))
@@ -113,9 +115,9 @@ def plan_promotion(
     risks: dict[TransactionSet, Cause | None] = {}
     for option in eligible:  # most options end with the same transactions
         if option.abandoned not in risks:
-            risks[option.abandoned] = _doubt(frozen, candidates, option)
+            risks[option.abandoned] = _why_unsafe(frozen, candidates, option)
     ranking = tuple(
-        option.ranked(
+        option.to_ranking_entry(
             frozen.failed, is_safe=policy.forced or not (option.abandoned and risks.get(option.abandoned))
         )
         for option in options
@@ -126,7 +128,7 @@ def plan_promotion(
     if refusal := succession.refusal(chosen or next(iter(eligible), None)):
         return replace(refusal, ranking=ranking)
     if chosen is not None:
-        plan = promotion_of(
+        plan = build_promotion_plan(
             chosen,
             frozen,
             candidates,
@@ -135,25 +137,27 @@ def plan_promotion(
             policy=policy,
             gate=succession.gate(chosen),
         )
-        return succession.completed(plan)
+        return succession.finalize_plan(plan)
     if eligible:
-        risk, way = risks[min(risks, key=lambda lost: lost.count)], accepting_loss(frozen.failed.key)
+        risk, way = risks[min(risks, key=lambda lost: lost.count)], accept_loss_advice(frozen.failed.key)
     else:
-        risk, way = (None if policy.forced else _why_unknown(candidates), way_to_a_candidate(frozen, policy))
+        risk, way = (None if policy.forced else _why_unknown(candidates), no_candidate_advice(frozen, policy))
     reasons = "; ".join(f"{ranked.key}: {', '.join(ranked.reasons)}" for ranked in ranking)
     cause = risk or Cause(
         RefusalCode.NO_ELIGIBLE_REPLICA, f"no replica may be promoted: {reasons or 'none can be reached'}"
     )
-    return Refusal(cause=cause, ranking=ranking, loss=known_loss(frozen.failed, candidates), way=way)
+    return Refusal(cause=cause, ranking=ranking, loss=describe_known_loss(frozen.failed, candidates), way=way)
 
 
-def _doubt(frozen: Frozen, candidates: Sequence[Candidate], option: Option) -> Cause | None:
+def _why_unsafe(
+    frozen: FrozenCluster, candidates: Sequence[Candidate], option: PromotionOption
+) -> Cause | None:
     """Return the first safety rule that this promotion may violate, or None if it is safe."""
     return (
         _why_unknown(candidates)
-        or may_still_acknowledge(frozen, candidates, option)
-        or acknowledged_and_gone(frozen, option)
-        or abandons_too_much(frozen, candidates, option)
+        or check_acknowledged_writes(frozen, candidates, option)
+        or check_missing_commits(frozen, option)
+        or check_abandoned_backlog(frozen, candidates, option)
     )
 
 
@@ -162,7 +166,7 @@ def _why_unknown(candidates: Sequence[Candidate]) -> Cause | None:
     return Cause(RefusalCode.NOT_COMPARABLE, unknown) if unknown else None
 
 
-def closed_first(freeze: FailoverPlan) -> FailoverPlan:
+def prepend_read_only_step(freeze: FailoverPlan) -> FailoverPlan:
     """Prepend a step that sets the master read-only while its replicas are still receiving from it."""
     set_read_only = Step(
         number=1,

@@ -8,19 +8,24 @@ from dataclasses import dataclass, replace
 from services.model.durability_policy import is_remote
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
-from services.model.lossless import lossless_settings
+from services.model.lossless import why_not_lossless
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord, Protection
 from services.model.rejoin_state import rebuild_advice
 from services.model.topology.merging import has_lossless_settings
-from services.planning.compatibility import GtidGap, is_older, keeps_relay_log, why_not_follow, why_purged
+from services.planning.compatibility import GtidGap, is_older, keeps_relay_log, why_cannot_follow, why_purged
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.candidates import Candidate, Stall
-from services.planning.failover.frozen_cluster import Frozen, acknowledges
+from services.planning.failover.candidates import Candidate, StallReason
+from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges
 from services.planning.plan import SemiSync
-from services.planning.ranking import Option
-from services.planning.semi_sync.replica_selection import full_count, lossless, suitable, with_count
+from services.planning.ranking import PromotionOption
+from services.planning.semi_sync.replica_selection import (
+    configured_wait_count,
+    eligible_semi_sync_replicas,
+    lossless_semi_sync,
+    with_wait_count,
+)
 
-__all__ = ["Followers", "followers_of", "is_guaranteed", "with_their_replicas"]
+__all__ = ["Followers", "add_downstream_replicas", "is_lossless_failover", "plan_followers"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,8 +43,8 @@ class Followers:
     """Replicas on which the durability policy disables semi-sync."""
 
 
-def followers_of(
-    frozen: Frozen, candidates: Sequence[Candidate], option: Option, policy: PromotionPolicy
+def plan_followers(
+    frozen: FrozenCluster, candidates: Sequence[Candidate], option: PromotionOption, policy: PromotionPolicy
 ) -> Followers:
     failed, chosen = frozen.failed, option.candidate
     lost = {down.key: frozen.why.get(down.key, "could not be reached") for down in frozen.unreachable}
@@ -51,7 +56,7 @@ def followers_of(
     }
     # No client saw the surplus transactions commit, and the failed master logged them before sending them.
     # The master's copy can be deleted only through the delete gate.
-    may_discard = is_guaranteed(failed, policy) and not policy.keeps_surplus
+    may_discard = is_lossless_failover(failed, policy) and not policy.keeps_surplus
     repointed, left = [], []
     for replica in candidates:
         if replica is chosen:
@@ -64,7 +69,7 @@ def followers_of(
         if why:
             lost[replica.key] = why
     followers = Followers(
-        repointed=tuple(repointed), left=tuple(left), lost=with_their_replicas(lost, frozen.below)
+        repointed=tuple(repointed), left=tuple(left), lost=add_downstream_replicas(lost, frozen.below)
     )
     own = [replica for replica in frozen.below if replica.master_key == chosen.key]
     was_protected = has_lossless_settings(failed) or failed.durability.protection in (
@@ -109,10 +114,10 @@ def _apply_durability(
     followers: Followers, failed: Instance, chosen: Instance, own: Sequence[Instance], policy: PromotionPolicy
 ) -> Followers:
     """Choose the new master's semi-sync replicas and durability record according to the durability policy."""
-    durability, full = policy.durability, full_count(failed)
+    durability, full = policy.durability, configured_wait_count(failed)
     repointed = [peer.instance for peer in followers.repointed]
     healthy = [peer for peer in (*repointed, *filter(_is_receiving, own)) if peer.key not in followers.lost]
-    able = suitable(
+    able = eligible_semi_sync_replicas(
         replace(chosen, durability=NO_RECORD if policy.forced else failed.durability), healthy, durability
     )
     acknowledging = able[:full] if durability.is_exact else able
@@ -130,18 +135,20 @@ def _apply_durability(
         followers,
         acknowledging=tuple(acknowledging),
         substitutes=tuple(able[len(acknowledging) :]),
-        semi_sync=None if is_alone else lossless(failed, count),
-        record=with_count(record, count, full),
+        semi_sync=None if is_alone else lossless_semi_sync(failed, count),
+        record=with_wait_count(record, count, full),
         dismissed=tuple(peer for peer in repointed if acknowledges(peer) and peer.key not in kept),
     )
 
 
-def is_guaranteed(failed: Instance, policy: PromotionPolicy) -> bool:
+def is_lossless_failover(failed: Instance, policy: PromotionPolicy) -> bool:
     """Return whether the successor provably has every confirmed commit (rule 3 in docs/recovery.md)."""
-    return not policy.forced and not lossless_settings(failed)
+    return not policy.forced and not why_not_lossless(failed)
 
 
-def with_their_replicas(lost: Mapping[InstanceKey, str], below: Sequence[Instance]) -> dict[InstanceKey, str]:
+def add_downstream_replicas(
+    lost: Mapping[InstanceKey, str], below: Sequence[Instance]
+) -> dict[InstanceKey, str]:
     """Extend the lost servers with every server that replicates from one of them, directly or indirectly."""
     result = dict(lost)
     while more := [server for server in below if server.master_key in result and server.key not in result]:
@@ -149,7 +156,7 @@ def with_their_replicas(lost: Mapping[InstanceKey, str], below: Sequence[Instanc
     return result
 
 
-def _why_not_repointed(follower: Candidate, option: Option, *, may_discard: bool) -> str:
+def _why_not_repointed(follower: Candidate, option: PromotionOption, *, may_discard: bool) -> str:
     chosen = option.candidate
     if chosen.by_position:
         return _why_position_unknown(follower, chosen)
@@ -159,7 +166,9 @@ def _why_not_repointed(follower: Candidate, option: Option, *, may_discard: bool
         return f"it has executed {surplus & follower.executed}, which {chosen.key} lacks: {advice}"
     if surplus and not may_discard:
         return f"its relay log holds {surplus}, which {chosen.key} lacks; the relay log is kept"
-    keeps = keeps_relay_log(follower.instance) and (follower.drainable or not follower.instance.is_mariadb)
+    keeps = keeps_relay_log(follower.instance) and (
+        follower.can_apply_relay_log or not follower.instance.is_mariadb
+    )
     purged = chosen.purged - follower.executed
     if keeps and not surplus:
         purged = purged - follower.retrieved
@@ -170,7 +179,7 @@ def _why_not_repointed(follower: Candidate, option: Option, *, may_discard: bool
 
 def _why_position_unknown(follower: Candidate, chosen: Candidate) -> str:
     """Return why a replica without GTID cannot be re-pointed: its position must match the new master's."""
-    if not follower.undrained and follower.executed == chosen.executed:
+    if not follower.unapplied_transactions and follower.executed == chosen.executed:
         return ""
     at = "unknown" if not follower.executed else str(follower.executed)
     return (
@@ -182,13 +191,13 @@ def _why_position_unknown(follower: Candidate, chosen: Candidate) -> str:
 
 def _why_broken(follower: Candidate, chosen: Candidate, failed: Instance, policy: PromotionPolicy) -> str:
     """Return why a re-pointed replica cannot be expected to apply the new master's transactions, or ""."""
-    if follower.stall is Stall.BROKEN:
+    if follower.stall is StallReason.BROKEN:
         return f"its SQL thread stopped with error {follower.instance.last_sql_errno}"
     if chosen.instance.has_replication_filters:
         return f"{chosen.key} has replication filters, so their data may differ"
     any_version = policy.lower_version_allowed or not is_older(failed, chosen.instance)
     rules = replace(policy.replication, lower_version_allowed=any_version)
-    return why_not_follow(follower.instance, chosen.instance, rules, GtidGap())
+    return why_cannot_follow(follower.instance, chosen.instance, rules, GtidGap())
 
 
 def _is_receiving(replica: Instance) -> bool:

@@ -8,11 +8,11 @@ from dataclasses import dataclass, field
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 
-__all__ = ["Frozen", "acknowledges", "indirect_replicas", "is_spared", "was_never_seen"]
+__all__ = ["FrozenCluster", "acknowledges", "indirect_replicas", "is_stop_deferred", "was_never_seen"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Frozen:
+class FrozenCluster:
     """A snapshot of the cluster, taken after the replicas' IO threads have been stopped."""
 
     cluster_id: str
@@ -46,7 +46,7 @@ def indirect_replicas(master: Instance, cluster: Iterable[Instance]) -> tuple[In
     return tuple(server for server in cluster if master.key not in (server.key, server.master_key))
 
 
-def is_spared(replica: Instance) -> bool:
+def is_stop_deferred(replica: Instance) -> bool:
     """Return whether to stop the IO thread last: MariaDB loses its relay log if both threads are stopped."""
     is_stalled = replica.using_mariadb_gtid and replica.applier_state is ThreadState.STOPPED
     return is_stalled and replica.receiver_state is not ThreadState.STOPPED

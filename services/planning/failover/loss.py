@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance
 from services.model.log_prefix import LogPrefix
-from services.model.lossless import lossless_settings
+from services.model.lossless import why_not_lossless
 from services.model.mariadb_gtid import MariadbGtidSet
-from services.model.plurals import many
+from services.model.plurals import pluralize
 from services.planning.failover.candidates import Candidate
-from services.planning.holdings import executed_by, holdings_of, none_of
+from services.planning.holdings import empty_set_for, executed_by, replica_transactions
 
-__all__ = ["Loss", "known_loss", "loss_of"]
+__all__ = ["Loss", "describe_known_loss", "estimate_loss"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -29,12 +29,12 @@ class Loss:
     """The reason why further acknowledged writes may be lost, or "" under lossless semi-sync."""
 
 
-def loss_of(failed: Instance, reachable: Sequence[Instance], abandoned: str = "") -> Loss:
+def estimate_loss(failed: Instance, reachable: Sequence[Instance], abandoned: str = "") -> Loss:
     """Count the transactions that a promotion would lose, including the plan's ``abandoned`` ones."""
-    none = none_of(failed, reachable)
+    none = empty_set_for(failed, reachable)
     missing = executed_by(failed, like=none)
     for replica in reachable:
-        holdings = holdings_of(failed, replica, none)
+        holdings = replica_transactions(failed, replica, none)
         missing = missing - holdings.executed - holdings.retrieved
     if not isinstance(none, LogPrefix):
         missing = missing | parse_gtids(abandoned, mariadb=isinstance(none, MariadbGtidSet))
@@ -42,13 +42,15 @@ def loss_of(failed: Instance, reachable: Sequence[Instance], abandoned: str = ""
         at_least=missing.count or int(bool(abandoned)),
         transactions=str(missing) or abandoned,
         is_known=bool(executed_by(failed, like=missing)),
-        unprotected=lossless_settings(failed),
+        unprotected=why_not_lossless(failed),
     )
 
 
-def known_loss(failed: Instance, candidates: Sequence[Candidate]) -> str:
+def describe_known_loss(failed: Instance, candidates: Sequence[Candidate]) -> str:
     """Describe the transactions that a promotion is known to lose. The actual loss may be larger."""
-    missing = executed_by(failed, like=none_of(failed, [candidate.instance for candidate in candidates]))
+    missing = executed_by(
+        failed, like=empty_set_for(failed, [candidate.instance for candidate in candidates])
+    )
     for candidate in candidates:
         missing = missing - candidate.holds
     if isinstance(missing, LogPrefix):
@@ -58,7 +60,7 @@ def known_loss(failed: Instance, candidates: Sequence[Candidate]) -> str:
     seen = f"was last seen to have ({failed.last_seen_timestamp or 'at an unknown time'})"
     if not missing:
         return f"every transaction that {failed.key} {seen} is on a reachable replica; later ones are unknown"
-    count = many(missing.count, "transaction")
+    count = pluralize(missing.count, "transaction")
     return f"at least {count} that {failed.key} {seen} would be lost: {missing}"
 
 

@@ -22,18 +22,24 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.planning.compatibility import uses_gtid
 from services.planning.operations.move_checks import MoveRefusedError, Servers
 from services.planning.operations.moves import single_move
-from services.planning.operations.regrouping import fullest
+from services.planning.operations.regrouping import most_advanced_replica
 from services.planning.plan import Plan, Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import RepointOptions
 
-__all__ = ["NO_ROUNDS", "Rounds", "plan_for_co_master", "plan_for_group_member", "plan_for_intermediate"]
+__all__ = [
+    "NO_ROUNDS",
+    "EarlierRounds",
+    "plan_for_co_master",
+    "plan_for_group_member",
+    "plan_for_intermediate",
+]
 
 _PREFERRED_RULES = frozenset({"must", "prefer"})
 
 
 @dataclass(frozen=True, slots=True)
-class Rounds:
+class EarlierRounds:
     """The results of a repair's earlier planning rounds."""
 
     failed: Mapping[tuple[InstanceKey, InstanceKey], str] = field(default_factory=dict)
@@ -42,7 +48,7 @@ class Rounds:
     """The orphan that was moved first, and is to become the source of the others."""
 
 
-NO_ROUNDS = Rounds()
+NO_ROUNDS = EarlierRounds()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,7 +61,7 @@ class _Targets:
     """Whether to move one orphan to a ``far`` source, and regroup the others under it."""
 
 
-def plan_for_intermediate(failed: InstanceKey, servers: Servers, before: Rounds = NO_ROUNDS) -> Plan:
+def plan_for_intermediate(failed: InstanceKey, servers: Servers, before: EarlierRounds = NO_ROUNDS) -> Plan:
     known = servers.known(failed)
     siblings = [peer for peer in servers.replicas_of(known.master_key) if _can_adopt(peer, known, servers)]
     siblings.sort(key=lambda peer: _sibling_sort_key(peer, known, servers))
@@ -68,13 +74,13 @@ def plan_for_intermediate(failed: InstanceKey, servers: Servers, before: Rounds 
     return _plan_round(known, servers, targets, before)
 
 
-def plan_for_co_master(failed: InstanceKey, servers: Servers, before: Rounds = NO_ROUNDS) -> Plan:
+def plan_for_co_master(failed: InstanceKey, servers: Servers, before: EarlierRounds = NO_ROUNDS) -> Plan:
     """Plan to move the replicas of a dead passive co-master to the active one."""
     known = servers.known(failed)
     return _plan_round(known, servers, _Targets(near=_reachable_source(known, servers)), before)
 
 
-def plan_for_group_member(failed: InstanceKey, servers: Servers, before: Rounds = NO_ROUNDS) -> Plan:
+def plan_for_group_member(failed: InstanceKey, servers: Servers, before: EarlierRounds = NO_ROUNDS) -> Plan:
     """Plan to move a dead group member's replicas, preferably to a secondary, which has no write load."""
     known = servers.known(failed)
     members = [
@@ -137,7 +143,7 @@ def _sibling_sort_key(sibling: Instance, failed: Instance, servers: Servers) -> 
     )
 
 
-def _plan_round(failed: Instance, servers: Servers, targets: _Targets, before: Rounds) -> Plan:
+def _plan_round(failed: Instance, servers: Servers, targets: _Targets, before: EarlierRounds) -> Plan:
     round_ = _Round(failed, servers, before)
     steps: list[Step] = []
     left: list[Instance] = []
@@ -188,7 +194,7 @@ def _orphans(failed: Instance, servers: Servers) -> tuple[Instance, ...]:
 class _Round:
     failed: Instance
     servers: Servers
-    before: Rounds
+    before: EarlierRounds
 
     def move(self, orphan: Instance, targets: Iterable[Instance]) -> Step | str:
         """Plan a move to the first usable target, or return the reasons why none is usable."""
@@ -207,7 +213,7 @@ class _Round:
         _check_replicating(target, self.failed)
         self.servers.check_can_follow(orphan, target, in_place_of=self.failed)
         if uses_gtid(orphan) or self.failed.is_last_check_valid:
-            return single_move(orphan, target, self.servers.how(orphan, target))
+            return single_move(orphan, target, self.servers.move_kind(orphan, target))
         return _move_by_position(orphan, self.failed, target)
 
     def plan_first_move(self, orphans: Sequence[Instance], targets: Sequence[Instance]) -> Step | None:
@@ -215,7 +221,7 @@ class _Round:
         able = list(orphans) if all(map(uses_gtid, orphans)) else []
         while len(able) > 1:
             try:
-                chosen = fullest(self.failed, able, self.servers.ignores)
+                chosen = most_advanced_replica(self.failed, able, self.servers.ignores)
             except MoveRefusedError:
                 return None
             others = [orphan for orphan in orphans if orphan.key != chosen.key]

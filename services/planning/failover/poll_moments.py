@@ -16,9 +16,9 @@ from services.model.coordinates import BinlogCoordinates
 from services.model.gtid import GtidSet
 from services.model.instance import Instance, ThreadState
 from services.model.log_prefix import LogPrefix
-from services.planning.holdings import none_of
+from services.planning.holdings import empty_set_for
 
-__all__ = ["caught_up"]
+__all__ = ["extrapolate_replicas"]
 
 _Advancer = Callable[[Instance, "Instance | None", Sequence[Instance]], Instance]
 """Advances a replica, given its source (None if polled earlier) and the replicas that were polled later."""
@@ -26,12 +26,12 @@ _POLL_TOLERANCE_SECONDS = 1.0
 """Polls this close together count as simultaneous, which gives an IO thread time to receive an event."""
 
 
-def caught_up(master: Instance, replicas: Sequence[Instance]) -> tuple[Instance, ...]:
+def extrapolate_replicas(master: Instance, replicas: Sequence[Instance]) -> tuple[Instance, ...]:
     """Return the replicas, adding the transactions that running IO threads have received since their poll."""
     receiving = [replica for replica in replicas if _is_receiving(replica)]
     if not receiving:
         return tuple(replicas)
-    none = none_of(master, replicas)
+    none = empty_set_for(master, replicas)
     advance = _mysql_advancer(master) if isinstance(none, GtidSet) else _advance_mariadb
     if isinstance(none, LogPrefix):
         advance = _advance_by_position

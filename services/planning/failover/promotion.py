@@ -7,30 +7,30 @@ from dataclasses import replace
 
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
-from services.model.plurals import many
+from services.model.plurals import pluralize
 from services.model.records.durability_record import NO_RECORD, Protection
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.candidates import Candidate, Stall
-from services.planning.failover.followers import Followers, followers_of, is_guaranteed
-from services.planning.failover.frozen_cluster import Frozen, acknowledges, was_never_seen
-from services.planning.failover.hanging_writes import hanging_writes
-from services.planning.plan import FailoverPlan, Ranked, SemiSync, StepList
-from services.planning.ranking import Option
-from services.planning.scheduled_events import events_warning, moving_events
-from services.planning.semi_sync.replica_selection import recording
+from services.planning.failover.candidates import Candidate, StallReason
+from services.planning.failover.followers import Followers, is_lossless_failover, plan_followers
+from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
+from services.planning.failover.hanging_writes import blocked_commits_warning
+from services.planning.plan import FailoverPlan, RankingEntry, SemiSync, StepList
+from services.planning.ranking import PromotionOption
+from services.planning.scheduled_events import enable_events_steps, events_warning
+from services.planning.semi_sync.replica_selection import record_durability_step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ApplierOptions, RepointOptions, SemiSyncOptions, Threads
 from services.planning.write_gate import Verdict
 
-__all__ = ["promotion_of"]
+__all__ = ["build_promotion_plan"]
 
 
-def promotion_of(
-    option: Option,
-    frozen: Frozen,
+def build_promotion_plan(
+    option: PromotionOption,
+    frozen: FrozenCluster,
     candidates: Sequence[Candidate],
-    ranking: tuple[Ranked, ...],
+    ranking: tuple[RankingEntry, ...],
     *,
     first_step: int,
     policy: PromotionPolicy,
@@ -39,10 +39,10 @@ def promotion_of(
     """Plan the promotion of a candidate. If ``gate`` is None, the successor stays read-only."""
     steps, chosen = StepList(first_step, first_stage=2), option.candidate
     key, failed = chosen.key, frozen.failed.key
-    followers = followers_of(frozen, candidates, option, policy)
+    followers = plan_followers(frozen, candidates, option, policy)
     _add_catch_up(steps, option, failed)
     if followers.record != NO_RECORD:
-        steps.add_stage([replace(recording(chosen.instance, followers.record), source=failed)])
+        steps.add_stage([replace(record_durability_step(chosen.instance, followers.record), source=failed)])
     stage = next(steps.stages)
     recheck_args: dict[str, object] = {"gtid_set": str(option.has), "undo": "make it writable again"}
     if chosen.by_position:
@@ -58,8 +58,8 @@ def promotion_of(
     _add_repoints(steps, _add_switchover(steps, key, failed, gate), option, followers, place)
     _add_final_steps(steps, key, failed, policy, is_writable=gate is not None)
     if gate is not None:
-        steps.add_stage(moving_events(frozen.failed, chosen.instance, policy.durability))
-    warning = hanging_writes(key, followers.semi_sync, len(followers.acknowledging))
+        steps.add_stage(enable_events_steps(frozen.failed, chosen.instance, policy.durability))
+    warning = blocked_commits_warning(key, followers.semi_sync, len(followers.acknowledging))
     return FailoverPlan(
         cluster_id=frozen.cluster_id,
         subject=failed,
@@ -73,7 +73,7 @@ def promotion_of(
                 (warning, gate.warning if gate else "", *_notes(frozen.failed, option, followers, policy)),
             )
         ),
-        abandoned="" if is_guaranteed(frozen.failed, policy) else str(option.abandoned),
+        abandoned="" if is_lossless_failover(frozen.failed, policy) else str(option.abandoned),
         acknowledging=tuple(replica.key for replica in followers.acknowledging),
         substitutes=tuple(replica.key for replica in followers.substitutes),
         warning=warning,
@@ -122,18 +122,18 @@ def _add_final_steps(
         steps.add(next(stages), StepKind.DETACH, key, what, source=failed, required=False)
 
 
-def _add_catch_up(steps: StepList, option: Option, failed: InstanceKey) -> None:
+def _add_catch_up(steps: StepList, option: PromotionOption, failed: InstanceKey) -> None:
     chosen, key, stage = option.candidate, option.candidate.key, next(steps.stages)
-    is_held_back = not chosen.drainable or chosen.instance.sql_delay_seconds > 0
-    if chosen.undrained and not option.applies:
-        what = f"stop its SQL thread; {chosen.undrained} in its relay log will not be applied"
+    is_held_back = not chosen.can_apply_relay_log or chosen.instance.sql_delay_seconds > 0
+    if chosen.unapplied_transactions and not option.applies:
+        what = f"stop its SQL thread; {chosen.unapplied_transactions} in its relay log will not be applied"
         steps.add(stage, StepKind.ABORT_APPLIER, key, what, undo="start it, if it was running")
-    elif chosen.undrained or (is_held_back and option.holders):
-        what = f"apply the {chosen.undrained.count} transactions in its relay log"
+    elif chosen.unapplied_transactions or (is_held_back and option.holders):
+        what = f"apply the {chosen.unapplied_transactions.count} transactions in its relay log"
         options = ApplierOptions(starts_applier=is_held_back)
         steps.add(stage, StepKind.DRAIN, key, what, gtid_set=str(chosen.retrieved), options=options)
     for holder in option.holders:
-        if holder.undrained and holder.drainable:
+        if holder.unapplied_transactions and holder.can_apply_relay_log:
             what = "apply its relay log, so that the candidate can fetch those transactions"
             steps.add(stage, StepKind.DRAIN, holder.key, what, gtid_set=str(holder.retrieved))
     for holder in option.holders:
@@ -196,7 +196,9 @@ def _add_semi_sync(
         steps.add(stage, StepKind.RESTART_RECEIVER, replica, "restart its IO thread", required=False)
 
 
-def _add_repoints(steps: StepList, stage: int, option: Option, followers: Followers, place: str) -> None:
+def _add_repoints(
+    steps: StepList, stage: int, option: PromotionOption, followers: Followers, place: str
+) -> None:
     chosen, acknowledging = option.candidate, {replica.key for replica in followers.acknowledging}
     for replica in followers.repointed:
         steps.add(
@@ -218,25 +220,31 @@ def _add_repoints(steps: StepList, stage: int, option: Option, followers: Follow
     for replica in followers.left:
         if (
             replica.instance.using_mariadb_gtid
-            and replica.undrained
+            and replica.unapplied_transactions
             and replica.instance.applier_state is ThreadState.STOPPED
         ):
             what = "set MASTER_USE_GTID=no, so that starting its SQL thread does not discard its relay log"
             steps.add(stage, StepKind.KEEP_RELAY_LOG, replica.key, what, required=False)
 
 
-def _notes(failed: Instance, option: Option, followers: Followers, policy: PromotionPolicy) -> Iterator[str]:
+def _notes(
+    failed: Instance, option: PromotionOption, followers: Followers, policy: PromotionPolicy
+) -> Iterator[str]:
     chosen, semi_sync = option.candidate, followers.semi_sync
     if chosen.by_position:
         yield "without GTID, errant transactions cannot be detected"
     if option.abandoned:
-        is_safe = is_guaranteed(failed, policy)
+        is_safe = is_lossless_failover(failed, policy)
         effect = "never acknowledged to a client" if is_safe else "lost, and possibly acknowledged to clients"
         yield f"{chosen.key} cannot get {option.abandoned} from any replica: {effect}"
-    if chosen.stall is Stall.STOPPED and option.applies and (chosen.undrained or option.holders):
+    if (
+        chosen.stall is StallReason.STOPPED
+        and option.applies
+        and (chosen.unapplied_transactions or option.holders)
+    ):
         yield f"the stopped SQL thread of {chosen.key} is started in order to promote it"
     for replica in followers.repointed:
-        if replica.stall in (Stall.STOPPED, Stall.TRAPPED):
+        if replica.stall in (StallReason.STOPPED, StallReason.TRAPPED):
             yield f"the SQL thread of {replica.key} was stopped and stays stopped"
     yield events_warning(failed, policy.durability)
     if followers.record.protection is Protection.SUSPENDED:
@@ -255,7 +263,8 @@ def _notes(failed: Instance, option: Option, followers: Followers, policy: Promo
     ):
         name = chosen.instance.semi_sync_source_names.wait_count
         yield (
-            f"{chosen.key} waits for only {many(semi_sync.wait_count, 'replica')}; once the lost ones are "
+            f"{chosen.key} waits for only "
+            f"{pluralize(semi_sync.wait_count, 'replica')}; once the lost ones are "
             f"back, run SET GLOBAL {name} = {failed.semi_sync_master_wait_count} there"
         )
     if not policy.apply_promotion and failed.semi_sync_master_enabled:

@@ -3,21 +3,21 @@
 from __future__ import annotations
 
 from services.model.keys import InstanceKey
-from services.planning.failover.orphans import Rounds
-from services.planning.operations.control import opening_steps
+from services.planning.failover.orphans import EarlierRounds
+from services.planning.operations.control import make_writable_steps
 from services.planning.operations.move_checks import Servers
 from services.planning.plan import Plan, in_sequence
-from services.planning.write_gate import Claim, write_gate
+from services.planning.write_gate import WriteReason, write_gate
 
-__all__ = ["plan_opening"]
+__all__ = ["plan_make_writable"]
 
 
-def plan_opening(master: InstanceKey, servers: Servers, _before: Rounds) -> Plan:
+def plan_make_writable(master: InstanceKey, servers: Servers, _before: EarlierRounds) -> Plan:
     """Plan to make a read-only master writable. The plan's successor is the master itself."""
     known = servers.known(master)
-    gate = write_gate(Claim.READ_ONLY_ROOT, known, known, servers)
+    gate = write_gate(WriteReason.READ_ONLY_ROOT, known, known, servers)
     if why := gate.refusal if known.is_last_check_valid else f"it is unreachable: {known.last_check_error}":
         return Plan(name="recover", subject=master, steps=(), left_out={master: why})
     return Plan(
-        name="recover", subject=master, steps=in_sequence(opening_steps(known, gate)), successor=master
+        name="recover", subject=master, steps=in_sequence(make_writable_steps(known, gate)), successor=master
     )

@@ -10,31 +10,31 @@ from services.model.gtid import GtidSet
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.log_prefix import LogPrefix
-from services.model.lossless import lossless_settings
+from services.model.lossless import why_not_lossless
 from services.model.records.departure import DepartureCause
 from services.model.topology.merging import has_lossless_settings
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.candidates import Candidate, Stall, assess
-from services.planning.failover.frozen_cluster import Frozen, acknowledges, was_never_seen
+from services.planning.failover.candidates import Candidate, StallReason, assess
+from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
 from services.planning.holdings import executed_by
 from services.planning.plan import Cause, Refusal, RefusalCode
-from services.planning.ranking import Option, rank
-from services.planning.semi_sync.commit_holders import after_replica_poll, clients_of, includes
+from services.planning.ranking import PromotionOption, rank
+from services.planning.semi_sync.commit_holders import after_replica_poll, clients_of, has_reached_position
 
 __all__ = [
-    "abandons_too_much",
-    "accepting_loss",
-    "acknowledged_and_gone",
-    "may_still_acknowledge",
-    "refusal_of_any",
-    "way_to_a_candidate",
+    "accept_loss_advice",
+    "check_abandoned_backlog",
+    "check_acknowledged_writes",
+    "check_cluster_preconditions",
+    "check_missing_commits",
+    "no_candidate_advice",
 ]
 
 _MAX_ABANDONED_TRANSACTIONS = 1000
 _MAX_ABANDONED_BYTES = 2**20
 
 
-def refusal_of_any(frozen: Frozen) -> Refusal | None:
+def check_cluster_preconditions(frozen: FrozenCluster) -> Refusal | None:
     known = [server for server in (frozen.failed, *frozen.reachable) if server.version != "Unknown"]
     if len({server.is_mariadb for server in known}) > 1:
         reason = "the cluster mixes MySQL and MariaDB servers, whose transactions cannot be compared"
@@ -51,13 +51,13 @@ def refusal_of_any(frozen: Frozen) -> Refusal | None:
     return None
 
 
-def acknowledged_and_gone(frozen: Frozen, option: Option) -> Cause | None:
+def check_missing_commits(frozen: FrozenCluster, option: PromotionOption) -> Cause | None:
     """Refuse if a lossless master was seen to commit transactions that the candidate cannot get.
 
     This works only with MySQL GTIDs: binary log positions and MariaDB's GTID state include pending commits.
     """
     failed = frozen.failed
-    if not isinstance(option.has, GtidSet) or lossless_settings(failed):
+    if not isinstance(option.has, GtidSet) or why_not_lossless(failed):
         return None
     left = executed_by(failed, like=option.has) - option.has
     if not left:
@@ -67,7 +67,9 @@ def acknowledged_and_gone(frozen: Frozen, option: Option) -> Cause | None:
     return Cause(RefusalCode.ACKNOWLEDGED_WRITES_MISSING, text)
 
 
-def abandons_too_much(frozen: Frozen, candidates: Sequence[Candidate], option: Option) -> Cause | None:
+def check_abandoned_backlog(
+    frozen: FrozenCluster, candidates: Sequence[Candidate], option: PromotionOption
+) -> Cause | None:
     """Refuse to discard a large backlog on a reachable replica, even without a lossless guarantee."""
     abandoned = option.abandoned
     if isinstance(abandoned, LogPrefix):
@@ -76,13 +78,15 @@ def abandons_too_much(frozen: Frozen, candidates: Sequence[Candidate], option: O
         is_small = abandoned.count <= _MAX_ABANDONED_TRANSACTIONS
     holders = [replica for replica in candidates if replica.holds & abandoned]
     maybe_lossless = was_never_seen(frozen.failed) and any(acknowledges(peer.instance) for peer in holders)
-    if not lossless_settings(frozen.failed) or (is_small and not maybe_lossless):
+    if not why_not_lossless(frozen.failed) or (is_small and not maybe_lossless):
         return None
     text = "; ".join(_why_cannot_supply(replica, option) for replica in holders)
     return Cause(RefusalCode.BACKLOG_UNAVAILABLE, text) if holders else None
 
 
-def may_still_acknowledge(frozen: Frozen, candidates: Sequence[Candidate], option: Option) -> Cause | None:
+def check_acknowledged_writes(
+    frozen: FrozenCluster, candidates: Sequence[Candidate], option: PromotionOption
+) -> Cause | None:
     """Refuse if enough replicas to meet the wait count may have acknowledged a commit the candidate lacks."""
     record, is_seen = frozen.failed.durability, not was_never_seen(frozen.failed)
     if is_unprotected(frozen.failed) and (is_seen or not record.is_protected):
@@ -92,7 +96,7 @@ def may_still_acknowledge(frozen: Frozen, candidates: Sequence[Candidate], optio
         return None if is_seen else _check_unpolled_master(frozen)
     failed = _with_latest_departures(frozen)
     clients = clients_of(failed, (*frozen.reachable, *frozen.unreachable))
-    uncovered = [entry for entry in failed.departures if not includes(option.has, entry.bound)]
+    uncovered = [entry for entry in failed.departures if not has_reached_position(option.has, entry.bound)]
     released = {entry.key for entry in failed.departures if entry.is_released and entry not in uncovered}
     unstopped = [
         down.key for down in frozen.unreachable if clients.may_include(down) and down.key not in released
@@ -140,7 +144,7 @@ _CAUSE_TEXT = {
 }
 
 
-def _possibly_repointed(frozen: Frozen) -> list[InstanceKey]:
+def _possibly_repointed(frozen: FrozenCluster) -> list[InstanceKey]:
     """Return the members that a promotion may have re-pointed, if no poll has confirmed the result yet."""
     failed = frozen.failed
     if not any(
@@ -152,7 +156,7 @@ def _possibly_repointed(frozen: Frozen) -> list[InstanceKey]:
     return [server.key for server in lost if acknowledges(server) and failed.membership.member(server.key)]
 
 
-def _with_latest_departures(frozen: Frozen) -> Instance:
+def _with_latest_departures(frozen: FrozenCluster) -> Instance:
     """Update the master's departure records for replicas that restarted between their poll and the freeze."""
     failed, seen = frozen.failed, {replica.key: replica for replica in frozen.seen}
     for current in frozen.reachable:
@@ -162,26 +166,26 @@ def _with_latest_departures(frozen: Frozen) -> Instance:
     return failed
 
 
-def _why_cannot_supply(holder: Candidate, option: Option) -> str:
+def _why_cannot_supply(holder: Candidate, option: PromotionOption) -> str:
     key, why = holder.key, f"{option.candidate.key} cannot replicate from it"
     if holder.instance.has_replication_filters:
         why = "it has replication filters"
-    elif holder.stall is not None and holder.undrained & option.abandoned:
+    elif holder.stall is not None and holder.unapplied_transactions & option.abandoned:
         why = holder.stall.value
-        if holder.stall in (Stall.STOPPED, Stall.BROKEN):
+        if holder.stall in (StallReason.STOPPED, StallReason.BROKEN):
             why += " (the failover proceeds once that thread runs again)"
     surplus = holder.holds & option.abandoned
     return f"{key} holds {surplus}, which may have been acknowledged, and cannot supply it: {why}"
 
 
-def accepting_loss(failed: InstanceKey) -> str:
+def accept_loss_advice(failed: InstanceKey) -> str:
     return (
         "remove the cause, restore the master, or fail over even if transactions are lost: "
         f"`orchestray -c force-master-failover -i {failed} --accept-loss`"
     )
 
 
-def way_to_a_candidate(frozen: Frozen, policy: PromotionPolicy) -> str:
+def no_candidate_advice(frozen: FrozenCluster, policy: PromotionPolicy) -> str:
     """Suggest the least drastic commands that would make a replica eligible for promotion."""
     failed = frozen.failed
 
@@ -199,7 +203,7 @@ def way_to_a_candidate(frozen: Frozen, policy: PromotionPolicy) -> str:
     if (key := best(neutral, policy)) is not None:
         return allow(key)
     if best(frozen.reachable, forced) is not None:
-        return accepting_loss(failed.key)
+        return accept_loss_advice(failed.key)
     pairs = zip(frozen.reachable, neutral, strict=True)
     for replica, allowed in sorted(
         pairs, key=lambda pair: (pair[0].has_replication_filters, pair[0].promotion_rule == "must_not")
@@ -215,7 +219,7 @@ def way_to_a_candidate(frozen: Frozen, policy: PromotionPolicy) -> str:
     )
 
 
-def _check_unpolled_master(frozen: Frozen) -> Cause | None:
+def _check_unpolled_master(frozen: FrozenCluster) -> Cause | None:
     """Refuse if the master's settings are unknown, semi-sync is in use, and a replica is unreachable."""
     unstopped = [str(replica.key) for replica in frozen.unreachable if not replica.is_downtimed]
     if not unstopped or not any(map(acknowledges, (*frozen.reachable, *frozen.unreachable))):

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from services.model.instance import Instance, ThreadState
-from services.planning.eligibility import PromotionPolicy, for_co_master
+from services.planning.eligibility import PromotionPolicy, restrict_to_co_master
 from services.planning.failover.caveats import caveats
 from services.planning.failover.dead_master import plan_drain, plan_freeze, plan_promotion
-from services.planning.failover.frozen_cluster import Frozen, indirect_replicas
-from services.planning.failover.loss import Loss, loss_of
-from services.planning.failover.poll_moments import caught_up
+from services.planning.failover.frozen_cluster import FrozenCluster, indirect_replicas
+from services.planning.failover.loss import Loss, estimate_loss
+from services.planning.failover.poll_moments import extrapolate_replicas
 from services.planning.plan import FailoverPlan, Refusal, Step
 
 __all__ = ["Rehearsal", "rehearse"]
@@ -40,8 +40,8 @@ def rehearse(
     strays: Sequence[Instance] = (),
 ) -> Rehearsal:
     """Return the plan or refusal that a failover would produce now, including the ranking of the replicas."""
-    seen, policy = caught_up(master, replicas), for_co_master(master, replicas, policy)
-    frozen = Frozen(
+    seen, policy = extrapolate_replicas(master, replicas), restrict_to_co_master(master, replicas, policy)
+    frozen = FrozenCluster(
         cluster_id=cluster_id,
         failed=master,
         reachable=tuple(replica for replica in seen if replica.is_last_check_valid),
@@ -62,7 +62,7 @@ def rehearse(
     return Rehearsal(
         decided=decided,
         steps=steps,
-        loss=loss_of(
+        loss=estimate_loss(
             master, frozen.reachable, decided.abandoned if isinstance(decided, FailoverPlan) else ""
         ),
         caveats=tuple(caveats(master, replicas)),
@@ -70,8 +70,8 @@ def rehearse(
 
 
 def _apply_drain(
-    frozen: Frozen, policy: PromotionPolicy, drain: FailoverPlan
-) -> tuple[Frozen, PromotionPolicy]:
+    frozen: FrozenCluster, policy: PromotionPolicy, drain: FailoverPlan
+) -> tuple[FrozenCluster, PromotionPolicy]:
     """Simulate the state after the replicas without GTID in ``drain`` have applied their relay logs."""
     able = frozenset(step.instance for step in drain.steps)
     reachable = tuple(

@@ -9,16 +9,16 @@ from itertools import count
 from services.model.keys import NO_KEY, InstanceKey
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_promotion
-from services.planning.failover.frozen_cluster import Frozen
-from services.planning.failover.hanging_writes import semi_sync_of
+from services.planning.failover.frozen_cluster import FrozenCluster
+from services.planning.failover.hanging_writes import planned_semi_sync
 from services.planning.plan import FailoverPlan, Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import NO_OPTIONS, SemiSyncOptions
 
-__all__ = ["after_failure", "is_dispensable", "plan_fetch", "plan_substitutes"]
+__all__ = ["can_skip_slow_replica", "plan_fetch", "plan_substitutes", "policy_after_failure"]
 
 
-def after_failure(
+def policy_after_failure(
     policy: PromotionPolicy, step: Step, reason: str, *, is_slow: bool, is_own_fault: bool
 ) -> PromotionPolicy:
     """Return the policy for the next attempt, blaming a failed catch-up on the replica or its source."""
@@ -30,7 +30,7 @@ def after_failure(
     return policy if is_slow else replace(policy, unfit={**policy.unfit, key: reason})
 
 
-def is_dispensable(slow: InstanceKey, frozen: Frozen, policy: PromotionPolicy) -> bool:
+def can_skip_slow_replica(slow: InstanceKey, frozen: FrozenCluster, policy: PromotionPolicy) -> bool:
     """Return whether another replica can be promoted immediately, without a loss that was not accepted."""
     if slow == policy.designated:
         return False
@@ -41,7 +41,7 @@ def is_dispensable(slow: InstanceKey, frozen: Frozen, policy: PromotionPolicy) -
     return is_ready or plan.successor == policy.designated
 
 
-def plan_fetch(frozen: Frozen, candidate: InstanceKey, surplus: str, *, number: int) -> FailoverPlan:
+def plan_fetch(frozen: FrozenCluster, candidate: InstanceKey, surplus: str, *, number: int) -> FailoverPlan:
     """Plan for the candidate to catch up with a failed master that has come back read-only."""
     failed = frozen.failed
     fetch = Step(
@@ -69,7 +69,7 @@ def plan_fetch(frozen: Frozen, candidate: InstanceKey, surplus: str, *, number: 
 
 def plan_substitutes(plan: FailoverPlan, failed: Collection[InstanceKey]) -> list[Step]:
     """Plan to enable semi-sync on other replicas, in place of those that failed to follow the new master."""
-    semi_sync = semi_sync_of(plan.steps)
+    semi_sync = planned_semi_sync(plan.steps)
     needed = semi_sync.wait_count - sum(key not in failed for key in plan.acknowledging) if semi_sync else 0
     keys = [key for key in plan.substitutes if key not in failed][: max(0, needed)]
     stages = (

@@ -6,37 +6,39 @@ from dataclasses import replace
 
 from services.model.instance import Instance
 from services.model.log_prefix import LogPrefix
-from services.model.records.cluster_record import ClusterKind, History, Role, Writes
+from services.model.records.cluster_record import ClusterKind, History, Role, WriteState
 from services.model.rejoin_state import rebuild_advice
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.frozen_cluster import Frozen
-from services.planning.failover.refusals import accepting_loss
-from services.planning.holdings import executed_by, numbered_by_others
+from services.planning.failover.frozen_cluster import FrozenCluster
+from services.planning.failover.refusals import accept_loss_advice
+from services.planning.holdings import exclude_originated_on, executed_by
 from services.planning.lost_data import (
-    as_recorded,
-    left_ahead,
-    lost_data,
-    parsed_for,
+    clear_error_1236,
+    describe_data_loss,
+    format_gtids,
+    master_before_data_loss,
+    parse_gtids_for,
+    replicas_with_lost_data,
     shares_history,
-    shown,
-    without_refusals,
 )
 from services.planning.plan import Cause, FailoverPlan, Refusal, RefusalCode
-from services.planning.ranking import Option
+from services.planning.ranking import PromotionOption
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import OldMasterOptions
-from services.planning.write_gate import Claim, Verdict, write_gate
+from services.planning.write_gate import Verdict, WriteReason, write_gate
 
-__all__ = ["Succession"]
+__all__ = ["SuccessionCheck"]
 
 
-class Succession:
+class SuccessionCheck:
     """Checks a failover against the cluster record, and adjusts ``frozen`` and ``policy`` for the ranking."""
 
-    def __init__(self, frozen: Frozen, policy: PromotionPolicy) -> None:
+    def __init__(self, frozen: FrozenCluster, policy: PromotionPolicy) -> None:
         self._polled = failed = frozen.failed
-        ahead, are_all_ahead = left_ahead(failed.membership)
-        self._loss = lost_data(failed, (*frozen.reachable, *frozen.unreachable)) if failed.read_only else ""
+        ahead, are_all_ahead = replicas_with_lost_data(failed.membership)
+        self._loss = (
+            describe_data_loss(failed, (*frozen.reachable, *frozen.unreachable)) if failed.read_only else ""
+        )
         is_reverting = policy.forced and are_all_ahead
         self._is_replaced = bool(self._loss) or is_reverting
         self._diverged = {peer.key for peer in ahead if peer.history is History.DIVERGED and not is_reverting}
@@ -44,9 +46,9 @@ class Succession:
             policy = replace(policy, keeps_surplus=True)
             frozen = replace(
                 frozen,
-                failed=as_recorded(failed) if self._loss else failed,
-                reachable=without_refusals(frozen.reachable),
-                seen=without_refusals(frozen.seen),
+                failed=master_before_data_loss(failed) if self._loss else failed,
+                reachable=clear_error_1236(frozen.reachable),
+                seen=clear_error_1236(frozen.seen),
             )
         if self._diverged:  # on these replicas, the same GTIDs may identify different transactions
             frozen = replace(
@@ -59,9 +61,9 @@ class Succession:
             policy = replace(policy, unfit={**policy.unfit, **unfit})
         self.frozen, self.policy = frozen, policy
 
-    def refusal(self, best: Option | None) -> Refusal | None:
+    def refusal(self, best: PromotionOption | None) -> Refusal | None:
         """Return a refusal if the cluster record or the write gate forbids promoting the best replica."""
-        failed, way = self._polled, accepting_loss(self._polled.key)
+        failed, way = self._polled, accept_loss_advice(self._polled.key)
         if self.policy.forced:
             return None
         if best is None:
@@ -77,36 +79,39 @@ class Succession:
         text = self._why_loss_remains(best) if self._loss and not isinstance(best.has, LogPrefix) else ""
         return Refusal(cause=Cause(RefusalCode.NOT_COMPARABLE, text), way=way) if text else None
 
-    def _why_loss_remains(self, best: Option) -> str:
+    def _why_loss_remains(self, best: PromotionOption) -> str:
         """Return why promoting this replica would not recover the master's lost data, or "" if it would."""
         failed = self._polled
         executed = executed_by(failed, like=best.has)
         if shares_history(failed, failed.membership) and (extra := executed - best.has):
-            return f"{failed.key} has lost data, but has also written {shown(extra)}, which no replica has"
-        lost = parsed_for(failed, failed.membership.gtid_set) - executed
+            return (
+                f"{failed.key} has lost data, but has also written "
+                f"{format_gtids(extra)}, which no replica has"
+            )
+        lost = parse_gtids_for(failed, failed.membership.gtid_set) - executed
         if lost and not best.has - executed:
-            return f"{failed.key} has lost {shown(lost)}, and no replica has more data"
+            return f"{failed.key} has lost {format_gtids(lost)}, and no replica has more data"
         return ""
 
-    def gate(self, option: Option) -> Verdict | None:
+    def gate(self, option: PromotionOption) -> Verdict | None:
         """Run the write gate for a candidate, or return None if the candidate is to stay read-only."""
         makes_writable = self.policy.apply_promotion and not self._is_standby(option)
         return self._verdict(option) if makes_writable else None
 
-    def _verdict(self, option: Option) -> Verdict:
+    def _verdict(self, option: PromotionOption) -> Verdict:
         frozen, policy = self.frozen, self.policy
         servers = (*map(self._unfreeze, frozen.reachable), *frozen.unreachable, *frozen.below, *frozen.strays)
         return write_gate(
-            Claim.FAILOVER, option.candidate.instance, frozen.failed, servers, override=policy.forced
+            WriteReason.FAILOVER, option.candidate.instance, frozen.failed, servers, override=policy.forced
         )
 
-    def _is_standby(self, option: Option) -> bool:
+    def _is_standby(self, option: PromotionOption) -> bool:
         """Return whether the master accepted no writes, as a detached replica or a read-only standby."""
         failed = self.frozen.failed
         own = failed.membership.member(failed.key)
         if own is not None and own.role is Role.REPLICA and failed.read_only and not failed.is_replica:
             extra = option.has - executed_by(failed, like=option.has)
-            return not extra - numbered_by_others(extra, failed, ())
+            return not extra - exclude_originated_on(extra, failed, ())
         is_recorded = failed.membership.kind is ClusterKind.STANDBY and not failed.is_co_master
         return is_recorded and executed_by(failed, like=option.has) >= option.has
 
@@ -115,7 +120,7 @@ class Succession:
         before = next((seen for seen in self.frozen.seen if seen.key == replica.key), replica)
         return replica if replica.read_only else replace(replica, receiver_state=before.receiver_state)
 
-    def completed(self, plan: FailoverPlan) -> FailoverPlan:
+    def finalize_plan(self, plan: FailoverPlan) -> FailoverPlan:
         """Extend a promotion plan with lost replicas, notes and step options from the cluster record."""
         failed = self._polled
         why = f"it has transactions that {failed.key} lost in a restore"
@@ -142,9 +147,9 @@ def _why_unfit(replica: Instance, failed: Instance) -> str:
         return "is a member of a replication group"
     record = failed.membership
     member = record.member(replica.key)
-    is_unproven = member is not None and member.was_restored and record.writes is not Writes.NEVER
+    is_unproven = member is not None and member.was_restored and record.writes is not WriteState.NEVER
     if is_unproven and (replica.executed or record.gtid_set) and not shares_history(replica, record):
         return f"has never been seen replicating from {failed.key}, and has none of its transactions"
     # A backup taken before the server's promotion still has a channel to the master of that time.
-    is_restored = not replica.master_server_id and lost_data(replica, ())
+    is_restored = not replica.master_server_id and describe_data_loss(replica, ())
     return "was a master until it was restored, and has not replicated since" if is_restored else ""

@@ -7,10 +7,15 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
 
-from services.model.durability_policy import is_left_alone, is_remote, is_unprotected, why_not_acknowledge
+from services.model.durability_policy import (
+    is_excluded_from_automation,
+    is_remote,
+    is_unprotected,
+    why_cannot_acknowledge,
+)
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
-from services.model.lossless import lossless_settings
+from services.model.lossless import why_not_lossless
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.rehearsal import rehearse
@@ -18,7 +23,7 @@ from services.planning.plan import FailoverPlan, Refusal, RefusalCode
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.commit_holders import clients_of
 
-__all__ = ["Outcome", "Survival", "survivals"]
+__all__ = ["OutagePrediction", "Outcome", "predict_outages"]
 
 
 class Outcome(str, Enum):
@@ -28,7 +33,7 @@ class Outcome(str, Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Survival:
+class OutagePrediction:
     outcome: Outcome
     detail: str = ""
     fix: str = ""
@@ -38,12 +43,12 @@ class Survival:
     lost: str = ""
 
 
-def survivals(
+def predict_outages(
     master: Instance,
     cluster: Sequence[Instance],
     policy: PromotionPolicy,
     failover: FailoverPlan | Refusal | None,
-) -> tuple[Survival, ...]:
+) -> tuple[OutagePrediction, ...]:
     """Predict each outage, the master's first. ``failover`` is the rehearsal, or None without replicas."""
     if master.is_group_member or not master.is_last_check_valid:
         return ()
@@ -64,7 +69,7 @@ def survivals(
 
 def _predict_zone_loss(
     master: Instance, cluster: Sequence[Instance], lost: set[InstanceKey], policy: PromotionPolicy
-) -> Survival:
+) -> OutagePrediction:
     after = [
         replace(server, last_check_outcome=CheckOutcome.UNREACHABLE, is_last_check_valid=False)
         if server.key in lost
@@ -73,7 +78,7 @@ def _predict_zone_loss(
     ]
     replicas = [server for server in after if server.master_key == master.key]
     if not any(server.is_last_check_valid for server in replicas):
-        return Survival(
+        return OutagePrediction(
             Outcome.NEEDS_HUMAN, "no direct replica would be left", "add a replica in another data centre"
         )
     decided = rehearse("", master, replicas, policy, after).decided
@@ -91,25 +96,25 @@ def _predict_zone_loss(
 
 def _predict_failover(
     master: Instance, decided: FailoverPlan | Refusal | None, policy: PromotionPolicy
-) -> Survival:
+) -> OutagePrediction:
     if decided is None:
-        return Survival(Outcome.NEEDS_HUMAN, "it has no replica", "add a replica")
+        return OutagePrediction(Outcome.NEEDS_HUMAN, "it has no replica", "add a replica")
     if isinstance(decided, Refusal):
         fix = "start or fix the listed replicas"
         if decided.cause.code is RefusalCode.NO_ELIGIBLE_REPLICA:
             fix = "add a replica that may be promoted, or change the listed setting"
         elif is_unprotected(master):
             fix = "start, fix or rebuild a replica"
-        return Survival(Outcome.NEEDS_HUMAN, decided.reason, fix)
+        return OutagePrediction(Outcome.NEEDS_HUMAN, decided.reason, fix)
     if decided.warning:
         detail = f"{decided.successor} is promoted, but its commits wait for a semi-sync replica"
-        return Survival(Outcome.NEEDS_HUMAN, detail, _add_replica_advice(policy))
-    if lossless_settings(master):
+        return OutagePrediction(Outcome.NEEDS_HUMAN, detail, _add_replica_advice(policy))
+    if why_not_lossless(master):
         fix = "" if policy.durability.is_managed else "set DurabilityPolicy to lossless"
-        return Survival(
+        return OutagePrediction(
             Outcome.FAILOVER, f"{decided.successor} is promoted; the last commits may be lost", fix
         )
-    return Survival(Outcome.FAILOVER, f"{decided.successor} is promoted")
+    return OutagePrediction(Outcome.FAILOVER, f"{decided.successor} is promoted")
 
 
 def _add_replica_advice(policy: PromotionPolicy) -> str:
@@ -126,28 +131,28 @@ class _CommitPredictor:
         self._master, self._policy, durability = master, policy, policy.durability
         direct = [replica for replica in cluster if replica.master_key == master.key]
         self._acknowledging = {replica.key for replica in direct if is_acknowledging(replica)}
-        self._needed = master.awaited_acknowledgements - clients_of(master, direct).unknown
+        self._needed = master.required_ack_count - clients_of(master, direct).unknown
         self._usable = self._acknowledging | {
             replica.key
             for replica in direct
             if replica.is_last_check_valid
             and replica.replication_running
-            and not is_left_alone(replica)
-            and not why_not_acknowledge(replica, durability)
-            and (is_remote(replica, master) or not durability.insists_on_zones(master))
+            and not is_excluded_from_automation(replica)
+            and not why_cannot_acknowledge(replica, durability)
+            and (is_remote(replica, master) or not durability.requires_remote_ack(master))
         }
 
-    def without(self, lost: set[InstanceKey]) -> Survival:
+    def without(self, lost: set[InstanceKey]) -> OutagePrediction:
         master, durability = self._master, self._policy.durability
         waits = master.semi_sync_master_enabled and master.semi_sync_master_wait_no_replica
         if not waits or len(self._acknowledging) - len(lost & self._acknowledging) >= self._needed:
-            return Survival(Outcome.WRITES_CONTINUE)
+            return OutagePrediction(Outcome.WRITES_CONTINUE)
         has_others = not self._usable <= lost
         if durability.is_managed and (has_others or durability.may_continue):
             detail = (
                 "with the remaining replicas" if has_others else "without semi-sync and automatic failover"
             )
-            return Survival(
+            return OutagePrediction(
                 Outcome.WRITES_CONTINUE,
                 f"after a pause, {detail}",
                 "" if has_others else "add a replica",
@@ -156,5 +161,5 @@ class _CommitPredictor:
         fix = "set DurabilityPolicy to lossless" if has_others else _add_replica_advice(self._policy)
         if master.semi_sync_master_timeout_ms < LOSSLESS_TIMEOUT_MS:
             detail = f"after the semi-sync timeout of {master.semi_sync_master_timeout_ms} ms"
-            return Survival(Outcome.WRITES_CONTINUE, detail, fix)
-        return Survival(Outcome.NEEDS_HUMAN, "commits wait for a semi-sync replica", fix)
+            return OutagePrediction(Outcome.WRITES_CONTINUE, detail, fix)
+        return OutagePrediction(Outcome.NEEDS_HUMAN, "commits wait for a semi-sync replica", fix)

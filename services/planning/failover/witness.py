@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
-from services.planning.eligibility import rule_order
+from services.planning.eligibility import promotion_rule_rank
 
 __all__ = ["Witness", "choose_witnesses"]
 
@@ -38,7 +38,7 @@ def choose_witnesses(master: Instance, replicas: Sequence[Instance]) -> tuple[Wi
     ]
     started.sort(key=lambda peer: (_is_connected(peer), not _is_semi_sync(peer), _rank(peer)), reverse=True)
     connected = sum(_is_connected(replica) and replica.semi_sync_replica_status for replica in started)
-    spare = min(connected, master.semi_sync_master_clients) - master.awaited_acknowledgements
+    spare = min(connected, master.semi_sync_master_clients) - master.required_ack_count
     witnesses = []
     for replica in started:
         obstacle = ""
@@ -68,4 +68,4 @@ def _needs_connected_replicas(master: Instance) -> bool:
 
 def _rank(replica: Instance) -> tuple[int, InstanceKey]:
     """Return a sort key that is lowest for the replica most likely to be promoted."""
-    return rule_order(replica), replica.key
+    return promotion_rule_rank(replica), replica.key

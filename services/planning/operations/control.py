@@ -11,9 +11,9 @@ from services.planning.operations.control_subject import Subject, step
 from services.planning.plan import Plan, Refusal, Step, in_sequence
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import KillOptions, ReadOnlyOptions
-from services.planning.write_gate import Claim, Verdict, write_gate
+from services.planning.write_gate import Verdict, WriteReason, write_gate
 
-__all__ = ["CONTROLS", "Control", "opening_steps", "plan_control"]
+__all__ = ["CONTROLS", "Control", "make_writable_steps", "plan_control"]
 
 
 def _no_warning(_subject: Subject) -> str:
@@ -40,7 +40,7 @@ class Control:
 def plan_control(name: str, subject: Subject) -> Plan | Refusal:
     """Plan a single-server operation. ``name`` must be a key of CONTROLS."""
     control, instance = CONTROLS[name], subject.instance
-    unblocks = name == "disable-semi-sync-master" and instance.may_await_acknowledgement
+    unblocks = name == "disable-semi-sync-master" and instance.may_be_waiting_for_ack
     reason = "" if unblocks else _why_unreachable(instance) or control.why_not(subject)
     if reason:
         return Refusal.because(f"{instance.key}: {reason}")
@@ -60,7 +60,7 @@ def plan_control(name: str, subject: Subject) -> Plan | Refusal:
 def _why_unreachable(instance: Instance) -> str:
     if instance.is_last_check_valid:
         return ""
-    words = instance.last_check_outcome.compared_words
+    words = instance.last_check_outcome.orchestrator_error_text
     return f"it is unreachable{f' ({words})' if words else ''}: {instance.last_check_error}"
 
 
@@ -89,18 +89,18 @@ def _why_fenced(subject: Subject) -> str:
 
 
 def _write_gate_verdict(subject: Subject) -> Verdict:
-    return write_gate(Claim.REQUEST, subject.instance, subject.instance, subject.cluster, override=True)
+    return write_gate(WriteReason.REQUEST, subject.instance, subject.instance, subject.cluster, override=True)
 
 
 def _writable_steps(subject: Subject) -> tuple[Step, ...]:
-    return opening_steps(subject.instance, _write_gate_verdict(subject))
+    return make_writable_steps(subject.instance, _write_gate_verdict(subject))
 
 
 def _gate_warning(subject: Subject) -> str:
     return _write_gate_verdict(subject).warning if subject.instance.read_only else ""
 
 
-def opening_steps(instance: Instance, gate: Verdict) -> tuple[Step, ...]:
+def make_writable_steps(instance: Instance, gate: Verdict) -> tuple[Step, ...]:
     steps = [gate.step("make writable")]
     if instance.semi_sync_priority > 0 and not instance.semi_sync_master_enabled:
         what = "enable source-side semi-sync"
@@ -130,13 +130,13 @@ CONTROLS: Mapping[str, Control] = {
     "stop-replica": Control("Stop replication", _why_not_replica, _replication.stop),
     "restart-replica": Control("Restart replication", _why_not_replica, _replication.restart),
     "stop-replica-nice": Control(
-        "Stop replication after applying the relay log", _why_not_replica, _replication.stop_nicely
+        "Stop replication after applying the relay log", _why_not_replica, _replication.stop_after_relay_log
     ),
     "reset-replica": Control(
         "Reset the replication settings of an instance",
         _no_precondition,
         _replication.reset,
-        notes=_replication.note_on_reset,
+        notes=_replication.reset_notes,
     ),
     "detach-replica": _DETACH,
     "detach-replica-master-host": _DETACH,
@@ -180,21 +180,21 @@ CONTROLS: Mapping[str, Control] = {
         control_gtid.why_not_reset,
         control_gtid.reset,
         ("it has errant transactions", "no server replicates from it", "it is read-only"),
-        notes=control_gtid.note_on_data,
+        notes=control_gtid.errant_data_notes,
     ),
     "gtid-errant-inject-empty": Control(
         "Inject empty transactions on the master for the errant GTIDs of an instance",
         control_gtid.why_not_inject,
         control_gtid.inject,
         ("it has errant transactions", "its cluster has a writable master"),
-        notes=control_gtid.note_on_data,
+        notes=control_gtid.errant_data_notes,
     ),
-    "flush-binary-logs": Control("Rotate the binary log", control_logs.why_no_log, control_logs.flush),
+    "flush-binary-logs": Control("Rotate the binary log", control_logs.why_no_binary_log, control_logs.flush),
     "purge-binary-logs": Control(
         "Purge the binary logs before a given file",
         control_logs.why_not_purge,
         control_logs.purge,
-        notes=control_logs.note_on_purge,
+        notes=control_logs.purge_notes,
     ),
     "kill-query": Control("Kill the query of a connection", _why_invalid_connection_id, _kill_query),
     "set-read-only": Control("Set an instance read-only", _no_precondition, _read_only_steps),

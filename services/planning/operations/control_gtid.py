@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from services.model.gtid import GtidSet, GtidSyntaxError
 from services.model.instance import Instance, ThreadState
-from services.model.rejoin_state import own_transactions, why_not_comparable
+from services.model.rejoin_state import transactions_missing_on_successor, why_not_comparable
 from services.planning.operations.control_replication import running_threads, why_not_replica
 from services.planning.operations.control_subject import Subject, step
 from services.planning.plan import Step
@@ -14,8 +14,8 @@ from services.planning.step_options import Threads
 __all__ = [
     "disable",
     "enable",
+    "errant_data_notes",
     "inject",
-    "note_on_data",
     "reset",
     "skip",
     "why_not_disable",
@@ -99,7 +99,7 @@ def _errant_gtids(subject: Subject) -> str:
     """Return the errant GTIDs: for a deposed master, those the new master lacks. Raises GtidSyntaxError."""
     if subject.successor is None:
         return subject.instance.gtid_errant
-    return str(own_transactions(subject.instance, subject.successor))
+    return str(transactions_missing_on_successor(subject.instance, subject.successor))
 
 
 def _why_no_errant_gtids(subject: Subject) -> str:
@@ -119,7 +119,7 @@ def _why_no_errant_gtids(subject: Subject) -> str:
     return f"{successor.key} already has all its transactions: run `orchestray -c rejoin -i {instance.key}`"
 
 
-def note_on_data(subject: Subject) -> tuple[str, ...]:
+def errant_data_notes(subject: Subject) -> tuple[str, ...]:
     """Return a warning, for a deposed master, that the errant changes to its data are not reverted."""
     if subject.successor is None:
         return ()

@@ -10,12 +10,12 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import PurgeOptions
 
-__all__ = ["flush", "note_on_purge", "purge", "why_no_log", "why_not_purge"]
+__all__ = ["flush", "purge", "purge_notes", "why_no_binary_log", "why_not_purge"]
 
 _LATEST = "latest"
 
 
-def why_no_log(subject: Subject) -> str:
+def why_no_binary_log(subject: Subject) -> str:
     return "" if subject.instance.log_bin_enabled else "binary logging is disabled"
 
 
@@ -25,7 +25,7 @@ def flush(subject: Subject) -> tuple[Step, ...]:
 
 def why_not_purge(subject: Subject) -> str:
     """Return why purging is unsafe. A replica that was never polled is assumed to need the logs."""
-    reason = why_no_log(subject) or _why_log_missing(subject)
+    reason = why_no_binary_log(subject) or _why_log_missing(subject)
     if reason or subject.force:
         return reason
     instance, first = subject.instance, _first_log_to_keep(subject)
@@ -48,7 +48,7 @@ def purge(subject: Subject) -> tuple[Step, ...]:
     return (step(subject.instance, StepKind.PURGE_LOGS, what, options=PurgeOptions(file)),)
 
 
-def note_on_purge(subject: Subject) -> tuple[str, ...]:
+def purge_notes(subject: Subject) -> tuple[str, ...]:
     if subject.force:
         return ("a replica that needs the purged logs will break (force)",)
     return ("all known replicas have applied the purged logs",)

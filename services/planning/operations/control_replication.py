@@ -13,9 +13,9 @@ __all__ = [
     "change_credentials",
     "delay",
     "detach",
-    "note_on_reset",
     "reattach",
     "reset",
+    "reset_notes",
     "restart",
     "running_threads",
     "semi_sync_replica_off",
@@ -24,7 +24,7 @@ __all__ = [
     "semi_sync_source_on",
     "start",
     "stop",
-    "stop_nicely",
+    "stop_after_relay_log",
     "threads_to_keep",
     "why_not_delay",
     "why_not_detach",
@@ -85,7 +85,7 @@ def restart(subject: Subject) -> _Steps:
     return (*stop(subject), *start(subject))
 
 
-def stop_nicely(subject: Subject) -> _Steps:
+def stop_after_relay_log(subject: Subject) -> _Steps:
     """Plan a stop after the relay log is applied. As in orchestrator, a delayed replica stops at once."""
     instance = subject.instance
     if instance.sql_delay_seconds:
@@ -111,7 +111,7 @@ def reset(subject: Subject) -> _Steps:
     return (_apply_relay_log_step(instance), forget)
 
 
-def note_on_reset(subject: Subject) -> tuple[str, ...]:
+def reset_notes(subject: Subject) -> tuple[str, ...]:
     lost = "the replication account and TLS settings will be lost; use detach-replica to keep them"
     return (lost,) if subject.instance.is_replica else ()
 

@@ -12,11 +12,11 @@ from services.planning.operations.control_subject import Subject
 from services.planning.operations.move_checks import Servers
 from services.planning.operations.moves import MOVES, MoveRequest, plan_move
 from services.planning.operations.request import OperationPolicy, OperationRequest
-from services.planning.operations.review import reviewed
+from services.planning.operations.review import review_plan
 from services.planning.operations.takeover import plan_takeover
 from services.planning.plan import PLAN_CHANGED, Plan, Refusal
 from services.planning.rejoin.rebuild import REBUILD
-from services.planning.rejoin.rejoin import REJOIN, plan_rejoin, plan_return
+from services.planning.rejoin.rejoin import REJOIN, plan_rejoin, plan_replica_rejoin
 from services.planning.semi_sync.policy_changes import Transition, due_plans
 
 __all__ = ["OPERATION_KINDS", "TAKEOVERS", "Driver", "Hooks", "OperationKind", "kind_of", "plan_operation"]
@@ -110,7 +110,7 @@ def _rejoin_plan(
         return plan_rejoin(instance.key, request.other, servers, policy.rejoin, request.argument)
     if not instance.is_replica or instance.master_key == request.other:
         return Refusal.because(f"{instance.key} is not a deposed master")
-    return plan_return(instance.key, request.other, servers, policy.rejoin, request.argument)
+    return plan_replica_rejoin(instance.key, request.other, servers, policy.rejoin, request.argument)
 
 
 def _policy_change_plan(
@@ -189,7 +189,7 @@ def plan_operation(
     plan = kind.planner(request, instance, instances, policy)
     if kind.is_policy_change or isinstance(plan, Refusal):
         return plan
-    plan = reviewed(
+    plan = review_plan(
         plan, instances, policy.control.deposed, may_block=kind.may_block_commits or request.force
     )
     if isinstance(plan, Refusal):

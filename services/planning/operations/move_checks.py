@@ -18,15 +18,15 @@ from services.model.transactions import TransactionSet
 from services.planning.compatibility import (
     ReplicationPolicy,
     uses_gtid,
-    why_not_follow,
-    why_not_replicate_by_gtid,
+    why_cannot_auto_position,
+    why_cannot_follow,
 )
 from services.planning.step_kinds import StepKind
 
-__all__ = ["MoveRefusedError", "Servers", "check_co_master", "nobody"]
+__all__ = ["MoveRefusedError", "Servers", "check_co_master", "ignore_none"]
 
 
-def nobody(_key: InstanceKey) -> bool:
+def ignore_none(_key: InstanceKey) -> bool:
     return False
 
 
@@ -44,7 +44,7 @@ class Servers:
         self,
         instances: Iterable[Instance],
         policy: ReplicationPolicy,
-        ignores: Callable[[InstanceKey], bool] = nobody,
+        ignores: Callable[[InstanceKey], bool] = ignore_none,
     ) -> None:
         self._instances = {server.key: server for server in instances}
         self.policy = policy
@@ -73,7 +73,7 @@ class Servers:
             raise MoveRefusedError(f"instance is not a replica: {replica.key}")
         return self.known(replica.master_key)
 
-    def above(self, replica: Instance) -> Instance:
+    def grandparent_of(self, replica: Instance) -> Instance:
         """Return the source of the replica's source, which must be reachable."""
         source = self.source_of(replica)
         if not source.is_replica:
@@ -99,7 +99,7 @@ class Servers:
             key = self._instances[key].master_key
         return False
 
-    def how(self, replica: Instance, source: Instance, *, by_gtid: bool = False) -> StepKind:
+    def move_kind(self, replica: Instance, source: Instance, *, by_gtid: bool = False) -> StepKind:
         """Return the kind of step that moves ``replica`` to ``source``. ``by_gtid`` allows only GTID.
 
         Raises MoveRefusedError with the reason if the move is not allowed.
@@ -112,7 +112,7 @@ class Servers:
             raise MoveRefusedError(f"{source.key} is either {replica.key} itself or one of its replicas")
         self.check_can_follow(replica, source)
         if by_gtid and not uses_gtid(replica):
-            raise MoveRefusedError(why_not_replicate_by_gtid(replica, source))
+            raise MoveRefusedError(why_cannot_auto_position(replica, source))
         if uses_gtid(replica):
             if source.key != replica.master_key:
                 self._check_no_extra_transactions(replica, source)
@@ -124,7 +124,7 @@ class Servers:
     def check_can_follow(
         self, replica: Instance, source: Instance, in_place_of: Instance | None = None
     ) -> None:
-        if reason := why_not_follow(replica, source, self.policy, in_place_of=in_place_of):
+        if reason := why_cannot_follow(replica, source, self.policy, in_place_of=in_place_of):
             raise MoveRefusedError(reason)
 
     def _positional_move_kind(self, replica: Instance, source: Instance) -> StepKind:

@@ -10,8 +10,8 @@ from itertools import count
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.planning.compatibility import ReplicationPolicy, uses_gtid
-from services.planning.operations.move_checks import MoveRefusedError, Servers, check_co_master, nobody
-from services.planning.operations.regrouping import fullest
+from services.planning.operations.move_checks import MoveRefusedError, Servers, check_co_master, ignore_none
+from services.planning.operations.regrouping import most_advanced_replica
 from services.planning.plan import Plan, Refusal, Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import MoveOptions, Threads
@@ -103,7 +103,7 @@ def _move_one(
     # As in orchestrator, an explicitly named replica is started, unless only its SQL thread was stopped.
     starts = moved.receiver_state is ThreadState.STOPPED or bool(moved.last_sql_errno)
     return _Moves(
-        stages=((_Move(moved, to, servers.how(moved, to, by_gtid=by_gtid), starts_applier=starts),),)
+        stages=((_Move(moved, to, servers.move_kind(moved, to, by_gtid=by_gtid), starts_applier=starts),),)
     )
 
 
@@ -116,7 +116,7 @@ def _move_many(
         if replica.key == source.key:
             continue
         try:
-            kind = servers.how(replica, source, by_gtid=by_gtid)
+            kind = servers.move_kind(replica, source, by_gtid=by_gtid)
         except MoveRefusedError as error:
             left_out.append((replica.key, str(error)))
         else:
@@ -135,7 +135,7 @@ def _move_below_gtid(servers: Servers, request: MoveRequest) -> _Moves:
 
 
 def _move_up(servers: Servers, request: MoveRequest) -> _Moves:
-    return _move_one(servers, request.key, servers.above(servers.server(request.key)).key)
+    return _move_one(servers, request.key, servers.grandparent_of(servers.server(request.key)).key)
 
 
 def _move_below(servers: Servers, request: MoveRequest) -> _Moves:
@@ -180,18 +180,18 @@ def _take_master(servers: Servers, request: MoveRequest) -> _Moves:
         )
     if source.is_co_master:
         raise MoveRefusedError(f"{source.key} is a co-master")
-    grandparent = servers.above(replica)
-    up = _Move(replica, grandparent, servers.how(replica, grandparent))
+    grandparent = servers.grandparent_of(replica)
+    up = _Move(replica, grandparent, servers.move_kind(replica, grandparent))
     after_up = servers.with_source(replica, grandparent)  # the replica and its old source become siblings
-    down = _Move(source, replica, after_up.how(source, after_up.known(replica.key)))
+    down = _Move(source, replica, after_up.move_kind(source, after_up.known(replica.key)))
     return _Moves(stages=((up,), (down,)))
 
 
 def _make_local_master(servers: Servers, request: MoveRequest) -> _Moves:
     """Make a replica the source of its siblings, then move it up past its own source, which may be dead."""
     replica = servers.server(request.key)
-    grandparent = servers.above(replica)
-    up = _Move(replica, grandparent, servers.how(replica, grandparent))
+    grandparent = servers.grandparent_of(replica)
+    up = _Move(replica, grandparent, servers.move_kind(replica, grandparent))
     siblings = _take_siblings(servers, request)
     return replace(siblings, stages=(*siblings.stages, (up,)))
 
@@ -204,7 +204,7 @@ def _regroup(servers: Servers, request: MoveRequest, *, by_gtid: bool = False) -
         raise MoveRefusedError(f"{request.key} has no reachable replica")
     if len(replicas) == 1:
         return _Moves(stages=(), successor=replicas[0].key)
-    chosen = fullest(servers.known(request.key), reachable, servers.ignores)
+    chosen = most_advanced_replica(servers.known(request.key), reachable, servers.ignores)
     return replace(_move_many(servers, replicas, chosen, by_gtid=by_gtid), successor=chosen.key)
 
 
@@ -245,7 +245,7 @@ def plan_move(
     request: MoveRequest,
     instances: Iterable[Instance],
     policy: ReplicationPolicy,
-    ignores: Callable[[InstanceKey], bool] = nobody,
+    ignores: Callable[[InstanceKey], bool] = ignore_none,
 ) -> Plan | Refusal:
     """Plan a move. ``ignores`` returns whether a server matches ``PromotionIgnoreHostnameFilters``."""
     try:

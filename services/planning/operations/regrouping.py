@@ -7,14 +7,14 @@ from collections.abc import Callable, Sequence
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.candidates import Stall, assess
+from services.planning.failover.candidates import StallReason, assess
 from services.planning.operations.move_checks import MoveRefusedError
 from services.planning.ranking import rank
 
-__all__ = ["fullest"]
+__all__ = ["most_advanced_replica"]
 
 
-def fullest(
+def most_advanced_replica(
     source: Instance, replicas: Sequence[Instance], ignores: Callable[[InstanceKey], bool]
 ) -> Instance:
     """Return the promotable replica with the most transactions. Ties are ranked as in a failover.
@@ -27,11 +27,12 @@ def fullest(
     eligible = [
         option.candidate
         for option in options
-        if not option.candidate.bans and option.candidate.stall is not Stall.TRAPPED
+        if not option.candidate.bans and option.candidate.stall is not StallReason.TRAPPED
     ]
     if not eligible:
         reasons = "; ".join(
-            f"{option.candidate.key} {', '.join(option.ranked(source).reasons)}" for option in options
+            f"{option.candidate.key} {', '.join(option.to_ranking_entry(source).reasons)}"
+            for option in options
         )
         raise MoveRefusedError(f"no replica of {source.key} can become the source of the others: {reasons}")
     combined = eligible[0].holds

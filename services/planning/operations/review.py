@@ -13,7 +13,7 @@ from services.planning.semi_sync.blocking_check import first_shortage, shortages
 from services.planning.step_kinds import MOVING, StepKind
 from services.planning.step_options import NO_OPTIONS
 
-__all__ = ["reviewed"]
+__all__ = ["review_plan"]
 
 _RECONNECTING_KINDS = MOVING | {
     StepKind.START_REPLICATION,
@@ -26,7 +26,7 @@ _RECONNECTING_KINDS = MOVING | {
 _FORCE_HINT = "or override with --force (?force=true)"
 
 
-def reviewed(
+def review_plan(
     plan: Plan, cluster: Sequence[Instance], deposed: Collection[InstanceKey], *, may_block: bool
 ) -> Plan | Refusal:
     """Refuse a plan that would block commits, or only warn if the user asked for that (``may_block``)."""

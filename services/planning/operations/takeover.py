@@ -15,18 +15,18 @@ from dataclasses import dataclass, field, replace
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.watched_backend import backend_warning
-from services.planning.compatibility import ReplicationPolicy, why_not_follow
+from services.planning.compatibility import ReplicationPolicy, why_cannot_follow
 from services.planning.eligibility import PromotionPolicy, replicates_by_gtid
 from services.planning.failover.candidates import assess
 from services.planning.operations.control_replication import threads_to_keep
 from services.planning.operations.control_subject import step
 from services.planning.plan import Plan, Refusal, SemiSync, Step, StepList
 from services.planning.ranking import rank
-from services.planning.scheduled_events import events_warning, moving_events, stopping_events
+from services.planning.scheduled_events import enable_events_steps, events_warning, stop_scheduler_steps
 from services.planning.semi_sync.blocking_check import first_shortage, is_acknowledging
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import SemiSyncOptions, TakeoverOptions
-from services.planning.write_gate import Claim, Condition, Verdict, write_gate
+from services.planning.write_gate import Condition, Verdict, WriteReason, write_gate
 
 __all__ = ["ACCEPT_LOSS", "END_TRANSACTIONS", "TakeoverPolicy", "plan_takeover"]
 
@@ -125,7 +125,7 @@ def _plan_for(
     policy: TakeoverPolicy,
     kills_blockers: bool,
 ) -> Plan | Refusal:
-    gate = write_gate(Claim.TAKEOVER, chosen, master, instances, override=True)
+    gate = write_gate(WriteReason.TAKEOVER, chosen, master, instances, override=True)
     # A group is never set read-only, so it would keep accepting writes alongside the new master.
     if group := next((item for item in gate.objections if item.condition is Condition.NO_GROUP), None):
         return Refusal.because(
@@ -145,13 +145,15 @@ def _plan_for(
                     f"(`orchestray -c begin-downtime -i {sibling.key} -r takeover`)"
                 )
             skipped[sibling.key] = f"it stays a replica of {master.key}: {why}"
-    if why := why_not_follow(master, chosen, policy.replication) if not master.is_replica else "":
+    if why := why_cannot_follow(master, chosen, policy.replication) if not master.is_replica else "":
         skipped[master.key] = f"it stays read-only and does not become a replica: {why}"
     followers = [peer for peer in siblings if not peer.is_downtimed and peer.key not in skipped]
     planner = _TakeoverPlanner(
         master, chosen, followers, instances, old_follows=master.key not in skipped, forced=policy.forced
     )
-    steps = planner.steps(gate, kills_blockers, moving_events(master, chosen, policy.promotion.durability))
+    steps = planner.steps(
+        gate, kills_blockers, enable_events_steps(master, chosen, policy.promotion.durability)
+    )
     if shortage := first_shortage(steps, instances):
         return Refusal.because("; ".join((str(shortage), *(f"{key}: {why}" for key, why in skipped.items()))))
     downtimed = (
@@ -180,7 +182,7 @@ def _why_cannot_move(sibling: Instance, chosen: Instance, policy: TakeoverPolicy
         return f"it is unreachable: {sibling.last_check_error}"
     if not _moves_by_gtid(sibling, chosen) and (not sibling.replication_running or sibling.sql_delay_seconds):
         return "it is stopped or delayed, and without GTID both must reach the same position"
-    return why_not_follow(sibling, chosen, policy.replication)
+    return why_cannot_follow(sibling, chosen, policy.replication)
 
 
 def _moves_by_gtid(sibling: Instance, chosen: Instance) -> bool:
@@ -223,7 +225,7 @@ class _TakeoverPlanner:
             if move.kind is StepKind.MOVE_BELOW:  # Runs alone, as it also stops the candidate's SQL thread.
                 steps.add_stage([move])
         steps.add_stage([move for move in before if move.kind is not StepKind.MOVE_BELOW])
-        steps.add_stage(stopping_events(old, required=not self._forced))
+        steps.add_stage(stop_scheduler_steps(old, required=not self._forced))
         steps.add_stage([check])
         switch = gate.step(
             f"set {old.key} read-only, wait for {new.key} to catch up, make it writable",

@@ -12,8 +12,8 @@ __all__ = [
     "SHOW_TABLES_GRANT",
     "Catalog",
     "clone_problems",
-    "hook_problems",
     "local_tables",
+    "physical_copy_problems",
     "uncloned_tables",
 ]
 
@@ -63,7 +63,7 @@ def uncloned_tables(server: Catalog) -> tuple[str, ...] | None:
     return tuple(sorted(server.other_tables)) if server.other_tables or server.knows_other_tables else None
 
 
-def hook_problems(target: Catalog, donor: Catalog) -> Iterator[str]:
+def physical_copy_problems(target: Catalog, donor: Catalog) -> Iterator[str]:
     """Yield the reasons why the target could not start from a physical copy of the donor."""
     if lacking := donor.engines_and_keyrings - target.engines_and_keyrings:
         yield f"{target.key} lacks plugins that the donor's data may need: load {_name_list(sorted(lacking))}"
@@ -75,7 +75,7 @@ def clone_problems(
     target: Catalog, donor: Catalog, uncloned: tuple[str, ...] | None, *, is_donor_master: bool
 ) -> Iterator[str]:
     """Yield the limitations of CLONE that apply. ``uncloned`` is the result of `uncloned_tables`."""
-    yield from hook_problems(target, donor)
+    yield from physical_copy_problems(target, donor)
     if uncloned is None:
         yield (
             f"CLONE copies only InnoDB tables, and the engines on {donor.key} are unknown: "

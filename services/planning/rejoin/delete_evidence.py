@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from services.model.durability_policy import is_left_alone
+from services.model.durability_policy import is_excluded_from_automation
 from services.model.gtid_text import parse_gtids
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
@@ -15,26 +15,26 @@ from services.model.rejoin_state import is_refused_by_source, needs_purged_logs
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.merging import has_lossless_settings
 from services.model.transactions import TransactionSet
-from services.planning.failover.frozen_cluster import Frozen, acknowledges
-from services.planning.lost_data import held_by, lost_data, parsed_for
+from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges
+from services.planning.lost_data import describe_data_loss, parse_gtids_for, transactions_on
 from services.planning.rejoin.delete_gate import DeleteFacts, Identity
-from services.planning.reused_gtids import authored_by, orphaned_on, purged_on
-from services.planning.semi_sync.commit_holders import after_replica_poll, clients_of, includes
+from services.planning.reused_gtids import authored_by, orphaned_transactions, purged_on
+from services.planning.semi_sync.commit_holders import after_replica_poll, clients_of, has_reached_position
 
 __all__ = [
-    "as_known_to",
-    "as_recorded_replica",
+    "gtids_reused_since_failover",
+    "gtids_reused_since_restore",
     "has_restarted_since",
-    "hidden_since",
     "identity_of",
     "manual_changes",
     "may_have_lost_relay_log",
     "operator_pauses",
-    "since_restore",
-    "special_role",
+    "special_replica_reasons",
+    "state_at_failover",
     "was_undone",
-    "why_not_blocked",
-    "with_reuse",
+    "why_commits_not_blocked",
+    "with_recorded_identity",
+    "with_reused_gtids",
 ]
 
 
@@ -45,14 +45,14 @@ def identity_of(server: Instance) -> Identity:
     )
 
 
-def as_known_to(frozen: Frozen, key: InstanceKey) -> Instance | None:
+def state_at_failover(frozen: FrozenCluster, key: InstanceKey) -> Instance | None:
     """Return a server's state at the failover. Omit a master that lost data: it may be a different server."""
     replicas = (*frozen.reachable, *frozen.unreachable, *frozen.below)
-    failed = () if lost_data(frozen.failed, ()) else (frozen.failed,)
+    failed = () if describe_data_loss(frozen.failed, ()) else (frozen.failed,)
     return next((server for server in (*failed, *replicas) if server.key == key and server.server_id), None)
 
 
-def as_recorded_replica(replica: Instance, master: Instance) -> Instance | None:
+def with_recorded_identity(replica: Instance, master: Instance) -> Instance | None:
     """Return the replica with the identity stored in the cluster record, or None if it is not a member.
 
     A replica that is ahead of a restored master is excluded, because the master may have reused its GTIDs.
@@ -70,7 +70,9 @@ def has_restarted_since(failed: Instance, returned: Instance) -> bool:
     return abs(returned.started_at - failed.started_at) > 1
 
 
-def why_not_blocked(frozen: Frozen, returned: Instance, absent: Sequence[Instance] = ()) -> str:
+def why_commits_not_blocked(
+    frozen: FrozenCluster, returned: Instance, absent: Sequence[Instance] = ()
+) -> str:
     """Return why the old master may have confirmed commits after the failover, or "" if nothing suggests it.
 
     ``returned`` is the old master's first poll after the failover. It shows nothing from before a restart, so
@@ -110,7 +112,7 @@ def _has_stayed_down(then: Instance, now: Instance) -> bool:
 
 
 def may_have_lost_relay_log(
-    frozen: Frozen, restarted: Collection[InstanceKey], master_executed: TransactionSet
+    frozen: FrozenCluster, restarted: Collection[InstanceKey], master_executed: TransactionSet
 ) -> bool:
     """Return whether a replica may have lost transactions that it had acknowledged to the failed master.
 
@@ -125,42 +127,45 @@ def may_have_lost_relay_log(
             after = replace(replica, last_check_outcome=CheckOutcome.OK)
             failed = after_replica_poll(failed, before[replica.key], after, replica.checked_at)
     return any(
-        departure.cause is DepartureCause.RELAY_LOG_LOST and not includes(master_executed, departure.bound)
+        departure.cause is DepartureCause.RELAY_LOG_LOST
+        and not has_reached_position(master_executed, departure.bound)
         for departure in failed.departures
     )
 
 
-def with_reuse(facts: DeleteFacts, server: Instance, master: Instance, frozen: Frozen | None) -> DeleteFacts:
+def with_reused_gtids(
+    facts: DeleteFacts, server: Instance, master: Instance, frozen: FrozenCluster | None
+) -> DeleteFacts:
     """Add the transactions hidden by GTID reuse to the facts. ``frozen`` is from the server's failover."""
     if server.is_mariadb != master.is_mariadb:
         return facts
-    orphans, member = orphaned_on(server, master), master.membership.member(server.key)
+    orphans, member = orphaned_transactions(server, master), master.membership.member(server.key)
     reused = orphans & facts.master_executed
     if frozen is not None:
-        reused |= hidden_since(frozen, server, master)
+        reused |= gtids_reused_since_failover(frozen, server, master)
     has_diverged = member is not None and member.history is not History.SAME
-    may_hide_extra = authored_by(master, held_by(server, master) if has_diverged else orphans)
+    may_hide_extra = authored_by(master, transactions_on(server, master) if has_diverged else orphans)
     # The master refused this replica over GTIDs that it lacked. If it has them since, it has reused them.
     is_refused = server.master_key == master.key and is_refused_by_source(server)
     was_overtaken = is_refused and not facts.extra and not needs_purged_logs(server, master)
     return replace(facts, reused=reused, may_hide_extra=bool(may_hide_extra) or was_overtaken)
 
 
-def hidden_since(frozen: Frozen, server: Instance, master: Instance) -> TransactionSet:
+def gtids_reused_since_failover(frozen: FrozenCluster, server: Instance, master: Instance) -> TransactionSet:
     """Return the server's transactions that were lost in a failover but appear in the master's GTID set.
 
     A failed master that is promoted again reuses their numbers or, on MariaDB, advances beyond them.
     """
-    failed, promoted = frozen.failed, parsed_for(master, "")
+    failed, promoted = frozen.failed, parse_gtids_for(master, "")
     for replica in frozen.reachable:
-        promoted |= held_by(replica, master) if replica.key != server.key else promoted
-    executed = parsed_for(master, master.executed)
-    doubtful = authored_by(failed, (held_by(server, master) & executed) - promoted)
-    later = authored_by(failed, executed - promoted - parsed_for(master, failed.executed))
+        promoted |= transactions_on(replica, master) if replica.key != server.key else promoted
+    executed = parse_gtids_for(master, master.executed)
+    doubtful = authored_by(failed, (transactions_on(server, master) & executed) - promoted)
+    later = authored_by(failed, executed - promoted - parse_gtids_for(master, failed.executed))
     return doubtful if later else later
 
 
-def since_restore(
+def gtids_reused_since_restore(
     server: Instance, master: Instance, log_starts: Sequence[TransactionSet]
 ) -> TransactionSet | None:
     """Return the server's transactions whose GTIDs a restored master may have reused, or None if unknown.
@@ -168,16 +173,18 @@ def since_restore(
     The master may have accepted writes before its first poll. However, it opened a new binary log at startup,
     so the last log that starts before the recorded orphaned GTIDs also starts before all reused GTIDs.
     """
-    orphans = authored_by(master, orphaned_on(server, master))
+    orphans = authored_by(master, orphaned_transactions(server, master))
     earlier = [start for start in log_starts if not start & orphans]
     if not orphans or not earlier:
         return None
-    return orphans | (authored_by(master, held_by(server, master)) - earlier[-1] - purged_on(server))
+    return orphans | (authored_by(master, transactions_on(server, master)) - earlier[-1] - purged_on(server))
 
 
-def was_undone(frozen: Frozen, successor: InstanceKey, master_executed: TransactionSet) -> bool:
+def was_undone(frozen: FrozenCluster, successor: InstanceKey, master_executed: TransactionSet) -> bool:
     """Return whether the current master lacks transactions that a failover's successor had."""
-    held = (held_by(replica, frozen.failed) for replica in frozen.reachable if replica.key == successor)
+    held = (
+        transactions_on(replica, frozen.failed) for replica in frozen.reachable if replica.key == successor
+    )
     return any(type(gtids) is type(master_executed) and gtids - master_executed for gtids in held)
 
 
@@ -186,7 +193,8 @@ def operator_pauses(*servers: Instance) -> list[str]:
     return [
         f"{server.key} is {'in maintenance' if server.maintenance else 'downtimed'}"
         for server in servers
-        if server.maintenance or (is_left_alone(server) and server.downtime_reason != REBUILDING)
+        if server.maintenance
+        or (is_excluded_from_automation(server) and server.downtime_reason != REBUILDING)
     ]
 
 
@@ -201,7 +209,7 @@ def manual_changes(server: Instance) -> list[str]:
     return [sign for sign, applies in signs.items() if applies]
 
 
-def special_role(server: Instance) -> list[str]:
+def special_replica_reasons(server: Instance) -> list[str]:
     """Return a reason not to rebuild a replica that is meant to differ from the master, if it is one."""
     is_stopped = server.is_replica and server.applier_state is ThreadState.STOPPED
     is_special = server.sql_delay_seconds or server.has_replication_filters or is_stopped

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 
-from services.model.plurals import many
+from services.model.plurals import pluralize
 from services.model.transactions import TransactionSet
 
 __all__ = ["Condition", "DeleteFacts", "Identity", "Promotion", "Verdict", "Writes", "delete_gate"]
@@ -197,7 +197,7 @@ def _check_no_local_data(facts: DeleteFacts) -> str:
     if not facts.local_tables:
         return ""
     names = ", ".join(facts.local_tables[:_MAX_LISTED])
-    return f"it has {many(len(facts.local_tables), 'table')} that the donor lacks ({names})"
+    return f"it has {pluralize(len(facts.local_tables), 'table')} that the donor lacks ({names})"
 
 
 def _check_complete_copy(facts: DeleteFacts) -> str:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from services.model.commit_wait import lacks_acknowledgement
-from services.model.durability_policy import is_left_alone
+from services.model.commit_wait import is_waiting_for_ack
+from services.model.durability_policy import is_excluded_from_automation
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.durability_record import NO_RECORD
@@ -15,13 +15,13 @@ from services.model.tags import INCOMPLETE_COPY
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.merging import has_lossless_settings
 from services.model.versions import Version
-from services.planning.compatibility import GtidGap, uses_gtid, why_not_follow
-from services.planning.eligibility import rule_order
-from services.planning.lost_data import left_ahead
+from services.planning.compatibility import GtidGap, uses_gtid, why_cannot_follow
+from services.planning.eligibility import promotion_rule_rank
+from services.planning.lost_data import replicas_with_lost_data
 from services.planning.operations.control_subject import step
 from services.planning.operations.move_checks import MoveRefusedError, Servers
 from services.planning.plan import Plan, Refusal, Step, in_sequence
-from services.planning.rejoin.rejoin import RejoinRules, extra_transactions, joining_steps
+from services.planning.rejoin.rejoin import RejoinRules, attach_steps, extra_transactions
 from services.planning.semi_sync.blocking_check import first_shortage, is_acknowledging
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import CopyOptions, DelayOptions, ReadOnlyOptions, Threads
@@ -110,7 +110,7 @@ def steps_after_copy(
 ) -> Sequence[Step]:
     """Plan the steps after the copy, during which the master may have changed. Raises MoveRefusedError."""
     _check_has_no_replicas(target, master, servers)
-    *prepare, join = joining_steps(target, master, servers, rules, may_acknowledge=not delay_seconds)
+    *prepare, join = attach_steps(target, master, servers, rules, may_acknowledge=not delay_seconds)
     forget = step(target, StepKind.FORGET_SOURCE, "remove the replication channel copied from the donor")
     delay = step(
         target,
@@ -142,7 +142,7 @@ def is_master_again(master: Instance, members: Sequence[Instance]) -> bool:
     )
     is_comparable = not any(why_not_comparable(peer, master) for peer in others)
     has_all = is_comparable and not any(extra_transactions(peer, master) for peer in others)
-    return is_followed and has_all and not left_ahead(master.membership)[0]
+    return is_followed and has_all and not replicas_with_lost_data(master.membership)[0]
 
 
 def _check_has_no_replicas(target: Instance, master: Instance, servers: Servers) -> None:
@@ -182,7 +182,7 @@ def _check_target(target: Instance, master: Instance, servers: Servers) -> bool:
         )
     if reason := why_not_comparable(target, master):
         raise MoveRefusedError(f"a rebuild needs the same kind of GTIDs on both servers: {reason}")
-    if reason := why_not_follow(target, master, servers.policy, GtidGap()):
+    if reason := why_cannot_follow(target, master, servers.policy, GtidGap()):
         raise MoveRefusedError(reason)
     return not is_member
 
@@ -214,9 +214,9 @@ def _choose_donor(request: RebuildRequest, target: Instance, master: Instance, s
         eligible,
         key=lambda server: (
             server.key == master.key,
-            is_left_alone(server),
+            is_excluded_from_automation(server),
             server.data_center != target.data_center,
-            -rule_order(server),
+            -promotion_rule_rank(server),
             server.key,
         ),
     )
@@ -256,7 +256,7 @@ def _why_copy_blocked(donor: Instance, members: Sequence[Instance]) -> str:
     acknowledging = sum(is_acknowledging(member) for member in members if member.master_key == donor.key)
     is_short = has_lossless_settings(donor) and acknowledging < max(1, donor.semi_sync_master_wait_count)
     times_out = 0 < donor.semi_sync_master_timeout_ms <= _HARMLESS_TIMEOUT_MS
-    is_waiting = lacks_acknowledgement(donor.commit_wait) and not times_out
+    is_waiting = is_waiting_for_ack(donor.commit_wait) and not times_out
     will_wait = (is_short and not donor.read_only) or is_waiting
     if not will_wait or donor.durability != NO_RECORD:
         return ""

@@ -6,29 +6,29 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
 from services.model.cluster import Cluster
-from services.model.durability_policy import awaits_reopening
+from services.model.durability_policy import is_pending_writable
 from services.model.gtid import GtidSyntaxError
 from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.rejoin_state import (
-    forgotten,
-    own_transactions,
-    purged_advice,
+    purged_logs_advice,
     rebuild_advice,
-    way_back,
+    rejoin_advice,
+    transactions_missing_on_successor,
+    why_gtid_state_incomplete,
     why_not_comparable,
 )
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.transactions import TransactionSet
-from services.planning.compatibility import uses_gtid, why_not_follow
-from services.planning.holdings import numbered_by_others
+from services.planning.compatibility import uses_gtid, why_cannot_follow
+from services.planning.holdings import exclude_originated_on
 from services.planning.operations.control_replication import threads_to_keep
 from services.planning.operations.control_subject import step
 from services.planning.operations.move_checks import MoveRefusedError, Servers
 from services.planning.plan import Plan, Refusal, Step, in_sequence
-from services.planning.reused_gtids import lacks_own
-from services.planning.scheduled_events import stopping_events
+from services.planning.reused_gtids import why_cannot_catch_up
+from services.planning.scheduled_events import stop_scheduler_steps
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import (
     ReadOnlyOptions,
@@ -41,10 +41,10 @@ from services.planning.step_options import (
 __all__ = [
     "REJOIN",
     "RejoinRules",
+    "attach_steps",
     "extra_transactions",
-    "joining_steps",
     "plan_rejoin",
-    "plan_return",
+    "plan_replica_rejoin",
     "stranded_replicas",
     "without_relay_log",
 ]
@@ -71,7 +71,7 @@ def stranded_replicas(cluster: Cluster, instances: Iterable[Instance]) -> list[I
         and (
             cluster.is_fragment
             or (server.downtime_reason == LOST_IN_RECOVERY and server.master_key != cluster.master_key)
-            or purged_advice(server, servers.get(server.master_key))
+            or purged_logs_advice(server, servers.get(server.master_key))
         )
     ]
 
@@ -81,9 +81,9 @@ def extra_transactions(server: Instance, master: Instance) -> TransactionSet:
 
     A running replica may have been polled later than the master, so the master's own GTIDs are ignored on it.
     """
-    extra = own_transactions(server, master)
+    extra = transactions_missing_on_successor(server, master)
     is_following = server.replication_running and server.cluster_name == master.cluster_name
-    return numbered_by_others(extra, master, ()) if is_following else extra
+    return exclude_originated_on(extra, master, ()) if is_following else extra
 
 
 def without_relay_log(replica: Instance) -> Instance:
@@ -96,7 +96,7 @@ def plan_rejoin(
     """Plan the rejoin of a deposed master. ``had`` is its GTID set when it was last polled as the master."""
     try:
         old, new = servers.server(deposed), servers.server(successor)
-        *prepare, join = joining_steps(old, new, servers, rules)
+        *prepare, join = attach_steps(old, new, servers, rules)
         if old.is_replica and old.receiver_state is not ThreadState.STOPPED:
             return Refusal.because(_already_replicating_message(old, new))
         _check_can_rejoin(old, new, servers, had)
@@ -112,7 +112,7 @@ def _already_replicating_message(server: Instance, master: Instance) -> str:
     return f"{fact}; unless that is intended, first run `orchestray -c reset-replica -i {server.key}`"
 
 
-def plan_return(
+def plan_replica_rejoin(
     lost: InstanceKey, master: InstanceKey, servers: Servers, rules: RejoinRules, expendable: str = ""
 ) -> Plan | Refusal:
     """Plan the rejoin of a replica that missed a failover.
@@ -146,7 +146,7 @@ def plan_return(
     return Plan(name=REJOIN, subject=lost, steps=in_sequence(steps))
 
 
-def joining_steps(
+def attach_steps(
     server: Instance, master: Instance, servers: Servers, rules: RejoinRules, *, may_acknowledge: bool = True
 ) -> list[Step]:
     """Return the steps that attach a server with no source, ending with REJOIN. Raises MoveRefusedError."""
@@ -173,7 +173,7 @@ def joining_steps(
         options=RejoinOptions(template.key),
         undo=f"remove its channel to {master.key}",
     )
-    events = stopping_events(server, required=False) if server.scheduled_events else ()
+    events = stop_scheduler_steps(server, required=False) if server.scheduled_events else ()
     return [*steps, *events, *_disable_semi_sync_steps(server, rules), join]
 
 
@@ -213,19 +213,19 @@ def _channel_template(old: Instance, new: Instance, servers: Servers, *, queries
 
 def _check_can_rejoin(old: Instance, new: Instance, servers: Servers, had: str) -> None:
     if old.downtime_reason == REBUILDING:
-        raise MoveRefusedError(way_back(old, new))
-    if (new.read_only and not awaits_reopening(new)) or (new.is_replica and not new.is_co_master):
+        raise MoveRefusedError(rejoin_advice(old, new))
+    if (new.read_only and not is_pending_writable(new)) or (new.is_replica and not new.is_co_master):
         raise MoveRefusedError(f"{new.key} is not a writable master")
     reason = why_not_comparable(old, new)
     if reason:
         raise MoveRefusedError(reason)
     if extra_transactions(old, new):
-        raise MoveRefusedError(way_back(old, new))
+        raise MoveRefusedError(rejoin_advice(old, new))
     before, ours, theirs = (
         parse_gtids(text, mariadb=old.is_mariadb) for text in (had, old.executed, new.executed)
     )
-    reason = forgotten(before, ours, theirs) or lacks_own(old, new)
+    reason = why_gtid_state_incomplete(before, ours, theirs) or why_cannot_catch_up(old, new)
     if reason:
         raise MoveRefusedError(f"{old.key}: {reason}; correct its GTID state, or {rebuild_advice(old)}")
-    if reason := why_not_follow(old, new, servers.policy):
+    if reason := why_cannot_follow(old, new, servers.policy):
         raise MoveRefusedError(f"{reason}; fix that, or {rebuild_advice(old)}")

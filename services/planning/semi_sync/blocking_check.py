@@ -93,7 +93,7 @@ class _ClusterModel:
                 source=server.master_key,
                 acknowledges=is_acknowledging(server),
                 is_enabled=server.semi_sync_replica_enabled,
-                is_writable=(server.is_last_check_valid or server.may_await_acknowledgement)
+                is_writable=(server.is_last_check_valid or server.may_be_waiting_for_ack)
                 and not server.read_only,
                 waits=server.semi_sync_master_enabled,
                 wait_count=max(1, server.semi_sync_master_wait_count),

@@ -15,23 +15,23 @@ from services.model.instance import CheckOutcome, Instance
 from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.log_prefix import LogPrefix
-from services.model.lossless import shortcomings
-from services.model.records.cluster_record import Writes
+from services.model.lossless import unsafe_settings
+from services.model.records.cluster_record import WriteState
 from services.model.records.departure import NO_POSITION, Departure, DepartureCause, Position
 from services.model.topology.merging import as_promoted, has_lossless_settings
 from services.model.transactions import TransactionSet
 from services.planning.failover.frozen_cluster import acknowledges
-from services.planning.holdings import executed_by, holdings_of, none_of, numbered_by_others
+from services.planning.holdings import empty_set_for, exclude_originated_on, executed_by, replica_transactions
 
 __all__ = [
     "Clients",
+    "absent_but_connected_replicas",
     "after_master_poll",
     "after_promotion",
     "after_replica_poll",
     "clients_of",
-    "includes",
+    "has_reached_position",
     "may_be_out_of_order",
-    "still_connected",
 ]
 
 
@@ -72,7 +72,7 @@ def clients_of(master: Instance, replicas: Sequence[Instance]) -> Clients:
     return Clients(surplus, unknown, frozenset(peer.key for peer in connected), master.durability.replicas)
 
 
-def still_connected(master: Instance, replicas: Sequence[Instance]) -> list[Instance]:
+def absent_but_connected_replicas(master: Instance, replicas: Sequence[Instance]) -> list[Instance]:
     """Return the absent replicas that cannot be released, because a live master has their dump threads."""
     overdue = {entry.key for entry in master.departures if entry.is_overdue and not entry.bound.is_known}
     if not overdue or not _is_up(master) or not has_lossless_settings(master):
@@ -83,17 +83,17 @@ def still_connected(master: Instance, replicas: Sequence[Instance]) -> list[Inst
     ]
 
 
-def includes(held: TransactionSet, position: Position) -> bool:
+def has_reached_position(held: TransactionSet, position: Position) -> bool:
     return position.is_known and held >= _transactions_at(position, like=held)
 
 
 def after_promotion(as_replica: Instance, failed: Instance) -> Instance:
     """Return the new master's state, marking it as possibly the only holder of its predecessor's commits."""
-    master, none = as_promoted(as_replica, failed), none_of(failed, [as_replica])
+    master, none = as_promoted(as_replica, failed), empty_set_for(failed, [as_replica])
     was_lossless = has_lossless_settings(failed) or failed.durability.is_protected
     if isinstance(none, LogPrefix) or not was_lossless or not acknowledges(as_replica):
         return master
-    bound = Position(_written_by(failed, holdings_of(failed, as_replica, none).all))
+    bound = Position(_written_by(failed, replica_transactions(failed, as_replica, none).all))
     own = Departure(key=master.key, cause=DepartureCause.PROMOTED, since=master.seen_at, bound=bound)
     others = (departure for departure in master.departures if departure.key != master.key)
     return with_fields(master, {"departures": (*others, own)})
@@ -123,7 +123,7 @@ def _detect_departure(
 ) -> Departure | None:
     new = Departure(key=after.key, server_id=after.server_id, since=now)
     if not _is_up(after):
-        return None if after.last_check_outcome.is_answer else absence or new
+        return None if after.last_check_outcome.has_replied else absence or new
     if not master.seen_at:  # The bound is from the store; the replica may have returned unobserved since.
         absence = None
     if before.master_key != master.key or not (
@@ -152,12 +152,16 @@ def _restarted_between_polls(master: Instance, before: Instance, after: Instance
 
 
 def _reconfigured_departure(new: Departure, master: Instance, before: Instance, after: Instance) -> Departure:
-    none = none_of(master, [before])
+    none = empty_set_for(master, [before])
     if isinstance(none, LogPrefix):
         bound = Position(coordinates=(after if after.master_key == master.key else before).read_coordinates)
     else:
         bound = Position(
-            _written_by(master, holdings_of(master, before, none).all | holdings_of(master, after, none).all)
+            _written_by(
+                master,
+                replica_transactions(master, before, none).all
+                | replica_transactions(master, after, none).all,
+            )
         )
     return replace(new, cause=DepartureCause.RECONFIGURED, bound=bound)
 
@@ -175,8 +179,8 @@ def _has_restarted(before: Instance, after: Instance) -> bool:
 def _lost_relay_log(master: Instance, before: Instance, after: Instance) -> bool:
     if _has_restarted(before, after) and after.restart_may_lose_relay_log:
         return True
-    none = none_of(master, [after])
-    had, has = (holdings_of(master, poll, none) for poll in (before, after))
+    none = empty_set_for(master, [after])
+    had, has = (replica_transactions(master, poll, none) for poll in (before, after))
     return not had.unreadable and not has.unreadable and bool(had.retrieved - has.all)
 
 
@@ -184,15 +188,15 @@ def after_master_poll(master: Instance, replicas: Sequence[Instance], absent_sec
     """Return the master with its departures and semi-sync lapse updated from the replicas' positions."""
     clients, keys = clients_of(master, replicas), {replica.key for replica in replicas}
     listed = {replica.server_id for replica in master.registered_replicas}
-    executed = executed_by(master, like=none_of(master, ()))
+    executed = executed_by(master, like=empty_set_for(master, ()))
     end = Position(_written_by(master, executed), master.self_coordinates)
     present = [replica for replica in replicas if _is_up(replica) and acknowledges(replica)]
-    none = none_of(master, present)
-    held = [holdings_of(master, replica, none).all for replica in present]
+    none = empty_set_for(master, present)
+    held = [replica_transactions(master, replica, none).all for replica in present]
 
     def is_passed(position: Position) -> bool:
         needed = max(1, master.semi_sync_master_wait_count)
-        return sum(includes(gtids, position) for gtids in held) >= needed
+        return sum(has_reached_position(gtids, position) for gtids in held) >= needed
 
     # Drop a former master's bounds: if a restore made it the master again, no replica would reach them.
     is_demoted = master.read_only and master.replication_running and not master.semi_sync_master_enabled
@@ -222,7 +226,7 @@ def after_master_poll(master: Instance, replicas: Sequence[Instance], absent_sec
             bound = Position() if is_passed(bound) else bound
             departures.append(replace(entry, bound=bound, is_overdue=is_overdue, is_released=is_released))
     changes: dict[str, object] = {"departures": tuple(departures)}
-    if not master.semi_sync_unbroken and not any(shortcomings(master)):
+    if not master.semi_sync_unbroken and not any(unsafe_settings(master)):
         lapse_end = master.semi_sync_lapse_end if master.semi_sync_lapse_end.is_known else end
         is_over = is_passed(lapse_end)
         changes |= {
@@ -236,22 +240,26 @@ def after_master_poll(master: Instance, replicas: Sequence[Instance], absent_sec
 def _was_restored(master: Instance, since: float, bound: Position, executed: TransactionSet) -> bool:
     """Return whether a writable master has lost part of the bound, which its replicas would never reach."""
     record = master.membership
-    is_other_run = bool(record.semi_sync) and record.is_other_run(master.started_at)
+    is_other_run = bool(record.semi_sync) and record.has_different_start_time(master.started_at)
     has_restarted = is_other_run or 0 < master.uptime_seconds < master.seen_at - since
-    was_closed = record.master == master.key and record.writes is not Writes.WRITABLE
+    was_closed = record.master == master.key and record.writes is not WriteState.WRITABLE
     is_reopened = (has_restarted or was_closed) and not master.read_only
     return is_reopened and bool(_transactions_at(bound, like=executed) - executed)
 
 
 def _any_reached(master: Instance, replicas: Sequence[Instance], position: Position) -> bool:
     """Return whether any replica has reached the position. Semi-sync is not required: failovers recheck."""
-    none = none_of(master, replicas)
-    return any(includes(holdings_of(master, peer, none).all, position) for peer in replicas if _is_up(peer))
+    none = empty_set_for(master, replicas)
+    return any(
+        has_reached_position(replica_transactions(master, peer, none).all, position)
+        for peer in replicas
+        if _is_up(peer)
+    )
 
 
 def _written_by(master: Instance, transactions: TransactionSet) -> str:
     """Keep only the master's own GTIDs. Others may be errant or purged, and never reach its replicas."""
-    return str(transactions - numbered_by_others(transactions, master, ()))
+    return str(transactions - exclude_originated_on(transactions, master, ()))
 
 
 def _transactions_at(position: Position, *, like: TransactionSet) -> TransactionSet:

@@ -13,38 +13,38 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from enum import Enum
 
-from services.model.commit_wait import lacks_acknowledgement
+from services.model.commit_wait import is_waiting_for_ack
 from services.model.durability_policy import (
     DurabilityPolicy,
-    awaits_reopening,
     has_restarted,
-    is_left_alone,
+    is_excluded_from_automation,
+    is_pending_writable,
     is_remote,
     is_unprotected,
 )
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.network_errors import NETWORK_ERRNOS
-from services.model.records.cluster_record import Role, Writes
+from services.model.records.cluster_record import Role, WriteState
 from services.model.records.durability_record import HELD, NO_RECORD, DurabilityRecord, Protection
 from services.model.topology.merging import has_lossless_settings
 from services.planning.failover.frozen_cluster import acknowledges
-from services.planning.lost_data import lost_data
+from services.planning.lost_data import describe_data_loss
 from services.planning.operations.control_replication import semi_sync_replica_off, semi_sync_replica_on
 from services.planning.operations.control_subject import Subject, step
 from services.planning.plan import Plan, Step, in_sequence
-from services.planning.scheduled_events import restarting_events
+from services.planning.scheduled_events import start_scheduler_steps
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.commit_holders import clients_of
 from services.planning.semi_sync.replica_selection import (
-    full_count,
-    lossless,
-    recording,
-    suitable,
-    with_count,
+    configured_wait_count,
+    eligible_semi_sync_replicas,
+    lossless_semi_sync,
+    record_durability_step,
+    with_wait_count,
 )
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import AwaitOptions, BlockedOptions, ReadOnlyOptions
-from services.planning.write_gate import Claim, write_gate
+from services.planning.write_gate import WriteReason, write_gate
 
 __all__ = ["Transition", "due_plans"]
 
@@ -75,25 +75,25 @@ def due_plans(
 
     ``is_needed`` means that another server must copy or read the master in order to become its replica.
     """
-    is_up = master.is_last_check_valid or master.may_await_acknowledgement
+    is_up = master.is_last_check_valid or master.may_be_waiting_for_ack
     has_source = master.is_replica and not master.is_co_master
     if not is_up or has_source or master.in_group or _is_unconfirmed_master(master, cluster):
         return
-    if policy.is_paused or is_left_alone(master):
+    if policy.is_paused or is_excluded_from_automation(master):
         yield from _PolicyPlanner(master, cluster, policy).restoring_plans() if policy.is_managed else ()
     elif policy.is_managed:
         planner = _PolicyPlanner(master, cluster, policy)
         yield from planner.plans()
         yield from planner.hold() if is_needed else ()
     elif master.durability != NO_RECORD:
-        yield _plan(Transition.RECORD, master, recording(master, NO_RECORD))
+        yield _plan(Transition.RECORD, master, record_durability_step(master, NO_RECORD))
 
 
 def _is_unconfirmed_master(master: Instance, cluster: Sequence[Instance]) -> bool:
     """Return whether the server is read-only, and either is not the recorded master or has lost data."""
     own = master.membership.member(master.key)
     is_other = own is None or own.role is not Role.MASTER
-    return master.read_only and (is_other or bool(lost_data(master, cluster)))
+    return master.read_only and (is_other or bool(describe_data_loss(master, cluster)))
 
 
 def _has_other_writer(master: Instance, cluster: Sequence[Instance]) -> bool:
@@ -122,13 +122,13 @@ class _PolicyPlanner:
             if server.key != master.key
             and server.cluster_name == master.cluster_name
             and server.is_last_check_valid
-            and not is_left_alone(server)
+            and not is_excluded_from_automation(server)
         ]
-        self._is_paused = policy.is_paused or is_left_alone(master)
-        self._has_rebooted = awaits_reopening(master)
+        self._is_paused = policy.is_paused or is_excluded_from_automation(master)
+        self._has_rebooted = is_pending_writable(master)
         self._count = max(1, master.semi_sync_master_wait_count)
         self._waits = master.semi_sync_master_enabled and not master.read_only
-        self._is_stuck = lacks_acknowledgement(master.commit_wait)
+        self._is_stuck = is_waiting_for_ack(master.commit_wait)
         self._available = self._count_available()
         self._is_blocked = self._waits and self._available < self._count
         self._wanted = self._choose_replicas()
@@ -169,11 +169,13 @@ class _PolicyPlanner:
             )
         ]
         if self._is_stuck:  # The preferred replicas look healthy but do not acknowledge.
-            return suitable(
-                master, ready, policy if policy.insists_on_zones(master) else replace(policy, name="lossless")
+            return eligible_semi_sync_replicas(
+                master,
+                ready,
+                policy if policy.requires_remote_ack(master) else replace(policy, name="lossless"),
             )
-        chosen = suitable(master, ready, policy)
-        return chosen[: full_count(master)] if policy.is_exact else chosen
+        chosen = eligible_semi_sync_replicas(master, ready, policy)
+        return chosen[: configured_wait_count(master)] if policy.is_exact else chosen
 
     def _lost_setting_on_restart(self, replica: Instance) -> bool:
         """Return whether a restart, rather than a DBA, has disabled semi-sync on a recorded replica."""
@@ -182,7 +184,7 @@ class _PolicyPlanner:
         return bool(run) and abs(replica.started_at - run) > 1
 
     def _may_join(self, replica: Instance) -> bool:
-        is_paused = self._is_paused or is_left_alone(replica)
+        is_paused = self._is_paused or is_excluded_from_automation(replica)
         return not replica.maintenance and (not is_paused or self._lost_setting_on_restart(replica))
 
     def _is_lagging(self, replica: Instance) -> bool:
@@ -218,7 +220,7 @@ class _PolicyPlanner:
             yield self._record_plan(observed)
             return
         yield from self._add_replicas()
-        count = min(full_count(master), len(self._reliable))
+        count = min(configured_wait_count(master), len(self._reliable))
         is_reset = self._has_rebooted and record.is_protected and not has_lossless_settings(master)
         if is_reset and count and not master.maintenance:  # Keeps it protected after a set-writeable.
             proof = self._catch_up_step(self._reliable, count)
@@ -232,7 +234,7 @@ class _PolicyPlanner:
         """Return the durability record, weakened to reflect external changes to the servers."""
         master, record = self._master, self._record
         if record == NO_RECORD:
-            is_deliberate = master.read_only and master.membership.writes is not Writes.WRITABLE
+            is_deliberate = master.read_only and master.membership.writes is not WriteState.WRITABLE
             record = DurabilityRecord(
                 protection=Protection.PENDING,
                 full_count=max(server.durability.full_count for server in self._cluster),  # after a takeover
@@ -244,7 +246,7 @@ class _PolicyPlanner:
             record = replace(record, started_at=master.started_at)
         if record.wait_count > self._count:  # a restart has reset it, or a DBA has lowered it
             full = max(record.full_count, record.wait_count) if self._has_rebooted else 0
-            record = with_count(record, self._count, full)
+            record = with_wait_count(record, self._count, full)
         return _with_replicas(record, *(replica for replica in self._direct if acknowledges(replica)))
 
     def _unblock_replicas(self) -> Iterator[Plan]:
@@ -338,7 +340,7 @@ class _PolicyPlanner:
         is_needed = self._record.is_protected or self._master.semi_sync_master_enabled
         is_allowed = (
             self._policy.may_continue
-            and write_gate(Claim.RESTARTED, self._master, self._master, self._cluster).is_granted
+            and write_gate(WriteReason.RESTARTED, self._master, self._master, self._cluster).is_granted
         )
         if is_needed and is_allowed and not self._reliable:
             yield self._suspend()
@@ -354,7 +356,7 @@ class _PolicyPlanner:
         )
 
     def _protect(self) -> Iterator[Plan]:
-        master, record, full = self._master, self._record, full_count(self._master)
+        master, record, full = self._master, self._record, configured_wait_count(self._master)
         is_lossless = has_lossless_settings(master)
         ready = [
             replica for replica in self._reliable if record.is_protected or not self._is_lagging(replica)
@@ -364,9 +366,9 @@ class _PolicyPlanner:
             return
         are_remote = all(is_remote(replica, master) for replica in self._direct if is_acknowledging(replica))
         wanted = replace(
-            with_count(record, count, full),
+            with_wait_count(record, count, full),
             protection=Protection.PROTECTED,
-            is_cross_zone=self._policy.insists_on_zones(master)
+            is_cross_zone=self._policy.requires_remote_ack(master)
             or (self._policy.is_cross_zone and are_remote),
         )
         proof = self._catch_up_step(ready, count)
@@ -379,11 +381,11 @@ class _PolicyPlanner:
 
     def _make_writable(self) -> Iterator[Plan]:
         master, record = self._master, self._record
-        count = min(full_count(master), len(self._reliable))
+        count = min(configured_wait_count(master), len(self._reliable))
         needs_replicas = (
             record.is_protected or master.semi_sync_master_enabled or record.started_at in (0, HELD)
         )
-        gate = write_gate(Claim.RESTARTED, master, master, self._cluster)
+        gate = write_gate(WriteReason.RESTARTED, master, master, self._cluster)
         if not gate.is_granted or (needs_replicas and not count):
             return
         protection = (self._catch_up_step(self._reliable, count), *self._wait_count_steps(count))
@@ -391,15 +393,17 @@ class _PolicyPlanner:
             Transition.REOPEN,
             *(protection if needs_replicas else (self._record_step(record),)),
             gate.step("make it writable again"),
-            *restarting_events(master, self._policy),
+            *start_scheduler_steps(master, self._policy),
         )
 
     def _wait_count_steps(self, count: int) -> tuple[Step, Step]:
         master, record = self._master, self._record
         what = f"enable lossless semi-sync with wait count {count}"
         return (
-            self._record_step(with_count(record, min(count, record.wait_count), full_count(master))),
-            step(master, StepKind.SEMI_SYNC_SOURCE, what, semi_sync=lossless(master, count)),
+            self._record_step(
+                with_wait_count(record, min(count, record.wait_count), configured_wait_count(master))
+            ),
+            step(master, StepKind.SEMI_SYNC_SOURCE, what, semi_sync=lossless_semi_sync(master, count)),
         )
 
     def _catch_up_step(self, replicas: Sequence[Instance], count: int) -> Step:
@@ -417,7 +421,7 @@ class _PolicyPlanner:
         )
 
     def _record_step(self, record: DurabilityRecord) -> Step:
-        return recording(self._master, record)
+        return record_durability_step(self._master, record)
 
     def _plan(self, transition: Transition, *steps: Step) -> Plan:
         return _plan(transition, self._master, *steps)

@@ -11,18 +11,20 @@ from dataclasses import replace
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.planning.failover.orphans import NO_ROUNDS, Rounds
+from services.planning.failover.orphans import NO_ROUNDS, EarlierRounds
 from services.planning.operations.control_replication import semi_sync_replica_off, semi_sync_replica_on
 from services.planning.operations.control_subject import Subject, step
 from services.planning.operations.move_checks import Servers
 from services.planning.plan import Plan, Step
-from services.planning.semi_sync.replica_selection import by_preference
+from services.planning.semi_sync.replica_selection import sort_by_preference
 from services.planning.step_kinds import StepKind
 
 __all__ = ["plan_semi_sync"]
 
 
-def plan_semi_sync(master: InstanceKey, servers: Servers, before: Rounds = NO_ROUNDS, *, exact: bool) -> Plan:
+def plan_semi_sync(
+    master: InstanceKey, servers: Servers, before: EarlierRounds = NO_ROUNDS, *, exact: bool
+) -> Plan:
     """Plan a repair whose successor is the master. ``exact`` also disables semi-sync on extra replicas."""
     known = servers.known(master)
     able = [
@@ -30,8 +32,8 @@ def plan_semi_sync(master: InstanceKey, servers: Servers, before: Rounds = NO_RO
         for peer in servers.replicas_of(master)
         if peer.is_last_check_valid and peer.replication_running and (peer.key, master) not in before.failed
     ]
-    ordered = by_preference(replica for replica in able if replica.semi_sync_priority > 0)
-    wanted = known.awaited_acknowledgements
+    ordered = sort_by_preference(replica for replica in able if replica.semi_sync_priority > 0)
+    wanted = known.required_ack_count
     if exact:
         chosen, rest = ordered[:wanted], ordered[wanted:]
         on = [replica for replica in chosen if not replica.semi_sync_replica_enabled]
@@ -79,12 +81,12 @@ def _split_restarts(changes: Sequence[tuple[Step, ...]]) -> tuple[list[Step], li
 def _why_no_steps(master: Instance, ordered: Sequence[Instance]) -> str:
     if not ordered:
         return "DetectSemiSyncEnforcedQuery gives no running replica a priority above 0, so none is eligible"
-    if len(ordered) < master.awaited_acknowledgements:
+    if len(ordered) < master.required_ack_count:
         return (
-            f"its wait count is {master.awaited_acknowledgements}, but DetectSemiSyncEnforcedQuery gives "
+            f"its wait count is {master.required_ack_count}, but DetectSemiSyncEnforcedQuery gives "
             f"only {len(ordered)} of the running replicas a priority above 0"
         )
     return (
-        f"its wait count is {master.awaited_acknowledgements} and its semi-sync client count is "
+        f"its wait count is {master.required_ack_count} and its semi-sync client count is "
         f"{master.semi_sync_master_clients}, but all running replicas are already configured correctly"
     )

@@ -5,17 +5,24 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from services.model.durability_policy import DurabilityPolicy, is_remote, why_not_acknowledge
+from services.model.durability_policy import DurabilityPolicy, is_remote, why_cannot_acknowledge
 from services.model.instance import Instance
 from services.model.records.durability_record import DurabilityRecord, Protection
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
-from services.planning.eligibility import rule_order
+from services.planning.eligibility import promotion_rule_rank
 from services.planning.operations.control_subject import step
 from services.planning.plan import SemiSync, Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import DurabilityOptions
 
-__all__ = ["by_preference", "full_count", "lossless", "recording", "suitable", "with_count"]
+__all__ = [
+    "configured_wait_count",
+    "eligible_semi_sync_replicas",
+    "lossless_semi_sync",
+    "record_durability_step",
+    "sort_by_preference",
+    "with_wait_count",
+]
 
 _STEP_DESCRIPTIONS = {
     Protection.UNRECORDED: "remove its durability record",
@@ -25,33 +32,37 @@ _STEP_DESCRIPTIONS = {
 }
 
 
-def by_preference(replicas: Iterable[Instance]) -> list[Instance]:
-    return sorted(replicas, key=lambda peer: (-peer.semi_sync_priority, rule_order(peer), peer.key))
+def sort_by_preference(replicas: Iterable[Instance]) -> list[Instance]:
+    return sorted(replicas, key=lambda peer: (-peer.semi_sync_priority, promotion_rule_rank(peer), peer.key))
 
 
-def suitable(master: Instance, replicas: Iterable[Instance], policy: DurabilityPolicy) -> list[Instance]:
+def eligible_semi_sync_replicas(
+    master: Instance, replicas: Iterable[Instance], policy: DurabilityPolicy
+) -> list[Instance]:
     """Return the replicas that may acknowledge, best first. Under cross-zone, local ones are a fallback."""
-    eligible = by_preference(replica for replica in replicas if not why_not_acknowledge(replica, policy))
+    eligible = sort_by_preference(
+        replica for replica in replicas if not why_cannot_acknowledge(replica, policy)
+    )
     if not policy.is_cross_zone:
         return eligible
     remote = [replica for replica in eligible if is_remote(replica, master)]
-    return remote if remote or policy.insists_on_zones(master) else eligible
+    return remote if remote or policy.requires_remote_ack(master) else eligible
 
 
-def full_count(master: Instance) -> int:
+def configured_wait_count(master: Instance) -> int:
     """Return the wait count that the DBA configured, even if the policy has temporarily lowered it."""
     return max(1, master.semi_sync_master_wait_count, master.durability.full_count)
 
 
-def with_count(record: DurabilityRecord, count: int, full: int) -> DurabilityRecord:
+def with_wait_count(record: DurabilityRecord, count: int, full: int) -> DurabilityRecord:
     return replace(record, wait_count=count, full_count=full if count < full else 0)
 
 
-def lossless(like: Instance, count: int) -> SemiSync:
+def lossless_semi_sync(like: Instance, count: int) -> SemiSync:
     return SemiSync("AFTER_SYNC", count, max(LOSSLESS_TIMEOUT_MS, like.semi_sync_master_timeout_ms))
 
 
-def recording(master: Instance, record: DurabilityRecord) -> Step:
+def record_durability_step(master: Instance, record: DurabilityRecord) -> Step:
     names = ", ".join(map(str, record.replicas)) or "none"
     what = _STEP_DESCRIPTIONS[record.protection].format(count=record.wait_count, replicas=names)
     return step(master, StepKind.RECORD_DURABILITY, what, options=DurabilityOptions(record))

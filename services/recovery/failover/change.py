@@ -25,14 +25,14 @@ from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.mysql.session import Mandate
 from services.planning.failover.frozen_cluster import indirect_replicas
 from services.policies.recovery import promotion_policy
-from services.recovery.detections import entry_of
+from services.recovery.detections import build_analysis_entry
 from services.recovery.downtimes import register_downtimes
 from services.recovery.failover.pre_failover import view_after_hooks
-from services.recovery.failover.ready_sessions import ReadySessions
-from services.recovery.recovery_change import RecoveryChange, RecoveryContext, RecoveryRequest, outcome_of
-from services.recovery.silent_master.member_views import MemberViews
+from services.recovery.failover.ready_sessions import PreparedSessions
+from services.recovery.recovery_change import RecoveryChange, RecoveryContext, RecoveryRequest, build_outcome
+from services.recovery.silent_master.member_views import FailureQuorum
 from services.recovery.silent_master.silent_masters import SilentMasters
-from services.recovery.start_queue import Urgency, urgency_of
+from services.recovery.start_queue import Urgency, failover_urgency
 
 __all__ = ["Failover", "FailoverContext", "resume_failover"]
 
@@ -40,8 +40,8 @@ __all__ = ["Failover", "FailoverContext", "resume_failover"]
 @dataclass(frozen=True, slots=True)
 class FailoverContext:
     recovery: RecoveryContext
-    member_views: MemberViews
-    ready: ReadySessions
+    member_views: FailureQuorum
+    ready: PreparedSessions
     silent: SilentMasters
     forced: dict[str, InstanceKey] = field(default_factory=dict)
     """The designated candidate of each loss-accepting request that awaits a running failover, by cluster."""
@@ -63,7 +63,7 @@ class Failover(RecoveryChange):
         self._is_alive = finding.recovery is RecoveryKind.LIVING_MASTER
 
     def urgency(self) -> Urgency:
-        return urgency_of(self.view, self.finding, self.context.runner.settings_of(self.view))
+        return failover_urgency(self.view, self.finding, self.context.runner.settings_of(self.view))
 
     @asynccontextmanager
     async def scope(self) -> AsyncIterator[None]:
@@ -80,7 +80,7 @@ class Failover(RecoveryChange):
 
     async def confirm(self) -> Registration:
         members, began = self._shared.member_views, time.monotonic()
-        if members.decide_on(self.finding):
+        if members.requires_quorum(self.finding):
             agreement = await members.agree(self.view, self.subject)
             if not agreement.is_dead:
                 raise ChangeRefusedError(
@@ -90,7 +90,9 @@ class Failover(RecoveryChange):
             waited = f"confirmed by a majority of the raft members in {time.monotonic() - began:.3f} s"
             self.finding = replace(self.finding, reasons=(*self.finding.reasons, waited, *agreement.facts))
         await self._poll_unfrozen_servers()
-        return Registration(entry_of(self.view, self.finding), MASTER_RECOVERY, "MasterRecoveryGTID")
+        return Registration(
+            build_analysis_entry(self.view, self.finding), MASTER_RECOVERY, "MasterRecoveryGTID"
+        )
 
     async def _poll_unfrozen_servers(self) -> None:
         """Poll the servers that the freeze skips: detached members, and a master that has lost data."""
@@ -111,12 +113,14 @@ class Failover(RecoveryChange):
             seconds = round(_out_of_service_seconds(failed), 3)
             text = f"last successful contact with {self.subject}: {seconds:.3f} s ago"
             await run.journal.note(Note.of(NoteCode.LAST_CONTACT, text, seconds=seconds))
-        with run.env.waits.for_("sessions on the replicas (a previous leader may still hold locks on them)"):
+        with run.env.waits.waiting_for(
+            "sessions on the replicas (a previous leader may still hold locks on them)"
+        ):
             await self._opening
 
     async def refresh(self, run: ChangeRun, hook_seconds: float) -> None:
         if not self._is_alive:
-            await self.veto_if_back(run, hook_seconds)
+            await self.abort_if_reachable(run, hook_seconds)
         self.view = await view_after_hooks(self.context, self.view, self.finding, automatic=self.is_automatic)
 
     async def execute(self, run: ChangeRun) -> Conclusion:
@@ -130,7 +134,7 @@ class Failover(RecoveryChange):
             fences=run.hooks is not None and run.hooks.fences,
             forced=self.request.accept_loss,
         )
-        replicas = self._shared.silent.as_they_were(view.replicas_of(key))
+        replicas = self._shared.silent.without_witness_restarts(view.replicas_of(key))
         descendants = (*indirect_replicas(failed, view.instances), *view.side_replicas)
         with runner.clients.kept_from_failed(view.cluster.id):
             result = await _dead_master_recovery(self._shared, run).run(
@@ -194,7 +198,7 @@ def _build_conclusion(
         )
 
     return Conclusion(
-        outcome=outcome_of(
+        outcome=build_outcome(
             result, is_successful=result.has_successor and result.verified and not result.warning
         ),
         summary=_summarize(result, run.subject, run.seconds),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from services.analysis import ReplicationAnalysis
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError, TryAgainError
-from services.changes.reasons import NoRecoveryReason, only_observed
+from services.changes.reasons import NoRecoveryReason, observe_only_reason
 from services.changes.runner import ActiveChange
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
@@ -41,7 +41,7 @@ class Failovers:
         context, locks, key = self._context, self._runner.locks, finding.analyzed_instance_key
         preconditions = context.recovery.preconditions
         preconditions.seen(key)
-        if locks.yielding(view.cluster.id) is None and not self.may_start(view):
+        if locks.preemptible_lock(view.cluster.id) is None and not self.may_start(view):
             return None
         why = (
             preconditions.why_not(view, finding)
@@ -66,7 +66,7 @@ class Failovers:
         decided = rehearse(
             view.cluster.id, master, view.replicas_of(key), policy, view.instances, strays=view.strays
         ).decided
-        return only_observed(
+        return observe_only_reason(
             f"refuse the failover: {decided}"
             if isinstance(decided, Refusal)
             else f"promote {decided.successor}"
@@ -81,7 +81,7 @@ class Failovers:
                 view = await self._cluster_ids.identify(view)
             except NoClusterIdError as error:
                 raise ChangeRefusedError(str(error)) from None
-        await self._context.silent.check_ended(view.cluster.id)
+        await self._context.silent.wait_for_witness_test(view.cluster.id)
         if request.accept_loss:
             await self._resumption.resume_now(view.cluster.id, mandate)
         active = self._runner.active(view.cluster.id)

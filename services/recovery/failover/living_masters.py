@@ -6,7 +6,7 @@ from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.changes.cluster_view import ClusterView
 from services.changes.reasons import NoRecoveryReason
 from services.config import Settings
-from services.planning.failover.loss import loss_of
+from services.planning.failover.loss import estimate_loss
 
 __all__ = ["why_not_replace"]
 
@@ -37,7 +37,7 @@ def why_not_replace(
     master = view.instance(key)
     if code is not AnalysisCode.MASTER_CUT_OFF_FROM_REPLICAS or master is None:
         return None
-    loss = loss_of(master, view.replicas_of(key))
+    loss = estimate_loss(master, view.replicas_of(key))
     if not loss.at_least:
         return None
     return NoRecoveryReason(

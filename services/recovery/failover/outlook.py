@@ -11,17 +11,17 @@ from enum import Enum
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.analysis.supposed_death import finding_if_dead
-from services.changes.reasons import OBSERVING, NoRecoveryReason, blocked_by, switched_off
+from services.changes.reasons import OBSERVING, NoRecoveryReason, blocked_by, recoveries_disabled_reason
 from services.config import Settings, hold_down_milliseconds, settings_for
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, Recovery
-from services.model.records.registrations import RecoveriesOff
+from services.model.records.registrations import RecoveriesDisabled
 from services.model.topology.tree import Cluster, Topology
-from services.planning.cluster_record_updates import strays_of
-from services.planning.failover.ahead_replicas import seen_ahead
+from services.planning.cluster_record_updates import stray_members
+from services.planning.failover.ahead_replicas import find_ahead_replicas
 from services.planning.failover.rehearsal import Rehearsal, rehearse
-from services.planning.failover.survival import Outcome, Survival, survivals
+from services.planning.failover.survival import OutagePrediction, Outcome, predict_outages
 from services.planning.plan import FailoverPlan
 from services.policies.analysis import analysis_policy
 from services.policies.recovery import promotion_policy
@@ -30,12 +30,12 @@ from services.recovery.preconditions import RECOVERED_CODES
 
 __all__ = [
     "Effect",
-    "Hindrance",
-    "Holding",
+    "FailurePrediction",
+    "Obstacle",
     "Outlook",
-    "Supposed",
-    "hindrances",
-    "suppose_death",
+    "RecoveryBlockers",
+    "build_outlook",
+    "simulate_master_failure",
 ]
 
 
@@ -48,7 +48,7 @@ class Effect(str, Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Hindrance:
+class Obstacle:
     """An obstacle to a recovery. ``until`` is the time at which it expires, or "" if it does not expire."""
 
     effect: Effect
@@ -57,7 +57,7 @@ class Hindrance:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Supposed:
+class FailurePrediction:
     """The part of a failover prediction that depends only on the topology and the settings."""
 
     cluster: Cluster
@@ -66,19 +66,19 @@ class Supposed:
     finding: ReplicationAnalysis | None
     rehearsal: Rehearsal | None
     """The simulated failover, or None if the master has no replicas."""
-    lasting: tuple[Hindrance, ...]
-    survival: tuple[Survival, ...] = ()
+    lasting: tuple[Obstacle, ...]
+    survival: tuple[OutagePrediction, ...] = ()
     durability_policy: str = "unmanaged"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Holding:
+class RecoveryBlockers:
     """The current state of the node and its store, as far as it can block a recovery."""
 
     recoveries: Sequence[Recovery] = ()
     """The recoveries that are running or that block further recoveries."""
     enabled: bool | None = True
-    off: Collection[RecoveriesOff] = ()
+    off: Collection[RecoveriesDisabled] = ()
     """The records of where recovery is disabled."""
     acting: str = ""
     """The name of the leader, or "" if there is no leader."""
@@ -89,8 +89,8 @@ class Holding:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Outlook:
-    supposed: Supposed
-    hindrances: tuple[Hindrance, ...]
+    supposed: FailurePrediction
+    hindrances: tuple[Obstacle, ...]
     is_healing_paused: bool = False
 
     @property
@@ -105,10 +105,10 @@ class Outlook:
         return tuple(obstacle.why for obstacle in self.hindrances if obstacle.effect is Effect.PREVENTS)
 
     @property
-    def survival(self) -> tuple[Survival, ...]:
+    def survival(self) -> tuple[OutagePrediction, ...]:
         """The outcome of each failure scenario, adjusted for anything that blocks automatic changes."""
 
-        def adjust(case: Survival) -> Survival:
+        def adjust(case: OutagePrediction) -> OutagePrediction:
             if case.outcome is Outcome.FAILOVER and (reasons := self.prevented_by):
                 return replace(case, outcome=Outcome.NEEDS_HUMAN, detail=reasons[0].text, fix=reasons[0].fix)
             if case.relies_on_policy and self.is_healing_paused:
@@ -122,40 +122,42 @@ class Outlook:
         return tuple(map(adjust, self.supposed.survival))
 
 
-def suppose_death(cluster: Cluster, topology: Topology, settings: Settings) -> Supposed:
+def simulate_master_failure(cluster: Cluster, topology: Topology, settings: Settings) -> FailurePrediction:
     """Simulate a failure of the cluster's master. This is slow, so cache it until the cluster changes."""
     settings = settings_for(settings, cluster.name, cluster.alias)
     master = topology.instances.get(cluster.master_key)
     if master is None:
         why = NoRecoveryReason("unknown", f"{cluster.master_key} is known only as the source of its replicas")
-        obstacles = (Hindrance(Effect.PREVENTS, why),)
-        return Supposed(cluster=cluster, master=None, finding=None, rehearsal=None, lasting=obstacles)
+        obstacles = (Obstacle(Effect.PREVENTS, why),)
+        return FailurePrediction(
+            cluster=cluster, master=None, finding=None, rehearsal=None, lasting=obstacles
+        )
     replicas = topology.replicas_of(master.key)
     finding = finding_if_dead(master.key, topology, analysis_policy(settings))
     policy, members = promotion_policy(settings), topology.instances_of(cluster)
-    side, strays = topology.side_replicas_of(master.key), strays_of(cluster, topology)
+    side, strays = topology.multi_source_replicas_of(master.key), stray_members(cluster, topology)
     rehearsal = (
         rehearse(cluster.id, master, replicas, policy, members, side_replicas=side, strays=strays)
         if replicas
         else None
     )
-    return Supposed(
+    return FailurePrediction(
         cluster=cluster,
         master=master,
         finding=finding,
         rehearsal=rehearsal,
-        survival=survivals(master, members, policy, rehearsal.decided if rehearsal else None),
+        survival=predict_outages(master, members, policy, rehearsal.decided if rehearsal else None),
         durability_policy=settings.DurabilityPolicy,
         lasting=tuple(_topology_obstacles(cluster, master, replicas, finding, settings)),
     )
 
 
-def hindrances(supposed: Supposed, settings: Settings, holding: Holding) -> Outlook:
+def build_outlook(supposed: FailurePrediction, settings: Settings, holding: RecoveryBlockers) -> Outlook:
     """Return the outlook with every current obstacle to the recovery, most severe first."""
     obstacles = [*_node_blocks(holding), *_cluster_blocks(supposed, settings, holding), *supposed.lasting]
     for reason in holding.not_acted_upon.get(supposed.cluster.master_key, ()):
         if not any(reason.startswith(obstacle.why.text) for obstacle in obstacles):
-            obstacles.append(Hindrance(Effect.DELAYS, NoRecoveryReason("now", reason)))
+            obstacles.append(Obstacle(Effect.DELAYS, NoRecoveryReason("now", reason)))
     order, master = list(Effect), supposed.master
     is_off = holding.enabled is False or any(
         switch.cluster_id in ("", supposed.cluster.id) for switch in holding.off
@@ -169,34 +171,36 @@ def hindrances(supposed: Supposed, settings: Settings, holding: Holding) -> Outl
     )
 
 
-def _node_blocks(holding: Holding) -> Iterator[Hindrance]:
+def _node_blocks(holding: RecoveryBlockers) -> Iterator[Obstacle]:
     if not holding.acting:
         fix = "see `Error` and `Warnings` of /api/health on each node"
-        yield Hindrance(Effect.PREVENTS, NoRecoveryReason("no-acting-node", "there is no leader", fix))
+        yield Obstacle(Effect.PREVENTS, NoRecoveryReason("no-acting-node", "there is no leader", fix))
     if holding.store_error:
         text = f"the store cannot be read, and a recovery cannot start without it: {holding.store_error}"
-        yield Hindrance(Effect.PREVENTS, NoRecoveryReason("store", text))
+        yield Obstacle(Effect.PREVENTS, NoRecoveryReason("store", text))
 
 
-def _cluster_blocks(supposed: Supposed, settings: Settings, holding: Holding) -> Iterator[Hindrance]:
+def _cluster_blocks(
+    supposed: FailurePrediction, settings: Settings, holding: RecoveryBlockers
+) -> Iterator[Obstacle]:
     cluster, finding = supposed.cluster, supposed.finding
     if settings.ObserveOnly:
-        yield Hindrance(Effect.PREVENTS, OBSERVING)
+        yield Obstacle(Effect.PREVENTS, OBSERVING)
     if finding is not None:
         enabled, off = holding.enabled, holding.off
         for why in exclusions(cluster, finding, supposed.master, settings, enabled=enabled, off=off):
-            ends = [switch.ends_at for switch in off if why == switched_off(switch, cluster)]
-            yield Hindrance(Effect.PREVENTS, why, "".join(ends))
+            ends = [switch.ends_at for switch in off if why == recoveries_disabled_reason(switch, cluster)]
+            yield Obstacle(Effect.PREVENTS, why, "".join(ends))
     for recovery in holding.recoveries:
         is_of_cluster = bool(cluster.id) and recovery.analysis_entry.cluster_id == cluster.id
         if recovery.is_running and is_of_cluster:
             what = recovery.type if recovery.recovery_type == OPERATION else "a recovery"
             text = f"{what} of the cluster has been running since {recovery.recovery_start_timestamp}"
-            yield Hindrance(Effect.DELAYS, NoRecoveryReason("busy", text))
+            yield Obstacle(Effect.DELAYS, NoRecoveryReason("busy", text))
         elif recovery.recovery_type == NOT_MASTER_RECOVERY:
             continue  # a repair does not block a master failover
         elif not recovery.is_running and (is_of_cluster or recovery.successor_key == cluster.master_key):
-            yield Hindrance(Effect.PREVENTS, blocked_by(recovery, cluster), recovery.blocked_until)
+            yield Obstacle(Effect.PREVENTS, blocked_by(recovery, cluster), recovery.blocked_until)
 
 
 def _topology_obstacles(
@@ -205,29 +209,29 @@ def _topology_obstacles(
     replicas: Sequence[Instance],
     finding: ReplicationAnalysis | None,
     settings: Settings,
-) -> Iterator[Hindrance]:
+) -> Iterator[Obstacle]:
     if not replicas:
-        yield Hindrance(Effect.PREVENTS, NoRecoveryReason("replicas", f"{master.key} has no replicas"))
+        yield Obstacle(Effect.PREVENTS, NoRecoveryReason("replicas", f"{master.key} has no replicas"))
         return
     if finding is None:
         text = f"a failure of {master.key} would be ignored, because RecoveryIgnoreHostnameFilters matches it"
-        yield Hindrance(Effect.PREVENTS, NoRecoveryReason("ignored", text, "remove the entry and reload"))
+        yield Obstacle(Effect.PREVENTS, NoRecoveryReason("ignored", text, "remove the entry and reload"))
     elif finding.analysis not in RECOVERED_CODES and finding.recovery is not RecoveryKind.DEAD_CO_MASTER:
         text = f"{finding.analysis.value} is only reported, and does not trigger a recovery"
-        yield Hindrance(Effect.PREVENTS, NoRecoveryReason("kind", text))
+        yield Obstacle(Effect.PREVENTS, NoRecoveryReason("kind", text))
     else:
         for reason in () if cluster.is_fragment else finding.obstacles:
-            yield Hindrance(Effect.PREVENTS, NoRecoveryReason("evidence", reason))
+            yield Obstacle(Effect.PREVENTS, NoRecoveryReason("evidence", reason))
     yield from _delays(cluster, master, replicas, settings)
     for server in replicas:
         if server.lacking_privileges:
             text = f"failover may fail on {server.key}: the account lacks {server.lacking_privileges}"
-            yield Hindrance(Effect.ENDANGERS, NoRecoveryReason("privileges", text))
+            yield Obstacle(Effect.ENDANGERS, NoRecoveryReason("privileges", text))
 
 
 def _delays(
     cluster: Cluster, master: Instance, replicas: Sequence[Instance], settings: Settings
-) -> Iterator[Hindrance]:
+) -> Iterator[Obstacle]:
     milliseconds = hold_down_milliseconds(
         settings.FailureHoldDownMilliseconds,
         settings.FailureHoldDownMillisecondsByCluster,
@@ -236,11 +240,11 @@ def _delays(
     )
     if milliseconds:
         text = f"the failure must last {milliseconds} ms (FailureHoldDownMilliseconds)"
-        yield Hindrance(Effect.DELAYS, NoRecoveryReason("hold-down", text))
+        yield Obstacle(Effect.DELAYS, NoRecoveryReason("hold-down", text))
     seconds = settings.AheadReplicaWaitSeconds
-    if seconds and (ahead := seen_ahead(master, replicas)):
+    if seconds and (ahead := find_ahead_replicas(master, replicas)):
         names = ", ".join(f"{replica.key} ({replica.what})" for replica in ahead)
         text = f"a failover waits up to {seconds} s for unreachable replicas that are ahead: {names}"
-        yield Hindrance(
+        yield Obstacle(
             Effect.DELAYS, NoRecoveryReason("ahead", text, "start them, or set AheadReplicaWaitSeconds")
         )

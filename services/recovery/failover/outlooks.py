@@ -12,9 +12,9 @@ from services.config import Settings
 from services.model.instance import Instance
 from services.model.poll_reports import MOVING_FIELDS
 from services.model.topology.tree import Cluster, Topology
-from services.recovery.failover.outlook import Supposed, suppose_death
+from services.recovery.failover.outlook import FailurePrediction, simulate_master_failure
 
-__all__ = ["MANY_SERVERS", "Outlooks"]
+__all__ = ["MANY_SERVERS", "OutlookCache"]
 
 _MAX_AGE_SECONDS = 30.0
 """The maximum age of a cached outlook when only positions have changed, as they do with every poll."""
@@ -33,16 +33,16 @@ class _CacheEntry:
     settings: Settings
     servers: tuple[Instance, ...]
     made_at: float
-    supposed: Supposed
+    supposed: FailurePrediction
 
 
-class Outlooks:
-    """A per-process cache of failover outlooks. ``all_of`` evicts the clusters that have disappeared."""
+class OutlookCache:
+    """A per-process cache of failover outlooks. ``predict_all`` evicts the clusters that have disappeared."""
 
     def __init__(self) -> None:
         self._cache: dict[str, _CacheEntry] = {}
 
-    async def all_of(self, topology: Topology, settings: Settings) -> tuple[Supposed, ...]:
+    async def predict_all(self, topology: Topology, settings: Settings) -> tuple[FailurePrediction, ...]:
         """Return the prediction for each cluster, in order, yielding to the event loop regularly."""
         entries, began = {}, time.monotonic()
         for cluster in topology.clusters:
@@ -63,9 +63,9 @@ class Outlooks:
             if now - cached.made_at < _MAX_AGE_SECONDS and _have_same_state(servers, cached.servers):
                 return cached
         if len(servers) <= MANY_SERVERS:
-            supposed = suppose_death(cluster, topology, settings)
+            supposed = simulate_master_failure(cluster, topology, settings)
         else:
-            supposed = await asyncio.to_thread(suppose_death, cluster, topology, settings)
+            supposed = await asyncio.to_thread(simulate_master_failure, cluster, topology, settings)
         return _CacheEntry(settings, servers, now, supposed)
 
 

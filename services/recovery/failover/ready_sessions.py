@@ -25,7 +25,7 @@ from services.mysql.standby import StandbyConnections
 from services.policies.polling import login
 from services.policies.recovery import timing
 
-__all__ = ["ReadySessions"]
+__all__ = ["PreparedSessions"]
 
 _EXPIRY_SECONDS = 2.0
 
@@ -38,7 +38,7 @@ class _Prepared:
     keys: frozenset[InstanceKey]
 
 
-class ReadySessions:
+class PreparedSessions:
     """Holds the pre-opened sessions of each cluster. Runs on the leader's event loop."""
 
     def __init__(self, settings: Callable[[], Settings]) -> None:
@@ -57,7 +57,7 @@ class ReadySessions:
         if master is None:
             return
         outcome = master.last_check_outcome
-        if not outcome.is_silence or outcome.is_unanswered:
+        if not outcome.is_connection_failure or outcome.is_timeout:
             self._done.discard(master.key)
         elif master.key not in self._done:
             self._done.add(master.key)

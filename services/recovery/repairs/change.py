@@ -18,17 +18,24 @@ from services.changes.results import ChangeResult
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, JournalEntry
 from services.model.topology.aliases import LOST_IN_RECOVERY
-from services.planning.failover.orphans import Rounds
+from services.planning.failover.orphans import EarlierRounds
 from services.planning.plan import Plan
 from services.planning.step_kinds import StepKind
-from services.recovery.detections import entry_of
+from services.recovery.detections import build_analysis_entry
 from services.recovery.downtimes import begin_downtime
-from services.recovery.preconditions import repair_name
-from services.recovery.recovery_change import RecoveryChange, RecoveryContext, RecoveryRequest, outcome_of
+from services.recovery.preconditions import repair_backoff_key
+from services.recovery.recovery_change import RecoveryChange, RecoveryContext, RecoveryRequest, build_outcome
 from services.recovery.repairs.kinds import REPAIR_TYPES, REPAIRS, Repair, plan_repair, replaces_master
 from services.recovery.start_queue import Urgency
 
-__all__ = ["MASTER_FIRST", "RepairChange", "left_behind", "master_has_failed", "resume_repair", "run_rounds"]
+__all__ = [
+    "MASTER_FIRST",
+    "RepairChange",
+    "describe_lost_replicas",
+    "master_has_failed",
+    "resume_repair",
+    "run_rounds",
+]
 
 MASTER_FIRST = NoRecoveryReason("master", "the cluster's master must be recovered first", is_news=False)
 _ROUNDS_MAX = 20
@@ -47,7 +54,7 @@ class RepairChange(RecoveryChange):
         super().__init__(context, view, finding, request)
         self._repair, self._members = REPAIRS[finding.recovery], tuple(peer.key for peer in view.with_strays)
         self._deposed: frozenset[InstanceKey] = frozenset()
-        self.backoff_name = repair_name(view.cluster.id, self.subject)
+        self.backoff_name = repair_backoff_key(view.cluster.id, self.subject)
         self.hooks_before = self.hooks_before if self._repair.runs_pre_hooks else ()
         self.left: str | None = None
         """A description of the replicas that could not be moved, or None until the repair has run."""
@@ -58,11 +65,13 @@ class RepairChange(RecoveryChange):
     async def confirm(self) -> Registration:
         self.finding = _current_finding(await self._poll(), self.finding)
         self._deposed = await self.context.runner.deposed_masters()
-        return Registration(entry_of(self.view, self.finding), self._repair.type, NOT_MASTER_RECOVERY)
+        return Registration(
+            build_analysis_entry(self.view, self.finding), self._repair.type, NOT_MASTER_RECOVERY
+        )
 
     async def refresh(self, run: ChangeRun, hook_seconds: float) -> None:
         if not self.finding.last_check_valid:
-            await self.veto_if_back(run, hook_seconds)
+            await self.abort_if_reachable(run, hook_seconds)
         await self._poll()
 
     async def execute(self, run: ChangeRun) -> Conclusion:
@@ -70,7 +79,10 @@ class RepairChange(RecoveryChange):
         result = await run_rounds(
             run.env, self._repair, plan, self.view, poll=self._poll, stop_reason=run.lock.stop_reason
         )
-        self.left, conclusion = left_behind(result.failures.items()), _conclude(self.context, run, result)
+        self.left, conclusion = (
+            describe_lost_replicas(result.failures.items()),
+            _conclude(self.context, run, result),
+        )
         is_preempted = result.errors and run.lock.stop_reason()  # it restarts after the failover
         return replace(conclusion, for_hooks=None) if is_preempted else conclusion
 
@@ -141,7 +153,7 @@ class _Progress:
 async def run_rounds(
     env: Environment,
     repair: Repair,
-    plan_of: Callable[[ClusterView, Rounds], Plan],
+    plan_of: Callable[[ClusterView, EarlierRounds], Plan],
     view: ClusterView,
     *,
     poll: Callable[[], Awaitable[ClusterView]],
@@ -150,7 +162,7 @@ async def run_rounds(
     """Plan and run rounds until no steps remain. Each round tries alternatives to the steps that failed."""
     progress, number = _Progress(), 0
     for _ in range(_ROUNDS_MAX):
-        plan = plan_of(view, Rounds(progress.failed, progress.first))
+        plan = plan_of(view, EarlierRounds(progress.failed, progress.first))
         progress.left = dict(plan.left_out)
         if not plan.steps:
             break
@@ -171,7 +183,7 @@ async def run_rounds(
 
 def _conclude(context: RecoveryContext, run: ChangeRun, result: ChangeResult) -> Conclusion:
     repair, errors = REPAIR_TYPES[run.recovery.type], "; ".join(result.errors)
-    name = repair_name(run.recovery.analysis_entry.cluster_id, run.subject)
+    name = repair_backoff_key(run.recovery.analysis_entry.cluster_id, run.subject)
 
     async def afterwards() -> None:
         runner = context.runner
@@ -186,7 +198,7 @@ def _conclude(context: RecoveryContext, run: ChangeRun, result: ChangeResult) ->
             context.preconditions.failed(name, errors or "it may take effect in a moment")
 
     return Conclusion(
-        outcome=outcome_of(result, is_successful=result.has_successor),
+        outcome=build_outcome(result, is_successful=result.has_successor),
         summary=_summarize(repair, result, run.subject, run.seconds),
         refusal="" if result.has_successor else errors or "nothing could be done",
         for_hooks=result,
@@ -195,7 +207,7 @@ def _conclude(context: RecoveryContext, run: ChangeRun, result: ChangeResult) ->
     )
 
 
-def left_behind(left: Iterable[tuple[InstanceKey, str]]) -> str:
+def describe_lost_replicas(left: Iterable[tuple[InstanceKey, str]]) -> str:
     """Describe the lost replicas. The same replicas and reasons always produce the same text."""
     return "; ".join(f"{key} is lost: {why}" for key, why in sorted(left))
 
@@ -208,7 +220,7 @@ def _summarize(repair: Repair, result: ChangeResult, key: InstanceKey, took: flo
         return f"{repair.done} {key} in {took:.3f} s"
     moved = ", ".join(map(str, result.participants))
     message = f"re-pointed replicas of {key} in {took:.3f} s, most of them to {result.successor}: {moved}"
-    return f"{message}; {left_behind(result.failures.items())}" if result.failures else message
+    return f"{message}; {describe_lost_replicas(result.failures.items())}" if result.failures else message
 
 
 def master_has_failed(view: ClusterView) -> bool:

@@ -12,21 +12,21 @@ from services.config import EffectiveSettings
 from services.model.keys import InstanceKey
 from services.planning.failover.orphans import (
     NO_ROUNDS,
-    Rounds,
+    EarlierRounds,
     plan_for_co_master,
     plan_for_group_member,
     plan_for_intermediate,
 )
-from services.planning.failover.read_only_master import plan_opening
+from services.planning.failover.read_only_master import plan_make_writable
 from services.planning.operations.move_checks import Servers
-from services.planning.operations.review import reviewed
+from services.planning.operations.review import review_plan
 from services.planning.plan import Plan
 from services.planning.semi_sync.repair import plan_semi_sync
 from services.policies.operations import operation_policy
 
 __all__ = ["REPAIRS", "REPAIR_TYPES", "Repair", "plan_repair", "replaces_master"]
 
-Planner = Callable[[InstanceKey, Servers, Rounds], Plan]
+Planner = Callable[[InstanceKey, Servers, EarlierRounds], Plan]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,7 +71,7 @@ REPAIRS: Mapping[RecoveryKind, Repair] = {
         type="ReplicationGroupMemberRecovery", planner=_constant(plan_for_group_member), moves_replicas=True
     ),
     RecoveryKind.SET_WRITEABLE: Repair(
-        type="ReadOnlyMasterRecovery", planner=_constant(plan_opening), done="disabled read_only on"
+        type="ReadOnlyMasterRecovery", planner=_constant(plan_make_writable), done="disabled read_only on"
     ),
     RecoveryKind.LOCKED_SEMI_SYNC: _SEMI_SYNC,
     RecoveryKind.EXACT_SEMI_SYNC: _SEMI_SYNC,
@@ -84,13 +84,13 @@ def plan_repair(
     settings: EffectiveSettings,
     deposed: frozenset[InstanceKey],
     view: ClusterView,
-    before: Rounds = NO_ROUNDS,
+    before: EarlierRounds = NO_ROUNDS,
 ) -> Plan:
     """Plan the next round of a repair, and check that the plan is safe."""
     key, servers = finding.analyzed_instance_key, operation_policy(settings, "").servers(view.with_strays)
     plan = REPAIRS[finding.recovery].planner(settings)(key, servers, before)
     # A master whose commits wait for semi-sync replicas is no worse than a read-only master.
-    checked = reviewed(
+    checked = review_plan(
         plan, view.instances, deposed, may_block=finding.recovery is RecoveryKind.SET_WRITEABLE
     )
     return checked if isinstance(checked, Plan) else replace(plan, steps=(), left_out={key: checked.reason})

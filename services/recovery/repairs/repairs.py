@@ -11,15 +11,20 @@ from collections.abc import Iterable
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError
-from services.changes.reasons import NoRecoveryReason, only_observed
+from services.changes.reasons import NoRecoveryReason, observe_only_reason
 from services.changes.runner import ActiveChange
 from services.config import EffectiveSettings
-from services.model.durability_policy import awaits_reopening
+from services.model.durability_policy import is_pending_writable
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import Recovery
 from services.mysql.session import Mandate
 from services.recovery.recovery_change import RecoveryContext, RecoveryRequest
-from services.recovery.repairs.change import MASTER_FIRST, RepairChange, left_behind, master_has_failed
+from services.recovery.repairs.change import (
+    MASTER_FIRST,
+    RepairChange,
+    describe_lost_replicas,
+    master_has_failed,
+)
 from services.recovery.repairs.kinds import plan_repair
 
 __all__ = ["Repairs"]
@@ -65,14 +70,14 @@ class Repairs:
         )
         if why is not None:
             return why
-        if lock := self._runner.locks.yielding(view.cluster.id):
+        if lock := self._runner.locks.preemptible_lock(view.cluster.id):
             return NoRecoveryReason("held", str(lock), is_news=False)
         if not self._runner.locks.is_free(view.cluster.id, RepairChange.state):
             return MASTER_FIRST
         return self._no_work_reason(view, finding)
 
     def _priorities_pending_reason(self, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
-        lasted = self._preconditions.lasted_for(finding.analyzed_instance_key)
+        lasted = self._preconditions.failure_duration(finding.analyzed_instance_key)
         is_early = finding.recovery is RecoveryKind.EXACT_SEMI_SYNC and lasted < _PRIORITIES_SECONDS
         return _PRIORITIES if is_early else None
 
@@ -81,10 +86,10 @@ class Repairs:
         key = finding.analyzed_instance_key
         plan = plan_repair(finding, self._runner.settings_of(view), frozenset(), view)
         if plan.steps:
-            return only_observed(plan.summary) if self._runner.observes_only else None
+            return observe_only_reason(plan.summary) if self._runner.observes_only else None
         if not plan.left_out or self._runner.observes_only:
             return NoRecoveryReason("done", "there are no replicas left to move", is_news=False)
-        left = left_behind(plan.left_out.items())
+        left = describe_lost_replicas(plan.left_out.items())
         return NoRecoveryReason("left", left) if self._left.get(key) == left else None
 
     def _running(self, view: ClusterView, finding: ReplicationAnalysis) -> ActiveChange | None:
@@ -133,7 +138,7 @@ def _durability_policy_reason(
     """Return a reason if ``DurabilityPolicy`` covers the repair. It enables semi-sync before writes."""
     master = view.instance(finding.analyzed_instance_key)
     is_included = finding.recovery in (RecoveryKind.LOCKED_SEMI_SYNC, RecoveryKind.EXACT_SEMI_SYNC) or (
-        finding.recovery is RecoveryKind.SET_WRITEABLE and master is not None and awaits_reopening(master)
+        finding.recovery is RecoveryKind.SET_WRITEABLE and master is not None and is_pending_writable(master)
     )
     if settings.DurabilityPolicy == "unmanaged" or not is_included:
         return None

@@ -16,7 +16,14 @@ from typing import Any
 
 import structlog
 
-from services.analysis import Agreement, AnalysisCode, MemberView, RecoveryKind, ReplicationAnalysis, judge
+from services.analysis import (
+    Agreement,
+    AnalysisCode,
+    MemberView,
+    RecoveryKind,
+    ReplicationAnalysis,
+    tally_votes,
+)
 from services.changes.cluster_view import ClusterView
 from services.changes.reasons import NoRecoveryReason
 from services.config import Settings
@@ -24,9 +31,14 @@ from services.host import round_trips
 from services.host.tasks import TaskSet
 from services.model.keys import InstanceKey
 from services.policies.polling import login
-from services.recovery.silent_master.own_view import REPLICAS_MAX, question_about, view_from, view_of
+from services.recovery.silent_master.own_view import (
+    REPLICAS_MAX,
+    check_master,
+    encode_quorum_query,
+    parse_member_view,
+)
 
-__all__ = ["AskMembers", "Disputed", "MemberViews"]
+__all__ = ["AskMembers", "Disputed", "FailureQuorum"]
 
 _ASK_SECONDS = 0.5  # total, excluding the allowance for round trips
 _ASK_ROUND_TRIPS = round_trips.LOGIN + 2
@@ -63,7 +75,7 @@ class _Dispute:
     not_before: float
 
 
-class MemberViews:
+class FailureQuorum:
     """Runs the failure quorum on the leader's event loop. ``own`` names this node among the ``members``."""
 
     def __init__(
@@ -83,7 +95,7 @@ class MemberViews:
         self._tasks = TaskSet()
 
     @classmethod
-    def of_one(cls, settings: Callable[[], Settings]) -> MemberViews:
+    def single_node(cls, settings: Callable[[], Settings]) -> FailureQuorum:
         """Create an instance for a node without raft, which decides alone."""
 
         async def ask_none(*_: object) -> None: ...
@@ -94,7 +106,7 @@ class MemberViews:
     def is_enabled(self) -> bool:
         return len(self._members()) > 1 and self._settings().RaftQuorumOfEyes
 
-    def decide_on(self, finding: ReplicationAnalysis) -> bool:
+    def requires_quorum(self, finding: ReplicationAnalysis) -> bool:
         """Return whether a majority of the members must confirm this failure before it is recovered."""
         return self.is_enabled and finding.recovery in _PROMOTES
 
@@ -103,33 +115,35 @@ class MemberViews:
         self._disputes.clear()
         self._suspected.clear()
 
-    def ask_early(self, view: ClusterView) -> None:
+    def query_if_suspect(self, view: ClusterView) -> None:
         """Query the members in the background when the cluster's master first becomes suspect."""
         master = view.instance(view.cluster.master_key)
         if master is None or not self.is_enabled:
             return
-        if not master.last_check_outcome.is_silence:
+        if not master.last_check_outcome.is_connection_failure:
             self._suspected.discard(master.key)
         elif master.key not in self._suspected:
             self._suspected.add(master.key)
             self._start_query(view, master.key)
 
-    def undisputed(self, findings: Iterable[ReplicationAnalysis]) -> tuple[ReplicationAnalysis, ...]:
+    def without_unconfirmed(self, findings: Iterable[ReplicationAnalysis]) -> tuple[ReplicationAnalysis, ...]:
         """Return the findings, excluding the failures that the members still have to confirm."""
-        return tuple(finding for finding in findings if not (finding.actionable and self.decide_on(finding)))
+        return tuple(
+            finding for finding in findings if not (finding.actionable and self.requires_quorum(finding))
+        )
 
     def why_not(self, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
         """Return why the members cannot be queried about this failure yet, or None if they can."""
         key = finding.analyzed_instance_key
         dispute = self._disputes.get(key)
-        if not self.decide_on(finding) or dispute is None or time.monotonic() >= dispute.not_before:
+        if not self.requires_quorum(finding) or dispute is None or time.monotonic() >= dispute.not_before:
             return None
         self._disputed(key, dispute.facts)  # repeated in case the Topology actor has restarted
         return _DISPUTED_BEFORE
 
     def consider(self, view: ClusterView) -> None:
         """Query the members in the background about a suspect or disputed master, ahead of any recovery."""
-        self.ask_early(view)
+        self.query_if_suspect(view)
         for finding in view.findings:
             if finding.analysis == _DISPUTED:
                 self.reconsider(view, finding)
@@ -193,22 +207,22 @@ class MemberViews:
 
         def add(member: str, view: MemberView) -> bool:
             views[member] = view
-            if judge(self._members(), views).is_dead:
+            if tally_votes(self._members(), views).is_dead:
                 settled.set()
             return settled.is_set()
 
         def on_reply(member: str, answer: bytes) -> bool:
             try:
-                return add(member, view_from(answer))
+                return add(member, parse_member_view(answer))
             except (ValueError, KeyError, TypeError) as error:
                 _log.warning("a raft member sent an invalid reply", member=member, reason=repr(error))
                 return False
 
         async def query_others() -> None:
-            await self._ask_members(question_about(master, replicas), _ASK_SECONDS_MAX, on_reply)
+            await self._ask_members(encode_quorum_query(master, replicas), _ASK_SECONDS_MAX, on_reply)
 
         async def check_locally() -> None:
-            add(self._own, await view_of(master, replicas, login(self._settings())))
+            add(self._own, await check_master(master, replicas, login(self._settings())))
 
         asking: asyncio.Future[Any] = asyncio.gather(query_others(), check_locally())
         deciding: asyncio.Future[Any] = asyncio.ensure_future(settled.wait())
@@ -226,7 +240,7 @@ class MemberViews:
                 pass
             except Exception:  # a bug in orchestray; the missing replies do not count
                 _log.exception("could not query the raft members", instance=str(master))
-        return judge(self._members(), views)
+        return tally_votes(self._members(), views)
 
     def _record_dispute(self, key: InstanceKey, facts: tuple[str, ...]) -> None:
         before = self._disputes.get(key)

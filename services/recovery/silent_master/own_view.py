@@ -19,7 +19,7 @@ from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import ConnectError
 
-__all__ = ["REPLICAS_MAX", "answer_with", "question_about", "view_from", "view_of"]
+__all__ = ["REPLICAS_MAX", "check_master", "encode_quorum_query", "handle_quorum_query", "parse_member_view"]
 
 REPLICAS_MAX = 5
 _CONNECT_SECONDS = 0.3
@@ -27,7 +27,7 @@ _ERROR_CHARACTERS = 120
 _logins = TaskSet()
 
 
-async def view_of(master: InstanceKey, replicas: Sequence[InstanceKey], login: Login) -> MemberView:
+async def check_master(master: InstanceKey, replicas: Sequence[InstanceKey], login: Login) -> MemberView:
     """Connect to all servers at once. If the master is unreachable, wait for one reachable replica."""
     dialled = replicas[:REPLICAS_MAX]
     master_check = asyncio.ensure_future(_try_connect(master, login))
@@ -36,7 +36,7 @@ async def view_of(master: InstanceKey, replicas: Sequence[InstanceKey], login: L
     reached = 0
     try:
         outcome, error = await master_check
-        if not outcome.is_answer:
+        if not outcome.has_replied:
             while waiting and not reached:
                 done, waiting = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
                 reached += sum(task.result() for task in done)
@@ -54,7 +54,7 @@ async def _is_reachable(key: InstanceKey, login: Login) -> bool:
     task = _logins.start(_try_connect(key, login, known.set))
     task.add_done_callback(lambda _: known.set())
     await known.wait()
-    return not task.done() or task.result()[0].is_answer
+    return not task.done() or task.result()[0].has_replied
 
 
 async def _try_connect(
@@ -68,12 +68,12 @@ async def _try_connect(
     return CheckOutcome.OK, ""
 
 
-async def answer_with(login: Login, question: bytes) -> bytes:
+async def handle_quorum_query(login: Login, question: bytes) -> bytes:
     """Run the check that another member requests, and return the reply. Raises ValueError if invalid."""
     asked = json.loads(question)
     if not isinstance(asked, dict) or asked.get("ask") != "look":
         raise ValueError("the query comes from a different version of orchestray")
-    seen = await view_of(
+    seen = await check_master(
         InstanceKey(*asked["master"]), [InstanceKey(*pair) for pair in asked["replicas"]], login
     )
     return json.dumps(
@@ -81,7 +81,7 @@ async def answer_with(login: Login, question: bytes) -> bytes:
     ).encode()
 
 
-def question_about(master: InstanceKey, replicas: Sequence[InstanceKey]) -> bytes:
+def encode_quorum_query(master: InstanceKey, replicas: Sequence[InstanceKey]) -> bytes:
     return json.dumps({"ask": "look", "master": _pair(master), "replicas": [*map(_pair, replicas)]}).encode()
 
 
@@ -89,7 +89,7 @@ def _pair(key: InstanceKey) -> list[Any]:
     return [key.hostname, key.port]
 
 
-def view_from(answer: bytes) -> MemberView:
+def parse_member_view(answer: bytes) -> MemberView:
     """Parse another member's reply. Raises ValueError, KeyError or TypeError if it is malformed."""
     values = json.loads(answer)
     return MemberView(

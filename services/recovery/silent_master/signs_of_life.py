@@ -14,7 +14,7 @@ from services.mysql.connection import Connection, Login
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import ConnectError, MySQLError, StatementError
 
-__all__ = ["Traffic", "replies", "wait_for_acknowledgement"]
+__all__ = ["TrafficMonitor", "is_responding", "wait_for_acknowledgement"]
 
 _TIMEOUT_SECONDS = 2.0
 _RETRY_SECONDS = 1.0
@@ -30,7 +30,7 @@ class _Reading(NamedTuple):
     heartbeats: object
 
 
-class Traffic:
+class TrafficMonitor:
     """Monitors the traffic that a replica receives from its master. Holds a connection until `close`."""
 
     def __init__(self, replica: Instance, login: Login) -> None:
@@ -77,12 +77,12 @@ class Traffic:
             self._connection = None
 
 
-async def replies(master: InstanceKey, login: Login, *, timeout: float) -> bool:
+async def is_responding(master: InstanceKey, login: Login, *, timeout: float) -> bool:
     """Return whether the server responds to a new connection, even with an error."""
     try:
         connection = await Connection.open(master, login, timeout=timeout)
     except ConnectError as error:
-        return error.outcome.is_answer
+        return error.outcome.has_replied
     connection.abort()
     return True
 

@@ -20,7 +20,7 @@ from typing import Any, Protocol
 
 from services.changes.cluster_states import ClusterStates, State
 from services.changes.cluster_view import ClusterView
-from services.changes.failover.witness_receiver import Found, Report, stop_seconds
+from services.changes.failover.witness_receiver import Report, WitnessVerdict, stop_seconds
 from services.config import Settings, settings_for
 from services.host import round_trips
 from services.host.tasks import TaskSet
@@ -30,12 +30,12 @@ from services.model.keys import InstanceKey
 from services.model.records.recoveries import AuditEntry
 from services.planning.failover.witness import Witness, choose_witnesses
 from services.policies.polling import login
-from services.recovery.silent_master.signs_of_life import Traffic, replies
+from services.recovery.silent_master.signs_of_life import TrafficMonitor, is_responding
 from services.recovery.silent_master.witnesses import Witnesses
 from services.store.errors import StoreError
 from services.store.store import Store
 
-__all__ = ["Silence", "SilenceContext", "SilenceObserver"]
+__all__ = ["SilenceContext", "SilenceObserver", "SilentMasterWatch"]
 
 _TICK_SECONDS = 0.05
 _READ_SECONDS = 0.15
@@ -72,7 +72,7 @@ class SilenceContext:
     witnesses: Witnesses
 
 
-class Silence:
+class SilentMasterWatch:
     """Watches one unresponsive master until `is_over` is set. Times use the monotonic clock."""
 
     def __init__(self, context: SilenceContext, view: ClusterView, master: Instance) -> None:
@@ -100,7 +100,7 @@ class Silence:
         self._heartbeat = self._settings.InstanceHeartbeatMilliseconds / 1000
 
     @property
-    def has_lasted(self) -> bool:
+    def is_past_deadline(self) -> bool:
         """Whether the master has shown no sign of life for ``UnresponsiveMasterSeconds``."""
         return not self.is_over and time.monotonic() >= self._deadline
 
@@ -109,7 +109,7 @@ class Silence:
         """Whether a connection attempt has hung for a heartbeat interval, and no later one got a response."""
         oldest = min(self._connects, default=math.inf)
         limit = self._heartbeat + round_trips.allowance(round_trips.LOGIN, self.master.key.hostname)
-        return self.has_lasted and time.monotonic() - oldest >= limit
+        return self.is_past_deadline and time.monotonic() - oldest >= limit
 
     @property
     def _deadline(self) -> float:
@@ -122,7 +122,7 @@ class Silence:
 
     async def run(self) -> None:
         try:
-            if not self.master.last_check_outcome.is_unanswered:
+            if not self.master.last_check_outcome.is_timeout:
                 await asyncio.sleep(_CRASH_SECONDS)
             self._not_before = time.monotonic() + _READ_SECONDS + _TICK_SECONDS
             self._spawn(self._connect_around_deadline())
@@ -131,7 +131,7 @@ class Silence:
                 left = self._deadline - time.monotonic()
                 await asyncio.sleep(left if 0 < left < _TICK_SECONDS else _TICK_SECONDS)
             master = self._view.instance(self._view.cluster.master_key)
-            if master is not None and master.key == self.master.key and master.last_check_outcome.is_answer:
+            if master is not None and master.key == self.master.key and master.last_check_outcome.has_replied:
                 await self._resume_witnesses()
         finally:
             self.is_over = True
@@ -153,7 +153,7 @@ class Silence:
         is_due = not self._is_confirmed and time.monotonic() >= max(begin, self._not_before)
         if is_due and self._may_test and context.states.may_enter(cluster_id, State.CHECKING_BY_WITNESS):
             await self._test_witnesses(witnesses)
-        if self.has_lasted and time.monotonic() - self._concluded_at >= _PAUSE_SECONDS:
+        if self.is_past_deadline and time.monotonic() - self._concluded_at >= _PAUSE_SECONDS:
             self._concluded_at = time.monotonic()
             if self._is_confirmed:
                 self._report(f"{self.master.key} is dead: no replica receives data from it or can connect")
@@ -171,7 +171,7 @@ class Silence:
         self._is_confirmed, self._was_alive = False, True
 
     async def _read_traffic(self, replica: Instance) -> None:
-        with contextlib.closing(Traffic(replica, login(self._settings))) as traffic:
+        with contextlib.closing(TrafficMonitor(replica, login(self._settings))) as traffic:
             while True:
                 if await traffic.has_advanced():
                     self._record_sign_of_life(f"{replica.key} is receiving data from it")
@@ -191,7 +191,7 @@ class Silence:
     async def _connect(self, began: float) -> None:
         self._connects.append(began)
         try:
-            if await replies(self.master.key, login(self._settings), timeout=2 * self._heartbeat):
+            if await is_responding(self.master.key, login(self._settings), timeout=2 * self._heartbeat):
                 self._record_sign_of_life("it accepts connections")
         finally:
             self._connects.remove(began)
@@ -202,7 +202,7 @@ class Silence:
 
     async def _test_witnesses(self, witnesses: tuple[Witness, ...]) -> None:
         began = time.monotonic()
-        if self.has_lasted and self._was_alive:  # an idle master may have been up until now
+        if self.is_past_deadline and self._was_alive:  # an idle master may have been up until now
             self._since, self._concluded_at = began, -math.inf
         since = self._since
         hold = self._context.states.enter(self._view.cluster.id, State.CHECKING_BY_WITNESS)
@@ -213,18 +213,18 @@ class Silence:
             reports = await asyncio.gather(*map(self._test_witness_at, witnesses, times))
         finally:
             hold.end()
-        if any(report.found is Found.ALIVE for report in reports):
+        if any(report.found is WitnessVerdict.ALIVE for report in reports):
             self._not_before = time.monotonic() + _PAUSE_SECONDS
         if self._since != since or self.is_over:
             return
         # An already disconnected replica does not outweigh a connected one whose test was inconclusive.
         is_contested = any(
-            report.found is Found.UNKNOWN
+            report.found is WitnessVerdict.UNKNOWN
             and not witness.obstacle
             and witness.replica.receiver_state is ThreadState.RUNNING
             for witness, report in zip(witnesses, reports, strict=True)
         )
-        failed = [report for report in reports if report.found is Found.DEAD]
+        failed = [report for report in reports if report.found is WitnessVerdict.DEAD]
         self._is_confirmed = any(report.was_restarted or not is_contested for report in failed)
         self._not_before = time.monotonic() + (0.0 if self._is_confirmed else _RETRY_SECONDS)
         self._concluded_at, self._was_alive = -math.inf, False
@@ -237,11 +237,11 @@ class Silence:
             pause = min(_TICK_SECONDS, left)
             await asyncio.sleep(pause)
         if self._since != since or self.is_over:
-            return Report(Found.UNKNOWN, "")
+            return Report(WitnessVerdict.UNKNOWN, "")
         report = await self._context.witnesses.test(
             self._view.cluster.id, self.master, witness, self._wait_seconds
         )
-        if report.found is Found.ALIVE:
+        if report.found is WitnessVerdict.ALIVE:
             self._record_sign_of_life(report.text)
         if report.was_restarted:
             self.restarted[witness.replica.key] = witness.replica

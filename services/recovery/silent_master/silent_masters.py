@@ -13,7 +13,7 @@ from services.config import settings_for
 from services.host.tasks import TaskSet
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
-from services.recovery.silent_master.silence import Silence, SilenceContext
+from services.recovery.silent_master.silence import SilenceContext, SilentMasterWatch
 
 __all__ = ["SilentMasters"]
 
@@ -23,7 +23,7 @@ class SilentMasters:
 
     def __init__(self, context: SilenceContext) -> None:
         self._context = context
-        self._silences: dict[str, Silence] = {}  # by cluster id
+        self._silences: dict[str, SilentMasterWatch] = {}  # by cluster id
         self._tasks = TaskSet()
 
     def consider(self, view: ClusterView, *, may_test: bool) -> None:
@@ -37,12 +37,12 @@ class SilentMasters:
             if is_same and master.checked_at < silence.master.checked_at:  # views can arrive out of order
                 return
             silence.update(view, may_test=may_test)
-            has_answered = master.last_check_outcome.is_answer or master.seen_at > silence.master.seen_at
+            has_answered = master.last_check_outcome.has_replied or master.seen_at > silence.master.seen_at
             if is_same and not has_answered and not silence.is_over:
                 return
             self._silences.pop(cluster.id).is_over = True
         if may_test and _needs_proof(view, master):
-            silence = self._silences[cluster.id] = Silence(self._context, view, master)
+            silence = self._silences[cluster.id] = SilentMasterWatch(self._context, view, master)
             self._tasks.start(silence.run())
 
     def replaced(self, cluster_id: str) -> None:
@@ -53,7 +53,11 @@ class SilentMasters:
     def why_not(self, view: ClusterView, key: InstanceKey) -> NoRecoveryReason | None:
         """Return why this master must not be fenced or replaced yet, or None."""
         master, silence = view.instance(key), self._silences.get(view.cluster.id)
-        if master is None or not _needs_proof(view, master) or (silence is not None and silence.has_lasted):
+        if (
+            master is None
+            or not _needs_proof(view, master)
+            or (silence is not None and silence.is_past_deadline)
+        ):
             return None
         settings = settings_for(self._context.settings(), view.cluster.name, view.cluster.alias)
         text = f"UnresponsiveMasterSeconds ({settings.UnresponsiveMasterSeconds} s) has not elapsed yet"
@@ -64,12 +68,12 @@ class SilentMasters:
             watch.master.key == key and watch.is_connect_unanswered for watch in self._silences.values()
         )
 
-    async def check_ended(self, cluster_id: str) -> None:
+    async def wait_for_witness_test(self, cluster_id: str) -> None:
         """Wait until no witness in the cluster is being restarted. Statement timeouts bound the wait."""
         while self._context.states.of(cluster_id) is State.CHECKING_BY_WITNESS:  # noqa: ASYNC110
             await asyncio.sleep(0.02)
 
-    def as_they_were(self, replicas: Iterable[Instance]) -> tuple[Instance, ...]:
+    def without_witness_restarts(self, replicas: Iterable[Instance]) -> tuple[Instance, ...]:
         """Return the replicas, correcting IO threads that appear stopped only due to a witness restart."""
         restarted = {key for silence in self._silences.values() for key in silence.restarted}
         return tuple(
@@ -93,4 +97,4 @@ def _needs_proof(view: ClusterView, master: Instance) -> bool:
         replica.is_last_check_valid and replica.receiver_state is ThreadState.RUNNING
         for replica in view.replicas_of(master.key)
     )
-    return outcome.is_unanswered or (outcome.is_silence and any(connected))
+    return outcome.is_timeout or (outcome.is_connection_failure and any(connected))

@@ -18,8 +18,8 @@ import structlog
 
 from services.changes.cluster_states import ClusterStates, State
 from services.changes.failover.witness_receiver import (
-    Found,
     Report,
+    WitnessVerdict,
     choose_channel,
     reconnect,
     set_net_timeout,
@@ -30,7 +30,7 @@ from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import ReportEvent
 from services.mysql.errors import MySQLError
-from services.mysql.session import ActingSession, Mandate, MandateOverError
+from services.mysql.session import FencedSession, Mandate, MandateOverError
 from services.planning.failover.witness import Witness
 from services.policies.polling import login
 from services.recovery.silent_master.signs_of_life import wait_for_acknowledgement
@@ -73,19 +73,19 @@ class Witnesses:
                 now = await choose_channel(session)
                 if not _replicates_from(now, witness.replica, master):
                     text = f"{key} gives no evidence: it now replicates from {now.master_key}"
-                    return Report(Found.UNKNOWN, text)
+                    return Report(WitnessVerdict.UNKNOWN, text)
                 if now.receiver_state is not ThreadState.RUNNING:
                     return await watch(session, wait_seconds, was_restarted=False)
                 if witness.obstacle or not _keeps_relay_log(session, now):
                     why = witness.obstacle or "its SQL thread is stopped"
-                    return Report(Found.UNKNOWN, f"{key} gives no evidence: {why}")
+                    return Report(WitnessVerdict.UNKNOWN, f"{key} gives no evidence: {why}")
                 async with self._saved_net_timeout(cluster_id, session) as net_timeout:
                     await reconnect(session, math.ceil(wait_seconds))
                     report = await watch(session, wait_seconds, was_restarted=True)
                     await set_net_timeout(session, net_timeout)
                 return replace(report, was_restarted=True)
         except _ERRORS as error:
-            return Report(Found.UNKNOWN, f"{key} gives no evidence: {error}")
+            return Report(WitnessVerdict.UNKNOWN, f"{key} gives no evidence: {error}")
 
     async def resume(self, cluster_id: str, master: Instance, replica: Instance) -> None:
         """Reconnect a witness to a master that is up, using the witness's original timeout.
@@ -117,16 +117,16 @@ class Witnesses:
         return mandate
 
     @contextlib.asynccontextmanager
-    async def _session(self, key: InstanceKey) -> AsyncIterator[ActingSession]:
+    async def _session(self, key: InstanceKey) -> AsyncIterator[FencedSession]:
         settings, mandate = self._settings(), self._current_mandate()
-        session = await ActingSession.open(key, login(settings), mandate, timeout=_OPEN_SECONDS)
+        session = await FencedSession.open(key, login(settings), mandate, timeout=_OPEN_SECONDS)
         try:
             yield session
         finally:
             await session.close()
 
     @contextlib.asynccontextmanager
-    async def _saved_net_timeout(self, cluster_id: str, session: ActingSession) -> AsyncIterator[int]:
+    async def _saved_net_timeout(self, cluster_id: str, session: FencedSession) -> AsyncIterator[int]:
         """Store and yield the replica's original timeout. If the body fails, `restore` finds the record."""
         key = session.key
         # A host name may be too long for the store.
@@ -169,7 +169,7 @@ class Witnesses:
             async with self._session(key) as session:
                 now = await choose_channel(session)
                 # A failover may have promoted it since, or left it behind with a stopped IO thread.
-                has_source = now.master_key.names_a_server and now.master_key not in deposed
+                has_source = now.master_key.is_server_address and now.master_key not in deposed
                 restore = reconnect if has_source and _keeps_relay_log(session, now) else set_net_timeout
                 await restore(session, net_timeout)
             await self._forget(name, key)
@@ -184,5 +184,5 @@ def _replicates_from(now: Instance, known: Instance, master: Instance) -> bool:
     return now.master_key in (master.key, as_configured, *master.also_known_as)
 
 
-def _keeps_relay_log(session: ActingSession, replica: Instance) -> bool:
+def _keeps_relay_log(session: FencedSession, replica: Instance) -> bool:
     return not session.dialect.mariadb or replica.applier_state is ThreadState.RUNNING

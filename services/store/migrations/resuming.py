@@ -11,7 +11,7 @@ from typing import Any
 from alembic.ddl.mysql import MySQLImpl
 from sqlalchemy.exc import DBAPIError
 
-from services.store.mysql_errors import DONE_ALREADY, number_of
+from services.store.mysql_errors import DONE_ALREADY, error_number
 
 __all__ = ["ResumingImpl"]
 
@@ -23,6 +23,6 @@ class ResumingImpl(MySQLImpl):
         try:
             return super()._exec(*arguments, **options)
         except DBAPIError as error:
-            if number_of(error.orig) not in DONE_ALREADY:
+            if error_number(error.orig) not in DONE_ALREADY:
                 raise
             return None

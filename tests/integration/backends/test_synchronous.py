@@ -82,7 +82,7 @@ def seats(setup: Setup, tmp_path: Path) -> Iterator[Seats]:
     proxy = setup.proxy
     seats.describe = lambda: "\n".join((setup.cluster.error_logs(), proxy.said() if proxy else ""))
     yield seats
-    seats.end_all()
+    seats.kill_all()
 
 
 def seated(setup: Setup, seats: Seats) -> list[int]:

@@ -34,7 +34,7 @@ def follow_semi_sync_advice(cluster, master):
 
     for one in cluster.topology.replicas:
         statements = ("SET GLOBAL rpl_semi_sync_replica_enabled = 1", "STOP REPLICA", "START REPLICA")
-        one.execute(*map(one.flavour.worded, statements))
+        one.execute(*map(one.flavour.to_dialect, statements))
     for _ in ("enable it", "remove the timeout"):
         master.execute(*cluster.until(advice))
     cluster.until(lambda: cluster.rehearsal(master)["Loss"]["IsLossless"])
@@ -177,7 +177,7 @@ def test_the_way_from_pseudo_gtid_to_gtid(version):
                 "START REPLICA",
             )
             one.execute(
-                *map(one.flavour.worded, change), f"SET GLOBAL super_read_only = {int(version != '5.7')}"
+                *map(one.flavour.to_dialect, change), f"SET GLOBAL super_read_only = {int(version != '5.7')}"
             )
         for mode in ("ON_PERMISSIVE", "OFF_PERMISSIVE", "OFF"):
             for one in cluster.servers:

@@ -203,7 +203,7 @@ def test_the_head_is_killed_and_is_back_with_its_actors(world: World, victim: st
     former = [cluster.actor(kind) for kind in ("topology", "leader", "gateway")]
     process = cluster.head_process() if victim == "ray start" else cluster.ray_process(victim)
     assert process.signal(signal.SIGKILL)
-    assert process.wait_gone(5)
+    assert process.wait_for_exit(5)
     promise = Promise(HEAD_SECONDS)
     # They may answer for a moment longer.
     wait_until(lambda: not cluster.head.is_active and not any(one.is_alive for one in former), 20)

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from services.changes.steps.applier_progress import Progress
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.changes.moving import Moves, ready_servers
 from tests.support.changes.recovery_world import FakeMandate, World, login_of
@@ -43,7 +43,7 @@ def topology(servers: MySQLTopology) -> MySQLTopology:
 
 async def is_stuck(topology: MySQLTopology) -> bool:
     (replica,) = topology.replicas
-    session = await ActingSession.open(replica.key, login_of(topology), FakeMandate())
+    session = await FencedSession.open(replica.key, login_of(topology), FakeMandate())
     try:
         progress, until = Progress(session, PATIENCE), time.monotonic() + 4 * PATIENCE
         while time.monotonic() < until:

@@ -15,7 +15,7 @@ from services.analysis import AnalysisPolicy, analyze
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError
 from services.config import settings_for_demo
-from services.host.times import shifted, utc_now
+from services.host.times import add_seconds, utc_now
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import JournalPhase
 from services.model.records.registrations import Downtime
@@ -49,7 +49,7 @@ async def world(shared: Shared) -> World:
     world = World(shared.topology())
     world.create_table()
     world.write(1)
-    await world.look()
+    await world.take_sample()
     return world
 
 
@@ -226,7 +226,7 @@ async def test_a_block_is_listed_and_ends_when_it_is_acknowledged(world: World, 
     (third,) = (server for server in world.replicas if server is not promoted)
     wait_until(lambda: follows(third, promoted))
     world.seen = {}
-    await world.look()
+    await world.take_sample()
     node.order = replace(node.order, failed=promoted.key, seen=tuple(world.seen.values()))
     promoted.kill()
     view = await node.view()
@@ -256,7 +256,7 @@ async def test_a_block_that_ends_is_not_outlasted_by_the_pause_between_attempts(
     node.coordinator.consider(view)
     await node.ended()
     (first,) = await node.recoveries()
-    assert first.blocked_until == shifted(first.recovery_end_timestamp, 4), "from its end"
+    assert first.blocked_until == add_seconds(first.recovery_end_timestamp, 4), "from its end"
     tries = 0
 
     async def tried_again() -> bool:
@@ -268,7 +268,7 @@ async def test_a_block_that_ends_is_not_outlasted_by_the_pause_between_attempts(
         return len(await node.recoveries()) == 2
 
     await wait_until_async(tried_again, 20)
-    assert utc_now() <= shifted(first.blocked_until, 2)
+    assert utc_now() <= add_seconds(first.blocked_until, 2)
     assert tries <= 5, "after 1, 2, 4 … s, and when the block ends"
 
 
@@ -347,7 +347,7 @@ async def test_the_lost_are_downtimed_and_the_promoted_is_not_any_more(world: Wo
     assert set(downtimes) == {world.master.key, lost.key}
     for downtime in downtimes.values():
         assert (downtime.reason, downtime.owner) == ("lost-in-recovery", "host")
-        assert downtime.ends_at == shifted(downtime.begins_at, 365 * 86400)
+        assert downtime.ends_at == add_seconds(downtime.begins_at, 365 * 86400)
 
 
 async def test_the_lost_are_downtimed_as_long_as_configured(world: World, node: Holding) -> None:
@@ -355,12 +355,12 @@ async def test_the_lost_are_downtimed_as_long_as_configured(world: World, node: 
     world.master.kill()
     await node.recover()
     (downtime,) = (await _downtimes(node)).values()
-    assert downtime.ends_at == shifted(downtime.begins_at, 600)
+    assert downtime.ends_at == add_seconds(downtime.begins_at, 600)
 
 
 async def _downtime(node: Holding, key: InstanceKey) -> None:
     now = utc_now()
-    ends_at = shifted(now, 600)
+    ends_at = add_seconds(now, 600)
     downtime = Downtime(key=key, owner="dba", reason="upgrade", begins_at=now, ends_at=ends_at)
     await node.store.registrations.begin_downtime(downtime)
 

@@ -20,7 +20,7 @@ from services.model.records.recoveries import JournalPhase
 from services.mysql.connection import Login, Row
 from services.mysql.errors import LostError, StatementError
 from services.mysql.literals import quoted_host
-from services.mysql.session import ActingSession, MandateOverError, NewerTermError
+from services.mysql.session import FencedSession, MandateOverError, NewerTermError
 from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from tests.conftest import MakeTopology
@@ -79,14 +79,14 @@ def _login(server: StandaloneServer) -> Login:
 
 async def _session(
     server: StandaloneServer, term: int = 7, seconds: float = 30.0, key: InstanceKey | None = None
-) -> ActingSession:
-    return await ActingSession.open(key or server.key, _login(server), Countdown(term, seconds))
+) -> FencedSession:
+    return await FencedSession.open(key or server.key, _login(server), Countdown(term, seconds))
 
 
 @pytest.fixture
-async def opened() -> AsyncIterator[list[ActingSession]]:
+async def opened() -> AsyncIterator[list[FencedSession]]:
     """Sessions that the end of the test closes."""
-    sessions: list[ActingSession] = []
+    sessions: list[FencedSession] = []
     yield sessions
     for session in sessions:
         await session.close()
@@ -100,7 +100,7 @@ def _is_closed(server: StandaloneServer) -> bool:
 
 
 async def test_a_newer_term_ends_the_session_of_an_older_one(
-    server: StandaloneServer, opened: list[ActingSession]
+    server: StandaloneServer, opened: list[FencedSession]
 ) -> None:
     old = await _session(server, term=7)
     opened.append(old)
@@ -117,7 +117,7 @@ async def test_a_newer_term_ends_the_session_of_an_older_one(
 
 
 async def test_a_term_may_take_its_own_place_again(
-    server: StandaloneServer, opened: list[ActingSession]
+    server: StandaloneServer, opened: list[FencedSession]
 ) -> None:
     """A session can be lost for reasons of its own; the term goes on."""
     first = await _session(server)
@@ -129,7 +129,7 @@ async def test_a_term_may_take_its_own_place_again(
 
 
 async def test_a_newer_term_ends_what_still_waits_beside_the_session_of_an_older_one(
-    server: StandaloneServer, opened: list[ActingSession]
+    server: StandaloneServer, opened: list[FencedSession]
 ) -> None:
     old = await _session(server, term=7)
     beside = await old.second_session()
@@ -146,7 +146,7 @@ async def test_a_newer_term_ends_what_still_waits_beside_the_session_of_an_older
 
 
 async def test_a_session_beside_does_nothing_once_the_other_has_lost_its_lock(
-    server: StandaloneServer, opened: list[ActingSession]
+    server: StandaloneServer, opened: list[FencedSession]
 ) -> None:
     session = await _session(server)
     beside = await session.second_session()
@@ -158,18 +158,18 @@ async def test_a_session_beside_does_nothing_once_the_other_has_lost_its_lock(
     assert server.variable("max_connections") == "82"
 
 
-async def test_setups_do_not_fence_each_other(server: StandaloneServer, opened: list[ActingSession]) -> None:
+async def test_setups_do_not_fence_each_other(server: StandaloneServer, opened: list[FencedSession]) -> None:
     ours = await _session(server, term=7)
     opened.append(ours)
     other = FakeMandate(term=99)
     other.setup = "another"
-    opened.append(await ActingSession.open(server.key, _login(server), other))
+    opened.append(await FencedSession.open(server.key, _login(server), other))
     await ours.act("SET GLOBAL max_connections = 73", step="1")
     assert server.variable("max_connections") == "73"
 
 
 async def test_without_the_lock_nothing_is_done(
-    server: StandaloneServer, opened: list[ActingSession]
+    server: StandaloneServer, opened: list[FencedSession]
 ) -> None:
     """Should a term lose its lock and not its session, the guard in front of the statement stops it."""
     session = await _session(server)
@@ -190,7 +190,7 @@ async def test_a_term_that_has_ended_does_not_even_connect(server: StandaloneSer
 
 
 async def test_a_statement_that_arrives_after_the_deadline_is_not_executed(
-    server: StandaloneServer, opened: list[ActingSession]
+    server: StandaloneServer, opened: list[FencedSession]
 ) -> None:
     async with Proxy(server.key) as proxy:
         session = await _session(server, seconds=0.5, key=proxy.key)
@@ -206,7 +206,7 @@ async def test_a_statement_that_arrives_after_the_deadline_is_not_executed(
 
 
 async def test_an_opening_that_arrives_after_the_deadline_opens_nothing(
-    server: StandaloneServer, opened: list[ActingSession]
+    server: StandaloneServer, opened: list[FencedSession]
 ) -> None:
     async with Proxy(server.key) as proxy:
         session = await _session(server, seconds=0.6, key=proxy.key)
@@ -221,7 +221,7 @@ async def test_an_opening_that_arrives_after_the_deadline_opens_nothing(
     assert general_log(server, "DO IF("), "it did arrive"
 
 
-def _before_the_opening(session: ActingSession, hook: Callable[[], None]) -> None:
+def _before_the_opening(session: FencedSession, hook: Callable[[], None]) -> None:
     """Run ``hook`` after the last check and before the opening statement is sent."""
     query = session._connection.query
 
@@ -234,7 +234,7 @@ def _before_the_opening(session: ActingSession, hook: Callable[[], None]) -> Non
 
 
 async def test_an_opening_that_waited_on_the_server_until_after_its_deadline_opens_nothing(
-    server: StandaloneServer, opened: list[ActingSession]
+    server: StandaloneServer, opened: list[FencedSession]
 ) -> None:
     """The statement carries the deadline itself: run without its guard and too late, it changes nothing."""
     session = await _session(server, seconds=0.5)
@@ -253,7 +253,7 @@ async def test_an_opening_that_waited_on_the_server_until_after_its_deadline_ope
     ["FLUSH TABLES WITH READ LOCK", "LOCK INSTANCE FOR BACKUP", "START TRANSACTION WITH CONSISTENT SNAPSHOT"],
 )
 async def test_no_lock_of_others_holds_an_opening_up(
-    server: StandaloneServer, opened: list[ActingSession], lock: str
+    server: StandaloneServer, opened: list[FencedSession], lock: str
 ) -> None:
     session = await _session(server)
     opened.append(session)
@@ -264,7 +264,7 @@ async def test_no_lock_of_others_holds_an_opening_up(
 
 
 async def test_a_closing_that_waits_behind_a_lock_gives_up_in_time(
-    server: StandaloneServer, opened: list[ActingSession]
+    server: StandaloneServer, opened: list[FencedSession]
 ) -> None:
     """The server's answer names the lock, within the statement's own time-out, and nothing happens later."""
     session = await _session(server)
@@ -284,7 +284,7 @@ async def test_a_closing_that_waits_behind_a_lock_gives_up_in_time(
 
 
 async def test_a_statement_behind_a_metadata_lock_gives_up_in_time(
-    server: StandaloneServer, opened: list[ActingSession]
+    server: StandaloneServer, opened: list[FencedSession]
 ) -> None:
     session = await _session(server)
     opened.append(session)
@@ -299,7 +299,7 @@ async def test_a_statement_behind_a_metadata_lock_gives_up_in_time(
 
 
 async def test_a_server_that_hangs_with_the_opening_and_wakes_after_the_deadline_stays_closed(
-    server: StandaloneServer, opened: list[ActingSession]
+    server: StandaloneServer, opened: list[FencedSession]
 ) -> None:
     session = await _session(server, seconds=0.8)
     opened.append(session)
@@ -356,7 +356,7 @@ def test_a_leader_that_was_stopped_and_goes_on_does_nothing(server: StandaloneSe
     assert server.variable("max_connections") != "77"
 
 
-async def test_a_living_session_is_kept_alive(server: StandaloneServer, opened: list[ActingSession]) -> None:
+async def test_a_living_session_is_kept_alive(server: StandaloneServer, opened: list[FencedSession]) -> None:
     session = await _session(server)
     opened.append(session)
     await asyncio.sleep(3.2)  # three times its wait_timeout
@@ -379,7 +379,7 @@ async def test_every_changing_statement_says_which_term_and_step_it_belongs_to(
     world = World(make_topology(replicas=2))
     world.create_table()
     world.write(1)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     for server in world.replicas:
         start_general_log(server)
@@ -414,7 +414,7 @@ async def test_a_candidate_that_hangs_at_its_opening_and_wakes_gets_no_rival_and
     world = World(make_topology(replicas=2))
     world.create_table()
     world.write(1)
-    await world.look()
+    await world.take_sample()
     chosen = world.replicas[0]
     world.register(chosen, promotion_rule="must")
     world.master.kill()
@@ -444,7 +444,7 @@ async def test_a_pause_of_the_leader_before_the_opening_does_not_interrupt_the_f
     make_each_topology: MakeTopology,
 ) -> None:
     world = World(make_each_topology(replicas=1, semi_sync=None))
-    await world.look()
+    await world.take_sample()
     (replica,) = world.replicas
     world.master.kill()
 
@@ -474,7 +474,7 @@ async def test_a_candidate_that_dies_at_its_opening_counts_as_gone(
 ) -> None:
     monkeypatch.setattr(interrupted_promotion, "_RESUME_PATIENCE_SECONDS", 0.3)
     world = World(make_topology(replicas=2))
-    await world.look()
+    await world.take_sample()
     chosen = world.replicas[0]
     world.register(chosen, promotion_rule="must")
     world.master.kill()

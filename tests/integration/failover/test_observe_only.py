@@ -7,7 +7,7 @@ import re
 import pytest
 from sqlalchemy import NullPool, create_engine
 
-from services.host.times import shifted, utc_now
+from services.host.times import add_seconds, utc_now
 from services.sandbox.topology import TopologySpec
 from tests.support.mysql.replica_setup import replicate, stop_acknowledging
 from tests.support.mysql.servers import Stage, wait_until
@@ -143,7 +143,7 @@ def test_a_master_that_another_tool_replaced_is_fenced_and_never_published(
 def _store_failover(database, old, new, other) -> None:
     """Orchestrator's tables after its failover, which a person has acknowledged."""
     now, later = (
-        one.replace("T", " ").removesuffix("Z")[:19] for one in (utc_now(), shifted(utc_now(), 9000))
+        one.replace("T", " ").removesuffix("Z")[:19] for one in (utc_now(), add_seconds(utc_now(), 9000))
     )
     with create_engine(f"sqlite:///{database}", poolclass=NullPool).begin() as connection:
         make_tables(connection, (new.host, new.port), (other.host, other.port))

@@ -12,7 +12,7 @@ from services.changes.errors import ChangeRefusedError
 from services.config import settings_for_demo
 from services.config.cluster_settings import BY_CLUSTER
 from services.planning.step_kinds import StepKind
-from services.recovery.failover.outlook import suppose_death
+from services.recovery.failover.outlook import simulate_master_failure
 from tests.support.changes.operated import operating
 from tests.support.mysql.replica_setup import dialect, reconfigure, replicate
 
@@ -83,7 +83,7 @@ def configure(node, key, value, scope):
 
 def rehearsal(node):
     topology = node.inventory.topology(time.monotonic())
-    return suppose_death(topology.cluster_of(node.master), topology, node.settings).rehearsal
+    return simulate_master_failure(topology.cluster_of(node.master), topology, node.settings).rehearsal
 
 
 async def refusal_of(request):

@@ -16,7 +16,7 @@ from services.changes.executor import Executor
 from services.changes.step_errors import RecoveryInterruptedError
 from services.model.gtid import GtidSet
 from services.model.records.recoveries import JournalPhase
-from services.mysql.session import ActingSession, MandateOverError
+from services.mysql.session import FencedSession, MandateOverError
 from services.planning.eligibility import PromotionPolicy
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
@@ -104,7 +104,7 @@ def _comes_back_with(world: World, row: int) -> None:
 async def test_rule_1_what_exists_only_in_relay_logs_is_executed_before_the_promotion(world: World) -> None:
     world.stop_appliers()
     world.write(*range(1, 21))
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     assert all(world.rows(server) == set() for server in world.replicas), "they are in relay logs only"
     outcome = await world.recover()
@@ -117,10 +117,10 @@ async def test_rule_1_an_applier_that_cannot_proceed_makes_way_for_another_that_
     stuck = world.replicas[0]
     _conflict(stuck, 5)
     world.write(5, 6)
-    await world.look()
+    await world.take_sample()
     world.register(stuck, promotion_rule="must")
     _await_received(world, *world.replicas)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     outcome = await world.recover()
     assert outcome.has_successor
@@ -136,7 +136,7 @@ async def test_rule_1_nobody_is_promoted_while_the_only_holder_cannot_execute_it
     _conflict(stuck, 5)
     world.only_receives(stuck)
     world.write(5)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     before = world.state()
     outcome = await world.recover()
@@ -178,7 +178,7 @@ async def test_rule_2_what_only_one_has_that_may_not_be_promoted_goes_to_the_can
     world.only_receives(ahead)
     world.lag_until_drained(ahead)
     world.write(1, 2, 3)
-    await world.look()
+    await world.take_sample()
     world.register(ahead, promotion_rule="must_not")
     world.master.kill()
     outcome = await world.recover()
@@ -191,7 +191,7 @@ async def test_rule_2_the_one_that_holds_most_is_promoted(world: World) -> None:
     ahead = world.replicas[2]
     world.only_receives(ahead)
     world.write(1, 2, 3)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     outcome = await world.recover()
     assert outcome.successor == ahead.key
@@ -205,7 +205,7 @@ async def test_rule_2_one_with_errant_transactions_is_not_preferred_and_follows(
     errant.execute(open_it, "CREATE DATABASE its_own", close_it)
     world.write(1)
     _await_received(world, *world.replicas)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     outcome = await world.recover()
     assert outcome.successor != errant.key
@@ -222,7 +222,7 @@ async def test_rule_3_an_acknowledging_replica_that_is_not_stopped_keeps_everybo
 ) -> None:
     gone = world.replicas[1]
     world.write(1)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     others = [server for server in world.replicas if server is not gone]
     before = world.state(*others)
@@ -246,7 +246,7 @@ async def test_rule_3_without_lossless_semi_sync_it_is_lost_and_said_to_be(world
     gone = world.replicas[1]
     world.write(1)
     _await_received(world, *world.replicas)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     if how == "hangs":
         gone.pause()
@@ -269,7 +269,7 @@ async def test_rule_3_one_that_dies_after_it_was_stopped_is_lost_and_said_to_be(
     """It can acknowledge nothing any more, and what it retrieved was read: the promotion goes on."""
     world.write(1)
     _await_received(world, *world.replicas)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     dies = max(world.replicas, key=lambda server: server.key)
 
@@ -285,14 +285,14 @@ async def test_rule_3_one_that_dies_after_it_was_stopped_is_lost_and_said_to_be(
 
 
 async def test_rule_6_a_newer_term_cancels_before_the_opening(world: World) -> None:
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     newer = FakeMandate(term=8)
-    taken: list[ActingSession] = []
+    taken: list[FencedSession] = []
 
     async def take_over() -> None:
         for server in world.replicas:
-            taken.append(await ActingSession.open(server.key, login_of(world.topology), newer))
+            taken.append(await FencedSession.open(server.key, login_of(world.topology), newer))
 
     world.journal.at(StepKind.OPEN, JournalPhase.INTENT, take_over)
     with pytest.raises((MandateOverError, RecoveryInterruptedError)):
@@ -307,7 +307,7 @@ async def test_rule_6_a_newer_term_cancels_before_the_opening(world: World) -> N
 
 
 async def test_rule_6_the_end_of_the_mandate_stops_everything_where_it_is(world: World) -> None:
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     before = world.state()
 
@@ -331,7 +331,7 @@ async def test_rule_6_a_replica_that_somebody_promoted_by_hand_is_not_given_a_ri
     by_hand, other, third = world.replicas
     if was_seen_stopped:  # polled in the middle of the other failover
         other.execute("STOP REPLICA IO_THREAD")
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     account = world.topology.accounts.replication
     by_hand.execute("STOP REPLICA", "RESET REPLICA ALL", "SET GLOBAL read_only = 0")
@@ -355,7 +355,7 @@ async def test_rule_6_a_replica_that_somebody_promoted_by_hand_is_not_given_a_ri
 async def test_rule_6_nor_is_one_that_nobody_follows_yet(world: World) -> None:
     """It has no channel any more, is writable, and without semi-sync no replica need be reachable."""
     world.master.execute("SET GLOBAL rpl_semi_sync_source_enabled = OFF")
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     by_hand = world.replicas[0]
     by_hand.execute("STOP REPLICA", "RESET REPLICA ALL", "SET GLOBAL read_only = 0")
@@ -369,7 +369,7 @@ async def test_rule_6_nor_is_one_that_nobody_follows_yet(world: World) -> None:
 
 
 async def test_rule_8_the_old_master_is_made_read_only_before_anything_is_asked_of_it(world: World) -> None:
-    await world.look()
+    await world.take_sample()
     world.master.kill()
 
     async def come_back() -> None:
@@ -390,7 +390,7 @@ async def test_rule_8_the_old_master_is_made_read_only_before_anything_is_asked_
 
 
 async def test_rule_9_nobody_is_repointed_before_the_candidate_is_open(world: World) -> None:
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     sources: list[object] = []
 
@@ -416,7 +416,7 @@ async def test_rule_9_an_abort_undoes_what_was_done(world: World) -> None:
     world.lag_until_drained(ahead)
     world.stop_appliers(other)
     world.write(1, 2)
-    await world.look()
+    await world.take_sample()
     world.register(ahead, promotion_rule="must_not")
     world.register(other, promotion_rule="must_not")
     world.master.kill()
@@ -441,7 +441,7 @@ async def test_rule_10_the_forced_variant_promotes_with_the_loss_that_was_shown(
     _await_received(world, *world.replicas)
     world.only_receives(ahead)
     world.write(2)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     ahead.kill()
     refused = await world.recover()
@@ -455,7 +455,7 @@ async def test_rule_10_the_forced_variant_promotes_with_the_loss_that_was_shown(
 
 
 async def test_rule_11_semi_sync_is_on_before_the_new_master_is_opened(world: World) -> None:
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     seen: list[dict[str, object]] = []
 
@@ -481,7 +481,7 @@ async def test_rule_11_a_candidate_that_cannot_run_semi_sync_makes_way_for_anoth
     unable = world.replicas[0]
     unable.execute(*_UNINSTALL)
     world.write(1)
-    await world.look()
+    await world.take_sample()
     world.register(unable, promotion_rule="must")
     world.master.kill()
     outcome = await world.recover()
@@ -493,7 +493,7 @@ async def test_rule_11_a_candidate_that_cannot_run_semi_sync_makes_way_for_anoth
 async def test_rule_11_when_no_candidate_can_run_semi_sync_all_is_put_back(world: World) -> None:
     for server in world.replicas:
         server.execute(*_UNINSTALL)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     before = world.state()
     outcome = await world.recover()
@@ -513,7 +513,7 @@ async def test_rule_11_when_the_only_acknowledging_replica_is_promoted_writes_do
         server.execute(off, "STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD")
     wait_until(lambda: world.master.status("Rpl_semi_sync_source_clients") == "1")
     world.write(1)
-    await world.look()
+    await world.take_sample()
     world.register(only, promotion_rule="must")
     world.master.kill()
     outcome = await world.recover()
@@ -527,7 +527,7 @@ async def test_rule_11_when_the_only_acknowledging_replica_is_promoted_writes_do
 async def test_rule_12_an_old_master_that_is_back_with_nothing_of_its_own_is_fenced(world: World) -> None:
     world.write(1)
     _await_received(world, *world.replicas)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     client: list[Any] = []
 
@@ -550,7 +550,7 @@ async def test_rule_12_an_old_master_that_is_back_with_nothing_of_its_own_is_fen
 
 async def test_rule_12_an_old_master_that_is_back_with_more_is_left_the_master(world: World) -> None:
     world.write(1)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     before = world.state()
 
@@ -569,7 +569,7 @@ async def test_rule_12_a_commit_that_waits_for_an_acknowledgement_leaves_it_the_
     world: World,
 ) -> None:
     """Its replicas' receivers are stopped, so its first commit hangs, with the lock that the fence needs."""
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     before = world.state()
     hanging: list[asyncio.Task[None]] = []
@@ -604,7 +604,7 @@ def _waits_for_acknowledgement(server: MySQLServer) -> bool:
 
 
 async def test_rule_12_an_old_master_that_answers_with_an_error_is_alive(world: World) -> None:
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     before = world.state()
     user = world.topology.accounts.orchestray.user
@@ -630,7 +630,7 @@ async def test_rule_12_a_fenced_old_master_is_opened_again_when_nobody_can_be_pr
     """It has nothing of its own, so it is fenced; then no candidate can run semi-sync."""
     for server in world.replicas:
         server.execute(*_UNINSTALL)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
 
     _comes_back(world)
@@ -642,7 +642,7 @@ async def test_rule_12_a_fenced_old_master_is_opened_again_when_nobody_can_be_pr
 
 async def test_rule_12_a_later_term_opens_a_fenced_old_master_too(world: World) -> None:
     """The Leader dies between the fence and the opening."""
-    await world.look()
+    await world.take_sample()
     world.master.kill()
 
     async def die() -> None:
@@ -672,7 +672,7 @@ async def test_a_server_below_a_replica_follows_with_it(mysqld: Mysqld) -> None:
         world.create_table()
         world.write(1)
         (leaf,), intermediate = world.topology.below, world.replicas[-1]
-        await world.look()
+        await world.take_sample()
         world.register(intermediate, promotion_rule="must_not")
         world.master.kill()
         outcome = await world.recover()
@@ -691,7 +691,7 @@ async def test_a_promoted_intermediate_master_keeps_what_is_below_it(mysqld: Mys
         world.create_table()
         world.write(1)
         (leaf,), intermediate = world.topology.below, world.replicas[-1]
-        await world.look()
+        await world.take_sample()
         policy = PromotionPolicy(designated=intermediate.key)
         world.master.kill()
         outcome = await world.recover(policy)

@@ -21,7 +21,7 @@ from services.changes.executor import Executor
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.records.recoveries import JournalPhase
 from services.mysql.dialect import modern_columns
-from services.mysql.session import ActingSession, MandateOverError, NewerTermError
+from services.mysql.session import FencedSession, MandateOverError, NewerTermError
 from services.planning.eligibility import PromotionPolicy
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
@@ -81,7 +81,7 @@ async def test_rule_1_what_exists_only_in_relay_logs_is_executed_before_the_prom
     """Every applier is stopped: were the receivers stopped first, every relay log would be gone."""
     world.stop_appliers()
     world.write(*range(1, 21))
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     assert all(world.rows(server) == set() for server in world.replicas), "they are in relay logs only"
     outcome = await world.recover()
@@ -98,7 +98,7 @@ async def test_rule_1_a_replica_found_with_both_threads_stopped_is_never_started
     world.write(1, 2)
     _await_received(world, trapped)
     trapped.execute("STOP REPLICA")
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     held, before = _channel(trapped)["Gtid_IO_Pos"], world.state()
     outcome = await world.recover()
@@ -119,7 +119,7 @@ async def test_rule_1_one_with_both_threads_stopped_and_nothing_that_others_lack
     world.write(1, 2)
     _await_received(world)
     trapped.execute("STOP REPLICA")
-    await world.look()
+    await world.take_sample()
     world.register(trapped, promotion_rule="must")
     world.master.kill()
     outcome = await world.recover()
@@ -135,7 +135,7 @@ async def test_rule_1_an_applier_that_cannot_proceed_makes_way_for_another_that_
     _conflict(stuck, 5)
     world.write(5, 6)
     _await_received(world)
-    await world.look()
+    await world.take_sample()
     world.register(stuck, promotion_rule="must")
     world.master.kill()
     outcome = await world.recover()
@@ -155,7 +155,7 @@ async def test_rule_1_nobody_is_promoted_while_the_only_holder_cannot_execute_it
     world.write(5)
     _await_received(world, stuck)
     wait_until(lambda: _channel(stuck)["Replica_SQL_Running"] == "No")
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     held, before = _channel(stuck)["Gtid_IO_Pos"], world.state(*others)
     outcome = await world.recover()
@@ -193,7 +193,7 @@ async def test_rule_1_what_a_restart_threw_away_keeps_everybody_from_being_promo
     world.stop_appliers(ahead)
     world.write(1, 2)
     _await_received(world, ahead)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     ahead.restart()
     others = world.replicas[1:]
@@ -215,7 +215,7 @@ async def test_rule_2_what_only_one_has_that_may_not_be_promoted_goes_to_the_can
     world.only_receives(ahead)
     world.lag_until_drained(ahead)
     world.write(1, 2, 3)
-    await world.look()
+    await world.take_sample()
     world.register(ahead, promotion_rule="must_not")
     world.master.kill()
     outcome = await world.recover()
@@ -229,7 +229,7 @@ async def test_rule_2_the_one_that_holds_most_is_promoted(world: World) -> None:
     ahead = world.replicas[2]
     world.only_receives(ahead)
     world.write(1, 2, 3)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     outcome = await world.recover()
     assert outcome.successor == ahead.key
@@ -243,7 +243,7 @@ async def test_rule_2_one_with_errant_transactions_is_not_preferred(world: World
     errant.execute("SET SESSION gtid_domain_id = 7", "CREATE DATABASE its_own")
     world.write(1)
     _await_executed(world)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     outcome = await world.recover()
     assert outcome.successor != errant.key
@@ -259,7 +259,7 @@ async def test_rule_2_a_history_that_the_master_did_not_know_is_unknown_and_refu
     for server in world.replicas:
         server.execute("STOP REPLICA", "START REPLICA")
         wait_until(lambda server=server: _channel(server)["Last_IO_Errno"] == 1236)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     before = world.state()
     outcome = await world.recover()
@@ -277,7 +277,7 @@ async def test_rule_2_one_without_log_slave_updates_is_not_promoted_and_follows(
     wait_until(lambda: follows(silent, world.master))
     world.write(1)
     _await_executed(world)
-    await world.look()
+    await world.take_sample()
     world.register(silent, promotion_rule="must")
     world.master.kill()
     outcome = await world.recover()
@@ -297,7 +297,7 @@ async def test_rule_2_one_made_from_a_backup_follows_and_may_be_promoted(world: 
     wait_until(lambda: follows(restored, world.master))
     world.write(3)
     _await_executed(world)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     outcome = await world.recover(PromotionPolicy(designated=restored.key))
     assert outcome.successor == restored.key
@@ -313,7 +313,7 @@ async def test_rule_3_an_acknowledging_replica_that_is_not_stopped_keeps_everybo
 ) -> None:
     gone = world.replicas[1]
     world.write(1)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     others = [server for server in world.replicas if server is not gone]
     before = world.state(*others)
@@ -335,7 +335,7 @@ async def test_rule_3_without_lossless_semi_sync_it_is_lost_and_said_to_be(world
     gone = world.replicas[1]
     world.write(1)
     _await_received(world)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     gone.kill()
     outcome = await world.recover()
@@ -348,14 +348,14 @@ async def test_rule_3_without_lossless_semi_sync_it_is_lost_and_said_to_be(world
 
 @pytest.mark.long
 async def test_rule_6_a_newer_term_cancels_before_the_opening(world: World) -> None:
-    await world.look()
+    await world.take_sample()
     world.master.kill()
-    taken: list[ActingSession] = []
+    taken: list[FencedSession] = []
 
     async def take_over() -> None:
         for server in world.replicas:
             newer = FakeMandate(term=8)
-            taken.append(await ActingSession.open(server.key, login_of(world.topology), newer))
+            taken.append(await FencedSession.open(server.key, login_of(world.topology), newer))
 
     world.journal.at(StepKind.OPEN, JournalPhase.INTENT, take_over)
     with pytest.raises(Exception, match=r"whether|newer|guard"):
@@ -374,7 +374,7 @@ async def test_rule_6_the_servers_own_guard_stops_what_comes_without_the_lock_or
     """MariaDB's DO ignores errors: the guard has other words there."""
     server, login = world.replicas[0], login_of(world.topology)
     mandate = FakeMandate()
-    session = await ActingSession.open(server.key, login, mandate)
+    session = await FencedSession.open(server.key, login, mandate)
     change = "SET GLOBAL slave_net_timeout = 77"
     await session.act(change, step="1")
     assert server.variable("slave_net_timeout") == "77"
@@ -383,7 +383,7 @@ async def test_rule_6_the_servers_own_guard_stops_what_comes_without_the_lock_or
         await session.act("SET GLOBAL slave_net_timeout = 78", step="2")
     await session.close()
 
-    session = await ActingSession.open(server.key, login, mandate)
+    session = await FencedSession.open(server.key, login, mandate)
     late = "2000-01-01 00:00:00.000000"
     with pytest.raises(MandateOverError, match="guard"):
         await session._guarded("SET GLOBAL slave_net_timeout = 79", late, "3", 1.0)
@@ -400,12 +400,12 @@ async def test_rule_6_a_newer_term_ends_the_older_ones_session_and_not_the_other
     world: World,
 ) -> None:
     server, login = world.replicas[0], login_of(world.topology)
-    older = await ActingSession.open(server.key, login, FakeMandate(term=7))
-    newer = await ActingSession.open(server.key, login, FakeMandate(term=8))
+    older = await FencedSession.open(server.key, login, FakeMandate(term=7))
+    newer = await FencedSession.open(server.key, login, FakeMandate(term=8))
     with pytest.raises(Exception, match=r"closed|gone|Lost|Connection"):
         await older.act("SET GLOBAL slave_net_timeout = 78", step="1")
     with pytest.raises(NewerTermError):
-        await ActingSession.open(server.key, login, FakeMandate(term=7))
+        await FencedSession.open(server.key, login, FakeMandate(term=7))
     await newer.set_writable(step="2")
     assert server.variable("read_only") == "0"
     await newer.close()
@@ -426,7 +426,7 @@ async def test_rule_8_the_old_master_is_made_read_only_and_who_may_write_neverth
     )
     world.write(1)
     _await_received(world)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     client: list[Any] = []
 
@@ -454,7 +454,7 @@ async def test_rule_8_the_old_master_is_made_read_only_and_who_may_write_neverth
 
 @pytest.mark.long
 async def test_rule_8_what_cannot_be_listed_is_said_to_be_so(world: World) -> None:
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     _comes_back(world)
     outcome = await world.recover()
@@ -473,7 +473,7 @@ async def test_rule_9_an_abort_undoes_what_was_done(world: World) -> None:
     world.lag_until_drained(ahead)
     world.stop_appliers(other)
     world.write(1, 2)
-    await world.look()
+    await world.take_sample()
     world.register(ahead, promotion_rule="must_not")
     world.register(other, promotion_rule="must_not")
     world.master.kill()
@@ -497,7 +497,7 @@ async def test_rule_10_the_forced_variant_promotes_with_the_loss_that_was_shown(
     _await_received(world)
     world.only_receives(ahead)
     world.write(2)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     ahead.kill()
     refused = await world.recover()
@@ -511,7 +511,7 @@ async def test_rule_10_the_forced_variant_promotes_with_the_loss_that_was_shown(
 
 
 async def test_rule_11_semi_sync_is_on_before_the_new_master_is_opened(world: World) -> None:
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     seen: list[dict[str, object]] = []
 
@@ -539,7 +539,7 @@ async def test_rule_11_semi_sync_is_on_before_the_new_master_is_opened(world: Wo
 @pytest.mark.long
 async def test_rule_12_an_old_master_that_is_back_with_more_is_left_the_master(world: World) -> None:
     world.write(1)
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     before = world.state()
     _comes_back(world, _ALONE, "INSERT INTO app.t VALUES (2)")
@@ -554,7 +554,7 @@ async def test_rule_12_an_old_master_that_is_back_with_more_is_left_the_master(w
 async def test_rule_12_a_commit_that_waits_for_an_acknowledgement_leaves_it_the_master(
     world: World,
 ) -> None:
-    await world.look()
+    await world.take_sample()
     world.master.kill()
     before = world.state()
     hanging: list[asyncio.Task[None]] = []
@@ -591,7 +591,7 @@ def _waits_for_acknowledgement(server: MySQLServer) -> bool:
 
 @pytest.mark.long
 async def test_what_is_shown_is_what_the_reference_shows_of_mariadb(world: World) -> None:
-    await world.look()
+    await world.take_sample()
     master, replica = (instance_to_wire(world.seen[s.key]) for s in (world.master, world.replicas[0]))
     assert (replica["FlavorName"], replica["UsingMariaDBGTID"], replica["UsingOracleGTID"]) == (
         "MariaDB",
@@ -622,7 +622,7 @@ async def test_what_the_states_say_is_what_the_servers_have(world: World) -> Non
     world.write(1, 2, 3)
     _await_executed(world)
     _await_received(world)  # which is told a moment after the applier may have done its work
-    await world.look()
+    await world.take_sample()
     state = MariadbGtidSet.parse(world.master.variable("gtid_binlog_state"))
     assert MariadbGtidSet.parse(world.seen[world.master.key].executed) == state
     for server in world.replicas:

@@ -10,12 +10,17 @@ from typing import Any
 
 import pytest
 
-from services.changes.journal.explanation import record_from, replay
+from services.changes.journal.explanation import read_explanation, replay
 from services.changes.journal.plans import PLAN_KIND, decode_steps
 from services.host.times import utc_now
-from services.model.records.registrations import RecoveriesOff
+from services.model.records.registrations import RecoveriesDisabled
 from services.planning.plan import Step
-from services.recovery.failover.outlook import Holding, Outlook, hindrances, suppose_death
+from services.recovery.failover.outlook import (
+    Outlook,
+    RecoveryBlockers,
+    build_outlook,
+    simulate_master_failure,
+)
 from tests.conftest import MakeTopology
 from tests.support.nodes.live_node import CLUSTER, LiveNode, live_node
 
@@ -23,8 +28,8 @@ from tests.support.nodes.live_node import CLUSTER, LiveNode, live_node
 def rehearsed(node: LiveNode) -> Outlook:
     topology = node.inventory.topology(time.monotonic())
     (cluster,) = topology.clusters
-    supposed = suppose_death(cluster, topology, node.settings)
-    return hindrances(supposed, node.settings, Holding(acting="this one"))
+    supposed = simulate_master_failure(cluster, topology, node.settings)
+    return build_outlook(supposed, node.settings, RecoveryBlockers(acting="this one"))
 
 
 def in_short(steps: tuple[Step, ...]) -> list[tuple[Any, ...]]:
@@ -65,7 +70,7 @@ async def test_the_rehearsed_steps_are_those_of_the_recovery(
         assert in_short(await planned(node)) == in_short(outlook.supposed.rehearsal.steps)
 
         entries = await node.store.journal.entries(recovery.uid)
-        explained = record_from(entries)
+        explained = read_explanation(entries)
         (decision,) = explained.decisions
         assert replay(decision)[1] == "", "decided again on the recorded servers"
         assert decision.candidate == outlook.successor
@@ -94,7 +99,7 @@ async def test_a_cluster_is_left_alone_while_it_is_switched_off_and_has_hooks_of
         },
     }
     async with live_node(topology, tmp_path, **hooks) as node:
-        off = RecoveriesOff(cluster_id=CLUSTER, owner="ann", reason="disks")
+        off = RecoveriesDisabled(cluster_id=CLUSTER, owner="ann", reason="disks")
         await node.store.registrations.disable_recoveries(off)
         await node.coordinator.synchronise()
         topology.master.kill()

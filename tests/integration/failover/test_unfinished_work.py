@@ -44,7 +44,7 @@ def test_the_old_master_stays_read_only_when_a_replica_promoted_in_place_restart
         cluster.watch().settled()
         run(cluster, "disable-global-recoveries")
         old.kill()
-        new.execute(new.flavour.worded("STOP REPLICA"), "SET GLOBAL read_only = 0")
+        new.execute(new.flavour.to_dialect("STOP REPLICA"), "SET GLOBAL read_only = 0")
         commit(new)
         old.start()
         cluster.until(lambda: f"{new.key} has written" in cluster.findings(old))
@@ -70,7 +70,7 @@ def test_a_diverged_replica_is_not_promoted_after_start_replica(program):
         time.sleep(WATCH_SECONDS)
         commit(master, 20)  # reuses the GTIDs of the rows that the replicas have
         for one in replicas:
-            one.execute(*map(one.flavour.worded, ("STOP REPLICA", "START REPLICA")))
+            one.execute(*map(one.flavour.to_dialect, ("STOP REPLICA", "START REPLICA")))
         time.sleep(WATCH_SECONDS)
         assert "was restored or reinstalled" in cluster.findings(master)
         master.kill()

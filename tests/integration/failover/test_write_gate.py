@@ -39,7 +39,7 @@ def test_the_detached_replica_of_a_pair_returns_by_the_command_that_is_named(pro
         master, replica = cluster.servers
         cluster.watch().settled()
         cluster.write()
-        replica.execute(replica.flavour.worded("STOP REPLICA IO_THREAD"))
+        replica.execute(replica.flavour.to_dialect("STOP REPLICA IO_THREAD"))
         detach(replica)
         cluster.until(lambda: f"rejoin -i {replica.key}" in cluster.findings(master))
         run(cluster, "rejoin", "-i", replica.key)
@@ -188,7 +188,7 @@ def test_a_power_cut_waits_for_the_master_that_has_the_unsynced_writes(program):
         logs = [max(one.data_directory.glob("relay.0*")) for one in replicas]
         synced = [file.stat().st_size for file in logs]
         for one in replicas:
-            one.execute(one.flavour.worded("STOP REPLICA SQL_THREAD"))
+            one.execute(one.flavour.to_dialect("STOP REPLICA SQL_THREAD"))
         rows = commit(master)
         for one in cluster.servers:
             one.kill()

@@ -41,7 +41,7 @@ def test_writes_after_the_failover_are_saved_and_shown_but_not_deleted(program, 
         cluster.node.wait_said("promoted .* in place of")
         with cluster.node_down():  # so that it does not see semi-sync being disabled
             old.resume()
-            old.execute(old.flavour.worded("SET GLOBAL rpl_semi_sync_source_enabled = OFF"))
+            old.execute(old.flavour.to_dialect("SET GLOBAL rpl_semi_sync_source_enabled = OFF"))
             old.execute("SET GLOBAL read_only = 0", "DO SLEEP(2)", "INSERT INTO app.written VALUES (1, 1)")
             old.restart()
         refused(cluster, old, "s after the failover began")

@@ -20,7 +20,7 @@ import pytest
 from services.changes.steps.fencing import fence
 from services.model.keys import InstanceKey
 from services.mysql.errors import StatementError
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.sandbox.accounts import Account
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
@@ -266,7 +266,7 @@ async def test_a_deposed_master_that_was_made_a_replica_is_left_alone(world: Wor
 
 async def _fence(world: World) -> float:
     began = time.monotonic()
-    session = await ActingSession.open(world.master.key, login_of(world.topology), FakeMandate())
+    session = await FencedSession.open(world.master.key, login_of(world.topology), FakeMandate())
     try:
         await fence(session, step="t")
     finally:

@@ -21,7 +21,7 @@ from tests.support.nodes.live_node import LiveNode, live_node
 
 async def _make_harmless(name: str, node: LiveNode, old: MySQLServer) -> None:
     request = OperationRequest(name=name, key=old.key, by="ann")
-    assert await node.deposed.is_about_one(request)
+    assert await node.deposed.handles_request(request)
     before = old.variable("gtid_executed")
     shown = await node.deposed.rejoin(request, node.mandate, dry_run=True)
     assert "stays in the data" in shown.plan.notes[0]

@@ -32,12 +32,12 @@ def test_a_replica_that_is_ahead_of_a_restored_master_is_saved(program, tmp_path
         shutil.copytree(master.data_directory, tmp_path / "snapshot")
         master.start()
         master.execute("SET GLOBAL read_only = 0")
-        replica.execute(*map(replica.flavour.worded, ("STOP REPLICA", "START REPLICA")))
+        replica.execute(*map(replica.flavour.to_dialect, ("STOP REPLICA", "START REPLICA")))
         insert(master, 2, 3, 4)
         cluster.synchronise()
         cluster.watch(DurabilityPolicy="unmanaged", SavedTransactionsDirectory=str(tmp_path))
         cluster.node.api(f"begin-downtime/{master.host}/{master.port}/dba/restore/1h")
-        replica.execute(replica.flavour.worded("STOP REPLICA"))
+        replica.execute(replica.flavour.to_dialect("STOP REPLICA"))
 
         def restore():
             master.kill()
@@ -72,7 +72,7 @@ def test_a_master_without_transactions_is_a_donor(program):
         master, replica = cluster.servers
         cluster.synchronise()
         cluster.watch(DurabilityPolicy="unmanaged").supervise(replica)
-        replica.execute(replica.flavour.worded("STOP REPLICA"))
+        replica.execute(replica.flavour.to_dialect("STOP REPLICA"))
         master.execute("RESET MASTER" if cluster.is_mariadb else "RESET BINARY LOGS AND GTIDS")
         assert cluster.client("rebuild", "-i", replica.key, "--confirm").stderr == ""
         cluster.node.wait_said(f"rebuild of {replica.key} done", 180)
@@ -89,7 +89,7 @@ def test_a_server_whose_rebuild_failed_is_trusted_once_it_is_the_master(program)
         cluster.node.wait_said("may have incomplete data and stays downtimed", 60)
         assert "incomplete-copy" in cluster.client("tags", "-i", new.key).stdout
 
-        account, worded = cluster.topology.accounts.replication, old.flavour.worded
+        account, worded = cluster.topology.accounts.replication, old.flavour.to_dialect
         position = (
             "MASTER_USE_GTID = current_pos"
             if cluster.is_mariadb

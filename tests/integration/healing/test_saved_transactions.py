@@ -96,7 +96,7 @@ def test_save_inspect_and_apply(version, tmp_path, monkeypatch):
         old.execute("FLUSH BINARY LOGS", "INSERT INTO app.t VALUES (0, 'replicated')")
         cluster.synchronise()
         new.execute(
-            *map(new.flavour.worded, ("STOP REPLICA", "RESET REPLICA ALL")), "SET GLOBAL read_only = 0"
+            *map(new.flavour.to_dialect, ("STOP REPLICA", "RESET REPLICA ALL")), "SET GLOBAL read_only = 0"
         )
         old.execute("INSERT INTO app.t VALUES (1, 'extra')")
         old.kill()

@@ -20,7 +20,7 @@ from services.integrations.publish import zookeeper as zookeeper_module
 from services.integrations.publish.consul import Consul
 from services.integrations.publish.etcd import Etcd
 from services.integrations.publish.key_values import KeyValueError, KeyValueStore
-from services.integrations.publish.processes import Limits, run_shell_text
+from services.integrations.publish.processes import Limits, run_shell_script
 from services.integrations.publish.zookeeper import ZooKeeper
 from services.leadership.forwarding.client import Target, request_challenge
 from services.model.keys import InstanceKey
@@ -102,7 +102,7 @@ async def test_hooks_run_while_the_default_executor_is_exhausted() -> None:
     loop.set_default_executor(ThreadPoolExecutor(1))
     loop.run_in_executor(None, over.wait, 60)
     try:
-        result = await asyncio.wait_for(run_shell_text("/bin/sh", "echo ran", {}, Limits(5, 100)), 5)
+        result = await asyncio.wait_for(run_shell_script("/bin/sh", "echo ran", {}, Limits(5, 100)), 5)
     finally:
         over.set()
     assert (result.failure, result.output) == ("", "ran")

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from services.config import from_mapping
-from services.integrations.publish.consul import Consul, OtherDataCenters
+from services.integrations.publish.consul import Consul, MultiDataCenterConsul
 from services.integrations.publish.current_masters import CurrentMasters
 from services.integrations.publish.etcd import Etcd
 from services.integrations.publish.key_values import KeyValueStore
@@ -56,7 +56,7 @@ async def _serves(store: KeyValueStore) -> None:
 async def test_consul(tmp_path: Path) -> None:
     with consul(tmp_path) as address:
         await _serves(Consul(f"http://{address}", ""))
-        await _serves(OtherDataCenters(f"http://{address}", ""))  # there are none, which is no failure
+        await _serves(MultiDataCenterConsul(f"http://{address}", ""))  # there are none, which is no failure
 
 
 async def test_etcd(tmp_path: Path) -> None:

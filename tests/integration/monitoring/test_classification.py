@@ -110,7 +110,7 @@ async def test_every_query_of_classification_and_what_it_tells_later(
     await wait_until_async(lambda: seen.told("using_pseudo_gtid") is True)
     assert (seen.told("instance_alias"), seen.told("suggested_cluster_alias")) == ("db one", "shop")
     assert (seen.told("detected_cluster_domain"), seen.told("semi_sync_priority")) == ("shop.example", 3)
-    assert seen.all[-1].detected_fields == frozenset(ALL_CLASSES.classes)
+    assert seen.all[-1].detected_fields == frozenset(ALL_CLASSES.non_lag_queries)
     server.execute(
         "CREATE OR REPLACE VIEW meta.classes AS "
         "SELECT NULL AS alias, 'new.example' AS domain, 'must' AS rule, -1 AS priority"

@@ -209,7 +209,7 @@ async def test_a_full_server_is_alive(server: StandaloneServer) -> None:
         wait_until(is_full)
         error = await _refusal(server.key, Login("plain", "x"), timeout=2)
     assert (error.outcome, error.errno) == (CheckOutcome.REJECTED, 1040)
-    assert error.outcome.is_answer
+    assert error.outcome.has_replied
     assert "raise max_connections" in str(error)
 
 
@@ -419,7 +419,7 @@ async def test_an_unknown_certificate_is_no_connection(server: StandaloneServer,
     other = server.data_directory / "client-cert.pem"  # not the authority that signed the server's
     tls = Login(login.user, login.password, tls=TlsFiles(ca=str(other)), tls_always=True)
     error = await _refusal(server.key, tls, timeout=5)
-    assert not error.outcome.is_answer
+    assert not error.outcome.has_replied
     assert "certificate" in str(error).lower()
 
 
@@ -565,7 +565,7 @@ async def test_a_killed_server_is_noticed_at_once_and_answers_again(stage: Stage
     assert noticed_at - killed_at < 0.5, "polls are each minute: it was the event that told"
     await watched.first(CheckOutcome.REFUSED, timeout=2)
     server.kill()
-    watched.watcher.redial(True)
+    watched.watcher.set_fast_reconnect(True)
     watched.seen.clear()
     await asyncio.to_thread(server.start)
     await watched.first(CheckOutcome.OK, timeout=3)

@@ -13,7 +13,7 @@ from pathlib import Path
 import pymysql
 import pytest
 
-from services.host.times import shifted, utc_now
+from services.host.times import add_seconds, utc_now
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.support.mysql.servers import Stage, StandaloneServer, short_directory, wait_until
@@ -97,7 +97,7 @@ def test_who_is_unseen_for_long_is_forgotten(mysqld: Mysqld) -> None:
     """By the store it was last seen 11 days ago. A node looks for ten minutes first, here for 5 s."""
     patched = short_directory()
     (patched / "sitecustomize.py").write_text(
-        "import services.monitoring.poll_times\nservices.inventory.poll_times._WATCHED_SECONDS = 5.0\n"
+        "import services.monitoring.poll_times\nservices.monitoring.poll_times._WATCHED_SECONDS = 5.0\n"
     )
     with ExitStack() as endings:
         endings.callback(shutil.rmtree, patched, ignore_errors=True)
@@ -105,7 +105,7 @@ def test_who_is_unseen_for_long_is_forgotten(mysqld: Mysqld) -> None:
         node, (lost, other) = both.node, both.topology.replicas
         assert node.stop() == 0
         lost.kill()
-        long_ago = shifted(utc_now(), -11 * 24 * 3600.0)
+        long_ago = add_seconds(utc_now(), -11 * 24 * 3600.0)
         with closing(sqlite3.connect(node.database)) as store, store:
             rows = store.execute("SELECT host, port, facts FROM known_instances").fetchall()
             assert len(rows) == 3

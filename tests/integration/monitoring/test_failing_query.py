@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from services.host.times import shifted, utc_now
+from services.host.times import add_seconds, utc_now
 from services.sandbox.topology import TopologySpec
 from tests.integration.conftest import MakeNode
 from tests.support.mysql.servers import Stage, wait_until
@@ -23,6 +23,6 @@ def test_it_is_reported_once_and_by_its_key(stage: Stage, make_node: MakeNode) -
     node.start()
     node.wait_instances(topology.servers)
     node.wait_said("DetectClusterAliasQuery fails: .*clusters.*SELECT on what the query reads", 30)
-    later = shifted(utc_now(), 12)  # the query has run again
+    later = add_seconds(utc_now(), 12)  # the query has run again
     wait_until(lambda: node.instances()[str(topology.master.key)]["LastSeenTimestamp"] > later, 30)
     assert node.said.count("DetectClusterAliasQuery fails") == 1, node.said

@@ -25,7 +25,7 @@ async def test_a_poll_that_does_not_end_is_told_as_a_check_that_failed(
         polled._queries = (PollQuery(Topic.VARIABLES, "DO SLEEP(4)", is_vital=True),)
         await wait_until_async(lambda: seen[-1].outcome is CheckOutcome.FAILED, 3, lambda: seen[-1])
         assert seen[-1].error.startswith("accepts connections, but has not responded to a poll for ")
-        assert not any(one.outcome.is_silence for one in seen), "it is alive"
+        assert not any(one.outcome.is_connection_failure for one in seen), "it is alive"
     finally:
         await watcher.stop()
 

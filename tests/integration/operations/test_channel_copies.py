@@ -29,7 +29,7 @@ _MARIADB_COLUMNS = (
 
 
 def add_channel(world, server, source, name, **options):
-    account, words = world.topology.accounts.replication, dialect(server).of_channel(name)
+    account, words = world.topology.accounts.replication, dialect(server).with_channel_name(name)
     login = {"USER": f"'{account.user}'", "PASSWORD": f"'{account.password}'", "GET_PUBLIC_KEY": "1"}
     place = {"HOST": f"'{source.host}'", "PORT": str(source.port), **words.by_gtid}
     server.execute(words.change_options(place | login | options), words.start_replica)

@@ -14,7 +14,7 @@ from services.changes.results import ChangeResult
 from services.model.gtid import GtidSet
 from services.model.records.recoveries import JournalPhase
 from services.mysql.connection import Row
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
@@ -43,14 +43,14 @@ def world(shared: Shared) -> World:
 
 def _dies_before(monkeypatch: pytest.MonkeyPatch, pattern: str) -> None:
     """The Leader ends when it is about to send a statement that begins so."""
-    act = ActingSession.act
+    act = FencedSession.act
 
-    async def acting(session: ActingSession, *statements: str, **more: Any) -> Sequence[Row]:
+    async def acting(session: FencedSession, *statements: str, **more: Any) -> Sequence[Row]:
         if any(re.match(pattern, statement) for statement in statements):
             raise _LeaderDiedError
         return await act(session, *statements, **more)
 
-    monkeypatch.setattr(ActingSession, "act", acting)
+    monkeypatch.setattr(FencedSession, "act", acting)
 
 
 async def _next_term(world: World) -> ChangeResult:

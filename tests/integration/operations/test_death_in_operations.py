@@ -6,7 +6,7 @@ from itertools import count
 import pytest
 
 from services.changes.errors import ChangeRefusedError
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from tests.support.changes.operated import operating
 from tests.support.changes.recovery_world import follows
 from tests.support.mysql.writing_client import writing
@@ -40,7 +40,7 @@ async def test_the_master_dies_after_each_statement(make_cluster, tmp_path, word
 async def _dies_during(operate, world, words, fatal_statement):
     name, *numbers = words.split()
     subject, *other = (world.topology.servers[int(number)] for number in numbers)
-    send, sent = ActingSession._guarded, count(1)
+    send, sent = FencedSession._guarded, count(1)
 
     async def send_and_kill(session, statements, *arguments, **more):
         rows = await send(session, statements, *arguments, **more)
@@ -51,7 +51,7 @@ async def _dies_during(operate, world, words, fatal_statement):
         return rows
 
     with pytest.MonkeyPatch.context() as patch, suppress(ChangeRefusedError):
-        patch.setattr(ActingSession, "_guarded", send_and_kill)
+        patch.setattr(FencedSession, "_guarded", send_and_kill)
         await operate(
             name, subject, *(one.key for one in other), argument="0" if name == "delay-replication" else ""
         )

@@ -11,7 +11,7 @@ import pytest
 from services.changes.operation_run import OperationRun
 from services.changes.results import ChangeResult
 from services.model.records.recoveries import JournalEntry
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.planning.plan import Plan
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.changes.moving import Moves, ready_servers, without_gtid
@@ -28,9 +28,9 @@ class _Life:
     def __init__(self, monkeypatch: pytest.MonkeyPatch, ends_at: int, *, after: bool) -> None:
         self.sent = 0
         self.is_over = False
-        send = ActingSession._guarded
+        send = FencedSession._guarded
 
-        async def guarded(session: ActingSession, statements: Sequence[str], *args: Any, **more: Any) -> Any:
+        async def guarded(session: FencedSession, statements: Sequence[str], *args: Any, **more: Any) -> Any:
             self.sent += 1
             self._end(self.sent == ends_at and not after)
             rows = await send(session, statements, *args, **more)
@@ -41,7 +41,7 @@ class _Life:
             self._end(False)
             journal.entries += entries
 
-        monkeypatch.setattr(ActingSession, "_guarded", guarded)
+        monkeypatch.setattr(FencedSession, "_guarded", guarded)
         monkeypatch.setattr(MemoryJournal, "write", write)
 
     def _end(self, now: bool) -> None:

@@ -13,7 +13,7 @@ import pytest
 from services.changes.steps.receivers import _is_stopping
 from services.model.records.recoveries import JournalPhase
 from services.mysql.dialect import dialect_for, modern_columns
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from services.planning.eligibility import PromotionPolicy
 from services.planning.plan import Plan
 from services.planning.step_kinds import StepKind
@@ -62,7 +62,7 @@ class Both:
                 self.dialect.reset_replica_all,
                 self._of(main, to_master),
                 self._of(ASIDE, to_other),
-                *(self.dialect.of_channel(name).start_replica for name in (main, ASIDE)),
+                *(self.dialect.with_channel_name(name).start_replica for name in (main, ASIDE)),
             )
         self.other.execute("CREATE DATABASE beside", "CREATE TABLE beside.t (id INT PRIMARY KEY)")
         wait_until(lambda: self.runs(ASIDE) and self.runs(main), 20, self.channels)
@@ -94,7 +94,7 @@ class Both:
     def restart_channels(self) -> None:
         """After which each may have what came through the other in its position (MariaDB)."""
         for name in (self.main, ASIDE):
-            channel = self.dialect.of_channel(name)
+            channel = self.dialect.with_channel_name(name)
             self.replica.execute(channel.stop_replica, channel.start_replica)
         wait_until(lambda: self.runs(ASIDE) and self.runs(self.main), 20, self.channels)
 
@@ -124,7 +124,7 @@ async def test_it_is_put_under_the_new_master_and_goes_on_with_the_other(both: B
     both.restart_channels()
     start_general_log(both.replica)
     before = both.threads()
-    await world.look()
+    await world.take_sample()
     world.register(both.replica, promotion_rule="must")
     world.master.kill()
     outcome = await world.recover()
@@ -160,7 +160,7 @@ async def test_it_is_put_back_when_nobody_is_promoted(both: Both) -> None:
     world.write(1)
     start_general_log(both.replica)
     before, threads = both.channels(), both.threads()
-    await world.look()
+    await world.take_sample()
     for server in world.replicas:
         world.register(server, promotion_rule="must_not")
     world.master.kill()
@@ -180,7 +180,7 @@ async def test_a_later_term_puts_it_back(both: Both) -> None:
     world = both.world
     world.write(1)
     threads = both.threads()
-    await world.look()
+    await world.take_sample()
     await _interrupted_recovery(world)
     start_general_log(both.replica)
     world.mandate.term += 1
@@ -195,9 +195,9 @@ async def test_one_that_somebody_removed_meanwhile_is_left_so(both: Both) -> Non
     """There is nothing to start any more, which the servers say with an error of their own each."""
     world = both.world
     world.write(1)
-    await world.look()
+    await world.take_sample()
     await _interrupted_recovery(world)
-    main = both.dialect.of_channel(both.main)
+    main = both.dialect.with_channel_name(both.main)
     both.replica.execute(main.stop_replica, main.reset_replica_all)
     world.mandate.term += 1
     said = len(world.journal.said)
@@ -213,14 +213,14 @@ async def test_one_that_somebody_removed_meanwhile_is_left_so(both: Both) -> Non
 @pytest.mark.long
 async def test_a_stop_of_the_other_channel_is_not_taken_for_ours(both: Both) -> None:
     """It waits in the server as ours would, and tells nothing of the receiver that must not acknowledge."""
-    await both.world.look()
-    aside = both.dialect.of_channel(ASIDE)
+    await both.world.take_sample()
+    aside = both.dialect.with_channel_name(ASIDE)
     both.other.pause()
     both.replica.execute(aside.stop_receiver, aside.start_receiver)
     wait_until(lambda: both.channels()[ASIDE]["Replica_IO_Running"] == "Connecting", 10, both.channels)
     login, mandate = login_of(both.world.topology), both.world.mandate
-    ours = await ActingSession.open(both.replica.key, login, mandate)
-    ours.use_channel_of(both.world.seen[both.replica.key])
+    ours = await FencedSession.open(both.replica.key, login, mandate)
+    ours.select_channel(both.world.seen[both.replica.key])
     theirs = await ours.second_session()
     theirs.dialect = aside
     taken_for_ours = []

@@ -21,7 +21,7 @@ from typing import Any
 
 import pytest
 
-from services.sandbox.containers import connected_engine
+from services.sandbox.containers import connect_docker
 from tests.support.hosts.docker_engine import engine
 from tests.support.mysql.servers import short_directory, wait_until
 from tests.support.nodes.node import ask
@@ -98,7 +98,7 @@ def setup() -> Iterator[Setup]:
             pytest.skip("no Docker engine runs, and none can be started (as root, with dockerd on PATH)")
         import docker
 
-        client = connected_engine(120)
+        client = connect_docker(120)
         endings.callback(client.close)
         client.api.import_image_from_data(
             _frame(), repository=_IMAGE.partition(":")[0], tag=_IMAGE.partition(":")[2]

@@ -46,7 +46,7 @@ sys.stdin.read()
             assert process.is_alive  # it outlived the thread
         finally:
             parent.kill()
-    assert process.wait_gone(10)
+    assert process.wait_for_exit(10)
     shutil.rmtree(folder)
 
 
@@ -59,7 +59,7 @@ def test_a_process_is_more_than_its_pid(tmp_path: Path) -> None:
         assert another.signal(signal.SIGKILL) is False
         assert process.is_alive
         assert process.signal(signal.SIGKILL) is True
-        assert process.wait_gone(10)  # a zombie, until we reap it
+        assert process.wait_for_exit(10)  # a zombie, until we reap it
     finally:
         child.kill()
         child.wait(timeout=10)

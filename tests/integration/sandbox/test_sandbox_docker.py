@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from services.sandbox.binaries import Mysqld
-from services.sandbox.containers import connected_engine, find_in_image
+from services.sandbox.containers import connect_docker, find_in_image
 from services.sandbox.errors import BinaryNotFoundError, ServerFailedError
 from services.sandbox.processes import Process
 from services.sandbox.topology import MySQLTopology, TopologySpec
@@ -52,7 +52,7 @@ def image(mysqld: Mysqld) -> Iterator[str]:
 
 
 def _containers() -> int:
-    with contextlib.closing(connected_engine(20)) as client:
+    with contextlib.closing(connect_docker(20)) as client:
         return len(client.api.containers(all=True, filters={"label": "orchestray.sandbox"}))
 
 
@@ -97,7 +97,7 @@ def test_containers_end_with_the_process_that_started_them(image: str) -> None:
         finally:
             starter.kill()
     try:
-        assert all(process.wait_gone(20) for process in processes)
+        assert all(process.wait_for_exit(20) for process in processes)
         wait_until(lambda: _containers() == 0, 20)
     finally:
         shutil.rmtree(folder.parent, ignore_errors=True)
@@ -142,7 +142,7 @@ def test_a_server_that_cannot_start_says_why(image: str) -> None:
 
 @pytest.mark.long
 def test_an_image_without_a_usable_server_is_refused(image: str) -> None:
-    with contextlib.closing(connected_engine(60)) as client:
+    with contextlib.closing(connect_docker(60)) as client:
         container = client.containers.create(image, ["-c", "exit"], entrypoint=["sh"])
         container.commit("orchestray-test-none", "1", changes="ENV PATH=/bin/none")
         container.remove()

@@ -18,8 +18,8 @@ from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.topology.tree import TreePolicy, derive
 from services.mysql.connection import Login
-from services.recovery.silent_master.member_views import MemberViews
-from services.recovery.silent_master.own_view import answer_with, view_of
+from services.recovery.silent_master.member_views import FailureQuorum
+from services.recovery.silent_master.own_view import check_master, handle_quorum_query
 from services.sandbox.binaries import Mysqld
 from tests.support.mysql.faulty_ports import Proxy
 from tests.support.mysql.servers import Stage, StandaloneServer, wait_until_async
@@ -51,39 +51,39 @@ def nobody() -> InstanceKey:
 async def test_a_server_that_answers_is_alive_whatever_it_says(
     server: StandaloneServer, login: Login
 ) -> None:
-    assert (await view_of(server.key, [], login)).opinion is Opinion.ALIVE
-    denied = await view_of(server.key, [], Login(server.user, "not the password"))
+    assert (await check_master(server.key, [], login)).opinion is Opinion.ALIVE
+    denied = await check_master(server.key, [], Login(server.user, "not the password"))
     assert (denied.outcome, denied.opinion) == (CheckOutcome.DENIED, Opinion.ALIVE)
 
 
 async def test_who_reaches_a_replica_and_not_the_master_sees_it_dead(
     server: StandaloneServer, login: Login
 ) -> None:
-    sight = await view_of(nobody(), [nobody(), server.key], login)
+    sight = await check_master(nobody(), [nobody(), server.key], login)
     assert (sight.outcome, sight.reached, sight.dialled) == (CheckOutcome.REFUSED, 1, 2)
     assert sight.opinion is Opinion.DEAD
 
 
 async def test_who_reaches_nobody_is_blind(login: Login) -> None:
-    assert (await view_of(nobody(), [nobody(), nobody()], login)).opinion is Opinion.BLIND
+    assert (await check_master(nobody(), [nobody(), nobody()], login)).opinion is Opinion.BLIND
 
 
 async def test_a_server_that_hangs_is_known_in_time(server: StandaloneServer, login: Login) -> None:
     server.pause()
     try:
         began = time.monotonic()
-        sight = await view_of(server.key, [], login)
+        sight = await check_master(server.key, [], login)
         assert time.monotonic() - began < LOOK_SECONDS + SLACK
     finally:
         server.resume()
-    assert sight.outcome.is_unanswered
+    assert sight.outcome.is_timeout
     assert sight.opinion is Opinion.DEAD
 
 
 @pytest.mark.parametrize("question", [b"", b"[]", b"{}", b'{"ask": "look"}', b'{"ask": "something newer"}'])
 async def test_a_question_that_is_none_is_not_answered(login: Login, question: bytes) -> None:
     with pytest.raises((ValueError, KeyError)):
-        await answer_with(login, question)
+        await handle_quorum_query(login, question)
 
 
 # All of them
@@ -99,7 +99,7 @@ class Setup:
         self.told: list[tuple[str, ...]] = []
         self.asked = 0
         self.wanted = True
-        self.views = MemberViews(
+        self.views = FailureQuorum(
             lambda: frozenset("abc"), "a", self._ask, self._settings, lambda _, facts: self.told.append(facts)
         )
 
@@ -122,7 +122,7 @@ class Setup:
                 await asyncio.sleep(seconds)  # it says nothing in time
                 return
             own = question.replace(there, f'"{way.hostname}", {way.port}'.encode())
-            if heard(member, await answer_with(self.login, own)):
+            if heard(member, await handle_quorum_query(self.login, own)):
                 enough.set()
 
         answers = asyncio.gather(*(answer(*each) for each in self.ways.items()))
@@ -214,14 +214,14 @@ async def test_it_is_asked_again_after_one_two_and_four_seconds(setup: Setup) ->
 async def test_members_are_asked_as_soon_as_the_master_is_in_doubt_and_once(setup: Setup) -> None:
     setup.ways = {"b": nobody(), "c": None}
     for _ in range(3):
-        setup.views.ask_early(setup.view())
+        setup.views.query_if_suspect(setup.view())
     await wait_until_async(lambda: setup.asked == 1, 2)
     agreement = await setup.views.agree(setup.view(), setup.master)
     assert agreement.is_dead
     assert setup.asked == 1
     assert "c did not respond" in agreement.facts
-    setup.views.ask_early(setup.view(CheckOutcome.OK))
-    setup.views.ask_early(setup.view())
+    setup.views.query_if_suspect(setup.view(CheckOutcome.OK))
+    setup.views.query_if_suspect(setup.view())
     await wait_until_async(lambda: setup.asked == 2, 2, "it has answered meanwhile: another doubt")
 
 
@@ -241,7 +241,7 @@ async def test_without_the_key_nobody_is_asked_and_a_dispute_ends(setup: Setup) 
     assert setup.finding(view).analysis == "DisputedMaster"
     setup.views.reconsider(view, setup.finding(view))
     assert setup.told[-1] == ()
-    assert not setup.views.decide_on(setup.finding(setup.view()))
+    assert not setup.views.requires_quorum(setup.finding(setup.view()))
     asked = setup.asked
-    setup.views.ask_early(setup.view())
+    setup.views.query_if_suspect(setup.view())
     assert setup.asked == asked

@@ -126,7 +126,7 @@ async def test_a_master_that_only_we_cannot_reach_lives_and_is_not_tried_again(
         await node.until(lambda: node.heard(f"{master} is alive"))
         await nothing_happens(node)
         assert len(node.heard("is alive")) == 1
-        assert node.seen(master).last_check_outcome.is_silence
+        assert node.seen(master).last_check_outcome.is_connection_failure
         assert all(receiver(server) == "Yes" for server in topology.replicas)
         assert {server.variable("replica_net_timeout") for server in topology.replicas} == {"60"}
         assert await node.store.witnesses.open() == {}
@@ -225,7 +225,7 @@ async def test_replicas_that_somebody_stopped_are_evidence_of_nothing(
     async with live_node(topology, tmp_path) as node:
         for server in topology.replicas:
             server.execute("STOP REPLICA IO_THREAD")
-        node.look(*(server.key for server in topology.replicas))
+        node.take_sample(*(server.key for server in topology.replicas))
         await nothing_happens(node, 2)
         topology.master.pause()
         await node.until(lambda: node.heard("no reachable replica has a running IO thread"))

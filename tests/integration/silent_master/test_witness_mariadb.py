@@ -6,8 +6,8 @@ import asyncio
 import time
 from pathlib import Path
 
-from services.changes.failover.witness_receiver import Found, reconnect, watch
-from services.mysql.session import ActingSession
+from services.changes.failover.witness_receiver import WitnessVerdict, reconnect, watch
+from services.mysql.session import FencedSession
 from tests.conftest import MakeTopology
 from tests.support.changes.recovery_world import FakeMandate, World, follows, login_of
 from tests.support.mysql.faulty_ports import Proxy
@@ -61,15 +61,15 @@ async def test_a_witness_far_from_its_master_finds_it_alive(make_mariadb_topolog
             f"CHANGE MASTER TO MASTER_HOST='{far.key.hostname}', MASTER_PORT={far.key.port}",
             "START SLAVE",
         )
-        session = await ActingSession.open(replica.key, login_of(topology), FakeMandate())
+        session = await FencedSession.open(replica.key, login_of(topology), FakeMandate())
         try:
             await reconnect(session, 10)
             report = await watch(session, 0.5, was_restarted=True)
-            assert report.found is Found.ALIVE, report.text
+            assert report.found is WitnessVerdict.ALIVE, report.text
             assert "logged in" in report.text
             await reconnect(session, 10)
             far.cut()
             report = await watch(session, 0.5, was_restarted=True)
-            assert report.found is Found.DEAD, report.text
+            assert report.found is WitnessVerdict.DEAD, report.text
         finally:
             await session.close()

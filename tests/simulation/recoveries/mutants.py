@@ -40,15 +40,15 @@ def _without(function: Callable[..., Any], unwanted: Callable[[Any], bool]) -> C
 
 
 def _weigh_as_whole(problem: Any, facts: Any, failed_witness: bool, _is_fragment: bool) -> Any:
-    return evidence.weigh(problem, facts, failed_witness, False)
+    return evidence.evaluate_evidence(problem, facts, failed_witness, False)
 
 
-_bans, _exclusions = candidates.bans_of, preconditions.exclusions
+_bans, _exclusions = candidates.promotion_bans, preconditions.exclusions
 
 MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
     "never promotes": (
         "although a safe promotion exists",
-        ((master_recovery, "_doubt", lambda *_: Cause(RefusalCode.NOT_COMPARABLE, "always in doubt")),),
+        ((master_recovery, "_why_unsafe", lambda *_: Cause(RefusalCode.NOT_COMPARABLE, "always in doubt")),),
     ),
     "absent replicas are never released": (
         "although a safe promotion exists",
@@ -56,11 +56,11 @@ MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
     ),
     "a refusal names no command": (
         "no named command restores writes",
-        ((master_recovery, "accepting_loss", lambda _: ""),),
+        ((master_recovery, "accept_loss_advice", lambda _: ""),),
     ),
     "must_not is no ban": (
         "its rule is must_not",
-        ((candidates, "bans_of", _without(_bans, lambda why: why == "promotion rule must_not")),),
+        ((candidates, "promotion_bans", _without(_bans, lambda why: why == "promotion rule must_not")),),
     ),
     "an old master is not dialled again": (
         "is opened, and .* takes writes, too",
@@ -73,7 +73,7 @@ MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
     "others are not read from": ("promoted without what was acknowledged", (_plans_without(StepKind.COVER),)),
     "rule 3 is removed": (
         "acknowledges .*, and .* has replaced it|promoted without what was acknowledged",
-        ((master_recovery, "may_still_acknowledge", lambda *_: None),),
+        ((master_recovery, "check_acknowledged_writes", lambda *_: None),),
     ),
     "what replicas forgot is not missed": (
         "promoted without what was acknowledged",
@@ -97,7 +97,7 @@ MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
     "fragments are clusters": (
         "a fragment is recovered",
         (
-            (report, "weigh", _weigh_as_whole),
+            (report, "evaluate_evidence", _weigh_as_whole),
             (
                 preconditions,
                 "exclusions",

@@ -35,11 +35,11 @@ from services.monitoring.semi_sync_tracker import SemiSyncTracker
 from services.mysql.connection import Login
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.frozen_cluster import indirect_replicas
-from services.planning.failover.orphans import Rounds
+from services.planning.failover.orphans import EarlierRounds
 from services.planning.plan import Plan
 from services.planning.semi_sync.commit_holders import after_promotion
 from services.policies.recovery import promotion_policy
-from services.recovery.preconditions import Preconditions, repair_name
+from services.recovery.preconditions import Preconditions, repair_backoff_key
 from services.recovery.repairs.change import run_rounds
 from services.recovery.repairs.kinds import REPAIRS, plan_repair, replaces_master
 from tests.simulation.recoveries import polls
@@ -208,7 +208,7 @@ class Node:
         seen = Observation(key=server.key, outcome=outcome, error=outcome.value, instance=instance)
         merged = merge(known, seen, now=now, utc=_UTC)
         self._known.put(merged)
-        self._semi_sync.observed(known, merged, now)
+        self._semi_sync.on_full_report(known, merged, now)
 
     def register(self, key: InstanceKey, **registered: object) -> None:
         self._known.put(with_fields(self._known.all[key], registered))
@@ -271,7 +271,7 @@ class Node:
         key, cluster = finding.analyzed_instance_key, view.cluster.id
         self._preconditions.seen(key)
         is_free = self._states.may_enter(cluster, State.CONFIRMING)
-        if self._locks.yielding(cluster) is None and not is_free:
+        if self._locks.preemptible_lock(cluster) is None and not is_free:
             return
         why = self._preconditions.why_not(view, finding) or self._locks.preempt(cluster, key)
         if why is not None:
@@ -298,9 +298,9 @@ class Node:
             return  # another one began in the same moment
         self._say(f"{finding.analysis} of {key}: recovering")
         journal = Journal(key, self._say, lambda: self._open.append(journal), is_repair=True)
-        name = repair_name(view.cluster.id, key)
+        name = repair_backoff_key(view.cluster.id, key)
 
-        def plan(now: ClusterView, before: Rounds) -> Plan:
+        def plan(now: ClusterView, before: EarlierRounds) -> Plan:
             return plan_repair(finding, self._settings, self._identity.deposed, now, before)
 
         async def view_again() -> ClusterView:

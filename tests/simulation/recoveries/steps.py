@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Any
 
 from services.changes.environment import Environment
-from services.changes.step_errors import MasterAnswersError, NoProgressError, StepFailedError
+from services.changes.step_errors import MasterReachableError, NoProgressError, StepFailedError
 from services.changes.steps.actions import Action
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.instance_fields import with_fields
@@ -91,7 +91,7 @@ class Steps:
     def facts(self, server: Server) -> dict[str, Any]:
         return polls.facts(self.servers, server, self.now())
 
-    def know(self, _instances: Iterable[Instance]) -> None:
+    def register_instances(self, _instances: Iterable[Instance]) -> None:
         """All have one channel."""
 
     async def prepare(self, _instances: Iterable[Instance]) -> None:
@@ -109,7 +109,7 @@ class Steps:
         server = self.servers.by_key[key]
         outcome = self.servers.answer(server)
         if outcome is not CheckOutcome.OK:
-            if outcome.is_unanswered:
+            if outcome.is_timeout:
                 await asyncio.sleep(patience)
             raise ConnectError(key, outcome, outcome.value)
         self.reached.add(key)
@@ -165,14 +165,14 @@ class Steps:
         except ConnectError:
             return
         facts = self.facts(server)
-        await env.remember(with_fields(Instance(key=server.key), facts), step)
+        await env.save_prior_state(with_fields(Instance(key=server.key), facts), step)
         server.close()
         kept = self.servers.gtids.parse(step.gtid_set)
         is_unrelated = kept and not kept & server.executed
         if (ahead := server.executed & ~kept) and not is_unrelated:
             text = self.servers.gtids.text(ahead)
             surplus = text if env.state.before[server.key].read_only else ""
-            raise MasterAnswersError(step, f"it is reachable again and has more: {text}", surplus=surplus)
+            raise MasterReachableError(step, f"it is reachable again and has more: {text}", surplus=surplus)
 
     async def _semi_sync_source(self, step: Step, _env: Environment) -> None:
         (await self.reach(step.instance)).semi_sync = step.semi_sync or lossless(self.servers.wait_count)
@@ -199,7 +199,7 @@ class Steps:
         try:
             server = await self.reach(step.instance)
         except ConnectError as error:
-            self.unanswered_open = step.instance if error.outcome.is_unanswered else None
+            self.unanswered_open = step.instance if error.outcome.is_timeout else None
             raise
         self._checker.opens(server, self.now())
         server.read_only = False

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from services.model.instance import CheckOutcome
 from services.model.keys import NO_KEY
-from services.planning.lost_data import left_ahead
+from services.planning.lost_data import replicas_with_lost_data
 from tests.simulation.checker import BrokenPromiseError
 from tests.simulation.walks.dba import Dba, within
 from tests.simulation.walks.judge import Judge
@@ -146,7 +146,7 @@ class Commands:
             if view.cluster.is_fragment or not store.clusters.is_master(view.cluster.id, host.key):
                 return f"{host.key} is not the master of a cluster"
             master = view.instance(host.key)
-            is_replaced = accepts_loss and (master.read_only or left_ahead(master.membership)[1])
+            is_replaced = accepts_loss and (master.read_only or replicas_with_lost_data(master.membership)[1])
             if master.is_last_check_valid and not is_replaced:
                 return await leader.start(cluster_id, self._take_over(host, designated, cluster_id))
             work = leader.fail_over(view, host.key, candidate, forced=accepts_loss)

@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from services.model.records.registrations import Downtime, Maintenance, RecoveriesOff
+from services.model.records.registrations import Downtime, Maintenance, RecoveriesDisabled
 from tests.simulation.checker import BrokenPromiseError
 from tests.simulation.recoveries.servers import NODE
 from tests.simulation.walks.commands import Commands
@@ -329,7 +329,7 @@ class Events:
         }
         if kind.endswith("switch"):
             cluster_id = node.monitor.view_of(host.key).cluster.id * (kind == "cluster switch")
-            store.switches.append(switch := RecoveriesOff(cluster_id=cluster_id, **fields))
+            store.switches.append(switch := RecoveriesDisabled(cluster_id=cluster_id, **fields))
             self._later(step, store.switches.remove, switch)
             return
         table, pause = (

@@ -20,7 +20,7 @@ from services.changes.results import ChangeResult
 from services.changes.sessions import Sessions
 from services.changes.step_errors import ExecutionError
 from services.config import Settings
-from services.model.durability_policy import awaits_reopening
+from services.model.durability_policy import is_pending_writable
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.durability_record import DurabilityRecord
 from services.model.records.recoveries import DeposedMaster
@@ -29,13 +29,13 @@ from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.monitoring.lost_server_downtimes import LOST_SECONDS
 from services.mysql.connection import Login
 from services.planning.failover.frozen_cluster import indirect_replicas
-from services.planning.failover.orphans import Rounds
+from services.planning.failover.orphans import EarlierRounds
 from services.planning.plan import Plan
 from services.planning.semi_sync.policy_changes import due_plans
-from services.planning.write_gate import Claim, write_gate
+from services.planning.write_gate import WriteReason, write_gate
 from services.policies.analysis import durability_policy
 from services.policies.recovery import promotion_policy
-from services.recovery.preconditions import Preconditions, repair_name
+from services.recovery.preconditions import Preconditions, repair_backoff_key
 from services.recovery.repairs.change import run_rounds
 from services.recovery.repairs.kinds import REPAIRS, plan_repair, replaces_master
 from tests.simulation.recoveries.node import Journal, Mandate
@@ -121,8 +121,10 @@ class Leader:
         if self.may_change(view.cluster.id) and self._next_plan(view) is not None:
             self.start(view.cluster.id, self.converge(view.cluster.master_key))
         master = view.instance(view.cluster.master_key)
-        if master is not None and master.is_last_check_valid and awaits_reopening(master):
-            self.reasons[master.key] = write_gate(Claim.RESTARTED, master, master, view.with_strays).refusal
+        if master is not None and master.is_last_check_valid and is_pending_writable(master):
+            self.reasons[master.key] = write_gate(
+                WriteReason.RESTARTED, master, master, view.with_strays
+            ).refusal
 
     def _consider_failover(self, view: ClusterView, finding: ReplicationAnalysis) -> None:
         key = finding.analyzed_instance_key
@@ -212,7 +214,7 @@ class Leader:
         key = finding.analyzed_instance_key
         self.say(f"{finding.analysis} of {key}: repairing")
 
-        def plan(now: ClusterView, before: Rounds) -> Plan:
+        def plan(now: ClusterView, before: EarlierRounds) -> Plan:
             return plan_repair(finding, self.settings, self.monitor.identities.deposed_keys, now, before)
 
         async def poll() -> ClusterView:
@@ -220,7 +222,7 @@ class Leader:
 
         change, repair = self.register(view.cluster.id, key), REPAIRS[finding.recovery]
         work = run_rounds(self.environment(change), repair, plan, view, poll=poll, stop_reason=lambda: "")
-        result, name = await self._run(change, work), repair_name(view.cluster.id, key)
+        result, name = await self._run(change, work), repair_backoff_key(view.cluster.id, key)
         if result is not None and result.has_successor:
             self._preconditions.succeeded(name)
         else:
@@ -279,7 +281,7 @@ class Leader:
             master = view.instance(key)
             if master is None or view.cluster.is_fragment or view.cluster.master_key != key:
                 return f"{key} is not the master of its cluster"
-            return write_gate(Claim.ROLLBACK, master, master, view.with_strays).refusal
+            return write_gate(WriteReason.ROLLBACK, master, master, view.with_strays).refusal
 
         return Environment(
             recovery_uid=change.uid,

@@ -12,7 +12,7 @@ from typing import Any, cast
 
 from services.changes.cluster_view import ClusterView
 from services.config import Settings
-from services.host.times import shifted
+from services.host.times import add_seconds
 from services.model.commit_wait import CommitWait, WaitCause
 from services.model.instance import CheckOutcome, Instance, Observation
 from services.model.instance_fields import with_fields
@@ -24,7 +24,7 @@ from services.monitoring.current_registrations import CurrentRegistrations
 from services.monitoring.instance_json import instance_from_json, instance_to_json, lasting_facts
 from services.monitoring.inventory import Inventory
 from services.monitoring.lost_server_downtimes import due_changes
-from services.planning.cluster_record_updates import strays_of
+from services.planning.cluster_record_updates import stray_members
 from services.policies.polling import inventory_policy
 from tests.simulation.recoveries import polls
 from tests.simulation.walks.site import Host, Site
@@ -39,7 +39,7 @@ _MOMENT = 1e-5
 
 def utc_at(seconds: float) -> str:
     whole = int(seconds)
-    return _UTC.get(whole) or _UTC.setdefault(whole, shifted(EPOCH, whole))
+    return _UTC.get(whole) or _UTC.setdefault(whole, add_seconds(EPOCH, whole))
 
 
 class Monitor:
@@ -158,6 +158,6 @@ class Monitor:
         return ClusterView(
             cluster=cluster,
             instances=topology.instances_of(cluster),
-            strays=strays_of(cluster, topology),
+            strays=stray_members(cluster, topology),
             findings=self.inventory.last_findings.of(cluster.name),
         )

@@ -15,9 +15,9 @@ from services.healing.lost_servers import Loss, Proof
 from services.model.gtid_text import parse_gtids
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.lossless import lossless_settings
+from services.model.lossless import why_not_lossless
 from services.model.records.cluster_record import NO_MEMBERSHIP
-from services.model.rejoin_state import needs_purged_logs, purged_advice
+from services.model.rejoin_state import needs_purged_logs, purged_logs_advice
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.transactions import TransactionSet
 from services.planning.lost_data import is_recorded_server
@@ -28,7 +28,7 @@ from services.planning.rejoin.rebuild import REBUILD, RebuildRequest, plan_rebui
 from services.planning.rejoin.rejoin import (
     extra_transactions,
     plan_rejoin,
-    plan_return,
+    plan_replica_rejoin,
     stranded_replicas,
     without_relay_log,
 )
@@ -75,7 +75,7 @@ class Returning:
             return Proof(why_not="the failover left no record")
         frozen, text = failover.decision.frozen, self._site.gtids.text
         absent = [self._monitor.fresh_view_of(one.key).instance(one.key) for one in frozen.unreachable]
-        if why := evidence.why_not_blocked(frozen, polled, absent):
+        if why := evidence.why_commits_not_blocked(frozen, polled, absent):
             return Proof(why_not=why)
         if evidence.has_restarted_since(frozen.failed, polled):
             logged = host.logged_by_run.get(frozen.failed.started_at - 1000, 0)
@@ -139,7 +139,7 @@ class Returning:
             if server.key in self._store.rebuilds:
                 continue
             loss = self.loss_of(server)
-            is_purged = not view.cluster.is_fragment and purged_advice(
+            is_purged = not view.cluster.is_fragment and purged_logs_advice(
                 server, view.instance(server.master_key)
             )
             if loss is None and is_purged:
@@ -155,7 +155,7 @@ class Returning:
         if not (server.is_last_check_valid and master.is_last_check_valid):
             return
         source = self._monitor.instance(server.master_key) if server.is_replica else None
-        purged = purged_advice(server, source)
+        purged = purged_logs_advice(server, source)
         is_repaired = not purged and server.replication_running and server.cluster_name == master.cluster_name
         if is_repaired or self._pauses(loss.cluster_id, server, master):
             return
@@ -191,7 +191,7 @@ class Returning:
         if server.is_replica and key not in self._monitor.identities.deposed_keys:
             if server.master_key == loss.master:
                 return f"{key} is not a deposed master"
-            plan = plan_return(key, loss.master, servers, rules, expendable)
+            plan = plan_replica_rejoin(key, loss.master, servers, rules, expendable)
         else:
             plan = plan_rejoin(key, loss.master, servers, rules, loss.had)
         if not isinstance(plan, Plan):
@@ -214,8 +214,8 @@ class Returning:
         host = site.by_key[server.key]
         decision = failover.decision if failover is not None else None
         recorded = (
-            decision and evidence.as_known_to(decision.frozen, server.key)
-        ) or evidence.as_recorded_replica(server, master)
+            decision and evidence.state_at_failover(decision.frozen, server.key)
+        ) or evidence.with_recorded_identity(server, master)
         facts = DeleteFacts(
             is_automatic=is_automatic,
             server=evidence.identity_of(server),
@@ -227,7 +227,7 @@ class Returning:
             copy_problems=("CLONE copies no MyISAM table",) * site.is_clone_incomplete,
             pauses=self._pauses(loss.cluster_id, server, master),
         )
-        facts = evidence.with_reuse(facts, server, master, decision and decision.frozen)
+        facts = evidence.with_reused_gtids(facts, server, master, decision and decision.frozen)
         if not facts.extra:
             return facts
         if failover is not None:
@@ -282,7 +282,7 @@ class Returning:
             promotions.append(
                 Promotion(
                     is_forced=change.decision.policy.forced,
-                    is_lossless=not lossless_settings(frozen.failed),
+                    is_lossless=not why_not_lossless(frozen.failed),
                     may_have_lost_relay_log=evidence.may_have_lost_relay_log(frozen, restarted, executed),
                     was_undone=evidence.was_undone(frozen, current, executed),
                 )

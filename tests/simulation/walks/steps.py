@@ -6,7 +6,7 @@ import asyncio
 from typing import Any
 
 from services.changes.environment import Environment
-from services.changes.step_errors import MasterAnswersError, StepFailedError
+from services.changes.step_errors import MasterReachableError, StepFailedError
 from services.changes.steps.durability_checks import record_durability
 from services.model.instance import ThreadState
 from services.mysql.errors import ConnectError
@@ -49,11 +49,11 @@ class WalkSteps(Steps):
             except ConnectError:
                 return
             if not server.read_only:
-                raise MasterAnswersError(step, "it has been made writable meanwhile")
+                raise MasterReachableError(step, "it has been made writable meanwhile")
             return
         try:
             await super()._dial(step, env)
-        except MasterAnswersError:
+        except MasterReachableError:
             if not step.options.even_if_writable:
                 raise
 

@@ -12,7 +12,7 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord
 from services.model.records.recoveries import DeposedMaster
-from services.model.records.registrations import Downtime, Maintenance, RecoveriesOff
+from services.model.records.registrations import Downtime, Maintenance, RecoveriesDisabled
 from services.store.clusters import ClusterRecord
 from tests.simulation.recoveries.node import Journal
 
@@ -114,7 +114,7 @@ class Store:
         self.durability: dict[str, dict[InstanceKey, DurabilityRecord]] = {}
         self.downtimes: dict[InstanceKey, Downtime] = {}
         self.maintenances: dict[InstanceKey, Maintenance] = {}
-        self.switches: list[RecoveriesOff] = []
+        self.switches: list[RecoveriesDisabled] = []
         self.incomplete: set[InstanceKey] = set()
         self.unclonable: set[InstanceKey] = set()
         self.changes: list[Change] = []

@@ -235,7 +235,7 @@ def rounds_of_seats(setup: Setup) -> Iterator[Round]:
     seats = Seats(setup.backend(0), folder, length=LENGTH, renew=RENEW)
     with ExitStack() as endings:
         endings.callback(shutil.rmtree, folder, ignore_errors=True)
-        endings.callback(seats.end_all)
+        endings.callback(seats.kill_all)
         for number in range(SIZE):
             seats.start(str(number), backend=setup.backend(number))
 

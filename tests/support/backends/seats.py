@@ -57,7 +57,7 @@ class Seats:
     def lasts_until(self, term: int) -> float:
         return max(act.deadline for act in self.acts() if act.term == term)
 
-    def end_all(self) -> None:
+    def kill_all(self) -> None:
         for process in self.started:
             with contextlib.suppress(ProcessLookupError):
                 process.send_signal(signal.SIGCONT)

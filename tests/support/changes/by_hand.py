@@ -30,11 +30,11 @@ def rows_of(server):
 
 
 def detach(server):
-    server.execute(*map(server.flavour.worded, ("STOP REPLICA", "RESET REPLICA ALL")))
+    server.execute(*map(server.flavour.to_dialect, ("STOP REPLICA", "RESET REPLICA ALL")))
 
 
 def follow(cluster, replica, source):
-    replica.execute(replica.flavour.worded("STOP REPLICA"))
+    replica.execute(replica.flavour.to_dialect("STOP REPLICA"))
     cluster.topology._replicate(replica, source)
 
 

@@ -106,7 +106,7 @@ class Healing:
     def __init__(self, topology, endings):
         self.topology, self.servers, self._endings = topology, list(topology.servers), endings
         self.is_mariadb = topology.flavour.name == "mariadb"
-        self.source, self.replica = map(topology.flavour.worded, ("source", "replica"))
+        self.source, self.replica = map(topology.flavour.to_dialect, ("source", "replica"))
         self.node = self.writers = None
         topology.master.execute("CREATE TABLE app.written (id BIGINT PRIMARY KEY, port INT)")
 
@@ -196,16 +196,17 @@ class Healing:
         return {
             one
             for one in among or self.running
-            if self.source_of(one) and one.status(one.flavour.worded("Rpl_semi_sync_replica_status")) == "ON"
+            if self.source_of(one)
+            and one.status(one.flavour.to_dialect("Rpl_semi_sync_replica_status")) == "ON"
         }
 
     def waits(self, server):
-        return server.variable(server.flavour.worded("rpl_semi_sync_source_enabled")) == "1"
+        return server.variable(server.flavour.to_dialect("rpl_semi_sync_source_enabled")) == "1"
 
     @staticmethod
     def source_of(server):
         """The port, if both threads run."""
-        rows = map(modern_columns, server.query(server.flavour.worded("SHOW REPLICA STATUS")))
+        rows = map(modern_columns, server.query(server.flavour.to_dialect("SHOW REPLICA STATUS")))
         return next(
             (
                 row["Source_Port"]
@@ -257,12 +258,12 @@ class Healing:
         """Kill it while a commit waits that no replica has received."""
         replicas = [one for one in self.running if one is not master]
         for one in replicas:
-            one.execute(one.flavour.worded("STOP REPLICA IO_THREAD"))
+            one.execute(one.flavour.to_dialect("STOP REPLICA IO_THREAD"))
         with contextlib.suppress(pymysql.OperationalError):
             master.execute(f"INSERT INTO app.written VALUES (-{time.time_ns()}, 0)", timeout_seconds=0.3)
         master.kill()
         for one in replicas:
-            one.execute(one.flavour.worded("START REPLICA IO_THREAD"))
+            one.execute(one.flavour.to_dialect("START REPLICA IO_THREAD"))
 
     def synchronise(self):
         variable = "gtid_binlog_pos" if self.is_mariadb else "gtid_executed"

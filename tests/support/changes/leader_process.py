@@ -45,7 +45,7 @@ from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 from services.mysql.connection import Login
 from services.mysql.errors import MySQLError
 from services.mysql.poll import PolledServer
-from services.mysql.session import ActingSession, Mandate
+from services.mysql.session import FencedSession, Mandate
 from services.operations.service import OperationService
 from services.planning.operations.request import OperationRequest
 from services.planning.rejoin.rejoin import REJOIN
@@ -241,12 +241,12 @@ def end_at(order: Order, store: Store) -> None:
         )
     elif what == "statement":
 
-        def is_first_such(_session: ActingSession, statements: Sequence[str], *_: Any, **__: Any) -> bool:
+        def is_first_such(_session: FencedSession, statements: Sequence[str], *_: Any, **__: Any) -> bool:
             return any(which in sql for sql in statements) and next(numbers) == 1
 
-        ActingSession._guarded = around(ActingSession._guarded, is_first_such)  # type: ignore[method-assign]
-        ActingSession.act_and_read = around(
-            ActingSession.act_and_read, lambda session, sql, *_, **__: is_first_such(session, [sql])
+        FencedSession._guarded = around(FencedSession._guarded, is_first_such)  # type: ignore[method-assign]
+        FencedSession.act_and_read = around(
+            FencedSession.act_and_read, lambda session, sql, *_, **__: is_first_such(session, [sql])
         )
 
 

@@ -109,13 +109,13 @@ class Moves:
     async def plan(self, words: str, pattern: str = "") -> Plan | Refusal:
         """``"relocate c a"``, for the servers as they are now."""
         name, server, *other = words.split()
-        await self.look()
+        await self.take_sample()
         key = self.servers[other[0]].key if other else NO_KEY
         request = MoveRequest(name, self.servers[server].key, key, pattern)
         return plan_move(request, self.instances(), ReplicationPolicy())
 
-    async def look(self) -> None:
-        await self.world.look()
+    async def take_sample(self) -> None:
+        await self.world.take_sample()
         for server in self.world.topology.servers:
             if not server.is_running:
                 dead = Observation(key=server.key, outcome=CheckOutcome.REFUSED, error="connection refused")
@@ -132,7 +132,7 @@ class Moves:
 
     async def run(self, plan: Plan) -> ChangeResult:
         env = self.environment()
-        env.sessions.know(self.instances())
+        env.sessions.register_instances(self.instances())
         try:
             return await asyncio.wait_for(OperationRun(env).run(plan, self.instances()), 60)
         finally:

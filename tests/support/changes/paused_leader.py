@@ -16,7 +16,7 @@ from typing import Any
 
 from services.model.keys import InstanceKey
 from services.mysql.connection import Login
-from services.mysql.session import ActingSession
+from services.mysql.session import FencedSession
 from tests.support.changes.recovery_world import FakeMandate
 
 STATEMENT = "SET GLOBAL max_connections = 77"
@@ -25,7 +25,7 @@ STATEMENT = "SET GLOBAL max_connections = 77"
 async def main(given: dict[str, Any]) -> None:
     mandate = FakeMandate(term=given["term"], seconds=60.0)
     login = Login(given["user"], given["password"])
-    session = await ActingSession.open(InstanceKey("127.0.0.1", given["port"]), login, mandate)
+    session = await FencedSession.open(InstanceKey("127.0.0.1", given["port"]), login, mandate)
     print("ready", session._connection.thread_id, flush=True)
     order = await asyncio.to_thread(sys.stdin.readline)
     if order.strip() == "freeze":

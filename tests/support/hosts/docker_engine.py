@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from services.sandbox.binaries import Mysqld
-from services.sandbox.containers import connected_engine
+from services.sandbox.containers import connect_docker
 from services.sandbox.errors import BinaryNotFoundError
 from services.sandbox.processes import spawn
 
@@ -62,7 +62,7 @@ def engine(folder: Path) -> Iterator[bool]:
 
 def _answers() -> bool:
     try:
-        connected_engine(5).close()
+        connect_docker(5).close()
     except BinaryNotFoundError:
         return False
     return True
@@ -87,7 +87,7 @@ def import_mysql_image(mysqld: Mysqld, image: str) -> None:
             entry.type, entry.mode = tarfile.DIRTYPE, 0o777
             archive.addfile(entry)
     private = f"ENV LD_LIBRARY_PATH=/{libraries}/mysql/private:/usr/lib/mysql/private"
-    client = connected_engine(120)
+    client = connect_docker(120)
     try:
         changes = [private, "ENV PATH=/usr/sbin:/usr/bin:/bin"]
         client.api.import_image_from_data(content.getvalue(), repository=name, tag=tag, changes=changes)

@@ -10,8 +10,8 @@ import pickle
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
-from actors.gateway.push import Push, Shown, shown_after
-from actors.topology.pushes import Pushes, State
+from actors.gateway.push import GatewayState, Push, apply_push
+from actors.topology.pushes import PushBuilder, State
 from services.config import from_mapping
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
@@ -19,7 +19,7 @@ from services.model.keys import InstanceKey
 from services.model.topology.tree import ClusterIdentity
 from services.monitoring.inventory import Inventory
 from services.monitoring.poll_changes import Changes
-from services.monitoring.transport.report_exchange import ReportSender, decoded, encoded
+from services.monitoring.transport.report_exchange import ReportSender, decode_reports, encode_reports
 from services.policies.polling import inventory_policy
 
 __all__ = ["PER_CLUSTER", "POLL_SECONDS", "ManyServers", "cluster_keys"]
@@ -43,8 +43,8 @@ class ManyServers:
         self._dead = frozenset(
             self.keys[number] for number in range(len(self.keys)) if number % PER_CLUSTER in _DEAD
         )
-        self.pushes = Pushes("run", itertools.count(1), self.state)
-        self.shown: Shown | None = None
+        self.pushes = PushBuilder("run", itertools.count(1), self.state)
+        self.shown: GatewayState | None = None
         identities = [
             ClusterIdentity(id=f"c{number}", master_key=self.keys[number * PER_CLUSTER])
             for number in range(clusters)
@@ -64,7 +64,7 @@ class ManyServers:
             place = BinlogCoordinates("binlog.000017", one.self_coordinates.log_pos + 100)
             executed = one.executed_gtid_set.rpartition("-")[0]
             moved = {"self_coordinates": place, "executed_gtid_set": f"{executed}-{place.log_pos}"}
-            if one.master_key.names_a_server:
+            if one.master_key.is_server_address:
                 moved |= {"read_coordinates": place, "exec_coordinates": place}
             self.servers[key] = replace(one, **moved)  # type: ignore[arg-type]
 
@@ -75,8 +75,8 @@ class ManyServers:
         reports = []
         while batch := self.sender.take(self.now):
             reports += batch
-            self.sender.taken_over(())
-        return encoded(reports)
+            self.sender.confirm_delivery(())
+        return encode_reports(reports)
 
     def _polled(self, key: InstanceKey) -> Observation:
         if key in self._dead:
@@ -89,7 +89,7 @@ class ManyServers:
     # as Topology
 
     def read(self, sent: bytes) -> Changes:
-        changes, lacking = self.inventory.read(decoded(sent), now=self.now, utc="2026-11-22T20:46:24Z")
+        changes, lacking = self.inventory.read(decode_reports(sent), now=self.now, utc="2026-11-22T20:46:24Z")
         assert not lacking
         return changes
 
@@ -114,15 +114,15 @@ class ManyServers:
 
     # as a gateway
 
-    def accept(self, pushed: bytes) -> Shown:
+    def accept(self, pushed: bytes) -> GatewayState:
         push: Push = pickle.loads(pushed)
-        shown = shown_after(push, self.shown)
+        shown = apply_push(push, self.shown)
         assert shown is not None
         self.shown = shown
         self.pushes.confirm(push.number)
         return shown
 
-    def show(self) -> Shown:
+    def show(self) -> GatewayState:
         return self.accept(self.pushed())
 
 

@@ -25,7 +25,7 @@ from services.monitoring.inventory import Inventory
 from services.monitoring.store_sync import StoreSync
 from services.mysql.watcher import Watcher, WatchPolicy
 from services.operations.service import OperationService
-from services.planning.cluster_record_updates import strays_of
+from services.planning.cluster_record_updates import stray_members
 from services.policies.polling import inventory_policy, login, watch_policy
 from services.recovery.coordinator import Coordinator
 from services.sandbox.topology import MySQLTopology
@@ -116,9 +116,9 @@ class LiveNode:
                 self._spawn(self.deposed.answered(instance, self.mandate))
         if changes.affects_analysis:
             self.judge()
-        self.look(*changes.poll_now)
+        self.take_sample(*changes.poll_now)
 
-    def look(self, *keys: InstanceKey, burst: bool = True) -> None:
+    def take_sample(self, *keys: InstanceKey, burst: bool = True) -> None:
         for key in keys:
             if key in self._watchers:
                 self._watchers[key].check_now(burst=burst)
@@ -147,18 +147,18 @@ class LiveNode:
                 cluster=cluster,
                 instances=topology.instances_of(cluster),
                 findings=tuple(one for one in findings if one.cluster_details.cluster_name == cluster.name),
-                side_replicas=topology.side_replicas_of(cluster.master_key),
-                strays=strays_of(cluster, topology),
-                unread=self.inventory.polls.awaiting_first(cluster, topology, now),
+                side_replicas=topology.multi_source_replicas_of(cluster.master_key),
+                strays=stray_members(cluster, topology),
+                unread=self.inventory.polls.awaiting_first_poll(cluster, topology, now),
             )
             for cluster in topology.clusters
         ]
 
     async def _synchronise(self) -> None:
         await self._store_sync.synchronise()
-        redialled = self._store_sync.clusters.redialled(utc_now())
+        redialled = self._store_sync.clusters.deposed_to_recheck(utc_now())
         for key, watcher in self._watchers.items():
-            watcher.redial(key in redialled)
+            watcher.set_fast_reconnect(key in redialled)
 
     # Observer of the coordinator
 
@@ -171,15 +171,15 @@ class LiveNode:
 
     def changed(self, keys: tuple[InstanceKey, ...]) -> None:
         self._spawn(self._synchronise())
-        self.look(*keys)
+        self.take_sample(*keys)
 
     def poll_again(self, key: InstanceKey) -> None:
-        self.look(key)
+        self.take_sample(key)
         self.judge()
 
     async def fresh_view_of(self, key: InstanceKey, others: tuple[InstanceKey, ...] = ()) -> ClusterView:
         began = time.monotonic()
-        self.look(*self.keys, burst=False)
+        self.take_sample(*self.keys, burst=False)
         with contextlib.suppress(AssertionError):
             await self.until(lambda: all(self.seen(one).checked_at >= began for one in self.keys), 2)
         views = self.views()

@@ -24,7 +24,7 @@ import structlog
 from services.host.clock import boottime
 from services.leadership.consensus.state import Persist
 from services.leadership.raft.config import Address, RaftConfig, TlsFiles
-from services.leadership.raft.errors import MachineUnavailableError, RaftError
+from services.leadership.raft.errors import RaftError, StateMachineUnavailableError
 from services.leadership.raft.node import RaftNode
 
 
@@ -45,7 +45,7 @@ class Recorder:
 
     async def apply(self, index: int, command: bytes) -> object:
         if self.hindrance:
-            raise MachineUnavailableError(self.hindrance)
+            raise StateMachineUnavailableError(self.hindrance)
         if self.broken:
             raise {"memory": MemoryError, "os": OSError, "defect": AttributeError}[self.broken](self.broken)
         if command == b"poison":
@@ -56,7 +56,7 @@ class Recorder:
 
     async def check(self) -> None:
         if self.hindrance:
-            raise MachineUnavailableError(self.hindrance)
+            raise StateMachineUnavailableError(self.hindrance)
 
     async def snapshot(self) -> bytes:
         return json.dumps(self.commands).encode()

@@ -223,7 +223,7 @@ class Events:
         site, moments = self._site, []
 
         def is_ready() -> bool:
-            moments.append(self._operator.look())
+            moments.append(self._operator.take_sample())
             return has_been_sound(moments, is_managed=site.walk.is_managed)
 
         self.undo(everything=True)
@@ -232,8 +232,12 @@ class Events:
         master = self._master()
         self._take_down(step, master)
         if was_sound:
-            within(_REPLACEMENT_SECONDS, lambda: is_replaced(master, self._operator.look()), pause_seconds=0)
-            site.seen.deaths.append(Death(master, tuple(moments), self._operator.look()))
+            within(
+                _REPLACEMENT_SECONDS,
+                lambda: is_replaced(master, self._operator.take_sample()),
+                pause_seconds=0,
+            )
+            site.seen.deaths.append(Death(master, tuple(moments), self._operator.take_sample()))
             if not is_replaced(master, site.seen.deaths[-1].after):
                 for text in self._operator.findings():
                     site.note(f"finding: {text}")

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from actors.topology import findings
-from actors.topology.findings import Findings, Lasting
+from actors.topology.findings import Debouncer, Findings
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.keys import InstanceKey
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
@@ -100,7 +100,7 @@ async def test_semi_sync_that_loses_writes_is_reported_when_it_lasts_and_when_it
 
 
 def test_a_text_is_reported_once_it_has_lasted() -> None:
-    lasting = Lasting(3.0)
+    lasting = Debouncer(3.0)
     assert [lasting.changed(MASTER, "x", at) for at in (0.0, 2.9, 3.0, 9.0)] == [None, None, "x", None]
     assert lasting.changed(MASTER, "y", 10.0) is None
     assert lasting.changed(MASTER, "x", 11.0) is None

@@ -10,7 +10,7 @@ import ray
 from ray.exceptions import ActorDiedError, ActorUnavailableError, RayTaskError
 
 from actors.clients import LeaderClient
-from actors.handles import NoAnswerError
+from actors.handles import ActorTimeoutError
 from services.model.request_errors import NodeError, RefusedError, RequestUnconfirmedError, UnavailableError
 
 
@@ -66,7 +66,7 @@ async def test_an_actor_that_does_not_exist(monkeypatch: pytest.MonkeyPatch) -> 
     [
         (ActorUnavailableError("its node is not reached", None), RequestUnconfirmedError),
         (RayTaskError("stand", "its traceback", RefusedError("by a rule")), RefusedError),
-        (None, NoAnswerError),
+        (None, ActorTimeoutError),
     ],
 )
 async def test_errors_say_whether_it_may_have_been_done(

@@ -10,7 +10,7 @@ from actors.topology import known_servers
 from actors.topology.known_servers import KnownServers
 from services.config import Settings
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
-from services.model.poll_reports import WholeReport
+from services.model.poll_reports import FullReport
 from services.monitoring.store_sync import StoreSync
 from services.store.store import Store
 from tests.support.mysql.servers import wait_until_async
@@ -38,8 +38,8 @@ class Reports:
         )
 
     async def report(self, observation):
-        changes, _ = self.servers.merge([(observation.key, WholeReport(1, observation))])
-        await self.servers.act_on(changes)
+        changes, _ = self.servers.merge([(observation.key, FullReport(1, observation))])
+        await self.servers.handle_changes(changes)
 
 
 @pytest.fixture

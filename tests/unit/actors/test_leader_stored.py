@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from actors.leader.actor import stored
+from actors.leader.actor import translate_store_errors
 from services.model.request_errors import RequestUnconfirmedError, UnavailableError
 from services.store.errors import StoreError, StoreFullError, StoreTimeoutError
 
@@ -21,4 +21,4 @@ async def test_only_what_was_not_done_is_unavailable(error: StoreError, expected
         raise error
 
     with pytest.raises(expected, match=str(error)):
-        await stored(work())
+        await translate_store_errors(work())

@@ -15,7 +15,7 @@ from actors.leadership import Lead, LeaderClock
 from actors.spec import Configuration, NodeSpec
 from services.host.clock import boot_id
 from services.leadership.raft.status import CANDIDATE, FOLLOWER, MemberStatus
-from services.node.status import ActingNode
+from services.node.status import LeaderInfo
 from services.store.nodes import NodeRow
 
 IT = NodeRow(
@@ -53,19 +53,19 @@ def test_it_acts_until_the_reported_deadline(tmp_path: Path, clock: Clock) -> No
     me.update(Lead(term=4, deadline=103.0, boot=boot_id(), holder=spec.node_id, holder_term=4))
     clock.now = 102.9
     assert me.acts
-    assert me.acting() == ActingNode(me=spec.node_id, node=spec.node_id, term=4)
+    assert me.acting() == LeaderInfo(me=spec.node_id, node=spec.node_id, term=4)
     status = me.status([])
     assert (status.is_leader, status.active_node.token) == (True, spec.token)
     clock.now = 103.0
     assert not me.acts
     assert not me.status([]).is_leader
-    assert me.acting() == ActingNode(me=spec.node_id, term=4), "its Leader is silent: it knows of nobody"
+    assert me.acting() == LeaderInfo(me=spec.node_id, term=4), "its Leader is silent: it knows of nobody"
 
 
 def test_it_knows_where_the_node_is_that_acts(tmp_path: Path, clock: Clock) -> None:
     me, spec = node(tmp_path)
     me.update(Lead(holder=IT.node_id, holder_term=7, uri=IT.uri, holder_row=IT, others=(IT, THIRD)))
-    assert me.acting() == ActingNode(me=spec.node_id, node=IT.node_id, uri=IT.uri, term=7)
+    assert me.acting() == LeaderInfo(me=spec.node_id, node=IT.node_id, uri=IT.uri, term=7)
     status = me.status([])
     active = status.active_node
     assert (active.hostname, active.token, active.app_version, active.db_backend) == (
@@ -77,7 +77,7 @@ def test_it_knows_where_the_node_is_that_acts(tmp_path: Path, clock: Clock) -> N
     assert active.first_seen_active
     assert [one.token for one in status.available_nodes] == [spec.token, "t2", "t3"]
     clock.now += 5
-    assert me.acting() == ActingNode(me=spec.node_id, term=7)
+    assert me.acting() == LeaderInfo(me=spec.node_id, term=7)
     assert [one.token for one in me.status([]).available_nodes] == [spec.token]
     assert me.status([]).healthy
     clock.now += 10
@@ -132,14 +132,14 @@ def test_in_raft_members_are_named(tmp_path: Path, clock: Clock) -> None:
         term=5,
     )
     me.update(Lead(holder="127.0.0.1:2", holder_term=5, uri="http://127.0.0.1:3000", raft=view))
-    wanted = ActingNode(me="127.0.0.1:1", node="127.0.0.1:2", uri="http://127.0.0.1:3000", term=5)
+    wanted = LeaderInfo(me="127.0.0.1:1", node="127.0.0.1:2", uri="http://127.0.0.1:3000", term=5)
     assert me.acting() == wanted
     status = me.status([])
     assert status.active_node.hostname == "127.0.0.1:2"
     assert [one.hostname for one in status.available_nodes[1:]] == ["127.0.0.1:2"]
     assert status.raft == view
     clock.now += 5
-    assert me.acting() == ActingNode(me="127.0.0.1:1", term=5)
+    assert me.acting() == LeaderInfo(me="127.0.0.1:1", term=5)
     raft = me.raft()
     assert raft is not None
     assert (raft.state, raft.leader) == ("Shutdown", "")

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from actors.probe_room import ProbeRoom
+from actors.probe_room import ProbeCapacity
 from services.model.keys import InstanceKey
 
 KEYS = [InstanceKey("db", port) for port in range(3301, 3341)]
-TWO_CORES = ProbeRoom.of_host(2, 24_000)
+TWO_CORES = ProbeCapacity.of_host(2, 24_000)
 
 
 @pytest.mark.parametrize("servers", [1, 4, 8])
@@ -43,12 +43,12 @@ def test_two_hosts_have_room_for_twice_as_many() -> None:
 @pytest.mark.parametrize(
     ("processors", "memory", "room"),
     [
-        (2, 24_000, ProbeRoom(own=8, shared=2)),
-        (64, 256_000, ProbeRoom(own=256, shared=64)),
-        (2, 1_000, ProbeRoom(own=4, shared=2)),
-        (0.5, 512, ProbeRoom(own=1, shared=1)),
-        (0.5, 256, ProbeRoom(own=1, shared=1)),
+        (2, 24_000, ProbeCapacity(own=8, shared=2)),
+        (64, 256_000, ProbeCapacity(own=256, shared=64)),
+        (2, 1_000, ProbeCapacity(own=4, shared=2)),
+        (0.5, 512, ProbeCapacity(own=1, shared=1)),
+        (0.5, 256, ProbeCapacity(own=1, shared=1)),
     ],
 )
-def test_the_room_of_a_host(processors: float, memory: float, room: ProbeRoom) -> None:
-    assert ProbeRoom.of_host(processors, memory) == room
+def test_the_room_of_a_host(processors: float, memory: float, room: ProbeCapacity) -> None:
+    assert ProbeCapacity.of_host(processors, memory) == room

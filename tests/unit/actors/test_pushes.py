@@ -8,8 +8,8 @@ from itertools import count
 
 import pytest
 
-from actors.gateway.push import Push, Shown, shown_after
-from actors.topology.pushes import Pushes
+from actors.gateway.push import GatewayState, Push, apply_push
+from actors.topology.pushes import PushBuilder
 from tests.support.mysql.many_servers import ManyServers
 
 
@@ -17,19 +17,19 @@ class GatewayStandIn:
     """Answers a push as `ApiNode.accept` does."""
 
     def __init__(self) -> None:
-        self.shown: Shown | None = None
+        self.shown: GatewayState | None = None
 
     def accept(self, push: Push) -> int:
         push, before = pickle.loads(pickle.dumps(push)), self.shown
         if before is None or before.run != push.run or before.number < push.number:
-            self.shown = shown_after(push, before) or before
+            self.shown = apply_push(push, before) or before
         return self.shown.number if self.shown is not None and self.shown.run == push.run else 0
 
 
 @pytest.mark.parametrize("seed", range(10))
 def test_a_gateway_catches_up_whatever_is_lost_late_or_restarted(seed: int) -> None:
     chance, world, gateway = random.Random(seed), ManyServers(3), GatewayStandIn()
-    pushes, late = Pushes("first", count(1), world.state), list[Push]()
+    pushes, late = PushBuilder("first", count(1), world.state), list[Push]()
     for step in range(60):
         world.now += chance.choice((0.1, 1.0, 7.0))
         some = chance.sample(world.keys, 4)
@@ -46,7 +46,7 @@ def test_a_gateway_catches_up_whatever_is_lost_late_or_restarted(seed: int) -> N
             case "gateway restarts":
                 gateway = GatewayStandIn()
             case "topology restarts":
-                pushes, late = Pushes(f"run {step}", count(1), world.state), []
+                pushes, late = PushBuilder(f"run {step}", count(1), world.state), []
         if late and chance.random() < 0.3:
             gateway.accept(late.pop())
     has = gateway.accept(push := pushes.next())

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from actors.ray_nodes import RayNode, choose, surplus
+from actors.ray_nodes import RayNode, least_loaded_node, probes_to_move
 from actors.topology import probe_set
 from actors.topology.probe_set import ProbeSet
 
@@ -17,26 +17,26 @@ WORKERS = [RayNode(f"10.0.0.{number}", f"w{number}") for number in range(2, 6)]
 
 
 def test_of_equally_full_nodes_a_worker_is_chosen() -> None:
-    assert choose([HEAD, WORKERS[0]], {}) == WORKERS[0]
-    assert choose([HEAD, WORKERS[0]], {"a": "w2"}) == HEAD
-    assert choose([HEAD, WORKERS[0]], {"a": "gone"}) == WORKERS[0]
-    assert choose([], {}) is None
+    assert least_loaded_node([HEAD, WORKERS[0]], {}) == WORKERS[0]
+    assert least_loaded_node([HEAD, WORKERS[0]], {"a": "w2"}) == HEAD
+    assert least_loaded_node([HEAD, WORKERS[0]], {"a": "gone"}) == WORKERS[0]
+    assert least_loaded_node([], {}) is None
 
 
 def test_a_new_worker_takes_some_over() -> None:
     placed = {f"probe:{number}": "h" for number in range(6)}
-    assert len(surplus([HEAD, WORKERS[0]], placed, 99)) == 3
-    assert len(surplus([HEAD, WORKERS[0]], placed, 2)) == 2
+    assert len(probes_to_move([HEAD, WORKERS[0]], placed, 99)) == 3
+    assert len(probes_to_move([HEAD, WORKERS[0]], placed, 2)) == 2
 
 
 def test_what_is_even_stays() -> None:
     placed = {"a": "h", "b": "w2", "c": "h"}
-    assert surplus([HEAD, WORKERS[0]], placed, 99) == ()
-    assert surplus([], {}, 99) == ()
+    assert probes_to_move([HEAD, WORKERS[0]], placed, 99) == ()
+    assert probes_to_move([], {}, 99) == ()
 
 
 def test_where_a_probe_is_is_not_known() -> None:
-    assert surplus([HEAD, WORKERS[0]], {"a": "gone", "b": "gone", "c": "gone"}, 99) == ()
+    assert probes_to_move([HEAD, WORKERS[0]], {"a": "gone", "b": "gone", "c": "gone"}, 99) == ()
 
 
 @given(
@@ -45,16 +45,16 @@ def test_where_a_probe_is_is_not_known() -> None:
     st.integers(1, 5),
 )
 def test_moving_what_is_surplus_ends_evenly_spread(places: list[str], nodes: int, at_once: int) -> None:
-    """As `ProbeSet` does it: each goes to where ``choose`` says, some at a time."""
+    """As `ProbeSet` does it: each goes to where ``least_loaded_node`` says, some at a time."""
     alive = [HEAD, *WORKERS][:nodes]
     ids = {node.id for node in alive}
     placed = {f"probe:{number}": place for number, place in enumerate(places) if place in ids}
     rounds = 0
-    while moved := surplus(alive, placed, at_once):
+    while moved := probes_to_move(alive, placed, at_once):
         assert len(moved) <= at_once
         for name in moved:
             del placed[name]
-            node = choose(alive, placed)
+            node = least_loaded_node(alive, placed)
             assert node is not None
             placed[name] = node.id
         rounds += 1

@@ -23,8 +23,8 @@ from tests.unit.analysis.stories import (
     server,
 )
 
-SILENCES = [outcome for outcome in CheckOutcome if outcome.is_silence]
-ERRORS = [outcome for outcome in CheckOutcome if outcome.is_answer and outcome is not CheckOutcome.OK]
+SILENCES = [outcome for outcome in CheckOutcome if outcome.is_connection_failure]
+ERRORS = [outcome for outcome in CheckOutcome if outcome.has_replied and outcome is not CheckOutcome.OK]
 
 
 # A fresh connection that is refused or goes unanswered, and a receiver in a network error

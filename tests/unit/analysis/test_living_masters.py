@@ -8,9 +8,9 @@ import pytest
 
 from services.analysis import LIVING_MASTER_PROBLEMS, AnalysisPolicy
 from services.config.recovery_keys import LIVING_MASTER_FAILURES
-from services.model.commit_wait import CommitWait, CommitWatch, WaitCause, Waiting
+from services.model.commit_wait import CommitWait, StuckCommitDetector, WaitCause, WaitingSession
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
-from services.model.poll_reports import Difference
+from services.model.poll_reports import DeltaReport
 from services.model.topology.merging import merge, merge_difference
 from tests.unit.analysis.stories import (
     APPLIER_STOPPED,
@@ -99,17 +99,17 @@ def test_too_few_semi_sync_replicas_have_their_own_code() -> None:
 SERVER, READ_LOCK, ACKNOWLEDGEMENT = WaitCause.SERVER, WaitCause.READ_LOCK, WaitCause.ACKNOWLEDGEMENT
 
 
-def waiting(*sessions: int, cause: WaitCause = SERVER, seconds: int = 99) -> dict[int, Waiting]:
-    return {session: Waiting(cause, seconds) for session in sessions}
+def waiting(*sessions: int, cause: WaitCause = SERVER, seconds: int = 99) -> dict[int, WaitingSession]:
+    return {session: WaitingSession(cause, seconds) for session in sessions}
 
 
 def test_an_idle_master_has_no_session_that_commits() -> None:
-    watch = CommitWatch()
+    watch = StuckCommitDetector()
     assert [watch.seen({}, "u:1-9", at) for at in (0.0, 30.0)] == [None, None]
 
 
 def test_the_time_counts_while_no_transaction_is_added() -> None:
-    watch = CommitWatch()
+    watch = StuckCommitDetector()
     assert watch.seen(waiting(1), "u:1-9", 0.0) == CommitWait(SERVER, 1, 0)
     assert watch.seen(waiting(1, 2), "u:1-9", 12.0) == CommitWait(SERVER, 2, 12)
     assert watch.seen(waiting(1, 2), "u:1-10", 13.0) == CommitWait(SERVER, 2, 0), "one was added"
@@ -117,7 +117,7 @@ def test_the_time_counts_while_no_transaction_is_added() -> None:
 
 
 def test_without_gtid_a_session_that_got_on_shows_that_commits_end() -> None:
-    watch = CommitWatch()
+    watch = StuckCommitDetector()
     watch.seen(waiting(1, 2), "", 0.0)
     assert watch.seen(waiting(1, 3), "", 10.0) == CommitWait(SERVER, 2, 0)
     assert watch.seen(waiting(1, 3, 4), "", 20.0) == CommitWait(SERVER, 3, 10)
@@ -125,13 +125,13 @@ def test_without_gtid_a_session_that_got_on_shows_that_commits_end() -> None:
 
 def test_a_session_that_commits_again_and_again_is_not_stuck() -> None:
     """With sql_log_bin = 0 it adds no transaction that could be seen."""
-    watch = CommitWatch()
+    watch = StuckCommitDetector()
     watch.seen(waiting(1, seconds=0), "u:1-9", 0.0)
     assert watch.seen(waiting(1, seconds=0), "u:1-9", 30.0) == CommitWait(SERVER, 1, 1)
 
 
 def test_of_several_causes_the_one_that_explains_the_others_counts() -> None:
-    watch, lock = CommitWatch(), waiting(3, cause=READ_LOCK)
+    watch, lock = StuckCommitDetector(), waiting(3, cause=READ_LOCK)
     found = watch.seen({**waiting(1), **waiting(2, cause=ACKNOWLEDGEMENT), **lock}, "u:1", 0.0)
     assert found == CommitWait(ACKNOWLEDGEMENT, 1, 0)
     assert watch.seen({**waiting(1), **lock}, "u:1", 0.0) == CommitWait(SERVER, 1, 0)
@@ -179,7 +179,7 @@ def test_refusals_count_between_two_polls_of_one_run() -> None:
     refusing = poll(first, 8)
     assert refusing.is_refusing_connections
     assert not poll(refusing, 0).is_refusing_connections, "it was restarted"
-    same = Difference(1, 1, 0.0, 0.0, 5, ())
+    same = DeltaReport(1, 1, 0.0, 0.0, 5, ())
     assert not merge_difference(refusing, same, now=9.0, utc="").is_refusing_connections
 
 

@@ -13,7 +13,7 @@ from services.analysis import (
     RecoveryKind,
     ReplicationAnalysis,
     analyze,
-    judge,
+    tally_votes,
 )
 from services.model.instance import CheckOutcome
 from services.model.topology.tree import TreePolicy, derive
@@ -33,9 +33,9 @@ def seen(opinion: Opinion) -> MemberView:
 def test_what_a_member_saw(outcome: CheckOutcome, reached: int, dialled: int) -> None:
     """Any answer of the master is life; silence is death only to who reaches a replica, if there is one."""
     opinion = MemberView(outcome=outcome, reached=reached, dialled=dialled).opinion
-    if outcome.is_answer:
+    if outcome.has_replied:
         assert opinion is Opinion.ALIVE
-    elif not outcome.is_silence:
+    elif not outcome.is_connection_failure:
         assert opinion is Opinion.UNKNOWN
     else:
         assert opinion is (Opinion.BLIND if (reached, dialled) == (0, 2) else Opinion.DEAD)
@@ -75,7 +75,7 @@ WORDS = {"D": Opinion.DEAD, "A": Opinion.ALIVE, "B": Opinion.BLIND, "U": Opinion
 def test_the_table_of_verdicts(number: int, said: str, is_dead: bool, is_open: bool) -> None:
     members = MEMBERS[:number]
     views = {member: seen(WORDS[word]) for member, word in zip(members, said, strict=False)}
-    verdict = judge(members, views)
+    verdict = tally_votes(members, views)
     assert (verdict.is_dead, verdict.is_open) == (is_dead, is_open)
     assert len(verdict.facts) == number
 
@@ -87,12 +87,12 @@ def test_only_a_strict_majority_of_all_members_is_enough() -> None:
         for said in combinations_with_replacement([None, *Opinion], number):
             views = {member: seen(saw) for member, saw in zip(members, said, strict=True) if saw is not None}
             dead = sum(saw is Opinion.DEAD for saw in said)
-            assert judge(members, views).is_dead == (2 * dead > number), said
+            assert tally_votes(members, views).is_dead == (2 * dead > number), said
 
 
 def test_who_is_no_member_has_no_voice() -> None:
     views = {name: seen(Opinion.DEAD) for name in ("a", "stranger", "another")}
-    verdict = judge("abc", views)
+    verdict = tally_votes("abc", views)
     assert not verdict.is_dead
     assert not any("stranger" in fact for fact in verdict.facts)
 
@@ -102,7 +102,7 @@ def test_the_facts_say_who_saw_what_and_when() -> None:
         "a": MemberView(outcome=REFUSED, error="nobody listens", reached=1, dialled=2, at="10:00:01"),
         "b": MemberView(outcome=OK, at="10:00:02"),
     }
-    assert judge("abc", views).facts == (
+    assert tally_votes("abc", views).facts == (
         "a reports dead at 10:00:01: refused (nobody listens); it can reach replicas",
         "b reports alive at 10:00:02: ok",
         "c did not respond",

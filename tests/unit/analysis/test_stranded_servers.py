@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from services.model.instance import Instance
-from services.model.records.cluster_record import Member, Membership, Role, Writes
+from services.model.records.cluster_record import Member, Membership, Role, WriteState
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.tree import ClusterIdentity
 from tests.unit.analysis.stories import APPLIER_STOPPED, LOST, RECEIVER_STOPPED, findings, key, server
@@ -27,7 +27,7 @@ def _has(numbers: str) -> dict[str, Any]:
 
 def _master(*facts: dict[str, Any], has_left: bool = False) -> Instance:
     members = Member(key=key("a"), server_uuid="a", has_left=has_left), Member(key=key("m"), role=Role.MASTER)
-    record = Membership(master=key("m"), members=members, writes=Writes.WRITABLE, gtid_set=f"{_UUID}:1-5")
+    record = Membership(master=key("m"), members=members, writes=WriteState.WRITABLE, gtid_set=f"{_UUID}:1-5")
     return server("m", "", _has("1-5"), *facts, membership=record)
 
 

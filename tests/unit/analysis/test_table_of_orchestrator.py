@@ -12,8 +12,8 @@ from itertools import product
 from typing import Any
 
 from services.analysis import AnalysisPolicy
-from services.analysis.facts import Facts, observe
-from services.analysis.problems import problem_of
+from services.analysis.facts import Facts, collect_facts
+from services.analysis.problems import match_problem
 from tests.unit.analysis.stories import server
 
 SEMI = "semi_enabled and semi_status and wait > 0"
@@ -148,12 +148,12 @@ def facts_of(situation: Situation, base: Facts) -> Facts:
 
 
 def test_every_small_situation_has_the_code_of_the_reference() -> None:
-    base = observe(server("m"), (), AnalysisPolicy())
+    base = collect_facts(server("m"), (), AnalysisPolicy())
     met = set()
     for situation in situations():
         expected = next(
             (code for code, condition in TRANSCRIPT if eval(condition, {}, situation)), "NoProblem"
         )
-        assert problem_of(facts_of(situation, base)).code.value == expected, situation
+        assert match_problem(facts_of(situation, base)).code.value == expected, situation
         met.add(expected)
     assert met == {code for code, _ in TRANSCRIPT} | {"NoProblem"}

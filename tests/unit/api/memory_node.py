@@ -16,10 +16,10 @@ from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.request_errors import RefusedError
 from services.model.topology.tree import Cluster, ClusterIdentity, Topology, TreePolicy, derive
-from services.monitoring.measuring.past import Past
+from services.monitoring.measuring.past import ReplicationHistory
 from services.monitoring.measuring.samples import Samples
 from services.node.events import EventLog
-from services.node.status import ActingNode, NodeIdentity, NodeStatus
+from services.node.status import LeaderInfo, NodeIdentity, NodeStatus
 from services.planning.operations.kinds import plan_operation
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
@@ -131,9 +131,9 @@ class MemoryNode:
     raft: MemberStatus | None = None
     changelog: AnalysisChangelog = field(default_factory=AnalysisChangelog)
     measured: Samples = field(default_factory=Samples)
-    past: Past = field(default_factory=Past)
+    past: ReplicationHistory = field(default_factory=ReplicationHistory)
     errant_in: tuple[str, ...] = ()
-    acts: ActingNode = field(default_factory=lambda: ActingNode(me="node-1", term=1))
+    acts: LeaderInfo = field(default_factory=lambda: LeaderInfo(me="node-1", term=1))
     secret: Secret = SECRET
     wins: bool = True
 
@@ -162,7 +162,7 @@ class MemoryNode:
             raise self.fails_with
         self.done.append(what)
 
-    def acting(self) -> ActingNode:
+    def acting(self) -> LeaderInfo:
         return replace(self.acts, node=self.acts.me if self.is_leader else self.acts.node)
 
     async def forwarding_secret(self) -> Secret:

@@ -19,7 +19,7 @@ from services.model.records.recoveries import AnalysisEntry, JournalEntry, Journ
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_promotion
-from services.planning.failover.frozen_cluster import Frozen
+from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.plan import FailoverPlan
 from tests.unit.api.memory_node import ALONE, R1, M, MemoryNode, fleet, settings
 
@@ -144,7 +144,7 @@ async def test_a_recovery_is_explained_and_replayed(able: MemoryNode, http: http
 
     failed, *replicas = able.topology.instances.values()
     reachable = tuple(one for one in replicas if one.master_key == M)
-    frozen = Frozen(cluster_id="c-orders", failed=failed, reachable=reachable, unreachable=())
+    frozen = FrozenCluster(cluster_id="c-orders", failed=failed, reachable=reachable, unreachable=())
     policy, record = PromotionPolicy(), RecoveryRecord()
     plan = plan_promotion(frozen, policy)
     assert isinstance(plan, FailoverPlan)

@@ -11,7 +11,7 @@ import httpx
 import pytest
 
 from api.wire.analyses import analysis_to_wire
-from services.host.times import shifted, utc_now
+from services.host.times import add_seconds, utc_now
 from services.model.instance import CheckOutcome, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AnalysisEntry, FailureDetection, Recovery
@@ -149,7 +149,7 @@ async def test_a_repeated_request_gets_the_result_of_the_first(
 ) -> None:
     """As orchestrator-client does: its second request must not fail because the first one worked."""
     now = utc_now()
-    await recovered(node, UID, start=shifted(now, -5), end=shifted(now, -3))
+    await recovered(node, UID, start=add_seconds(now, -5), end=add_seconds(now, -3))
     reply = (await http.get("/api/recover/orders-1/3306")).json()
     assert (reply["Code"], reply["Details"]["Hostname"]) == ("OK", R1.hostname)
     again = (await http.get("/api/recover/orders-1/3306/orders-2/3306")).json()
@@ -322,7 +322,7 @@ async def test_detections(node: MemoryNode, http: httpx.AsyncClient) -> None:
 async def test_active_and_recent_recoveries(node: MemoryNode, http: httpx.AsyncClient) -> None:
     now = utc_now()
     await recovered(node, "1:old")
-    await recovered(node, "2:recent", start=START, end=shifted(now, -240))
+    await recovered(node, "2:recent", start=START, end=add_seconds(now, -240))
     await recovered(node, "3:running", start=now, end="")
 
     async def found(path: str) -> list[str]:
@@ -459,7 +459,7 @@ async def test_recoveries_of_one_cluster_are_switched_off_for_a_time(
     assert (reply["Code"], reply["Details"]) == ("OK", str(M))
     (off,) = await node.store.registrations.recoveries_off(utc_now())
     assert (off.cluster_id, off.owner, off.reason) == ("c-orders", "ann", "new disks")
-    assert off.ends_at == shifted(off.begins_at, 7200)
+    assert off.ends_at == add_seconds(off.begins_at, 7200)
     found = (await http.get("/api/v2/clusters/orders/rehearsal")).json()["HeldBackBy"]
     (hindrance,) = [one for one in found if one["Kind"] == "disabled"]
     assert hindrance["Message"].startswith("recoveries of cluster orders are disabled by ann (new disks)")

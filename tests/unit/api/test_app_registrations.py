@@ -9,7 +9,7 @@ from typing import Any
 import httpx
 import pytest
 
-from services.host.times import seconds_until, shifted, utc_now
+from services.host.times import add_seconds, seconds_until, utc_now
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 from services.store.clusters import ClusterRecord
@@ -64,7 +64,7 @@ async def test_downtime(node: MemoryNode, http: httpx.AsyncClient, duration: str
     (downtime,) = await node.store.registrations.downtimes(utc_now())
     assert (downtime.key, downtime.owner, downtime.reason) == (R1, "me", "disk & more")
     assert asked_at <= downtime.begins_at <= utc_now()
-    assert downtime.ends_at == shifted(downtime.begins_at, seconds)
+    assert downtime.ends_at == add_seconds(downtime.begins_at, seconds)
     assert await audited(node.store) == [
         ("begin-downtime", R1, f"owner: me, reason: disk & more, until {downtime.ends_at}")
     ]
@@ -173,7 +173,7 @@ async def test_maintenance(node: MemoryNode, http: httpx.AsyncClient) -> None:
         ("Reason", "disk"),
     ]
     (kept,) = await node.store.registrations.maintenances(utc_now())
-    assert kept.ends_at == shifted(begun, 600)
+    assert kept.ends_at == add_seconds(begun, 600)
     assert (await bare(http, "in-maintenance/orders-2/3306"))["Message"] == "true"
     assert await ok(http, "in-maintenance/orders-2/3306") == str(R1)
     for _ in range(2):
@@ -195,7 +195,7 @@ async def test_register_candidate(node: MemoryNode, http: httpx.AsyncClient) -> 
     for rule in ("prefer", "neutral", "prefer_not", "must_not"):
         assert await ok(http, f"register-candidate/orders-2/3306/{rule}") == wire(R1)
     (kept,) = await node.store.registrations.candidates(utc_now())
-    assert kept.expires_at == shifted(kept.last_suggested, 3600)
+    assert kept.expires_at == add_seconds(kept.last_suggested, 3600)
     assert await bare(http, "bulk-promotion-rules") == [
         {
             **wire(R1),
@@ -251,7 +251,7 @@ async def test_unresolved_names(node: MemoryNode, http: httpx.AsyncClient) -> No
     assert await ok(http, "register-hostname-unresolve/orders-2/3306/vip.example.com%0A") == wire(R1)
     (kept,) = await node.store.registrations.unresolves(utc_now())
     assert (kept.hostname, kept.unresolved_hostname) == (R1.hostname, "vip.example.com")
-    assert kept.expires_at == shifted(kept.registered_at, 3600)
+    assert kept.expires_at == add_seconds(kept.registered_at, 3600)
     for _ in range(2):
         assert await ok(http, "deregister-hostname-unresolve/orders-2/3306") == wire(R1)
     assert await node.store.registrations.unresolves(utc_now()) == ()
@@ -370,7 +370,7 @@ async def test_pools(node: MemoryNode, http: httpx.AsyncClient) -> None:
     assert await ok(http, f"submit-pool-instances/web?instances={members}") == "web"
     assert await ok(http, "submit-pool-instances/batch?instances=orders-1%0A") == "batch"
     (kept, *_) = await node.store.pools.members(utc_now())
-    assert kept.expires_at == shifted(kept.registered_at, 3600)
+    assert kept.expires_at == add_seconds(kept.registered_at, 3600)
     assert await ok(http, f"cluster-pool-instances/{name}") == {
         "batch": [wire(M)],
         "web": [wire(M), wire(R1), wire(R2)],

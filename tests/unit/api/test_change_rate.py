@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from api.change_rate import ChangeRate
+from api.change_rate import ChangeRateLimiter
 
 
 def test_some_come_at_once_and_then_evenly() -> None:
-    rate = ChangeRate()
+    rate = ChangeRateLimiter()
     assert [rate.is_exceeded("a", 60, now=0.0) for _ in range(8)] == [False] * 6 + [True] * 2
     assert not rate.is_exceeded("b", 60, now=0.0)
     assert not rate.is_exceeded("a", 60, now=1.1)

@@ -23,7 +23,7 @@ from api.app import create_app
 from api.cli.client.commands import COMMANDS
 from api.cli.client.main import run
 from api.cli.client.options import ClientError, Options, parse
-from api.cli.client.paths import path_of
+from api.cli.client.paths import request_path
 from services.model.instance import CheckOutcome
 from services.model.records.recoveries import AnalysisEntry, Recovery
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
@@ -216,7 +216,7 @@ def test_which_api_adds_what_is_missing(ask: Ask) -> None:
     ],
 )
 def test_any_printed_name_of_a_server_is_accepted(typed: str, segments: str) -> None:
-    asked = path_of(COMMANDS["which-instance"], Options(instance=typed))
+    asked = request_path(COMMANDS["which-instance"], Options(instance=typed))
     assert asked == f"instance/{segments}"
 
 

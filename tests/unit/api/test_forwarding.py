@@ -20,11 +20,11 @@ from api.access_tokens import new_token
 from api.app import create_app
 from services.config import Secret
 from services.leadership.forwarding.client import CHALLENGE_PATH, Target, request_challenge
-from services.leadership.forwarding.signing import HEADER, Claims, digest_of, name_digest, sign
+from services.leadership.forwarding.signing import HEADER, Claims, name_digest, request_digest, sign
 from services.leadership.raft.status import MemberStatus
 from services.model.keys import InstanceKey
 from services.model.request_errors import RefusedError
-from services.node.status import ActingNode
+from services.node.status import LeaderInfo
 from services.store.migrate import prepare
 from tests.unit.api.app_client import client_of, memory_node
 from tests.unit.api.memory_node import ALONE, SECRET, M, MemoryNode, fleet, settings
@@ -77,15 +77,15 @@ async def two(tmp_path: Path, ready_store: Path) -> AsyncIterator[Two]:
     async with memory_node(tmp_path) as acts:
         front = MemoryNode(acts.store, is_leader=False)
         front.show(fleet())
-        acts.acts = ActingNode(me=ACTS, term=7)
+        acts.acts = LeaderInfo(me=ACTS, term=7)
         async with serving(create_app(acts)) as uri:
-            front.acts = ActingNode(me=FRONT, node=ACTS, uri=uri, term=7)
+            front.acts = LeaderInfo(me=FRONT, node=ACTS, uri=uri, term=7)
             yield Two(front, acts, uri)
 
 
 def claims(path: str = FORGET, **changed: object) -> Claims:
     said = Claims(
-        request=digest_of("GET", path, b""),
+        request=request_digest("GET", path, b""),
         user="ann",
         peer="192.0.2.1",
         front=FRONT,
@@ -181,10 +181,10 @@ async def test_requests_about_the_node_itself_are_not_forwarded(two: Two, path: 
 
 async def test_under_a_prefix(tmp_path: Path) -> None:
     async with memory_node(tmp_path, URLPrefix="/orc") as acts:
-        acts.acts = ActingNode(me=ACTS, term=1)
+        acts.acts = LeaderInfo(me=ACTS, term=1)
         async with serving(create_app(acts)) as uri:
             front = MemoryNode(acts.store, settings=acts.settings, is_leader=False)
-            front.acts = ActingNode(me=FRONT, node=ACTS, uri=f"{uri}/", term=1)
+            front.acts = LeaderInfo(me=FRONT, node=ACTS, uri=f"{uri}/", term=1)
             async with client_of(front) as http:
                 assert (await http.get(f"/orc{FORGET}")).json()["Code"] == "OK"
                 assert (await http.get("/orc/api/routed-leader-check")).status_code == 200
@@ -197,10 +197,10 @@ async def test_under_a_prefix(tmp_path: Path) -> None:
 async def test_the_caller_is_known_where_it_is_done(tmp_path: Path) -> None:
     keys = {"AuthenticationMethod": "basic", "HTTPAuthUser": "ann", "HTTPAuthPassword": "p"}
     async with memory_node(tmp_path, **keys) as acts:
-        acts.acts = ActingNode(me=ACTS, term=1)
+        acts.acts = LeaderInfo(me=ACTS, term=1)
         async with serving(create_app(acts)) as uri:
             front = MemoryNode(acts.store, settings=acts.settings, is_leader=False)
-            front.acts = ActingNode(me=FRONT, node=ACTS, uri=uri, term=1)
+            front.acts = LeaderInfo(me=FRONT, node=ACTS, uri=uri, term=1)
             async with client_of(front, peer="192.0.2.1") as http:
                 assert (await http.get("/api/ack-all-recoveries?comment=x")).status_code == 401
                 assert acts.done == []
@@ -259,11 +259,11 @@ async def test_a_signature_is_valid_once(two: Two) -> None:
         ({"to": "host-3:/x:1"}, f"it is meant for host-3:/x:1, this is {ACTS}"),
         ({"term": 8}, f"{FRONT} knows term 8, this node only 7"),
         (
-            {"request": digest_of("GET", "/api/forget/other/1", b"")},
+            {"request": request_digest("GET", "/api/forget/other/1", b"")},
             "it differs from the one that was signed",
         ),
-        ({"request": digest_of("GET", FORGET, b"x")}, "it differs from the one that was signed"),
-        ({"request": digest_of("HEAD", FORGET, b"")}, "it differs from the one that was signed"),
+        ({"request": request_digest("GET", FORGET, b"x")}, "it differs from the one that was signed"),
+        ({"request": request_digest("HEAD", FORGET, b"")}, "it differs from the one that was signed"),
     ],
 )
 async def test_what_was_signed_for_something_else_is_refused(
@@ -290,7 +290,7 @@ async def test_an_older_term_at_the_other_node_is_no_reason(two: Two) -> None:
 
 async def test_a_body_is_signed_too(two: Two) -> None:
     async with httpx.AsyncClient() as http:
-        said = claims(challenge=await challenge(two), request=digest_of("GET", FORGET, b"one"))
+        said = claims(challenge=await challenge(two), request=request_digest("GET", FORGET, b"one"))
         reply = await http.request(
             "GET", two.uri + FORGET, content=b"two", headers={HEADER: sign(SECRET, said)}
         )
@@ -312,7 +312,7 @@ async def test_a_body_is_signed_too(two: Two) -> None:
 @pytest.mark.parametrize("node", ["", FRONT])
 async def test_without_an_acting_node(two: Two, node: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("api.forwarding.ELECTION_SECONDS", 0.1)
-    two.front.acts = ActingNode(me=FRONT, node=node, uri=two.uri, term=7)
+    two.front.acts = LeaderInfo(me=FRONT, node=node, uri=two.uri, term=7)
     async with two.client() as http:
         reply = await http.get(FORGET)
         assert (reply.status_code, reply.json()["Code"]) == (500, "ERROR")
@@ -322,7 +322,7 @@ async def test_without_an_acting_node(two: Two, node: str, monkeypatch: pytest.M
 
 
 async def test_a_change_waits_for_an_election_that_this_node_wins(two: Two) -> None:
-    two.front.acts = ActingNode(me=FRONT, term=7)
+    two.front.acts = LeaderInfo(me=FRONT, term=7)
     async with two.client() as http:
         asked = asyncio.ensure_future(http.get(FORGET))
         await asyncio.sleep(0.1)
@@ -333,7 +333,7 @@ async def test_a_change_waits_for_an_election_that_this_node_wins(two: Two) -> N
 
 
 async def test_a_change_waits_for_an_election_that_another_wins(two: Two) -> None:
-    winner, two.front.acts = two.front.acts, ActingNode(me=FRONT, term=7)
+    winner, two.front.acts = two.front.acts, LeaderInfo(me=FRONT, term=7)
     async with two.client() as http:
         asked = asyncio.ensure_future(http.get(FORGET))
         await asyncio.sleep(0.1)
@@ -345,7 +345,7 @@ async def test_a_change_waits_for_an_election_that_another_wins(two: Two) -> Non
 
 async def test_when_it_is_not_known_where_the_other_is(two: Two, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("api.forwarding.ELECTION_SECONDS", 0.1)
-    two.front.acts = ActingNode(me=FRONT, node=ACTS, term=7)
+    two.front.acts = LeaderInfo(me=FRONT, node=ACTS, term=7)
     async with two.client() as http:
         assert f"nothing was done; {ACTS} does" in (await http.get(FORGET)).json()["Message"]
 
@@ -354,7 +354,7 @@ async def test_a_node_that_is_gone(two: Two) -> None:
     with socket.socket() as unused:
         unused.bind(("127.0.0.1", 0))
         gone = f"http://127.0.0.1:{unused.getsockname()[1]}"
-        two.front.acts = ActingNode(me=FRONT, node=ACTS, uri=gone, term=7)
+        two.front.acts = LeaderInfo(me=FRONT, node=ACTS, uri=gone, term=7)
         async with two.client() as http:
             message = (await http.get(FORGET)).json()["Message"]
             assert (await http.get("/api/routed-leader-check")).status_code == 404
@@ -418,14 +418,14 @@ async def test_a_request_is_never_forwarded_twice(two: Two) -> None:
     """It stopped acting in between, and takes the first node for the one that acts."""
     said = claims(challenge=await challenge(two))
     two.acts.is_leader = False
-    two.acts.acts = ActingNode(me=ACTS, node=FRONT, uri="http://127.0.0.1:1", term=7)
+    two.acts.acts = LeaderInfo(me=ACTS, node=FRONT, uri="http://127.0.0.1:1", term=7)
     status, message = await sent(two, said)
     assert (status, message.startswith("Unauthorized")) == (500, True)
     assert f"{FRONT} forwarded this to {ACTS}, which is not the leader either, nothing was done" in message
 
 
 async def test_an_address_that_leads_to_another_node(two: Two) -> None:
-    two.acts.acts = ActingNode(me="host-3:/x:1", term=7)
+    two.acts.acts = LeaderInfo(me="host-3:/x:1", term=7)
     async with two.client() as http:
         message = (await http.get(FORGET)).json()["Message"]
     assert f"{two.uri} is not the leader {ACTS}, but another one; check HTTPAdvertise" in message
@@ -507,7 +507,7 @@ async def test_a_lost_election_is_reported(two: Two) -> None:
 
 
 async def test_grabbing_without_an_acting_node_forwards_nothing(two: Two) -> None:
-    two.front.acts = ActingNode(me=FRONT, term=7)
+    two.front.acts = LeaderInfo(me=FRONT, term=7)
     async with two.client() as http:
         assert (await http.get("/api/grab-election")).json()["Code"] == "OK"
     assert two.acts.done == []

@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from api.cli.main import SUBCOMMANDS, main
-from services.version import RELEASE, build_of
+from services.version import RELEASE, build_id
 
 
 def test_all_three_spellings_give_the_same_overview(capsys) -> None:
@@ -44,10 +44,10 @@ def test_the_version_names_the_build(capsys, tmp_path) -> None:
     main(["--version"])
     assert re.fullmatch(rf"orchestray {RELEASE}\+[gs][0-9a-f]{{7}}\n", capsys.readouterr().out)
     (tmp_path / "api").mkdir()
-    empty = build_of(tmp_path)
+    empty = build_id(tmp_path)
     (tmp_path / "api" / "a.py").write_text("changed")
-    assert build_of(tmp_path) != empty
+    assert build_id(tmp_path) != empty
     (tmp_path / ".git").mkdir()
     (tmp_path / ".git" / "HEAD").write_text("ref: refs/heads/main\n")
     (tmp_path / ".git" / "packed-refs").write_text("# pack\n1a2b3c4d5e refs/heads/main\n")
-    assert build_of(tmp_path) == "g1a2b3c4"
+    assert build_id(tmp_path) == "g1a2b3c4"

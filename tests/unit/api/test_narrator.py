@@ -9,7 +9,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
-from api.cli.own_node import OwnNode
+from api.cli.own_node import LocalNodeClient
 from services.config.loading import from_mapping
 
 _EVENT = {"Seq": 7, "At": "2026-11-22T20:46:24Z", "Kind": "leader", "Message": "leads with term 1"}
@@ -49,7 +49,7 @@ def test_a_proxy_of_the_environment_is_not_used(monkeypatch: pytest.MonkeyPatch)
         "x",
     ).settings
     try:
-        events = OwnNode(settings).get("api/events?since=0", 5)
+        events = LocalNodeClient(settings).get("api/events?since=0", 5)
     finally:
         for server in (node, proxy):
             server.shutdown()

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from api.stream import Broadcast
-from services.recovery.failover.outlooks import Outlooks
-from services.views.overview import Overviews
+from services.recovery.failover.outlooks import OutlookCache
+from services.views.overview import OverviewCache
 from tests.unit.api.memory_node import R1, MemoryNode, fleet
 
 Events = list[tuple[str, Any]]
@@ -40,7 +40,7 @@ async def until(stream: AsyncIterator[bytes], kind: str) -> Any:
 
 @pytest.fixture
 def broadcast(node: MemoryNode) -> Broadcast:
-    return Broadcast(node, Overviews(Outlooks()))
+    return Broadcast(node, OverviewCache(OutlookCache()))
 
 
 async def test_the_first_events_are_complete(node: MemoryNode, broadcast: Broadcast) -> None:

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from api.replies import JsonText, enveloped
+from api.replies import JsonText, envelope_json
 from api.wire.codecs import dumps
 from api.wire.instance_cache import InstanceJsonCache
 from api.wire.instances import instance_text, instance_to_wire
@@ -130,7 +130,7 @@ def test_texts_are_those_of_the_newest_snapshot() -> None:
 
 def test_what_is_ready_goes_into_the_envelope_as_it_is() -> None:
     assert (
-        enveloped("OK", "<x>", JsonText("[1,2]"))
+        envelope_json("OK", "<x>", JsonText("[1,2]"))
         == '{"Code":"OK","Message":"\\u003cx\\u003e","Details":[1,2]}'
     )
-    assert enveloped("ERROR", "x") == '{"Code":"ERROR","Message":"x","Details":null}'
+    assert envelope_json("ERROR", "x") == '{"Code":"ERROR","Message":"x","Details":null}'

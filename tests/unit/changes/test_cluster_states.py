@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from services.changes.cluster_states import TRANSITIONS, ClusterStates, Hold, State, name_of
+from services.changes.cluster_states import TRANSITIONS, ClusterStates, Hold, State, cluster_state_key
 from services.model.keys import InstanceKey
 from services.model.topology.tree import Cluster
 
@@ -101,5 +101,5 @@ def test_who_has_yielded_ends_nothing_and_goes_on_with_nothing() -> None:
 def test_a_cluster_without_an_id_is_known_by_its_master() -> None:
     master = InstanceKey("db1", 3306)
     cluster = Cluster(id="", name="a", master_key=master, alias="", domain="", instance_keys=(master,))
-    assert name_of(cluster) == "db1:3306"
-    assert name_of(replace(cluster, id="7f")) == "7f"
+    assert cluster_state_key(cluster) == "db1:3306"
+    assert cluster_state_key(replace(cluster, id="7f")) == "7f"

@@ -8,7 +8,13 @@ from typing import Any
 
 import pytest
 
-from services.changes.journal.explanation import RECORD_KIND, Explained, record_from, record_to_json, replay
+from services.changes.journal.explanation import (
+    RECORD_KIND,
+    StoredExplanation,
+    read_explanation,
+    record_to_json,
+    replay,
+)
 from services.changes.journal.recovery_record import Decision, RecoveryRecord, remark
 from services.model.channel import Channel
 from services.model.coordinates import BinlogCoordinates
@@ -17,7 +23,7 @@ from services.model.keys import NO_KEY
 from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_promotion
-from services.planning.failover.frozen_cluster import Frozen
+from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.plan import RefusalCode
 from services.planning.step_kinds import StepKind
 from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, plan_of, replica
@@ -43,7 +49,7 @@ def entry(detail: str) -> JournalEntry:
     )
 
 
-def recorded(frozen: Frozen, policy: PromotionPolicy) -> str:
+def recorded(frozen: FrozenCluster, policy: PromotionPolicy) -> str:
     decided = plan_promotion(frozen, policy, first_step=200)
     record = RecoveryRecord()
     record.decisions.append(Decision(frozen=frozen, policy=policy, first_step=200, decided=decided))
@@ -76,7 +82,7 @@ def recorded(frozen: Frozen, policy: PromotionPolicy) -> str:
 def test_the_same_is_decided_on_what_was_recorded(
     failed: Instance, reachable: list[Instance], gone: list[Instance], policy: PromotionPolicy
 ) -> None:
-    frozen = Frozen(
+    frozen = FrozenCluster(
         cluster_id="c",
         failed=replace(failed, last_check_outcome=CheckOutcome.REFUSED),
         reachable=tuple(reachable),
@@ -84,7 +90,7 @@ def test_the_same_is_decided_on_what_was_recorded(
         seen=tuple(reachable),
         why={one.key: "it did not answer" for one in gone},
     )
-    (decision,) = record_from([entry(recorded(frozen, policy))]).decisions
+    (decision,) = read_explanation([entry(recorded(frozen, policy))]).decisions
     assert decision.frozen == frozen
     again, difference = replay(decision)
     assert difference == ""
@@ -100,7 +106,7 @@ def test_steps_have_their_times_and_what_they_saw() -> None:
     remark("outside of a step")
     with pytest.raises(OSError, match="gone"), record.running(step):
         raise OSError("gone")
-    well, failed = record_from([entry(record_to_json(record))]).steps
+    well, failed = read_explanation([entry(record_to_json(record))]).steps
     assert (well.step.kind, well.saw, well.error) == (StepKind.DIAL_OLD_MASTER, ("unreachable: refused",), "")
     assert (failed.saw, failed.error) == ((), "gone")
     assert 0 <= well.began <= failed.began
@@ -108,23 +114,23 @@ def test_steps_have_their_times_and_what_they_saw() -> None:
 
 def test_a_journal_without_a_record_explains_nothing() -> None:
     other = replace(entry("{}"), kind="plan")
-    assert record_from([other]) == Explained()
+    assert read_explanation([other]) == StoredExplanation()
 
 
 def test_a_record_that_is_too_long_for_the_journal_keeps_the_steps() -> None:
     long = ",".join(f"{number:08x}-0000-0000-0000-000000000000:1" for number in range(9000))
-    frozen = Frozen(
+    frozen = FrozenCluster(
         cluster_id="c", failed=replace(master(), executed_gtid_set=long), reachable=(), unreachable=()
     )
     text = recorded(frozen, PromotionPolicy(designated=NO_KEY))
     assert len(text) < 1000
     assert json.loads(text)["format"] == 1
-    assert record_from([entry(text)]).decisions == ()
+    assert read_explanation([entry(text)]).decisions == ()
 
 
 def test_replay_compares_the_code_of_a_refusal_and_not_its_wording() -> None:
-    frozen = Frozen(cluster_id="c", failed=master(), reachable=(), unreachable=())
-    (decision,) = record_from([entry(recorded(frozen, PromotionPolicy()))]).decisions
+    frozen = FrozenCluster(cluster_id="c", failed=master(), reachable=(), unreachable=())
+    (decision,) = read_explanation([entry(recorded(frozen, PromotionPolicy()))]).decisions
     reworded = replace(decision, refusal="other words", cause=replace(decision.cause, text="other words"))
     assert replay(reworded)[1] == ""
     assert replay(replace(reworded, cause=None))[1] == "", "the oldest records have no code"

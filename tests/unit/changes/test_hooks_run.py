@@ -10,7 +10,7 @@ import pytest
 
 from services.changes.hooks import RecoveryHooks
 from services.changes.journal.store_journal import StoreJournal
-from services.host.times import shifted, utc_now
+from services.host.times import add_seconds, utc_now
 from services.integrations.publish.hooks import HookKind, HookPolicy
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AnalysisEntry, JournalEntry, JournalPhase, Recovery
@@ -47,7 +47,7 @@ class World:
         self, uid: str, *, cluster: str = "c1", age_seconds: float = 0, ok: bool = True
     ) -> Recovery:
         """A recovery that has ended, with the intent to run its hooks."""
-        at = shifted(utc_now(), -age_seconds)
+        at = add_seconds(utc_now(), -age_seconds)
         entry = AnalysisEntry(
             analyzed_instance_key=InstanceKey("db1", 3306),
             analysis="DeadMaster",
@@ -127,9 +127,13 @@ async def test_those_of_two_recoveries_of_a_cluster_run_one_after_another(world:
     hooks = world.hooks()
     for uid in ("1:a", "2:b"):
         recovery = await world.ended(uid)
-        hooks.start(recovery, promoted(recovery_uid=uid), 1, StoreJournal.of_ended(world.store, uid, 1).note)
+        hooks.start(
+            recovery, promoted(recovery_uid=uid), 1, StoreJournal.for_ended_recovery(world.store, uid, 1).note
+        )
     other = await world.ended("3:c", cluster="c3", ok=False)
-    hooks.start(other, facts(recovery_uid="3:c"), 1, StoreJournal.of_ended(world.store, "3:c", 1).note)
+    hooks.start(
+        other, facts(recovery_uid="3:c"), 1, StoreJournal.for_ended_recovery(world.store, "3:c", 1).note
+    )
     await wait_until_async(lambda: world.lines() == ["3:c {successorHost}"], 10, "another cluster's")
     world.go.touch()
     await world.all_done()
@@ -142,7 +146,9 @@ async def test_those_of_two_recoveries_of_a_cluster_run_one_after_another(world:
 async def test_stopped_in_the_middle_they_are_left_to_the_next_term(world: World) -> None:
     hooks = world.hooks()
     recovery = await world.ended("1:a")
-    hooks.start(recovery, promoted(recovery_uid="1:a"), 1, StoreJournal.of_ended(world.store, "1:a", 1).note)
+    hooks.start(
+        recovery, promoted(recovery_uid="1:a"), 1, StoreJournal.for_ended_recovery(world.store, "1:a", 1).note
+    )
     await wait_until_async(lambda: world.store.journal.steps("1:a"), 10)
     await asyncio.wait_for(hooks.stop(), 5)
     assert not await world._nothing_left()

@@ -6,7 +6,7 @@ import json
 from dataclasses import replace
 
 from services.changes.environments import dry_run_environment
-from services.changes.journal.plans import decode_steps, encode_steps, plan_entry, plans_in
+from services.changes.journal.plans import decode_steps, encode_steps, plan_entry, read_plans
 from services.changes.journal.saved_state import state_from_json, state_to_json
 from services.config import Settings
 from services.model.channel import Channel
@@ -50,12 +50,12 @@ def test_the_channel_that_was_spoken_of_is_known_to_a_later_term() -> None:
     several = (Channel(name="east"), Channel(name="west"))
     before = Instance(key=InstanceKey("r", 3306), channel_name="west", channels=several)
     read = state_from_json(state_to_json([before]))[before.key]
-    assert read.must_name_channel
+    assert read.needs_channel_name
     assert read.channel_name == "west"
     earlier = [
         {k: v for k, v in json.loads(state_to_json([before]))[0].items() if not k.startswith("channel")}
     ]
-    assert not state_from_json(json.dumps(earlier))[before.key].must_name_channel
+    assert not state_from_json(json.dumps(earlier))[before.key].needs_channel_name
 
 
 def test_lost_replicas_and_the_masters_last_position_survive_their_leader() -> None:
@@ -63,10 +63,10 @@ def test_lost_replicas_and_the_masters_last_position_survive_their_leader() -> N
     plan, executed = replace(plan_of(master(), acknowledging("a")), left_out=lost), transactions("m:1-9")
     entry = plan_entry(dry_run_environment(Settings(), FakeMandate()), plan, executed=executed)
 
-    (read,) = plans_in([entry], key("m"))
+    (read,) = read_plans([entry], key("m"))
 
     assert (dict(read.plan.left_out), read.executed, read.plan.steps) == (lost, executed, plan.steps)
     assert json.loads(entry.detail)["lost"]["db1:3306"] == "its disk is full", "release 291b2ca reads this"
     released = {"steps": [], "before": [], "lost": {"db1:3306": "its disk is full"}, "executed": ""}
-    (read,) = plans_in([replace(entry, detail=json.dumps(released))])
+    (read,) = read_plans([replace(entry, detail=json.dumps(released))])
     assert read.plan.left_out == {InstanceKey("db1", 3306): "its disk is full"}

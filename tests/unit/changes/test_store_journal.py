@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from services.changes.journal.facts import facts_in
+from services.changes.journal.facts import read_facts
 from services.changes.journal.store_journal import StoreJournal
 from services.leadership.election.lease_election import LeaseElection
 from services.model.keys import InstanceKey
@@ -122,5 +122,5 @@ async def test_the_facts_of_a_note_are_read_back_whatever_its_sentence(store: St
     await journal.note("candidate db2 is a plain line")
     await journal.close()
     (found,) = await store.journal.open_recoveries()
-    (fact,) = facts_in(found.recovery, found.journal, await store.journal.steps(UID))
+    (fact,) = read_facts(found.recovery, found.journal, await store.journal.steps(UID))
     assert (fact.code, fact.fields) == (NoteCode.EVIDENCE, {"text": "connection refused"})

@@ -33,7 +33,7 @@ def policies(**keys: object) -> tuple[WatchPolicy, InventoryPolicy]:
 @pytest.mark.parametrize(("key", "field"), QUERIES.items())
 def test_a_query_gives_its_field_and_no_other(key: str, field: str) -> None:
     watch, inventory = policies(**{key: "SELECT 1"})
-    assert watch.queries.classes == {field: "SELECT 1"}
+    assert watch.queries.non_lag_queries == {field: "SELECT 1"}
     assert inventory.classification.queried == {field}
     assert not policies()[0].queries
 
@@ -41,7 +41,7 @@ def test_a_query_gives_its_field_and_no_other(key: str, field: str) -> None:
 @pytest.mark.parametrize("key", ["ReplicationLagQuery", "SlaveLagQuery"])
 def test_the_lag_is_queried_at_each_poll(key: str) -> None:
     watch, inventory = policies(**{key: "SELECT 7"})
-    assert (watch.queries.replication_lag_seconds, watch.queries.classes) == ("SELECT 7", {})
+    assert (watch.queries.replication_lag_seconds, watch.queries.non_lag_queries) == ("SELECT 7", {})
     assert inventory.classification.queried == frozenset()
 
 

@@ -14,7 +14,7 @@ from services.config import (
     load_values,
     raft_defaults,
 )
-from services.config.raft_rules import raft_members, raft_self
+from services.config.raft_rules import own_raft_address, raft_members
 from services.leadership.raft.from_settings import raft_config
 from tests.support.paths import ROOT
 
@@ -136,8 +136,8 @@ class TestRaftWithoutASecret:
 
 def test_the_member_is_the_one_with_the_same_address() -> None:
     settings = read("raft-number-and-name").settings
-    assert raft_self(settings) in raft_members(settings)
-    assert str(raft_self(settings)) == "localhost:10008"
+    assert own_raft_address(settings) in raft_members(settings)
+    assert str(own_raft_address(settings)) == "localhost:10008"
 
 
 @pytest.mark.parametrize(
@@ -155,7 +155,7 @@ def test_the_member_is_the_one_with_the_same_name(
     monkeypatch.setattr(raft_defaults, "_own_name", lambda: "orc-1")
     nodes = [f"orc-{number}.ns.svc:10008" for number in range(3)]
     settings = from_mapping({**_RAFT, "RaftNodes": nodes, **own}).settings
-    assert str(raft_self(settings)) == entry
+    assert str(own_raft_address(settings)) == entry
 
 
 @pytest.mark.parametrize("operator", ["percona", "bitpoke"])
@@ -163,7 +163,7 @@ def test_files_that_operators_write_are_accepted(operator: str, monkeypatch: pyt
     """Rebuilt from the sources of Percona's and bitpoke's Kubernetes operators."""
     monkeypatch.chdir(FILES)  # for the file of credentials
     settings = read(f"{operator}-operator").settings
-    assert raft_self(settings) in raft_members(settings)
+    assert own_raft_address(settings) in raft_members(settings)
     assert raft_config(settings).is_protected
     assert settings.MySQLTopologyUser == "orchestrator"
 

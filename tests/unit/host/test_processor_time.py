@@ -13,7 +13,7 @@ from contextlib import contextmanager
 import pytest
 
 from services.host import processor_time
-from services.host.processor_time import LoadAwareDeadline, hangs
+from services.host.processor_time import LoadAwareDeadline, is_process_hung
 from tests.support.mysql.servers import wait_until, wait_until_async
 
 
@@ -39,12 +39,14 @@ LOOP = "while True: pass"
 
 async def test_one_that_neither_runs_nor_wants_to_hangs() -> None:
     with process("time.sleep(60)") as pid:
-        await wait_until_async(lambda: hangs(pid), 20)  # on a busy machine we may have to wait ourselves
+        await wait_until_async(
+            lambda: is_process_hung(pid), 20
+        )  # on a busy machine we may have to wait ourselves
 
 
 async def test_one_that_is_at_work_does_not_hang() -> None:
     with process(LOOP) as pid:
-        assert not await hangs(pid)
+        assert not await is_process_hung(pid)
 
 
 async def test_one_that_has_no_processor_does_not_hang() -> None:
@@ -52,7 +54,7 @@ async def test_one_that_has_no_processor_does_not_hang() -> None:
     one = min(os.sched_getaffinity(0))
     with process(LOOP, processor=one), process(LOOP, processor=one), process(LOOP, processor=one) as pid:
         os.setpriority(os.PRIO_PROCESS, pid, 19)
-        assert not await hangs(pid)
+        assert not await is_process_hung(pid)
 
 
 async def test_one_that_is_stopped_hangs_whatever_it_did_and_is_found_at_once() -> None:
@@ -60,7 +62,7 @@ async def test_one_that_is_stopped_hangs_whatever_it_did_and_is_found_at_once() 
         os.kill(pid, signal.SIGSTOP)
         wait_until(lambda: processor_time._is_stopped(pid))
         began = time.monotonic()
-        assert await hangs(pid)
+        assert await is_process_hung(pid)
         assert time.monotonic() - began < 0.1
 
 

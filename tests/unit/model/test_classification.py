@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from services.model.classification import ClassificationPolicy, classified
+from services.model.classification import ClassificationPolicy, apply_classification
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 
@@ -13,26 +13,29 @@ BY_NAME = ClassificationPolicy(
 
 
 def test_a_pattern_takes_the_first_group_from_the_host_name() -> None:
-    found = classified(SERVER, BY_NAME)
+    found = apply_classification(SERVER, BY_NAME)
     assert (found.data_center, found.region, found.physical_environment) == ("east", "7", "")
 
 
 def test_what_matches_nothing_stands_nowhere() -> None:
-    assert classified(Instance(key=InstanceKey("10.0.0.1", 3306)), BY_NAME).data_center == ""
+    assert apply_classification(Instance(key=InstanceKey("10.0.0.1", 3306)), BY_NAME).data_center == ""
 
 
 def test_what_a_query_returned_goes_before_the_pattern_and_stays() -> None:
     asked = ClassificationPolicy(data_center=BY_NAME.data_center, queried=frozenset({"data_center"}))
-    assert classified(SERVER, asked).data_center == "east", "nothing told yet"
+    assert apply_classification(SERVER, asked).data_center == "east", "nothing told yet"
     told = Instance(key=SERVER.key, data_center="west")
-    assert classified(told, asked) is told
+    assert apply_classification(told, asked) is told
 
 
 def test_a_place_that_nothing_tells_any_more_is_forgotten() -> None:
-    assert classified(Instance(key=SERVER.key, data_center="west"), ClassificationPolicy()).data_center == ""
+    assert (
+        apply_classification(Instance(key=SERVER.key, data_center="west"), ClassificationPolicy()).data_center
+        == ""
+    )
 
 
 def test_a_rule_that_a_query_returned_makes_a_candidate() -> None:
     policy = ClassificationPolicy(queried=frozenset({"detected_promotion_rule"}))
-    told = classified(Instance(key=SERVER.key, detected_promotion_rule="prefer"), policy)
+    told = apply_classification(Instance(key=SERVER.key, detected_promotion_rule="prefer"), policy)
     assert (told.promotion_rule, told.is_candidate) == ("prefer", True)

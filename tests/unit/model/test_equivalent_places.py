@@ -5,7 +5,7 @@ from __future__ import annotations
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
-from services.model.topology.equivalent_places import equivalent_places
+from services.model.topology.equivalent_places import equivalent_coordinates
 
 
 def _replica(name: str, executed: int, ends: int, state: ThreadState = ThreadState.STOPPED) -> Instance:
@@ -31,6 +31,6 @@ def test_stopped_replicas_show_equivalent_places() -> None:
     in_a = InstanceKey("a", 1), BinlogCoordinates("a.000001", 7)
     in_b = InstanceKey("b", 1), BinlogCoordinates("b.000001", 8)
     in_m = InstanceKey("m", 1), BinlogCoordinates("m.000001", 100)
-    assert set(equivalent_places(servers, in_m)) == {in_a, in_b}
-    assert set(equivalent_places(servers, in_a)) == {in_m, in_b}
-    assert equivalent_places(servers, (in_m[0], BinlogCoordinates("m.000001", 101))) == ()
+    assert set(equivalent_coordinates(servers, in_m)) == {in_a, in_b}
+    assert set(equivalent_coordinates(servers, in_a)) == {in_m, in_b}
+    assert equivalent_coordinates(servers, (in_m[0], BinlogCoordinates("m.000001", 101))) == ()

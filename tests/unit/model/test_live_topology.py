@@ -16,10 +16,10 @@ from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.reported_replica import ReportedReplica
 from services.model.topology import live_topology
-from services.model.topology.ancestry import is_unread
+from services.model.topology.ancestry import was_never_polled
 from services.model.topology.live_topology import LiveTopology
 from services.model.topology.tree import ClusterIdentity, Topology, TreePolicy, derive
-from services.monitoring.transport.topology_difference import difference, with_difference
+from services.monitoring.transport.topology_difference import apply_difference, difference
 
 KEYS = tuple(InstanceKey(f"db{number}", 3306) for number in range(12))
 UNKNOWN = InstanceKey("gone", 3306)
@@ -132,7 +132,7 @@ class World:
 
     def misname(self) -> None:
         """A replica knows its source by a name that leads nowhere."""
-        unread = [key for key, instance in self.known.items() if is_unread(instance)]
+        unread = [key for key, instance in self.known.items() if was_never_polled(instance)]
         if unread and (one := self.any()) and (source := self.any()) and source.server_uuid and source != one:
             registered = (ReportedReplica(server_uuid=one.server_uuid, hostname=one.key.hostname, port=3306),)
             self.put(replace(source, registered_replicas=registered, replicas=(one.key,)))
@@ -228,7 +228,7 @@ def test_after_an_error_everything_is_derived_again(monkeypatch: pytest.MonkeyPa
     before = world.live.at(world.now)
     world.poll()
     with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
-        patch.setattr(live_topology, "shown", lambda *_: 1 / 0)
+        patch.setattr(live_topology, "with_derived_fields", lambda *_: 1 / 0)
         world.live.at(world.now)
     same(world.live.at(world.now), world.derived())
     assert before.instances.keys() <= set(world.live.instances.since(number) or ())
@@ -244,7 +244,7 @@ def test_a_difference_leads_from_one_topology_to_a_later_one(seed: int) -> None:
             world.step()
         after = world.live.at(world.now)
         found = difference(before, after, world.live.instances.since(number) or ())
-        shown = with_difference(shown, pickle.loads(pickle.dumps(found)))
+        shown = apply_difference(shown, pickle.loads(pickle.dumps(found)))
         same(shown, after)
         before, number = after, world.live.instances.number
 

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from services.model.keys import InstanceKey
-from services.model.topology.name_table import NamePolicy, NameTable, own_name
+from services.model.topology.name_table import NamePolicy, NameTable, self_reported_key
 
 ALIAS, OWN = InstanceKey("db-alias", 3306), InstanceKey("db-7", 3306)
 
@@ -25,21 +25,21 @@ ALIAS, OWN = InstanceKey("db-alias", 3306), InstanceKey("db-7", 3306)
     ],
 )
 def test_the_ways_a_server_names_itself(method: str, own: str | None) -> None:
-    found = own_name(ALIAS, "db-7", "db-7.example", NamePolicy(own_method=method))
+    found = self_reported_key(ALIAS, "db-7", "db-7.example", NamePolicy(own_method=method))
     assert found == (InstanceKey(own, 3306) if own else None)
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.0.0.9", "localhost", "::1"])
 def test_a_loopback_address_is_not_left_for_the_name_of_the_host(host: str) -> None:
     key = InstanceKey(host, 3306)
-    assert own_name(key, "db-7", "", NamePolicy(own_method="@@hostname")) is None
-    assert own_name(key, "", "db-7", NamePolicy(own_method="@@report_host")) == OWN
+    assert self_reported_key(key, "db-7", "", NamePolicy(own_method="@@hostname")) is None
+    assert self_reported_key(key, "", "db-7", NamePolicy(own_method="@@report_host")) == OWN
 
 
 @pytest.mark.parametrize("own", ["", "db-alias", "DB-Alias", "a,b", "//db-7", "db-9.bad"])
 def test_what_is_no_name_or_no_other_is_not_taken(own: str) -> None:
     policy = NamePolicy(own_method="@@report_host", reject=r"[.]bad$")
-    assert own_name(ALIAS, "", own, policy) is None
+    assert self_reported_key(ALIAS, "", own, policy) is None
 
 
 def test_a_name_is_resolved_and_checked_again_when_it_has_expired() -> None:
@@ -70,16 +70,16 @@ def test_what_is_no_server_is_never_resolved(host: str) -> None:
     table = NameTable(NamePolicy(method="cname"))
     key = InstanceKey(host, 3306)
     assert table.resolve(key) == key
-    assert table.is_settled(key)
+    assert table.is_resolved(key)
     assert table.names_to_look_up(0.0) == frozenset()
 
 
 def test_names_are_looked_up_once_then_when_their_time_is_over() -> None:
     table = NameTable(NamePolicy(method="cname", expiry_seconds=3600))
-    assert not table.is_settled(ALIAS)
+    assert not table.is_resolved(ALIAS)
     assert table.names_to_look_up(0.0) == {"db-alias"}
     table.resolved_name("db-alias", "db-7", 0.0)
-    assert table.is_settled(ALIAS)
+    assert table.is_resolved(ALIAS)
     assert table.resolve(ALIAS) == OWN
     assert (table.names_to_look_up(3599.0), table.names_to_look_up(3600.0)) == (frozenset(), {"db-alias"})
     table.resolved_name("db-alias", None, 3600.0)
@@ -94,13 +94,13 @@ def test_a_name_that_fails_or_is_rejected_stands_for_itself_for_a_minute() -> No
     table.resolved_name("db-7", "10.0.0.7", 0.0)
     assert (table.resolve(ALIAS), table.resolve(OWN)) == (ALIAS, OWN)
     assert table.names_to_look_up(60.0) == {"db-alias", "db-7"}
-    assert table.is_settled(InstanceKey("10.0.0.9", 1)), "an address is not looked up"
+    assert table.is_resolved(InstanceKey("10.0.0.9", 1)), "an address is not looked up"
 
 
 def test_without_a_method_that_looks_up_nothing_is_looked_up() -> None:
     for method in ("none", "default"):
         table = NameTable(NamePolicy(method=method))
-        assert table.is_settled(ALIAS)
+        assert table.is_resolved(ALIAS)
         assert table.names_to_look_up(0.0) == frozenset()
 
 

@@ -15,8 +15,8 @@ from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance, Observation
 from services.model.instance_fields import with_changed_fields, with_fields
 from services.model.keys import InstanceKey
-from services.model.poll_reports import Difference, News, Report, WholeReport
-from services.monitoring.transport.report_exchange import ReadReports, ReportReader, ReportSender
+from services.model.poll_reports import ChangeLevel, DeltaReport, FullReport, Report
+from services.monitoring.transport.report_exchange import ReceivedReports, ReportReader, ReportSender
 
 A, B = InstanceKey("a", 1), InstanceKey("b", 2)
 KEYS = (A, B)
@@ -69,7 +69,7 @@ def arrived(reports: list[tuple[InstanceKey, Report]]) -> Any:
     return pickle.loads(pickle.dumps(reports))
 
 
-def read_into(known: dict[InstanceKey, Observation], read: ReadReports) -> None:
+def read_into(known: dict[InstanceKey, Observation], read: ReceivedReports) -> None:
     """As the inventory does it: a difference is applied to what is known."""
     known |= {observation.key: timeless(observation) for observation in read.whole}
     for key, report in read.differences:
@@ -109,7 +109,7 @@ class Exchange:
         if how == "its reply is lost":
             self.sender.failed()
             return True
-        return self.sender.taken_over(lacking)
+        return self.sender.confirm_delivery(lacking)
 
     def happens(self, event: str) -> None:
         if event == "topology restarts":
@@ -154,18 +154,18 @@ def test_every_poll_arrives_as_it_was(polls: list[Observation]) -> None:
         assert exchange.known[each.key] == each
 
 
-def sent_after(first: Observation, second: Observation) -> tuple[News, Report]:
+def sent_after(first: Observation, second: Observation) -> tuple[ChangeLevel, Report]:
     sender, reader, known = ReportSender(), ReportReader(), dict[InstanceKey, Observation]()
     sender.add(first, 0.0)
     read_into(known, reader.read(sender.take(0.0)))
-    sender.taken_over(())
+    sender.confirm_delivery(())
     news = sender.add(second, 10.0)
     ((key, report),) = sender.take(10.5)
     read = reader.read([(key, report)])
     read_into(known, read)
     assert read.lacking == ()
     assert known == {first.key: timeless(second)}
-    poll = report.observation if isinstance(report, WholeReport) else report
+    poll = report.observation if isinstance(report, FullReport) else report
     assert poll.age_seconds == second.age_seconds + 0.5
     return news, report
 
@@ -176,22 +176,22 @@ EAST = Channel(name="east", receiver_state=ThreadState.RUNNING)
 @pytest.mark.parametrize(
     ("before", "after", "wanted", "number_of_changes"),
     [
-        ({"uptime_seconds": 5}, {"uptime_seconds": 9}, News.NOTHING, 0),
-        ({"uptime_seconds": 9}, {"uptime_seconds": 5}, News.STATE, None),  # it was restarted
-        ({"executed_gtid_set": "u:1"}, {"executed_gtid_set": "u:1-2"}, News.MOVED, 1),
-        ({"read_only": True}, {"read_only": False}, News.STATE, None),
-        ({"version": "9.6.0"}, {"version": "9.7.0", "executed_gtid_set": "u:1"}, News.STATE, None),
-        ({"channels": (EAST,)}, {"channels": (replace(EAST, gtid_io_pos="0-1-2"),)}, News.MOVED, 1),
-        ({"channels": (EAST,)}, {"channels": (replace(EAST, last_io_errno=1236),)}, News.STATE, None),
-        ({"channels": (EAST,)}, {"channels": (EAST, replace(EAST, name="west"))}, News.STATE, None),
+        ({"uptime_seconds": 5}, {"uptime_seconds": 9}, ChangeLevel.NOTHING, 0),
+        ({"uptime_seconds": 9}, {"uptime_seconds": 5}, ChangeLevel.STATE, None),  # it was restarted
+        ({"executed_gtid_set": "u:1"}, {"executed_gtid_set": "u:1-2"}, ChangeLevel.MOVED, 1),
+        ({"read_only": True}, {"read_only": False}, ChangeLevel.STATE, None),
+        ({"version": "9.6.0"}, {"version": "9.7.0", "executed_gtid_set": "u:1"}, ChangeLevel.STATE, None),
+        ({"channels": (EAST,)}, {"channels": (replace(EAST, gtid_io_pos="0-1-2"),)}, ChangeLevel.MOVED, 1),
+        ({"channels": (EAST,)}, {"channels": (replace(EAST, last_io_errno=1236),)}, ChangeLevel.STATE, None),
+        ({"channels": (EAST,)}, {"channels": (EAST, replace(EAST, name="west"))}, ChangeLevel.STATE, None),
     ],
 )
 def test_how_much_a_poll_has_found(
-    before: dict[str, Any], after: dict[str, Any], wanted: News, number_of_changes: int | None
+    before: dict[str, Any], after: dict[str, Any], wanted: ChangeLevel, number_of_changes: int | None
 ) -> None:
     news, report = sent_after(polled(**before), polled(**after))
     assert news is wanted
-    changes = report.changes if isinstance(report, Difference) else None
+    changes = report.changes if isinstance(report, DeltaReport) else None
     assert (None if changes is None else len(changes)) == number_of_changes
 
 
@@ -200,8 +200,8 @@ def test_a_restart_is_news_after_many_polls_without_any() -> None:
     for uptime in (5, 3600):
         sender.add(polled(uptime_seconds=uptime), 0.0)
         sender.take(0.0)
-        sender.taken_over(())
-    assert sender.add(polled(uptime_seconds=6), 0.0) is News.STATE
+        sender.confirm_delivery(())
+    assert sender.add(polled(uptime_seconds=6), 0.0) is ChangeLevel.STATE
 
 
 @pytest.mark.parametrize(
@@ -216,14 +216,14 @@ def test_a_restart_is_news_after_many_polls_without_any() -> None:
 )
 def test_a_poll_that_ended_otherwise_is_sent_whole(before: Observation, after: Observation) -> None:
     news, report = sent_after(before, after)
-    assert isinstance(report, WholeReport)
-    assert news is News.STATE
+    assert isinstance(report, FullReport)
+    assert news is ChangeLevel.STATE
 
 
 def test_a_server_that_stays_dead_is_no_news() -> None:
     news, report = sent_after(refused(), refused())
-    assert isinstance(report, Difference)
-    assert news is News.NOTHING
+    assert isinstance(report, DeltaReport)
+    assert news is ChangeLevel.NOTHING
 
 
 def test_a_poll_without_news_is_small() -> None:
@@ -237,9 +237,9 @@ def test_what_is_not_watched_any_more_is_not_kept() -> None:
         for key in KEYS:
             sender.add(polled(key), 0.0)
         reports = dict(sender.take(0.0))
-        sender.taken_over(())
+        sender.confirm_delivery(())
         sender.keep({A})
-    assert (type(reports[A]), type(reports[B])) == (Difference, WholeReport)
+    assert (type(reports[A]), type(reports[B])) == (DeltaReport, FullReport)
     assert reader.read(reports.items()).lacking == (A,)
 
 
@@ -248,7 +248,7 @@ def test_a_backlog_is_sent_in_parts_and_awaited_reports_go_first() -> None:
     for key in keys:
         sender.add(Observation(key=key, outcome=CheckOutcome.REFUSED, is_awaited=key == keys[-1]), 0.0)
     parts = [sender.take(0.0)]
-    while sender.taken_over(()):
+    while sender.confirm_delivery(()):
         parts.append(sender.take(0.0))
     assert [len(part) for part in parts] == [200, 200, 50]
     assert [key for part in parts for key, _ in part] == [keys[-1], *keys[:-1]]

@@ -6,7 +6,7 @@ import pytest
 
 from services.model.keys import InstanceKey
 from services.model.records.registrations import InstanceTag
-from services.model.tags import InvalidTagError, TagTerm, matching, parse_expression, parse_term
+from services.model.tags import InvalidTagError, TagTerm, matching_servers, parse_expression, parse_term
 
 A, B, C = (InstanceKey(name, 3306) for name in "abc")
 TAGS = [
@@ -63,7 +63,7 @@ def test_what_is_no_term(text: str) -> None:
     ],
 )
 def test_an_expression(expression: str, meant: list[InstanceKey]) -> None:
-    assert matching(TAGS, parse_expression(expression)) == tuple(meant)
+    assert matching_servers(TAGS, parse_expression(expression)) == tuple(meant)
 
 
 @pytest.mark.parametrize("text", ["", "a,", ",a", "a,,b", "a,~"])

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from services.host.times import seconds_until, shifted
+from services.host.times import add_seconds, seconds_until
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.registrations import CandidateRule, Downtime, HostnameUnresolve, Maintenance
@@ -25,7 +25,7 @@ async def test_what_is_registered_shows_until_it_is_over(tmp_path: Path) -> None
     inventory = Inventory(InventoryPolicy())
     inventory.restore([Instance(key=key) for key in (A, B, C)])
     registrations = store.registrations
-    ends = {number: shifted(T0, number * 60) for number in (1, 2, 3, 4)}
+    ends = {number: add_seconds(T0, number * 60) for number in (1, 2, 3, 4)}
     await registrations.register_candidate(
         CandidateRule(key=A, promotion_rule="prefer", last_suggested=T0, expires_at=ends[1])
     )

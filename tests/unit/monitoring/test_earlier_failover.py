@@ -8,7 +8,7 @@ from services.model.channel import Channel
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.topology.tree import TreePolicy, derive
-from services.monitoring.earlier_failover import origins_of, possible_successors
+from services.monitoring.earlier_failover import index_by_gtid_origin, possible_successors
 
 M, X = "00000001-0000-0000-0000-000000000000", "00000009-0000-0000-0000-000000000000"
 MASTER = InstanceKey("m", 3306)
@@ -20,7 +20,7 @@ def relatives(*servers: Instance) -> list[str]:
     assert cluster is not None
     return [
         key.hostname
-        for key in possible_successors(cluster, topology, origins_of(topology.instances.values()))
+        for key in possible_successors(cluster, topology, index_by_gtid_origin(topology.instances.values()))
     ]
 
 

@@ -82,7 +82,7 @@ async def test_a_deposed_master_that_replicates_from_the_new_one_is_deposed_no_m
     ended = await node.see(master(NEW), replica(OTHER, of=NEW), replica(OLD, of=source))
     assert ended == {OLD}
     assert await node.deposed() == []
-    assert node.store_sync.clusters.redialled(UTC) == frozenset()
+    assert node.store_sync.clusters.deposed_to_recheck(UTC) == frozenset()
     (entry,) = await node.store.audit.page(instance=OLD)
     assert entry.type == "deposed"
     assert f"replicates from {NEW}" in entry.message

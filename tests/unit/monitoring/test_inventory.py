@@ -94,7 +94,7 @@ def test_a_forgotten_server_is_found_again_although_its_source_reports_nothing_n
     def poll(now: float) -> frozenset[InstanceKey]:
         sender.add(master(), now)
         changes, lacking = inventory.read(sender.take(now), now=now, utc=UTC)
-        sender.taken_over(lacking)
+        sender.confirm_delivery(lacking)
         return changes.discovered
 
     poll(99.0)
@@ -192,21 +192,25 @@ def test_servers_of_a_cluster_that_have_not_been_polled_are_awaited_for_a_while(
     inventory.set_identities([ClusterIdentity(id="c", master_key=MASTER, deposed=frozenset({old}))])
     cluster = inventory.topology(100.0).cluster_of(MASTER)
     assert cluster is not None
-    assert inventory.polls.awaiting_first(cluster, inventory.topology(100.0), 100.0) == (
+    assert inventory.polls.awaiting_first_poll(cluster, inventory.topology(100.0), 100.0) == (
         MASTER,
         REPLICA,
         old,
         stale,
     )
     inventory.observe([master(), failed(old)], now=101.0, utc=UTC)
-    assert inventory.polls.awaiting_first(cluster, inventory.topology(101.0), 101.0) == (REPLICA, stale)
+    assert inventory.polls.awaiting_first_poll(cluster, inventory.topology(101.0), 101.0) == (REPLICA, stale)
     # A replica that the master tells of, and that nobody has asked of whom it is one.
     inventory.observe([ok(Instance(key=MASTER, replicas=(REPLICA, LEAF)))], now=102.0, utc=UTC)
-    assert inventory.polls.awaiting_first(cluster, inventory.topology(102.0), 102.0) == (REPLICA, LEAF, stale)
-    assert inventory.polls.awaiting_first(cluster, inventory.topology(116.0), 116.0) == (LEAF,), (
+    assert inventory.polls.awaiting_first_poll(cluster, inventory.topology(102.0), 102.0) == (
+        REPLICA,
+        LEAF,
+        stale,
+    )
+    assert inventory.polls.awaiting_first_poll(cluster, inventory.topology(116.0), 116.0) == (LEAF,), (
         "it is awaited since 102"
     )
-    assert inventory.polls.awaiting_first(cluster, inventory.topology(118.0), 118.0) == ()
+    assert inventory.polls.awaiting_first_poll(cluster, inventory.topology(118.0), 118.0) == ()
 
 
 def test_missing_privileges_are_reported_once_and_when_they_are_granted() -> None:

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from services.host.times import shifted
+from services.host.times import add_seconds
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.registrations import Downtime
@@ -35,9 +35,9 @@ def topology_of(**lost: object) -> Topology:
 
 
 def downtime(age_seconds: float = 61, reason: str = "lost-in-recovery", lasts: float = YEAR) -> Downtime:
-    begins_at = shifted(NOW, -age_seconds)
+    begins_at = add_seconds(NOW, -age_seconds)
     return Downtime(
-        key=LOST, owner="node", reason=reason, begins_at=begins_at, ends_at=shifted(begins_at, lasts)
+        key=LOST, owner="node", reason=reason, begins_at=begins_at, ends_at=add_seconds(begins_at, lasts)
     )
 
 
@@ -78,6 +78,6 @@ def test_what_lasts_is_renewed_before_it_runs_out() -> None:
     silent = topology_of(last_check_outcome=CheckOutcome.REFUSED)
     assert due_changes([downtime()], silent, NOW).renewed == (), "it has nearly the year"
     (renewed,) = due_changes([downtime(age_seconds=2 * 86400)], silent, NOW).renewed
-    assert renewed.ends_at == shifted(NOW, YEAR)
+    assert renewed.ends_at == add_seconds(NOW, YEAR)
     shorter = downtime(age_seconds=2 * 86400, lasts=3 * 86400)
     assert due_changes([shorter], silent, NOW).renewed == (), "somebody configured how long"

@@ -176,7 +176,7 @@ def test_a_known_server_that_is_left_out_from_now_on_is_shown_and_not_watched() 
 def test_a_filtered_server_is_forgotten_in_time_though_it_is_not_polled() -> None:
     inventory = Inventory(InventoryPolicy(ignores_host=lambda key: key == ALIAS))
     inventory.restore([Instance(key=ALIAS, last_seen_timestamp="2026-11-01T00:00:00Z")], 1.0)
-    assert inventory.polls.long_unseen(602.0, "2026-11-20T00:00:00Z", 3600.0) == (ALIAS,)
+    assert inventory.polls.long_unseen_servers(602.0, "2026-11-20T00:00:00Z", 3600.0) == (ALIAS,)
 
 
 def test_a_server_that_replicates_as_an_ignored_user_is_not_kept() -> None:
@@ -211,13 +211,19 @@ def test_long_unseen_servers_are_listed() -> None:
     inventory = inventory_with(seen(Instance(key=OWN, replicas=(REPLICA,))))
     inventory.restore([Instance(key=ALIAS, last_seen_timestamp="2026-11-01T00:00:00Z")], 1.0)
     limit, all_later = "2026-11-20T00:00:00Z", "2026-11-23T00:00:00Z"
-    assert inventory.polls.long_unseen(9999.0, limit, 3600.0) == (), "a node that was away looks first"
+    assert inventory.polls.long_unseen_servers(9999.0, limit, 3600.0) == (), (
+        "a node that was away looks first"
+    )
     away = [Observation(key=key, outcome=CheckOutcome.UNREACHABLE, error="why") for key in (ALIAS, REPLICA)]
     inventory.observe(away, now=2.0, utc=UTC)
-    assert inventory.polls.long_unseen(600.0, limit, 3600.0) == (), "not before it has been tried for a while"
-    assert inventory.polls.long_unseen(602.0, limit, 3600.0) == (ALIAS,)
-    assert inventory.polls.long_unseen(3700.0, limit, 3600.0) == (REPLICA, ALIAS), "and who was never seen"
-    assert inventory.polls.long_unseen(3700.0, all_later, 3600.0) == (OWN, REPLICA, ALIAS)
+    assert inventory.polls.long_unseen_servers(600.0, limit, 3600.0) == (), (
+        "not before it has been tried for a while"
+    )
+    assert inventory.polls.long_unseen_servers(602.0, limit, 3600.0) == (ALIAS,)
+    assert inventory.polls.long_unseen_servers(3700.0, limit, 3600.0) == (REPLICA, ALIAS), (
+        "and who was never seen"
+    )
+    assert inventory.polls.long_unseen_servers(3700.0, all_later, 3600.0) == (OWN, REPLICA, ALIAS)
 
 
 # what queries tell

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from services.host.times import shifted, utc_now
+from services.host.times import add_seconds, utc_now
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.registrations import CandidateRule, Downtime
@@ -129,9 +129,9 @@ async def test_what_people_registered_is_applied_and_taken_back(lives: Any) -> N
     process = await lives()
     process.see(A, 10.0)
     now = utc_now()
-    rule = CandidateRule(key=A, promotion_rule="prefer", last_suggested=now, expires_at=shifted(now, 60))
+    rule = CandidateRule(key=A, promotion_rule="prefer", last_suggested=now, expires_at=add_seconds(now, 60))
     await process.store.registrations.register_candidate(rule)
-    down = Downtime(key=A, owner="me", reason="disk", begins_at=now, ends_at=shifted(now, 60))
+    down = Downtime(key=A, owner="me", reason="disk", begins_at=now, ends_at=add_seconds(now, 60))
     await process.store.registrations.begin_downtime(down)
     await process.store_sync.synchronise()
     known = process.inventory.instances[A]

@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from services.model.instance import CheckOutcome, Observation
-from services.model.lossless import lossless_settings
+from services.model.lossless import why_not_lossless
 from services.model.reported_replica import ReportedReplica
 from services.monitoring.instance_json import instance_from_json, instance_to_json
 from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy
 from services.planning.plan import FailoverPlan
-from services.planning.semi_sync.commit_holders import still_connected
-from services.recovery.stale_dump_threads import threads_of
+from services.planning.semi_sync.commit_holders import absent_but_connected_replicas
+from services.recovery.stale_dump_threads import find_dump_threads
 from tests.unit.planning.stories import LOSSLESS, acknowledging, decide, key, master
 
 
@@ -78,16 +78,18 @@ def test_an_absent_replica_is_released_when_all_three_conditions_hold(polls):
     polls.down("b")
     polls.master("a", after=4)
     assert not polls.fails_over(), "too early"
-    assert key("m") in polls.inventory.semi_sync.undecided(polls.now)
+    assert key("m") in polls.inventory.semi_sync.servers_to_poll_early(polls.now)
     polls.master("ab", after=2)
     assert not polls.fails_over(), "it is connected"
-    assert still_connected(polls.known("m"), [polls.known("a"), polls.known("b")]) == [polls.known("b")]
+    assert absent_but_connected_replicas(polls.known("m"), [polls.known("a"), polls.known("b")]) == [
+        polls.known("b")
+    ]
     polls.master("a", "m:1-6")
     assert not polls.known("m").departures[0].is_released, "it may have the only copy of m:6"
     ((_, message),) = polls.replica("a", "m:1-6").messages
     assert "no longer blocks a failover" in message
     assert polls.fails_over()
-    assert not polls.inventory.semi_sync.undecided(polls.now)
+    assert not polls.inventory.semi_sync.servers_to_poll_early(polls.now)
 
 
 def test_a_replica_that_vanishes_with_the_master_is_never_released(polls):
@@ -175,9 +177,9 @@ def test_the_guarantee_returns_when_a_replica_has_passed_the_lapse(polls):
     polls.master("ab", semi_sync_master_timeout_ms=10_000)
     polls.master("ab", "m:1-7")
     polls.master("ab", "m:1-9")
-    assert lossless_settings(polls.known("m"))
+    assert why_not_lossless(polls.known("m"))
     polls.replica("a", "m:1-7")
-    assert not lossless_settings(polls.known("m"))
+    assert not why_not_lossless(polls.known("m"))
 
 
 def test_only_the_dump_thread_of_the_absent_replica_is_chosen():
@@ -188,9 +190,9 @@ def test_only_the_dump_thread_of_the_absent_replica_is_chosen():
         {"Id": 4, "User": "repl", "Host": "10.0.0.2:4002", "Command": "Query"},
     ]
     absent = [acknowledging("b", replication_user="repl")]
-    assert threads_of(processes, absent, {"10.0.0.2"}, set()) == [2]
-    assert threads_of(processes, absent, {"b"}, {"10.0.0.1"}) == [2]
-    assert threads_of(processes, absent, {"b"}, {"a"}) == []
+    assert find_dump_threads(processes, absent, {"10.0.0.2"}, set()) == [2]
+    assert find_dump_threads(processes, absent, {"b"}, {"10.0.0.1"}) == [2]
+    assert find_dump_threads(processes, absent, {"b"}, {"a"}) == []
 
 
 def test_a_lost_relay_log_is_remembered_through_a_later_outage(polls):

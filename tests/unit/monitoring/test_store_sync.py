@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from services.host.times import shifted, utc_now
+from services.host.times import add_seconds, utc_now
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
@@ -287,18 +287,18 @@ async def test_a_promotion_rule_and_a_downtime_end_on_time_without_reading_the_s
     see(inventory, master(), replica(NEW))
     now = utc_now()
     await store.registrations.register_candidate(
-        CandidateRule(key=NEW, promotion_rule="must_not", last_suggested=now, expires_at=shifted(now, 60))
+        CandidateRule(key=NEW, promotion_rule="must_not", last_suggested=now, expires_at=add_seconds(now, 60))
     )
     await store.registrations.begin_downtime(
-        Downtime(key=OLD, owner="dba", reason="upgrade", begins_at=now, ends_at=shifted(now, 120))
+        Downtime(key=OLD, owner="dba", reason="upgrade", begins_at=now, ends_at=add_seconds(now, 120))
     )
     await store_sync.synchronise()
     assert inventory.instances[NEW].promotion_rule == "must_not"
     assert inventory.instances[OLD].is_downtimed
-    store_sync.apply_registrations(shifted(now, 60))
+    store_sync.apply_registrations(add_seconds(now, 60))
     assert inventory.instances[NEW].promotion_rule == "neutral"
     assert inventory.instances[OLD].is_downtimed
-    store_sync.apply_registrations(shifted(now, 120))
+    store_sync.apply_registrations(add_seconds(now, 120))
     assert not inventory.instances[OLD].is_downtimed
     assert inventory.instances[OLD].downtime_reason == ""
 
@@ -307,10 +307,10 @@ async def test_a_lost_server_that_replicates_again_is_not_downtimed_any_more(sto
     inventory, store_sync = node(store)
     now = time.monotonic()
     see(inventory, master(), replica(NEW), replica(OTHER), now=now)
-    long_ago = shifted(utc_now(), -61)
+    long_ago = add_seconds(utc_now(), -61)
     for key, reason in ((NEW, "lost-in-recovery"), (OTHER, "upgrade")):
         downtime = Downtime(
-            key=key, owner="n", reason=reason, begins_at=long_ago, ends_at=shifted(long_ago, 365 * 86400)
+            key=key, owner="n", reason=reason, begins_at=long_ago, ends_at=add_seconds(long_ago, 365 * 86400)
         )
         await store.registrations.begin_downtime(downtime)
     await store_sync.synchronise()

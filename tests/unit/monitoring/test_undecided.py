@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from services.model.keys import InstanceKey
-from services.monitoring.fast_polling import UndecidedServers
+from services.monitoring.fast_polling import FastPollSelector
 from tests.unit.monitoring.test_inventory import MASTER, REPLICA, failed, inventory_with, master, replica
 
 UTC = "2026-11-22T20:46:24Z"
 
 
 def test_an_unreachable_master_and_its_replicas_are_polled_more_often_for_a_while() -> None:
-    inventory, undecided = inventory_with(master(), replica()), UndecidedServers()
+    inventory, undecided = inventory_with(master(), replica()), FastPollSelector()
 
     def at(now: float) -> set[InstanceKey]:
         inventory.findings(now)

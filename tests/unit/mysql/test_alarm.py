@@ -10,7 +10,7 @@ from services.mysql.alarm import Alarm, ReplyTimeout
 
 async def test_an_alarm_ends_the_wait_and_rings_until_it_is_reset() -> None:
     alarm = Alarm()
-    asyncio.get_running_loop().call_later(0.01, alarm.ring)
+    asyncio.get_running_loop().call_later(0.01, alarm.wake_up)
     began = time.monotonic()
     await alarm.wait(30)
     await alarm.wait(30)

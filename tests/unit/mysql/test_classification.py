@@ -16,8 +16,8 @@ def test_a_failing_query_is_named_as_in_the_configuration() -> None:
     key = InstanceKey("db1", 3306)
     classifier = Classifier(key, Login("o", "x"), queries, pause=1, timeout=1, on_change=lambda: None)
     assert classifier.complaint == ""
-    classifier._complain("connection", ValueError("lost"))
-    classifier._complain("data_center", ValueError("no such column"))
+    classifier._record_error("connection", ValueError("lost"))
+    classifier._record_error("data_center", ValueError("no such column"))
     assert classifier.complaint == "DetectDataCenterQuery fails: no such column"
 
 
@@ -27,7 +27,7 @@ def test_a_failure_reads_the_same_on_all_servers() -> None:
     def complaint(host: str) -> str:
         key, queries = InstanceKey(host, 3306), ClassifyingQueries(data_center="SELECT place FROM meta.place")
         classifier = Classifier(key, Login("o", "x"), queries, pause=1, timeout=1, on_change=lambda: None)
-        classifier._complain("data_center", StatementError(key, "SELECT command denied", 1142))
+        classifier._record_error("data_center", StatementError(key, "SELECT command denied", 1142))
         return classifier.complaint
 
     assert complaint("db1") == complaint("db2")

@@ -72,7 +72,7 @@ def test_how_a_server_is_closed_and_opened() -> None:
         == "SET GLOBAL read_only = IF(x, 0, @@global.read_only)"
     )
     assert maria.set_writable_if("x") == "SET GLOBAL read_only = IF(x, 'OFF', @@global.read_only)"
-    assert [d.stops_privileged for d in (new, old, maria)] == [True, False, True]
+    assert [d.blocks_privileged_writes for d in (new, old, maria)] == [True, False, True]
     assert maria.is_read_only == "@@global.read_only <> 'OFF'"
 
 
@@ -98,7 +98,9 @@ def test_the_ways_to_point_to_another_source() -> None:
 
 
 def test_a_channel_is_named_where_each_flavour_wants_it() -> None:
-    new, old, maria = (dialect_for(v).of_channel("east") for v in ("9.7.0", "5.7.40", "10.11.6-MariaDB"))
+    new, old, maria = (
+        dialect_for(v).with_channel_name("east") for v in ("9.7.0", "5.7.40", "10.11.6-MariaDB")
+    )
     assert [d.stop_receiver for d in (new, old, maria)] == [
         "STOP REPLICA IO_THREAD FOR CHANNEL 'east'",
         "STOP SLAVE IO_THREAD FOR CHANNEL 'east'",
@@ -115,11 +117,13 @@ def test_a_channel_is_named_where_each_flavour_wants_it() -> None:
         "SHOW RELAYLOG EVENTS IN 'relay.1' FROM 4 LIMIT 0, 9 FOR CHANNEL 'east'"
     )
     assert (new.replica_status, maria.replica_status) == ("SHOW REPLICA STATUS", "SHOW ALL REPLICAS STATUS")
-    assert new.of_channel("").start_replica == "START REPLICA FOR CHANNEL ''"
+    assert new.with_channel_name("").start_replica == "START REPLICA FOR CHANNEL ''"
 
 
 def test_user_and_password_are_those_of_one_channel() -> None:
-    by_channel = {name: dialect_for("9.7.0").of_channel(name).kept_account for name in ("", "east")}
+    by_channel = {
+        name: dialect_for("9.7.0").with_channel_name(name).stored_credentials_query for name in ("", "east")
+    }
     for name, statement in by_channel.items():
         assert statement.startswith("SELECT User_name AS user, User_password AS password FROM ")
         assert statement.endswith(f" WHERE Channel_name = '{name}'")
@@ -128,7 +132,7 @@ def test_user_and_password_are_those_of_one_channel() -> None:
 @pytest.mark.parametrize("name", ["it's", "back\\slash", "line\nbreak", "nul\0"])
 def test_a_name_that_could_end_its_literal_is_refused(name: str) -> None:
     with pytest.raises(ValueError, match="cannot be quoted"):
-        dialect_for("9.7.0").of_channel(name)
+        dialect_for("9.7.0").with_channel_name(name)
 
 
 def test_no_statement_of_a_poll_changes_anything() -> None:

@@ -28,8 +28,8 @@ KEY = InstanceKey("db1", 3306)
 )
 def test_any_error_packet_is_an_answer(errno: int, outcome: CheckOutcome) -> None:
     assert connect_outcome(errno) is outcome
-    assert outcome.is_answer
-    assert not outcome.is_silence
+    assert outcome.has_replied
+    assert not outcome.is_connection_failure
 
 
 def test_the_text_names_the_instance_and_the_mend() -> None:

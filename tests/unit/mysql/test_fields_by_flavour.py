@@ -15,7 +15,7 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.reported_replica import ReportedReplica
 from services.mysql.dialect import dialect_for
-from services.mysql.instance_from_answers import DiscoveryPolicy, instance_of
+from services.mysql.instance_from_answers import DiscoveryPolicy, instance_from_poll
 from services.mysql.poll_queries import Topic, poll_queries
 from services.mysql.replica_discovery import registered_replicas
 from tests.unit.mysql.recorded import ORIGINS, RDS_REPLICA_STATUS, SERVERS, answers_of
@@ -114,7 +114,7 @@ KEY = InstanceKey("db7", 3306)
 
 
 def read_from(server: str) -> Instance:
-    return instance_of(KEY, answers_of(server))
+    return instance_from_poll(KEY, answers_of(server))
 
 
 @pytest.mark.parametrize("server", SERVERS)
@@ -169,7 +169,7 @@ def test_what_changes_rarely_is_asked_rarely(server: str) -> None:
 
 def test_credentials_that_the_configuration_gives_are_available() -> None:
     policy = DiscoveryPolicy(has_credentials=True)
-    assert instance_of(KEY, answers_of("MariaDB 10.11"), policy).replication_credentials_available
+    assert instance_from_poll(KEY, answers_of("MariaDB 10.11"), policy).replication_credentials_available
 
 
 @pytest.mark.parametrize(
@@ -187,10 +187,10 @@ def test_who_registered_is_told_under_the_names_of_each_version(row: dict[str, A
 
 def test_replicas_of_an_ignored_user_are_left_out() -> None:
     answers = answers_of("MySQL 9.7")
-    assert instance_of(KEY, answers).replicas == (InstanceKey("replica1", 3306),)
+    assert instance_from_poll(KEY, answers).replicas == (InstanceKey("replica1", 3306),)
     answers[Topic.REGISTERED][0]["User"] = answers[Topic.DUMPS][0]["User"] = "cdc"
     policy = DiscoveryPolicy(ignored_users=("^cdc$",))
-    assert instance_of(KEY, answers, policy).replicas == ()
+    assert instance_from_poll(KEY, answers, policy).replicas == ()
 
 
 @pytest.mark.parametrize("server", SERVERS)
@@ -199,7 +199,7 @@ def test_a_group_with_several_primaries_is_not_told_of(server: str) -> None:
     for row in answers[Topic.PLUGINS]:
         if row["Variable_name"] == "group_replication_single_primary_mode":
             row["Value"] = "OFF"
-    assert instance_of(KEY, answers).replication_group_name == ""
+    assert instance_from_poll(KEY, answers).replication_group_name == ""
 
 
 def test_a_member_names_its_group_itself_and_the_others() -> None:
@@ -218,15 +218,15 @@ def test_a_channel_that_numbers_anonymous_transactions_is_known() -> None:
 
 def test_what_amazon_shows_of_a_replica() -> None:
     answers = answers_of("MariaDB 11.8") | {Topic.CHANNELS: [RDS_REPLICA_STATUS]}
-    instance = instance_of(KEY, answers)
+    instance = instance_from_poll(KEY, answers)
     assert instance.master_key == InstanceKey("10.0.0.5", 3306)
     assert (instance.replication_running, instance.replication_lag_seconds) == (True, 0)
 
 
 def test_a_cluster_that_refuses_the_lock_of_recoveries_is_told_of() -> None:
     answers = answers_of("MySQL 8.4") | {Topic.GRANTS: []}
-    assert instance_of(KEY, answers).lacking_privileges == ""
+    assert instance_from_poll(KEY, answers).lacking_privileges == ""
     for mode, told in (("ENFORCING", True), ("MASTER", False), ("PERMISSIVE", False)):
         plugins = [*answers[Topic.PLUGINS], {"Variable_name": "pxc_strict_mode", "Value": mode}]
-        said = instance_of(KEY, answers | {Topic.PLUGINS: plugins}).lacking_privileges
+        said = instance_from_poll(KEY, answers | {Topic.PLUGINS: plugins}).lacking_privileges
         assert said.endswith("SET GLOBAL pxc_strict_mode = MASTER") is told

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.mysql.instance_from_answers import Answers, DiscoveryPolicy, instance_of
+from services.mysql.instance_from_answers import Answers, DiscoveryPolicy, instance_from_poll
 from services.mysql.poll_queries import Topic
 from tests.unit.mysql.recorded import SERVERS, answers_of
 
@@ -44,7 +44,7 @@ def test_what_is_made_from_the_last_is_what_is_made_anew(server: str, steps: lis
     answers: Answers = _RECORDED[server]
     policy = DiscoveryPolicy()
     last: tuple[Answers, Instance] | None = None
-    started_at = instance_of(KEY, answers, policy).started_at  # fixed while a connection lasts
+    started_at = instance_from_poll(KEY, answers, policy).started_at  # fixed while a connection lasts
     for step in (None, *steps):
         if isinstance(step, Topic):
             answers = {**answers, step: []}
@@ -54,8 +54,8 @@ def test_what_is_made_from_the_last_is_what_is_made_anew(server: str, steps: lis
             topic, changes = step
             rows = answers.get(topic, [])
             answers = {**answers, topic: [row | _known(row, changes) for row in rows]}
-        instance = instance_of(KEY, answers, policy, last)
-        assert instance == replace(instance_of(KEY, answers, policy), started_at=started_at)
+        instance = instance_from_poll(KEY, answers, policy, last)
+        assert instance == replace(instance_from_poll(KEY, answers, policy), started_at=started_at)
         last = answers, instance
 
 
@@ -73,4 +73,4 @@ def test_texts_mean_the_same_as_numbers(server: str) -> None:
         topic: [{name: None if value is None else str(value) for name, value in row.items()} for row in rows]
         for topic, rows in answers.items()
     }
-    assert instance_of(KEY, texts) == instance_of(KEY, answers)
+    assert instance_from_poll(KEY, texts) == instance_from_poll(KEY, answers)

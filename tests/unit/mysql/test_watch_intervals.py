@@ -38,7 +38,7 @@ def test_without_a_factor_what_stays_dead_is_dialled_less_and_less_often_all_the
 def test_a_deposed_master_is_dialled_at_every_heartbeat_however_long_it_is_dead() -> None:
     watcher = Watcher(InstanceKey("h", 1), Login("u", "p"), WatchPolicy(dead_factor=2.0), lambda _: None)
     watcher._failures = 50
-    watcher.redial(True)
+    watcher.set_fast_reconnect(True)
     assert watcher._interval() == 0.5
 
 
@@ -61,6 +61,6 @@ async def test_only_who_is_known_to_be_dead_waits_in_the_lane_of_the_dead(
     watcher = Watcher(InstanceKey("h", 1), Login("u", "p"), WatchPolicy(), lambda _: None, lane)
     watcher._failures = failures
     watcher._burst = [0.0] if burst else []
-    async with watcher._own_lane():
+    async with watcher._concurrency_limit():
         assert lane.locked() is waits
     assert DEAD_AT_ONCE > 1

@@ -15,7 +15,7 @@ from aiohttp import web
 
 from services.changes.cluster_view import ClusterView
 from services.config import Settings
-from services.host.times import shifted, utc_now
+from services.host.times import add_seconds, utc_now
 from services.integrations.publish.webhooks import WebhookPolicy
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
@@ -151,7 +151,7 @@ async def test_what_is_older_than_a_minute_is_not_sent(
     address, got = received
     store = await Store.open(tmp_path / "store.sqlite3")
     old = FailureDetection(
-        analysis_entry=ENTRY, is_actionable=True, recovery_start_timestamp=shifted(utc_now(), -90),
+        analysis_entry=ENTRY, is_actionable=True, recovery_start_timestamp=add_seconds(utc_now(), -90),
         processing_node_hostname="node-1", processing_node_token="t",
     )  # fmt: skip
     await store.detections.add(old, active_seconds=600.0)
@@ -211,7 +211,7 @@ async def test_a_failure_that_ends_by_itself_is_closed_and_opened_again_when_it_
         return [one["type"] for one in got]
 
     detection = FailureDetection(
-        analysis_entry=ENTRY, is_actionable=True, recovery_start_timestamp=shifted(utc_now(), -5),
+        analysis_entry=ENTRY, is_actionable=True, recovery_start_timestamp=add_seconds(utc_now(), -5),
         processing_node_hostname="node-1", processing_node_token="t",
     )  # fmt: skip
     await store.detections.add(detection, active_seconds=600.0)

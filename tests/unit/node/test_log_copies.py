@@ -10,7 +10,7 @@ from services.config import from_mapping
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AuditEntry
 from services.node import log_copies
-from services.node.log_copies import LogCopies
+from services.node.log_copies import LogForwarder
 from services.store.store import Store
 
 ENTRY = AuditEntry(
@@ -26,9 +26,9 @@ async def store(tmp_path):
     await opened.close()
 
 
-def copies(store, tmp_path, **keys) -> LogCopies:
+def copies(store, tmp_path, **keys) -> LogForwarder:
     settings = from_mapping(keys).settings
-    return LogCopies(store.audit, lambda: settings, tmp_path / "position", lambda _: "orders")
+    return LogForwarder(store.audit, lambda: settings, tmp_path / "position", lambda _: "orders")
 
 
 async def test_each_audit_entry_reaches_the_file_once_despite_restarts_and_errors(store, tmp_path) -> None:

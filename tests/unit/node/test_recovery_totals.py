@@ -9,7 +9,7 @@ import pytest
 
 from services.changes.journal.explanation import RECORD_KIND, record_to_json
 from services.changes.journal.recovery_record import RecoveryRecord, StepRun
-from services.host.times import shifted, utc_now
+from services.host.times import add_seconds, utc_now
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import (
     MASTER_RECOVERY,
@@ -19,7 +19,7 @@ from services.model.records.recoveries import (
     Recovery,
 )
 from services.monitoring.measuring.totals import Totals
-from services.node.recovery_totals import RecoveryTotals, stages_of
+from services.node.recovery_totals import RecoveryTotals, stage_durations
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.store.recoveries import RecoveryFilter, RecoveryOutcome
@@ -80,12 +80,12 @@ async def _end(store: Store, uid: str, *, success: bool = True, at: str = "") ->
 
 
 def test_steps_of_one_kind_are_one_stage() -> None:
-    assert stages_of(STEPS) == {"open": pytest.approx(0.02), "repoint": pytest.approx(0.1)}
+    assert stage_durations(STEPS) == {"open": pytest.approx(0.02), "repoint": pytest.approx(0.1)}
 
 
 async def test_each_is_counted_once_when_it_has_ended(store: Store) -> None:
     await _begin(store, "old", "c0")
-    await _end(store, "old", at=shifted(utc_now(), -60))
+    await _end(store, "old", at=add_seconds(utc_now(), -60))
     totals = Totals()
     counting = RecoveryTotals(store, totals)
     await _begin(store, "1", "c1")

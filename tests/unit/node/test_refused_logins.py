@@ -7,7 +7,7 @@ from services.model.instance import CheckOutcome, Instance, Observation
 from services.model.keys import InstanceKey
 from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy
-from services.node.health_warnings import warnings_of
+from services.node.health_warnings import collect_warnings
 
 SETTINGS = from_mapping({"MySQLTopologyUser": "orc", "MySQLTopologyPassword": "s3cret"}).settings
 
@@ -20,7 +20,7 @@ def warnings(*outcomes: CheckOutcome) -> str:
         instance = Instance(key=key) if outcome is CheckOutcome.OK else None
         seen = Observation(key=key, outcome=outcome, instance=instance)
         inventory.observe([seen], now=1.0, utc="2026-12-17T19:52:45Z")
-    return " ".join(text for text in warnings_of(inventory, SETTINGS, 1.0) if "refuse the login" in text)
+    return " ".join(text for text in collect_warnings(inventory, SETTINGS, 1.0) if "refuse the login" in text)
 
 
 def test_logins_that_are_refused_everywhere() -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from services.changes.cluster_states import ClusterStates, State
 from services.changes.cluster_view import ClusterView
-from services.changes.errors import ChangeRefusedError, ClusterHeldError
+from services.changes.errors import ChangeRefusedError, ClusterLockedError
 from services.config import settings_for_demo
 from services.model.keys import InstanceKey
 from services.mysql.connection import Connection
@@ -82,7 +82,7 @@ async def test_a_recovery_waits_for_an_operation_that_holds_its_cluster(store: S
         assert operation.stop_reason(), "the operation can end early"
         assert not coordinator.busy_clusters
         with (
-            pytest.raises(ClusterHeldError, match=f"the cluster is held by {TAKEOVER}"),
+            pytest.raises(ClusterLockedError, match=f"the cluster is held by {TAKEOVER}"),
             coordinator.runner.locks.hold("c1", "another"),
         ):
             pass
@@ -93,7 +93,7 @@ async def test_a_recovery_waits_for_an_operation_that_holds_its_cluster(store: S
     assert coordinator.consider(view) == ()
     assert coordinator.busy_clusters == {"c1"}
     with (
-        pytest.raises(ClusterHeldError, match="a recovery of the cluster is running"),
+        pytest.raises(ClusterLockedError, match="a recovery of the cluster is running"),
         coordinator.runner.locks.hold("c1", TAKEOVER),
     ):
         pass

@@ -3,19 +3,19 @@
 from dataclasses import replace
 
 from services.analysis import AnalysisPolicy
-from services.analysis.restored_masters import gate_of
+from services.analysis.restored_masters import check_write_gate
 from services.model.cluster import ClusterIdentity
 from services.model.instance import CheckOutcome, Observation, ThreadState
 from services.model.keys import NO_KEY
 from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy
-from services.planning.cluster_record_updates import strays_of
+from services.planning.cluster_record_updates import stray_members
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.rehearsal import rehearse
 from services.planning.operations.kinds import plan_operation
 from services.planning.operations.request import OperationPolicy, OperationRequest
 from services.planning.step_kinds import StepKind
-from services.planning.write_gate import Claim
+from services.planning.write_gate import WriteReason
 from tests.unit.planning import stories
 from tests.unit.planning.stories import key, transactions
 
@@ -91,8 +91,8 @@ class Site:
     def __getitem__(self, name):
         return self.topology.instances[key(name)]
 
-    def fails(self, claim=Claim.RESTARTED, name="m"):
-        return {one.condition for one in gate_of(claim, self[name], self.topology).objections}
+    def fails(self, claim=WriteReason.RESTARTED, name="m"):
+        return {one.condition for one in check_write_gate(claim, self[name], self.topology).objections}
 
     def finding(self, name="m"):
         return next(
@@ -102,7 +102,7 @@ class Site:
     @property
     def cluster(self):
         cluster = self.topology.cluster_of(key("m"))
-        return self.topology.instances_of(cluster), strays_of(cluster, self.topology)
+        return self.topology.instances_of(cluster), stray_members(cluster, self.topology)
 
     def failover(self, **policy):
         members, strays = self.cluster

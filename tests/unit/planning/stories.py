@@ -16,7 +16,7 @@ from services.model.keys import InstanceKey
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_promotion
-from services.planning.failover.frozen_cluster import Frozen
+from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.plan import FailoverPlan, Refusal, Step
 from services.planning.step_kinds import StepKind
 
@@ -105,7 +105,7 @@ def decide(
     policy: PromotionPolicy = NEVER_POLICY,
     forced: bool = False,
 ) -> FailoverPlan | Refusal:
-    frozen = Frozen(cluster_id="c", failed=failed, reachable=reachable, unreachable=tuple(gone))
+    frozen = FrozenCluster(cluster_id="c", failed=failed, reachable=reachable, unreachable=tuple(gone))
     return plan_promotion(frozen, replace(policy, forced=forced))
 
 

@@ -6,14 +6,14 @@ from typing import Any
 
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import Instance
-from services.planning.failover.ahead_replicas import seen_ahead
+from services.planning.failover.ahead_replicas import find_ahead_replicas
 from tests.unit.planning.stories import LOSSLESS, key, master, replica
 
 AWAY = {"is_last_check_valid": False}
 
 
 def ahead(*replicas: Any, **of_master: Any) -> dict[str, str]:
-    return {one.key.hostname: one.what for one in seen_ahead(master(**of_master), replicas)}
+    return {one.key.hostname: one.what for one in find_ahead_replicas(master(**of_master), replicas)}
 
 
 def test_one_that_is_away_and_was_seen_with_more_is_worth_waiting_for() -> None:
@@ -44,7 +44,7 @@ def test_under_lossless_semi_sync_rule_3_decides() -> None:
 
 def test_of_a_master_that_was_never_seen_the_replicas_tell_whose_transactions_they_are() -> None:
     unseen = Instance(key=key("m"))
-    found = seen_ahead(unseen, [replica("a", "m:1-5"), replica("b", "m:1-9 b:1", **AWAY)])
+    found = find_ahead_replicas(unseen, [replica("a", "m:1-5"), replica("b", "m:1-9 b:1", **AWAY)])
     assert [(one.key, one.what) for one in found] == [(key("b"), "4 transactions")]
 
 

@@ -7,20 +7,20 @@ import pytest
 from services.analysis import AnalysisCode
 from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import ThreadState
-from services.model.records.cluster_record import NO_MEMBERSHIP, History, Membership, Writes
+from services.model.records.cluster_record import NO_MEMBERSHIP, History, Membership, WriteState
 from services.model.records.durability_record import DurabilityRecord, Protection
-from services.monitoring.external_changes import Origin, origin_of
-from services.planning.cluster_record_updates import SETTLED_SECONDS, strays_of
+from services.monitoring.external_changes import Origin, tree_origin
+from services.planning.cluster_record_updates import SETTLED_SECONDS, stray_members
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.frozen_cluster import Frozen
+from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.rehearsal import rehearse
-from services.planning.failover.succession import Succession
-from services.planning.manual_promotions import promoted_by_hand, why_not_follow
+from services.planning.failover.succession import SuccessionCheck
+from services.planning.manual_promotions import find_manual_promotion, why_cannot_follow_promotion
 from services.planning.plan import FailoverPlan, RefusalCode
-from services.planning.rejoin.delete_evidence import as_recorded_replica
+from services.planning.rejoin.delete_evidence import with_recorded_identity
 from services.planning.semi_sync.policy_changes import Transition, due_plans
 from services.planning.step_kinds import StepKind
-from services.planning.write_gate import Claim, Condition
+from services.planning.write_gate import Condition, WriteReason
 from tests.unit.planning import stories
 from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site, opens
 from tests.unit.planning.stories import UUIDS, key, transactions
@@ -81,7 +81,7 @@ def test_a_read_only_root_that_is_not_the_recorded_master_is_left_alone():
 def test_the_record_survives_json_and_the_gtid_set_is_written_at_a_bounded_rate():
     site = Site(**stories.LOSSLESS)
     tracker, record = site.inventory.memberships, site["m"].membership
-    assert Membership.from_json(record.to_json()) == record and record.writes is Writes.WRITABLE
+    assert Membership.from_json(record.to_json()) == record and record.writes is WriteState.WRITABLE
     tracker.unsaved.clear()
     site.set("m", "m:1-6")
     assert not tracker.unsaved
@@ -94,9 +94,9 @@ def test_the_replica_of_an_unreachable_member_reveals_its_promotion():
     site.down |= {"m", "a"}
     site.set("b", master_key=key("a"))
     site.set("m", **BOOTED)
-    assert site.fails(Claim.READ_ONLY_ROOT) == set()
+    assert site.fails(WriteReason.READ_ONLY_ROOT) == set()
     site.set("b", "m:1-5 a:1")
-    assert site.fails(Claim.READ_ONLY_ROOT) == {Condition.EXCLUSIVITY}
+    assert site.fails(WriteReason.READ_ONLY_ROOT) == {Condition.EXCLUSIVITY}
 
 
 @pytest.mark.parametrize("replicas", ["a", "ab"])
@@ -157,9 +157,9 @@ def test_a_diverged_replica_stays_so_until_it_may_have_been_restored():
 def test_a_restored_replica_is_not_the_recorded_one_until_it_replicates():
     site = Site()
     site.set("a", "m:1-2", started_at=5000, receiver_state=ThreadState.STOPPED, last_io_errno=1236)
-    assert as_recorded_replica(site["a"], site["m"]) is None
+    assert with_recorded_identity(site["a"], site["m"]) is None
     site.set("a", receiver_state=ThreadState.RUNNING, last_io_errno=0)
-    assert as_recorded_replica(site["a"], site["m"]) is not None
+    assert with_recorded_identity(site["a"], site["m"]) is not None
 
 
 @pytest.mark.parametrize(("executed", "successor"), [("m:1-5", key("a")), ("m:1-6", None)])
@@ -170,7 +170,7 @@ def test_a_migration_is_followed_unless_the_old_master_went_on_writing(executed,
     site.set("m", executed)
     site.wait(SETTLED_SECONDS + 1)
     site.kill("m")
-    assert promoted_by_hand(site["m"], site.topology) == successor
+    assert find_manual_promotion(site["m"], site.topology) == successor
 
 
 # promotions by hand
@@ -181,14 +181,14 @@ def test_a_detached_read_only_member_does_not_keep_a_promotion_from_being_follow
     site.set("b", **DETACHED)
     site.kill("m")
     site.set("a", **DETACHED, read_only=False)
-    assert promoted_by_hand(site["m"], site.topology) == key("a")
+    assert find_manual_promotion(site["m"], site.topology) == key("a")
 
 
 def test_a_master_that_was_pointed_at_a_writable_member_is_replaced_even_if_that_refuses_it():
     site = Site("a")
     site.set("a", **DETACHED, read_only=False)
     site.set("m", read_only=True, master_key=key("a"), receiver_state=ThreadState.STOPPED)
-    assert promoted_by_hand(site["m"], site.topology) == key("a")
+    assert find_manual_promotion(site["m"], site.topology) == key("a")
 
 
 def test_the_master_that_takes_back_a_replica_does_not_succeed_a_split_off_server():
@@ -198,7 +198,7 @@ def test_the_master_that_takes_back_a_replica_does_not_succeed_a_split_off_serve
     site.identify("a")
     site.poll()
     site.set("b", master_key=key("m"))
-    assert promoted_by_hand(site["a"], site.topology) is None
+    assert find_manual_promotion(site["a"], site.topology) is None
 
 
 @pytest.mark.parametrize(("executed", "successor"), [("m:1-5 c:1", key("c")), ("c:1-9", None)])
@@ -209,20 +209,20 @@ def test_a_server_outside_the_record_succeeds_the_master_only_with_its_data(exec
     site.set("c", executed)
     site.kill("m")
     site.set("a", master_key=key("c"))
-    assert promoted_by_hand(site["m"], site.topology) == successor
+    assert find_manual_promotion(site["m"], site.topology) == successor
 
 
 def test_an_operator_can_declare_a_promotion_once_the_old_master_takes_no_writes():
     site = Site()
 
     def why_not(old="m", new="a"):
-        return why_not_follow(site[old], site[new], site.topology)
+        return why_cannot_follow_promotion(site[old], site[new], site.topology)
 
     assert "set-read-only" in why_not()
     site.set("m", **BOOTED)
     assert "is a replica" in why_not()
     site.set("a", **DETACHED, read_only=False)
-    assert promoted_by_hand(site["m"], site.topology) is None  # b still follows m
+    assert find_manual_promotion(site["m"], site.topology) is None  # b still follows m
     assert f"follow-promotion -i {key('m')} -d {key('a')}" in " ".join(site.finding().reasons)
     assert why_not() == ""
     assert "not the recorded master" in why_not(old="b")
@@ -246,8 +246,8 @@ def test_a_master_that_a_restore_has_made_a_replica_again_is_not_promoted():
     site.kill("m")
     connecting = {"master_key": key("m"), "using_oracle_gtid": True, "applier_state": ThreadState.RUNNING}
     site.set("a", "m:1-5", **BOOTED, **connecting, master_server_id=0)
-    frozen = Frozen(cluster_id="m", failed=site["m"], reachable=(site["a"],), unreachable=())
-    assert key("a") in Succession(frozen, PromotionPolicy()).policy.unfit
+    frozen = FrozenCluster(cluster_id="m", failed=site["m"], reachable=(site["a"],), unreachable=())
+    assert key("a") in SuccessionCheck(frozen, PromotionPolicy()).policy.unfit
 
 
 def test_a_replica_that_a_promotion_may_have_re_pointed_counts_in_the_next_failover():
@@ -259,7 +259,7 @@ def test_a_replica_that_a_promotion_may_have_re_pointed_counts_in_the_next_failo
     site.identify("a", "m")
     site.poll()
     cluster, below = site.topology.cluster_of(key("a")), site.topology.replicas_of(key("a"))
-    strays = strays_of(cluster, site.topology)
+    strays = stray_members(cluster, site.topology)
     refusal = rehearse("m", site["a"], below, PromotionPolicy(), below, strays=strays).decided
     assert refusal.cause.code is RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES and str(key("b")) in refusal.reason
 
@@ -307,8 +307,8 @@ def test_a_test_on_a_replica_of_a_standby_is_not_a_promotion(replicas):
     site = Site(replicas, read_only=True)
     site.set("a", "m:1-5 a:1", **DETACHED, read_only=False)
     site.kill("b")
-    assert promoted_by_hand(site["m"], site.topology) is None
-    assert origin_of(site.topology, site["a"]) is not Origin.FAILOVER
+    assert find_manual_promotion(site["m"], site.topology) is None
+    assert tree_origin(site.topology, site["a"]) is not Origin.FAILOVER
 
 
 def test_a_server_that_was_never_seen_replicating_is_not_the_recorded_one():
@@ -316,8 +316,8 @@ def test_a_server_that_was_never_seen_replicating_is_not_the_recorded_one():
     site.servers["b"] = stories.replica("b", "m:1-2", receiver_state=ThreadState.STOPPED, last_io_errno=1236)
     site.inventory.add(key("b"), site.now)
     site.poll()
-    assert as_recorded_replica(site["b"], site["m"]) is None
-    assert as_recorded_replica(site["a"], site["m"]) is not None
+    assert with_recorded_identity(site["b"], site["m"]) is None
+    assert with_recorded_identity(site["a"], site["m"]) is not None
 
 
 def test_the_replica_of_a_restored_member_reveals_its_promotion():

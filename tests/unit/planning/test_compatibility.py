@@ -8,7 +8,11 @@ import pytest
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.planning.compatibility import ReplicationPolicy, why_not_replicate, why_not_replicate_by_gtid
+from services.planning.compatibility import (
+    ReplicationPolicy,
+    why_cannot_auto_position,
+    why_settings_incompatible,
+)
 from tests.unit.api.memory_node import R1, M, master, replica
 
 POLICY = ReplicationPolicy()
@@ -17,7 +21,7 @@ REPLICA = replica(R1, M, server_id=2)
 
 
 def why(policy: ReplicationPolicy = POLICY, source: dict[str, object] | None = None, **facts: object) -> str:
-    return why_not_replicate(
+    return why_settings_incompatible(
         replace(REPLICA, **facts),  # type: ignore[arg-type]
         replace(SOURCE, **(source or {})),  # type: ignore[arg-type]
         policy,
@@ -51,7 +55,7 @@ def test_what_forbids_it(source: dict[str, object], facts: dict[str, object], sa
 
 def test_a_source_that_replicates_must_log_what_it_applies() -> None:
     middle = replace(replica(M, InstanceKey("top.example.com", 3306)), log_replica_updates_enabled=False)
-    assert "log_slave_updates" in why_not_replicate(REPLICA, middle, POLICY)
+    assert "log_slave_updates" in why_settings_incompatible(REPLICA, middle, POLICY)
     assert why(source={"log_replica_updates_enabled": False}) == ""
 
 
@@ -84,6 +88,6 @@ def test_by_gtid(replicas: dict[str, object], sources: dict[str, object], said: 
     def having(instance: Instance, facts: dict[str, object]) -> Instance:
         return replace(instance, **facts)  # type: ignore[arg-type]
 
-    found = why_not_replicate_by_gtid(having(REPLICA, replicas), having(SOURCE, sources))
+    found = why_cannot_auto_position(having(REPLICA, replicas), having(SOURCE, sources))
     assert said in found
     assert bool(found) == bool(said)

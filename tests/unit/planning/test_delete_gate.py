@@ -7,8 +7,8 @@ import pytest
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet
-from services.planning.failover.frozen_cluster import Frozen
-from services.planning.rejoin.delete_evidence import hidden_since, was_undone
+from services.planning.failover.frozen_cluster import FrozenCluster
+from services.planning.rejoin.delete_evidence import gtids_reused_since_failover, was_undone
 from services.planning.rejoin.delete_gate import (
     Condition,
     DeleteFacts,
@@ -120,10 +120,10 @@ def test_new_writes_of_a_failed_mariadb_master_hide_what_the_failover_lost(lost,
         key = InstanceKey(f"db{number}", 3306)
         return Instance(key=key, server_id=number, version="10.11.8-MariaDB", gtid_binlog_state=state)
 
-    frozen = Frozen(
+    frozen = FrozenCluster(
         cluster_id="c", failed=server(1, "0-1-2"), reachable=(server(2, "0-1-2"),), unreachable=()
     )
-    assert bool(hidden_since(frozen, server(3, lost), server(1, now))) is is_hidden
+    assert bool(gtids_reused_since_failover(frozen, server(3, lost), server(1, now))) is is_hidden
 
 
 @pytest.mark.parametrize(("now", "is_undone"), [("0-1-5,0-2-9", False), ("0-1-3", True)])
@@ -137,7 +137,7 @@ def test_a_restore_of_the_successor_undoes_the_failover(now, is_undone):
         )
         for one in (1, 2)
     )
-    frozen = Frozen(cluster_id="c", failed=old, reachable=(new,), unreachable=())
+    frozen = FrozenCluster(cluster_id="c", failed=old, reachable=(new,), unreachable=())
     assert was_undone(frozen, new.key, gtids(now)) is is_undone
 
 

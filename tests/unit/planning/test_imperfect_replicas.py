@@ -7,9 +7,9 @@ import pytest
 from services.model.instance import ThreadState
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_promotion
-from services.planning.failover.frozen_cluster import Frozen
+from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.rehearsal import rehearse
-from services.planning.failover.replanning import is_dispensable
+from services.planning.failover.replanning import can_skip_slow_replica
 from tests.unit.planning.stories import (
     LOSSLESS,
     acknowledging,
@@ -75,7 +75,7 @@ def test_a_downtime_protects_the_stopped_sql_thread_of_the_only_replica():
 
 def test_the_replicas_of_a_lost_replica_are_lost():
     below = replica("c", master_key=key("b")), replica("d", master_key=key("c"))
-    frozen = Frozen(
+    frozen = FrozenCluster(
         cluster_id="c", failed=master(), reachable=(replica("a"),), unreachable=(replica("b"),), below=below
     )
     assert set(plan_promotion(frozen, PromotionPolicy()).left_out) == set(map(key, "bcd"))
@@ -83,8 +83,10 @@ def test_the_replicas_of_a_lost_replica_are_lost():
 
 def test_a_slow_replica_is_waited_for_only_if_it_may_have_committed_writes():
     def is_skipped(failed, slow):
-        frozen = Frozen(cluster_id="c", failed=failed, reachable=(slow, acknowledging("b")), unreachable=())
-        return is_dispensable(slow.key, frozen, PromotionPolicy())
+        frozen = FrozenCluster(
+            cluster_id="c", failed=failed, reachable=(slow, acknowledging("b")), unreachable=()
+        )
+        return can_skip_slow_replica(slow.key, frozen, PromotionPolicy())
 
     assert is_skipped(master(), replica("a", "m:1", "m:2-5"))
     assert is_skipped(master(**LOSSLESS), replica("a", "m:1", "m:2-6"))

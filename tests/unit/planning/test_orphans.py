@@ -11,12 +11,12 @@ from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.failover.orphans import (
     NO_ROUNDS,
-    Rounds,
+    EarlierRounds,
     plan_for_co_master,
     plan_for_group_member,
     plan_for_intermediate,
 )
-from services.planning.operations.move_checks import Servers, nobody
+from services.planning.operations.move_checks import Servers, ignore_none
 from services.planning.plan import Plan
 from tests.unit.planning.stories import key, master, replica
 
@@ -37,7 +37,7 @@ def intermediate(**facts: Any) -> Instance:
     return replica("x", **{**DEAD, **facts})
 
 
-def servers(*instances: Instance, ignores: Any = nobody) -> Servers:
+def servers(*instances: Instance, ignores: Any = ignore_none) -> Servers:
     return Servers(instances, ReplicationPolicy(), ignores)
 
 
@@ -94,10 +94,14 @@ def test_without_a_sibling_near_one_goes_up_and_the_others_follow_it() -> None:
     assert told(first) == ["move c > m"], "the one that has most"
     assert first.successor == key("c")
     moved = replica("c", **RUNNING)
-    then = plan_for_intermediate(key("x"), servers(*family[:3], moved, family[4]), Rounds(first=key("c")))
+    then = plan_for_intermediate(
+        key("x"), servers(*family[:3], moved, family[4]), EarlierRounds(first=key("c"))
+    )
     assert told(then) == ["move b > c", "move d > c"]
     assert then.successor == key("c")
-    last = plan_for_intermediate(key("x"), servers(master(), intermediate(), moved), Rounds(first=key("c")))
+    last = plan_for_intermediate(
+        key("x"), servers(master(), intermediate(), moved), EarlierRounds(first=key("c"))
+    )
     assert (last.steps, last.left_out) == ((), {})
 
 
@@ -121,8 +125,8 @@ def test_what_cannot_be_moved_is_named_with_the_reason() -> None:
 def test_a_source_that_was_tried_is_not_tried_again() -> None:
     family = servers(master(), intermediate(), replica("a", **RUNNING), orphan("d"))
     tried = {(key("d"), key("a")): "it does not receive"}
-    assert told(plan_for_intermediate(key("x"), family, Rounds(tried))) == ["move d > m"]
-    plan = plan_for_intermediate(key("x"), family, Rounds({**tried, (key("d"), key("m")): "nor here"}))
+    assert told(plan_for_intermediate(key("x"), family, EarlierRounds(tried))) == ["move d > m"]
+    plan = plan_for_intermediate(key("x"), family, EarlierRounds({**tried, (key("d"), key("m")): "nor here"}))
     assert not plan.steps
     assert "it could not follow m:3306: nor here" in left(plan)["d"]
 

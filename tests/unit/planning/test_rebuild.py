@@ -12,12 +12,12 @@ from services.model.keys import InstanceKey
 from services.model.records.departure import Departure, DepartureCause, Position
 from services.model.reported_replica import ReportedReplica
 from services.planning.compatibility import ReplicationPolicy
-from services.planning.eligibility import PromotionPolicy, bans_of
-from services.planning.failover.frozen_cluster import Frozen
+from services.planning.eligibility import PromotionPolicy, promotion_bans
+from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.operations.move_checks import Servers
 from services.planning.plan import Refusal
 from services.planning.rejoin.copy_checks import Catalog, clone_problems
-from services.planning.rejoin.delete_evidence import may_have_lost_relay_log, why_not_blocked
+from services.planning.rejoin.delete_evidence import may_have_lost_relay_log, why_commits_not_blocked
 from services.planning.rejoin.rebuild import RebuildRequest, plan_rebuild
 from services.planning.rejoin.rejoin import RejoinRules
 from services.planning.step_kinds import StepKind
@@ -102,8 +102,10 @@ def test_an_automatic_rebuild_compares_again_before_it_discards_the_relay_log():
 
 def test_a_server_with_an_incomplete_copy_is_not_promoted_even_by_force():
     policy = PromotionPolicy(forced=True, designated=key("a"))
-    assert not bans_of(master(), running("a"), policy, "")
-    assert "incomplete copy" in bans_of(master(), running("a", has_incomplete_copy=True), policy, "")[0]
+    assert not promotion_bans(master(), running("a"), policy, "")
+    assert (
+        "incomplete copy" in promotion_bans(master(), running("a", has_incomplete_copy=True), policy, "")[0]
+    )
 
 
 CRASHED = master(started_at=1000, last_check_outcome=CheckOutcome.REFUSED, **LOSSLESS)
@@ -123,19 +125,25 @@ RESTARTED = master(started_at=2000)
     ],
 )
 def test_the_proof(failed, unreachable, returned, why):
-    frozen = Frozen(cluster_id="c", failed=failed, reachable=(acknowledging("a"),), unreachable=unreachable)
-    found = why_not_blocked(frozen, returned)
+    frozen = FrozenCluster(
+        cluster_id="c", failed=failed, reachable=(acknowledging("a"),), unreachable=unreachable
+    )
+    found = why_commits_not_blocked(frozen, returned)
     assert why in found and bool(found) == bool(why)
 
 
 def test_a_replica_that_has_stayed_down_acknowledged_nothing():
     down = acknowledging("b", last_check_outcome=CheckOutcome.REFUSED, last_seen_timestamp="08:00")
-    frozen = Frozen(cluster_id="c", failed=SILENT, reachable=(acknowledging("a"),), unreachable=(down,))
-    assert not why_not_blocked(frozen, SILENT, [down])
-    assert why_not_blocked(frozen, SILENT, [replace(down, last_seen_timestamp="08:01")])
-    assert why_not_blocked(frozen, SILENT, [replace(down, last_check_outcome=CheckOutcome.UNREACHABLE)])
+    frozen = FrozenCluster(
+        cluster_id="c", failed=SILENT, reachable=(acknowledging("a"),), unreachable=(down,)
+    )
+    assert not why_commits_not_blocked(frozen, SILENT, [down])
+    assert why_commits_not_blocked(frozen, SILENT, [replace(down, last_seen_timestamp="08:01")])
+    assert why_commits_not_blocked(
+        frozen, SILENT, [replace(down, last_check_outcome=CheckOutcome.UNREACHABLE)]
+    )
     listed = (ReportedReplica(server_id=down.server_id),)
-    assert why_not_blocked(frozen, replace(SILENT, registered_replicas=listed), [down])
+    assert why_commits_not_blocked(frozen, replace(SILENT, registered_replicas=listed), [down])
 
 
 LOST = Departure(key=key("a"), cause=DepartureCause.RELAY_LOG_LOST)
@@ -154,7 +162,9 @@ LOST = Departure(key=key("a"), cause=DepartureCause.RELAY_LOG_LOST)
 )
 def test_a_replica_may_have_lost_its_relay_log(facts, departures, expected):
     failed = replace(CRASHED, departures=departures)
-    frozen = Frozen(cluster_id="c", failed=failed, reachable=(acknowledging("a", **facts),), unreachable=())
+    frozen = FrozenCluster(
+        cluster_id="c", failed=failed, reachable=(acknowledging("a", **facts),), unreachable=()
+    )
     restarted = [key("a")] if facts["uptime_seconds"] < 30 else []
     assert may_have_lost_relay_log(frozen, restarted, GtidSet.parse(transactions("m:1-5"))) is expected
 

@@ -9,9 +9,9 @@ from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.cluster_record import Member, Membership, Role
 from services.planning.compatibility import ReplicationPolicy
-from services.planning.eligibility import for_co_master
+from services.planning.eligibility import restrict_to_co_master
 from services.planning.failover.orphans import NO_ROUNDS
-from services.planning.failover.read_only_master import plan_opening
+from services.planning.failover.read_only_master import plan_make_writable
 from services.planning.operations.control import plan_control
 from services.planning.operations.control_subject import ControlPolicy, Subject
 from services.planning.operations.move_checks import Servers
@@ -105,15 +105,17 @@ RECORDED = Membership(master=key("m"), members=(Member(key=key("m"), role=Role.M
 
 
 def test_a_read_only_master_is_opened() -> None:
-    plan = plan_opening(key("m"), servers(master(read_only=True, membership=RECORDED)), NO_ROUNDS)
+    plan = plan_make_writable(key("m"), servers(master(read_only=True, membership=RECORDED)), NO_ROUNDS)
     assert [step.kind for step in plan.steps] == [StepKind.OPEN]
     assert plan.successor == key("m")
 
 
 def test_a_master_that_is_closed_on_purpose_stays_closed() -> None:
-    deposed = plan_opening(key("m"), servers(master(read_only=True)), NO_ROUNDS)  # the record has moved on
+    deposed = plan_make_writable(
+        key("m"), servers(master(read_only=True)), NO_ROUNDS
+    )  # the record has moved on
     detached = master(read_only=True, master_key=InstanceKey("//x", 3306), membership=RECORDED)
-    left = plan_opening(key("m"), servers(detached), NO_ROUNDS)
+    left = plan_make_writable(key("m"), servers(detached), NO_ROUNDS)
     assert not deposed.steps and not left.steps
     assert "not the recorded master" in str(deposed.left_out)
     assert "was left read-only" in str(left.left_out)
@@ -135,13 +137,13 @@ def test_the_other_co_master_takes_the_place_of_a_dead_one() -> None:
         (closed, False, "b"),
         (replica("a", read_only=False, super_read_only=False), False, "a"),
     ):
-        policy = for_co_master(
+        policy = restrict_to_co_master(
             replace(failed, is_co_master=True),
             (other, better),
             replace(NEVER_POLICY, must_promote_co_master=must),
         )
         assert plan_of(failed, other, better, policy=policy).successor == key(chosen)
-    policy = for_co_master(
+    policy = restrict_to_co_master(
         replace(failed, is_co_master=True), (better,), replace(NEVER_POLICY, must_promote_co_master=True)
     )
     refusal = refusal_of(failed, better, policy=policy)

@@ -7,13 +7,18 @@ import pytest
 from services.model.gtid import GtidSet
 from services.model.instance import CheckOutcome, ThreadState
 from services.model.records.cluster_record import Membership
-from services.model.rejoin_state import way_back
+from services.model.rejoin_state import rejoin_advice
 from services.model.topology.aliases import REBUILDING
-from services.planning.failover.frozen_cluster import Frozen
-from services.planning.rejoin.delete_evidence import identity_of, since_restore, why_not_blocked, with_reuse
+from services.planning.failover.frozen_cluster import FrozenCluster
+from services.planning.rejoin.delete_evidence import (
+    gtids_reused_since_restore,
+    identity_of,
+    why_commits_not_blocked,
+    with_reused_gtids,
+)
 from services.planning.rejoin.delete_gate import Condition, DeleteFacts, delete_gate
 from services.planning.rejoin.rejoin import extra_transactions
-from services.planning.reused_gtids import with_orphans
+from services.planning.reused_gtids import update_orphaned_gtids
 from tests.unit.planning import stories
 from tests.unit.planning.stories import UUIDS, key, shown, transactions
 from tests.unit.planning.test_write_gate import BOOTED, DETACHED, Site
@@ -29,7 +34,7 @@ def facts_of(site, name, master="m", frozen=None):
         master_executed=identity_of(top).executed,
         extra=extra_transactions(server, top),
     )
-    return with_reuse(facts, server, top, frozen)
+    return with_reused_gtids(facts, server, top, frozen)
 
 
 def reused(site, name, master="m"):
@@ -56,7 +61,7 @@ def test_a_master_that_has_passed_the_old_gtids_does_not_hide_them():
     site.set("m", "m:1-9", read_only=False)
     assert reused(site, "a") == "m:3-5"
     assert {Condition.SAVED, Condition.UNACKNOWLEDGED} <= delete_gate(facts_of(site, "a")).refused.keys()
-    assert "-c rebuild" in way_back(site["a"], site["m"]) and extra_transactions(site["a"], site["m"])
+    assert "-c rebuild" in rejoin_advice(site["a"], site["m"]) and extra_transactions(site["a"], site["m"])
     assert Membership.from_json(site["m"].membership.to_json()) == site["m"].membership
 
 
@@ -88,7 +93,7 @@ def test_a_rebuild_ends_the_record():
     site.set("m", "m:1-9", read_only=False)
     member = site["m"].membership.member(key("a"))
     server = replace(site["a"], downtime_reason=REBUILDING)
-    assert not with_orphans(member, server, site["m"], (), has_lost=False).orphaned_gtids
+    assert not update_orphaned_gtids(member, server, site["m"], (), has_lost=False).orphaned_gtids
 
 
 def test_a_successor_that_has_them_clears_them():
@@ -124,7 +129,7 @@ def test_a_replica_that_was_polled_after_its_master_has_no_orphans():
 
 def test_a_failed_mysql_master_that_is_promoted_again_hides_what_the_failover_lost():
     site = Site()
-    frozen = Frozen(
+    frozen = FrozenCluster(
         cluster_id="c",
         failed=stories.master("m:1-3"),
         reachable=(stories.replica("b", "m:1-3"),),
@@ -141,7 +146,7 @@ def test_the_binary_logs_show_what_was_reused_before_the_first_poll(starts, foun
     site.set("m", "m:1-9")
     assert reused(site, "a") == "m:5" and facts_of(site, "a").may_hide_extra
     parsed = [GtidSet.parse(transactions(start)) for start in starts]
-    assert shown(str(since_restore(site["a"], site["m"], parsed))) == found
+    assert shown(str(gtids_reused_since_restore(site["a"], site["m"], parsed))) == found
 
 
 @pytest.mark.parametrize("seen_at", [0.0, 99.0])
@@ -149,5 +154,5 @@ def test_a_master_that_failed_unobserved_may_have_confirmed_its_commits(seen_at)
     failed = stories.master(
         started_at=1000, seen_at=seen_at, last_check_outcome=CheckOutcome.REFUSED, **stories.LOSSLESS
     )
-    frozen = Frozen(cluster_id="c", failed=failed, reachable=(), unreachable=())
-    assert bool(why_not_blocked(frozen, replace(failed, **BOOTED))) is not bool(seen_at)
+    frozen = FrozenCluster(cluster_id="c", failed=failed, reachable=(), unreachable=())
+    assert bool(why_commits_not_blocked(frozen, replace(failed, **BOOTED))) is not bool(seen_at)

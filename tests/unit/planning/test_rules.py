@@ -7,10 +7,10 @@ import pytest
 from services.model.channel import Channel
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import NO_KEY
-from services.model.lossless import lossless_settings
+from services.model.lossless import why_not_lossless
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_freeze, plan_promotion
-from services.planning.failover.frozen_cluster import Frozen
+from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.rehearsal import rehearse
 from services.planning.plan import FailoverPlan, Refusal, SemiSync
 from services.planning.step_kinds import StepKind
@@ -100,7 +100,7 @@ def test_rule_1_what_a_restart_threw_away_and_nobody_else_has_is_refused() -> No
     was, now = acknowledging("a", "m:1-5", "m:1-9"), acknowledging("a", "m:1-5", "m:1-5")
 
     def decided(*others: Instance, forced: bool = False) -> FailoverPlan | Refusal:
-        frozen = Frozen(
+        frozen = FrozenCluster(
             cluster_id="c", failed=master(**LOSSLESS), reachable=(now, *others), unreachable=(), seen=(was,)
         )
         return plan_promotion(frozen, PromotionPolicy(forced=forced))
@@ -406,7 +406,7 @@ def test_rule_3_anything_less_than_lossless_names_the_setting_and_blocks_nothing
     setting: dict[str, object], complaint: str
 ) -> None:
     failed = master(**{**LOSSLESS, **setting})
-    assert complaint in lossless_settings(failed)
+    assert complaint in why_not_lossless(failed)
     plan = plan_of(failed, acknowledging("a"), gone=[acknowledging("b")])
     assert dict(plan.left_out) == {key("b"): "could not be reached"}
 
@@ -414,12 +414,12 @@ def test_rule_3_anything_less_than_lossless_names_the_setting_and_blocks_nothing
 @pytest.mark.parametrize("lapse", [{"semi_sync_master_status": False}, {"semi_sync_unbroken": False}])
 def test_rule_3_follows_the_settings_even_after_a_lapse(lapse: dict[str, object]) -> None:
     failed = master(**{**LOSSLESS, **lapse})
-    assert lossless_settings(failed), "nothing is promised about earlier commits"
+    assert why_not_lossless(failed), "nothing is promised about earlier commits"
     assert refusal_of(failed, acknowledging("a"), gone=[acknowledging("b")]).rule == "rule 3"
 
 
 def test_rule_3_lossless_is_lossless() -> None:
-    assert lossless_settings(master(**LOSSLESS)) == ""
+    assert why_not_lossless(master(**LOSSLESS)) == ""
 
 
 def test_rule_3_an_operator_who_forces_it_accepts_the_loss() -> None:

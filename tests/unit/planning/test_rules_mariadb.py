@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from services.model.channel import Channel
 from services.model.instance import Instance, ThreadState
-from services.model.lossless import lossless_settings
+from services.model.lossless import why_not_lossless
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.planning.failover.candidates import assess
 from services.planning.failover.rehearsal import rehearse
@@ -190,9 +190,9 @@ def test_rule_2_without_log_slave_updates_nobody_can_follow_it() -> None:
 
 
 def test_rule_3_settings_are_called_as_mariadb_calls_them() -> None:
-    assert lossless_settings(master(**LOSSLESS)) == ""
+    assert why_not_lossless(master(**LOSSLESS)) == ""
     short = {**LOSSLESS, "semi_sync_master_new_names": False, "semi_sync_master_timeout_ms": 10000}
-    complaint = lossless_settings(master(**short))
+    complaint = why_not_lossless(master(**short))
     assert complaint == "rpl_semi_sync_master_timeout is 10000 ms, not its maximum"
 
 
@@ -256,13 +256,13 @@ def test_a_plan_ends_with_all_that_any_reachable_replica_holds(
     decided = decide(failed, *reachable)
     candidates = {candidate.key: candidate for candidate in assess(failed, reachable, NEVER_POLICY)}
     if isinstance(decided, Refusal):
-        assert any(not candidate.drainable for candidate in candidates.values()), decided
+        assert any(not candidate.can_apply_relay_log for candidate in candidates.values()), decided
         return
     has = candidates[decided.successor].executed
     for step in decided.steps:
         if step.kind is StepKind.DRAIN:
-            assert candidates[step.instance].drainable or not any(
-                one.drainable for one in candidates.values()
+            assert candidates[step.instance].can_apply_relay_log or not any(
+                one.can_apply_relay_log for one in candidates.values()
             )
         if step.kind in (StepKind.DRAIN, StepKind.COVER) and step.instance == decided.successor:
             has = has | MariadbGtidSet.parse(step.gtid_set)

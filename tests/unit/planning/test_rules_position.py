@@ -8,7 +8,7 @@ from services.model.coordinates import BinlogCoordinates
 from services.model.instance import Instance
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_drain
-from services.planning.failover.frozen_cluster import Frozen
+from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.plan import FailoverPlan
 from services.planning.step_kinds import StepKind
 from tests.unit.planning.stories import (
@@ -46,13 +46,15 @@ def drained(*names: str, **more: Any) -> PromotionPolicy:
 
 
 def test_everybody_is_drained_before_anything_is_compared() -> None:
-    frozen = Frozen(cluster_id="c", failed=master(), reachable=(replica("a"), replica("b")), unreachable=())
+    frozen = FrozenCluster(
+        cluster_id="c", failed=master(), reachable=(replica("a"), replica("b")), unreachable=()
+    )
     plan = plan_drain(frozen, PromotionPolicy(), first_step=100)
     assert plan is not None
     assert [(step.kind, step.by_position, step.required) for step in plan.steps] == [
         (StepKind.DRAIN, True, False)
     ] * 2
-    by_gtid = Frozen(cluster_id="c", failed=master(), reachable=(gtid_replica("a"),), unreachable=())
+    by_gtid = FrozenCluster(cluster_id="c", failed=master(), reachable=(gtid_replica("a"),), unreachable=())
     assert plan_drain(by_gtid, PromotionPolicy(), first_step=100) is None
 
 

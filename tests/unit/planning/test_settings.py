@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from services.planning.eligibility import PromotionPolicy
-from services.planning.plan import turning_point
+from services.planning.plan import point_of_no_return
 from services.planning.step_kinds import StepKind
 from tests.unit.planning.stories import (
     LOSSLESS,
@@ -104,7 +104,7 @@ def test_a_promotion_that_is_not_applied_opens_nothing_and_deposes_all_the_same(
         "depose m of a",
         "repoint b of a",
     ]
-    assert turning_point(plan.steps).kind is StepKind.DEPOSE
+    assert point_of_no_return(plan.steps).kind is StepKind.DEPOSE
     assert not any(step.semi_sync_replica for step in plan.steps)
     assert "ApplyMySQLPromotionAfterMasterFailover is false" in " ".join(plan.notes)
 
@@ -114,4 +114,4 @@ def test_where_the_source_is_kept_it_can_be_detached() -> None:
     assert told(plan_of(master(), replica("a"), policy=kept))[-1] == "detach a of m"
     forgotten = plan_of(master(), replica("a"), policy=PromotionPolicy(detach_promoted=True))
     assert not steps(forgotten, StepKind.DETACH), "there is nothing left to detach"
-    assert turning_point(forgotten.steps).kind is StepKind.OPEN
+    assert point_of_no_return(forgotten.steps).kind is StepKind.OPEN

@@ -8,7 +8,7 @@ from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import ThreadState
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.rehearsal import rehearse
-from services.planning.failover.survival import survivals
+from services.planning.failover.survival import predict_outages
 from tests.unit.planning.stories import LOSSLESS, master, replica
 
 
@@ -27,7 +27,7 @@ def outcomes(zones, acknowledging, **durability):
     ]
     policy = PromotionPolicy(durability=DurabilityPolicy(**durability))
     failover = rehearse("c", old, replicas, policy).decided
-    found = survivals(old, [old, *replicas], policy, failover)
+    found = predict_outages(old, [old, *replicas], policy, failover)
     return {one.lost.removesuffix(":3306"): (one.outcome.value, one.fix) for one in found}
 
 

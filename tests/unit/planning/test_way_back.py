@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from services.analysis.stranded_servers import lost_replica
+from services.analysis.stranded_servers import lost_replica_warning
 from services.model.instance import ThreadState
 from services.model.mariadb_gtid import MariadbGtidSet
-from services.model.rejoin_state import forgotten, way_back
+from services.model.rejoin_state import rejoin_advice, why_gtid_state_incomplete
 from services.model.topology.aliases import REBUILDING
 from services.planning.rejoin.rebuild import is_master_again
 from services.planning.step_options import RepointOptions
@@ -36,14 +36,16 @@ def test_a_failed_rebuild_ends_only_for_a_working_master(master, replica, is_mas
 
 def test_a_master_is_not_told_to_rebuild_itself():
     site = Site()
-    of_master, of_replica = (lost_replica(replace(site[name], **UNFINISHED), site.topology) for name in "ma")
+    of_master, of_replica = (
+        lost_replica_warning(replace(site[name], **UNFINISHED), site.topology) for name in "ma"
+    )
     assert "-c end-downtime -i m:3306" in of_master and "-c rebuild" not in of_master
     assert "-c rebuild -i a:3306 --confirm`" in of_replica
 
 
 def test_a_master_with_an_incomplete_copy_is_reported_after_its_downtime_has_ended():
     site = Site()
-    finding = lost_replica(replace(site["m"], has_incomplete_copy=True), site.topology)
+    finding = lost_replica_warning(replace(site["m"], has_incomplete_copy=True), site.topology)
     assert finding.endswith("`orchestray -c untag -i m:3306 --tag incomplete-copy`")
 
 
@@ -51,12 +53,12 @@ def test_a_master_with_an_incomplete_copy_is_reported_after_its_downtime_has_end
     ("had", "theirs", "is_refused"), [("", "", False), ("0-1-5", "", True), ("", "0-1-5", True)]
 )
 def test_an_empty_server_may_follow_an_empty_master(had, theirs, is_refused):
-    assert bool(forgotten(*map(MariadbGtidSet.parse, (had, "", theirs)))) is is_refused
+    assert bool(why_gtid_state_incomplete(*map(MariadbGtidSet.parse, (had, "", theirs)))) is is_refused
 
 
 @pytest.mark.parametrize("is_needed", [False, True])
 def test_the_advice_has_accept_loss_if_the_gate_needs_it(is_needed):
-    advice = way_back(stories.replica("a", "m:1-6", needs_accept_loss=is_needed), stories.master())
+    advice = rejoin_advice(stories.replica("a", "m:1-6", needs_accept_loss=is_needed), stories.master())
     assert ("-c rebuild -i a:3306 --confirm --accept-loss`" in advice) is is_needed
 
 

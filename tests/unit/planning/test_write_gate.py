@@ -6,20 +6,20 @@ from dataclasses import replace
 import pytest
 
 from services.analysis import AnalysisCode, RecoveryKind
-from services.analysis.restored_masters import gate_of
+from services.analysis.restored_masters import check_write_gate
 from services.model.cluster import ClusterIdentity
 from services.model.instance import Instance, ThreadState
 from services.model.records.cluster_record import ClusterKind
 from services.model.records.durability_record import HELD, DurabilityRecord, Protection
 from services.planning.cluster_record_updates import SETTLED_SECONDS
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.frozen_cluster import Frozen
+from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.rehearsal import rehearse
-from services.planning.manual_promotions import promoted_by_hand
+from services.planning.manual_promotions import find_manual_promotion
 from services.planning.plan import FailoverPlan, Refusal, RefusalCode
-from services.planning.rejoin.delete_evidence import as_known_to
+from services.planning.rejoin.delete_evidence import state_at_failover
 from services.planning.step_kinds import StepKind
-from services.planning.write_gate import Claim, Condition
+from services.planning.write_gate import Condition, WriteReason
 from tests.support.paths import ROOT
 from tests.unit.planning import stories
 from tests.unit.planning.recorded_site import BOOTED, DETACHED, OTHER_UUID, Site, opens
@@ -38,7 +38,7 @@ def test_only_the_gate_creates_a_step_that_makes_a_server_writable():
     assert [file for file, text in texts.items() if any(map(creates, ast.walk(ast.parse(text))))] == []
     site = Site(read_only=True)
     with pytest.raises(AssertionError, match="refuses"):
-        gate_of(Claim.RESTARTED, site["m"], site.topology).step("make writable")
+        check_write_gate(WriteReason.RESTARTED, site["m"], site.topology).step("make writable")
 
 
 # role
@@ -57,7 +57,7 @@ def test_a_master_that_a_dba_set_read_only_stays_so_after_a_restart():
     assert site.fails() == {Condition.ROLE}
     site.set("m", **BOOTED)
     assert site.fails() == {Condition.ROLE}
-    assert site.fails(Claim.ROLLBACK) == site.fails(Claim.READ_ONLY_ROOT) == set()
+    assert site.fails(WriteReason.ROLLBACK) == site.fails(WriteReason.READ_ONLY_ROOT) == set()
     site.inventory.set_registered(key("m"), durability=DurabilityRecord(started_at=HELD))
     assert site.fails() == set()
 
@@ -65,14 +65,14 @@ def test_a_master_that_a_dba_set_read_only_stays_so_after_a_restart():
 def test_a_cluster_that_was_never_writable_needs_a_command_or_the_repair():
     site = Site(read_only=True)
     assert site.fails() == {Condition.ROLE}
-    assert site.fails(Claim.READ_ONLY_ROOT) == site.fails(Claim.REQUEST) == set()
+    assert site.fails(WriteReason.READ_ONLY_ROOT) == site.fails(WriteReason.REQUEST) == set()
     assert "set-writeable" in site.finding().reasons[-1]
 
 
 def test_a_root_without_a_record_is_not_made_writable():
     site = Site()
     site.set("a", **DETACHED)
-    assert site.fails(Claim.READ_ONLY_ROOT, "a") == site.fails(name="a") == {Condition.ROLE}
+    assert site.fails(WriteReason.READ_ONLY_ROOT, "a") == site.fails(name="a") == {Condition.ROLE}
 
 
 @pytest.mark.parametrize("was_master", [False, True])
@@ -89,14 +89,14 @@ def test_an_intermediate_master_whose_channel_was_reset_is_still_a_replica(was_m
     site.set("a", **DETACHED, started_at=7000)
     site.identify("a")
     site.wait(2 * SETTLED_SECONDS)
-    assert site.fails(Claim.READ_ONLY_ROOT, "a") == site.fails(name="a") == {Condition.ROLE}
+    assert site.fails(WriteReason.READ_ONLY_ROOT, "a") == site.fails(name="a") == {Condition.ROLE}
     assert not site.finding("a").actionable
 
 
 def test_a_promoted_server_that_was_left_detached_is_not_repaired():
     site = Site()
     site.set("m", read_only=True, master_key=replace(key("c"), hostname="//c"))
-    assert site.fails(Claim.READ_ONLY_ROOT) == {Condition.ROLE}
+    assert site.fails(WriteReason.READ_ONLY_ROOT) == {Condition.ROLE}
 
 
 def test_set_writeable_overrides_the_gate_and_says_so():
@@ -176,10 +176,10 @@ def test_a_lost_relay_log_counts_under_a_protected_record_although_the_last_poll
 
 def test_a_stranger_that_a_failover_replaced_is_not_the_recorded_server():
     site = Site()
-    frozen = Frozen(cluster_id="m", failed=site["m"], reachable=(), unreachable=())
-    assert as_known_to(frozen, key("m")) == site["m"]
+    frozen = FrozenCluster(cluster_id="m", failed=site["m"], reachable=(), unreachable=())
+    assert state_at_failover(frozen, key("m")) == site["m"]
     site.set("m", "", server_uuid=OTHER_UUID, **BOOTED)
-    assert as_known_to(replace(frozen, failed=site["m"]), key("m")) is None
+    assert state_at_failover(replace(frozen, failed=site["m"]), key("m")) is None
 
 
 def test_a_replica_that_attached_and_rebooted_between_two_polls_may_have_lost_its_relay_log():
@@ -205,7 +205,7 @@ def test_a_master_that_has_lost_data_is_replaced_like_a_dead_one(returned):
     site = Site(**stories.LOSSLESS)
     site.kill("m")
     site.set("m", **BOOTED, semi_sync_master_enabled=False, **returned)
-    assert all(site.fails(claim) == {Condition.IDENTITY} for claim in Claim if not claim.is_succession)
+    assert all(site.fails(claim) == {Condition.IDENTITY} for claim in WriteReason if not claim.is_promotion)
     assert (site.finding().recovery, site.finding().actionable) == (RecoveryKind.LOST_DATA, True)
     plan = site.failover()
     assert stories.one(plan, StepKind.DIAL_OLD_MASTER).options.has_lost_data
@@ -330,13 +330,13 @@ def test_a_promotion_by_hand_blocks_the_old_master_and_a_failover():
     assert refusal.cause.code is RefusalCode.WRITE_GATE and "follow-promotion" in refusal.way
     assert "(exclusivity)" in " ".join(site.failover(forced=True).notes)
     site.set("m", **BOOTED)
-    assert site.fails() == site.fails(Claim.ROLLBACK) == {Condition.EXCLUSIVITY}
+    assert site.fails() == site.fails(WriteReason.ROLLBACK) == {Condition.EXCLUSIVITY}
     site.kill("a")
     assert site.fails() == {Condition.EXCLUSIVITY}
     site.set("a")
-    assert promoted_by_hand(site["m"], site.topology) is None
+    assert find_manual_promotion(site["m"], site.topology) is None
     site.set("b", master_key=key("a"), master_uuid=UUIDS["a"])
-    assert promoted_by_hand(site["m"], site.topology) == key("a")
+    assert find_manual_promotion(site["m"], site.topology) == key("a")
 
 
 def test_a_server_that_was_promoted_by_hand_counts_after_it_has_booted_read_only():
@@ -373,7 +373,7 @@ def test_a_split_off_replica_has_left_after_a_minute():
     site.wait(SETTLED_SECONDS)
     site.kill("m")
     assert site.failover().successor == key("b")
-    assert promoted_by_hand(site["m"], site.topology) is None
+    assert find_manual_promotion(site["m"], site.topology) is None
 
 
 @pytest.mark.parametrize("receiver", [ThreadState.RUNNING, ThreadState.STOPPED])
@@ -408,7 +408,7 @@ def test_the_replica_of_a_group_member_is_never_promoted(group):
         is RefusalCode.WRITE_GATE
     )
     site.set("m", **BOOTED, is_galera_node=False, group_state="")  # restarted outside its group
-    assert site.fails() == site.fails(Claim.READ_ONLY_ROOT) == {Condition.NO_GROUP}
+    assert site.fails() == site.fails(WriteReason.READ_ONLY_ROOT) == {Condition.NO_GROUP}
     site.set("m", read_only=False)  # the DBA has dissolved the group
     site.kill("m")
     assert opens(site.failover())
@@ -419,11 +419,13 @@ def test_a_new_primary_does_not_depose_the_old_one():
     site.kill("m")
     site.set("a", **DETACHED, read_only=False, group_state="ONLINE")
     site.set("b", master_key=key("a"), master_uuid=UUIDS["a"])
-    assert promoted_by_hand(site["m"], site.topology) is None
+    assert find_manual_promotion(site["m"], site.topology) is None
 
 
 def test_a_member_that_is_first_seen_outside_its_group_is_not_made_writable():
-    assert Site(read_only=True, group_state="OFFLINE").fails(Claim.READ_ONLY_ROOT) == {Condition.NO_GROUP}
+    assert Site(read_only=True, group_state="OFFLINE").fails(WriteReason.READ_ONLY_ROOT) == {
+        Condition.NO_GROUP
+    }
 
 
 def test_a_replica_that_is_a_group_member_is_passed_over():

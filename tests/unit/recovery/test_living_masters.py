@@ -10,7 +10,7 @@ from services.analysis import AnalysisPolicy, analyze
 from services.changes.cluster_view import ClusterView
 from services.model.instance import Instance, ThreadState
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
-from services.planning.failover.dead_master import closed_first, plan_freeze
+from services.planning.failover.dead_master import plan_freeze, prepend_read_only_step
 from services.planning.step_kinds import StepKind
 from services.recovery import preconditions as module
 from services.recovery.preconditions import Preconditions
@@ -81,7 +81,7 @@ def test_one_that_alone_has_transactions_is_not_even_closed(clock: Clock) -> Non
 
 def test_it_is_closed_while_its_replicas_still_receive() -> None:
     replicas = [server("a", "m"), replace(server("b", "m"), receiver_state=ThreadState.STOPPED)]
-    plan = closed_first(plan_freeze("c", server("m"), replicas))
+    plan = prepend_read_only_step(plan_freeze("c", server("m"), replicas))
     assert [(step.number, step.stage, step.kind) for step in plan.steps] == [
         (1, 1, StepKind.CLOSE_MASTER),
         (2, 2, StepKind.STOP_RECEIVER),

@@ -16,14 +16,20 @@ from services.model.topology.tree import ClusterIdentity, Topology, TreePolicy, 
 from services.planning.plan import FailoverPlan, Refusal
 from services.planning.step_kinds import StepKind
 from services.recovery.failover import outlooks as outlooks_module
-from services.recovery.failover.outlook import Effect, Holding, Outlook, hindrances, suppose_death
-from services.recovery.failover.outlooks import Outlooks
+from services.recovery.failover.outlook import (
+    Effect,
+    Outlook,
+    RecoveryBlockers,
+    build_outlook,
+    simulate_master_failure,
+)
+from services.recovery.failover.outlooks import OutlookCache
 from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, replica
 
 NOW = 100.0
 SEEN: dict[str, Any] = {"last_check_outcome": CheckOutcome.OK, "checked_at": 99.0, "seen_at": 99.0}
 RUNNING: dict[str, Any] = {**SEEN, "receiver_state": ThreadState.RUNNING, "seconds_behind_master": 0}
-ACTS = Holding(acting="node-1")
+ACTS = RecoveryBlockers(acting="node-1")
 
 
 def settings(**values: object) -> Settings:
@@ -35,10 +41,10 @@ def snapshot(*instances: Instance) -> Topology:
     return derive(instances, [ClusterIdentity(id="c1", master_key=key("m"))], TreePolicy(), NOW)
 
 
-def outlook_of(topology: Topology, holding: Holding = ACTS, **values: object) -> Outlook:
+def outlook_of(topology: Topology, holding: RecoveryBlockers = ACTS, **values: object) -> Outlook:
     under = settings(**values)
     (cluster,) = topology.clusters
-    return hindrances(suppose_death(cluster, topology, under), under, holding)
+    return build_outlook(simulate_master_failure(cluster, topology, under), under, holding)
 
 
 def held_back(outlook: Outlook) -> list[tuple[str, str]]:
@@ -71,7 +77,7 @@ def test_a_healthy_cluster_has_a_successor_and_a_plan_from_the_first_stop_on() -
 
 def test_what_a_setting_or_a_registration_prevents_is_listed_with_its_fix() -> None:
     downtimed = healthy(is_downtimed=True, downtime_owner="ann")
-    outlook = outlook_of(downtimed, Holding(enabled=False), RecoverMasterClusterFilters=[])
+    outlook = outlook_of(downtimed, RecoveryBlockers(enabled=False), RecoverMasterClusterFilters=[])
     assert held_back(outlook) == [
         ("prevents", "no-acting-node"),
         ("prevents", "disabled"),
@@ -208,22 +214,22 @@ async def test_an_outlook_is_kept_until_the_cluster_changes(monkeypatch: pytest.
 
     def supposing(*arguments: Any) -> Any:
         made.append(arguments)
-        return suppose_death(*arguments)
+        return simulate_master_failure(*arguments)
 
-    monkeypatch.setattr(outlooks_module, "suppose_death", supposing)
+    monkeypatch.setattr(outlooks_module, "simulate_master_failure", supposing)
     monkeypatch.setattr(outlooks_module.time, "monotonic", lambda: clock[0])
-    outlooks, under, before = Outlooks(), settings(), healthy()
-    await outlooks.all_of(before, under)
-    await outlooks.all_of(before, under)
+    outlooks, under, before = OutlookCache(), settings(), healthy()
+    await outlooks.predict_all(before, under)
+    await outlooks.predict_all(before, under)
     assert len(made) == 1
-    await outlooks.all_of(healthy(executed_gtid_set=f"{master().server_uuid}:1-9"), under)
+    await outlooks.predict_all(healthy(executed_gtid_set=f"{master().server_uuid}:1-9"), under)
     assert len(made) == 1, "it only writes"
-    await outlooks.all_of(healthy(is_downtimed=True), under)
+    await outlooks.predict_all(healthy(is_downtimed=True), under)
     assert len(made) == 2
     clock[0] += 31.0
-    await outlooks.all_of(healthy(is_downtimed=True), under)
+    await outlooks.predict_all(healthy(is_downtimed=True), under)
     assert len(made) == 3
-    (supposed,) = await outlooks.all_of(healthy(), settings(PreventCrossRegionMasterFailover=True))
+    (supposed,) = await outlooks.predict_all(healthy(), settings(PreventCrossRegionMasterFailover=True))
     decided = supposed.rehearsal
     assert len(made) == 4
     assert decided is not None

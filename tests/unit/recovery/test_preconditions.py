@@ -13,7 +13,7 @@ from services.config import from_mapping
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
-from services.model.records.registrations import RecoveriesOff
+from services.model.records.registrations import RecoveriesDisabled
 from services.model.topology.tree import LOST_IN_RECOVERY, ClusterIdentity, TreePolicy, derive
 from services.recovery import preconditions as module
 from services.recovery.preconditions import Preconditions
@@ -96,9 +96,9 @@ def test_disabled_recoveries_are_not_begun_nor_before_the_store_has_said(clock: 
 
 def test_recoveries_may_be_off_for_one_cluster(clock: Clock) -> None:
     checks = checks_with()
-    checks.recoveries_off = (RecoveriesOff(cluster_id="another", owner="ann"),)
+    checks.recoveries_off = (RecoveriesDisabled(cluster_id="another", owner="ann"),)
     assert why_not(checks, view_of()) == ""
-    checks.recoveries_off = (RecoveriesOff(cluster_id="c1", owner="ann", reason="disks"),)
+    checks.recoveries_off = (RecoveriesDisabled(cluster_id="c1", owner="ann", reason="disks"),)
     assert "are disabled by ann (disks): enable them with `orchestray -c enable-recoveries" in why_not(
         checks, view_of()
     )
@@ -131,7 +131,7 @@ def test_hold_down_counts_from_the_first_sight_of_this_failure(clock: Clock) -> 
 
 def test_hold_down_without_a_time_does_not_ask_for_newer_evidence(clock: Clock) -> None:
     checks = checks_with()
-    assert checks.held_for(view_of(), view_of().findings[0]) is None
+    assert checks.hold_down_remaining(view_of(), view_of().findings[0]) is None
     assert why_not(checks, view_of()) == ""
 
 
@@ -139,10 +139,10 @@ def test_hold_down_ends_with_evidence_from_after_it(clock: Clock) -> None:
     checks = checks_with(FailureHoldDownMilliseconds=2000)
     view = later(view_of(), clock.now)
     why_not(checks, view)
-    assert checks.held_for(view, view.findings[0]) == 2.0
+    assert checks.hold_down_remaining(view, view.findings[0]) == 2.0
     clock.now += 2.0
     assert "waiting for a poll" in why_not(checks, view)
-    assert checks.held_for(view, view.findings[0]) == 0.0
+    assert checks.hold_down_remaining(view, view.findings[0]) == 0.0
     master, replica = view.instances
     only_master = replace(view, instances=(replace(master, checked_at=clock.now), replica))
     only_replica = replace(view, instances=(master, replace(replica, checked_at=clock.now)))
@@ -169,7 +169,7 @@ def test_hold_down_begins_anew_after_a_silence_in_which_the_failure_may_have_gon
     assert "has not lasted 20" in why_not(checks, view_of())
     clock.now += 5.1
     assert "has not lasted 20" in why_not(checks, later(view_of(), clock.now))
-    assert checks.held_for(view_of(), view_of().findings[0]) == 20.0
+    assert checks.hold_down_remaining(view_of(), view_of().findings[0]) == 20.0
 
 
 def test_hold_down_begins_anew_with_a_term_and_not_when_somebody_acknowledges(clock: Clock) -> None:
@@ -177,18 +177,18 @@ def test_hold_down_begins_anew_with_a_term_and_not_when_somebody_acknowledges(cl
     why_not(checks, view_of())
     clock.now += 1.5
     checks.clear()
-    assert checks.held_for(view_of(), view_of().findings[0]) == 0.5
+    assert checks.hold_down_remaining(view_of(), view_of().findings[0]) == 0.5
     checks.reset()
-    assert checks.held_for(view_of(), view_of().findings[0]) is None
+    assert checks.hold_down_remaining(view_of(), view_of().findings[0]) is None
     why_not(checks, view_of())
-    assert checks.held_for(view_of(), view_of().findings[0]) == 2.0
+    assert checks.hold_down_remaining(view_of(), view_of().findings[0]) == 2.0
 
 
 def test_hold_down_of_a_cluster_goes_before_that_of_all(clock: Clock) -> None:
     by_cluster = {"db1:3306": 500, "*": 9000}
     checks = checks_with(FailureHoldDownMilliseconds=2000, FailureHoldDownMillisecondsByCluster=by_cluster)
     why_not(checks, view_of())
-    assert checks.held_for(view_of(), view_of().findings[0]) == 0.5
+    assert checks.hold_down_remaining(view_of(), view_of().findings[0]) == 0.5
 
 
 DOWNTIMED = (

@@ -6,7 +6,7 @@ import asyncio
 from dataclasses import replace
 
 from services.changes.reasons import NoRecoveryReason, blocked_by, downtimed
-from services.changes.wait_reports import Waits
+from services.changes.wait_reports import WaitReporter
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AnalysisEntry, Recovery
 from services.recovery.reason_events import ReasonEvents
@@ -71,12 +71,12 @@ def test_who_had_been_lost_and_is_the_master_again_is_watched_over() -> None:
 
 async def test_what_takes_long_is_told_while_it_lasts() -> None:
     told: list[str] = []
-    waits = Waits(told.append, after=(0.02, 0.05))
-    with waits.for_("a lock"):
+    waits = WaitReporter(told.append, after=(0.02, 0.05))
+    with waits.waiting_for("a lock"):
         await wait_until_async(lambda: len(told) == 3)
     assert told[0] == "still waiting after 0 s: a lock"
     number = len(told)
-    with waits.for_("what is over at once"):
+    with waits.waiting_for("what is over at once"):
         pass
     await asyncio.sleep(0.1)
     assert len(told) == number

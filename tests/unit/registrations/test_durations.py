@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from services.registrations.durations import InvalidDurationError, seconds_of
+from services.registrations.durations import InvalidDurationError, parse_duration_seconds
 
 
 @pytest.mark.parametrize(
@@ -15,7 +15,7 @@ from services.registrations.durations import InvalidDurationError, seconds_of
     ],
 )  # fmt: skip
 def test_a_duration(text: str, seconds: int) -> None:
-    assert seconds_of(text) == seconds
+    assert parse_duration_seconds(text) == seconds
 
 
 @pytest.mark.parametrize(
@@ -23,4 +23,4 @@ def test_a_duration(text: str, seconds: int) -> None:
 )
 def test_what_is_none(text: str) -> None:
     with pytest.raises(InvalidDurationError, match="Invalid duration"):
-        seconds_of(text)
+        parse_duration_seconds(text)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from services.registrations import RegularSnapshots, SnapshotCluster
+from services.registrations import PeriodicSnapshots, SnapshotCluster
 from tests.unit.api.memory_node import ALONE, M, fleet, settings, snapshot
 
 HOUR = 3600.0
@@ -14,7 +14,7 @@ async def test_every_so_many_hours_all_clusters_are_kept() -> None:
     async def register(one: SnapshotCluster) -> None:
         kept.append(one)
 
-    regular, topology = RegularSnapshots(100.0), snapshot(fleet())
+    regular, topology = PeriodicSnapshots(100.0), snapshot(fleet())
     for now, hours, expected in (
         (100.0 + 9 * HOUR, 0, 0),
         (99.0 + 2 * HOUR, 2, 0),

@@ -7,17 +7,17 @@ from dataclasses import replace
 import pytest
 
 from services.model.channel import ThreadState
-from services.monitoring.measuring.past import Past
+from services.monitoring.measuring.past import ReplicationHistory
 from services.monitoring.measuring.poll_minutes import PollMinutes
 from services.monitoring.measuring.samples import CheckSample
-from services.views.headline import ClusterHealth, Health, headline_of
+from services.views.headline import ClusterHealth, Health, build_headline
 from tests.unit.api.memory_node import R1, M, replica
 
 MINUTE = 60.0
 
 
 def test_the_trend_has_the_worst_of_each_minute_and_says_what_is_not_known() -> None:
-    past = Past()
+    past = ReplicationHistory()
     for minute, lag in ((100, 0), (101, 7), (101, 5), (103, 2)):
         past.note([replica(R1, M, replication_lag_seconds=lag)], minute * MINUTE, "")
     assert past.trend([R1], 103 * MINUTE)[-5:] == [None, 0, 7, 0, 2]
@@ -28,7 +28,7 @@ def test_the_trend_has_the_worst_of_each_minute_and_says_what_is_not_known() -> 
 
 
 def test_the_trend_does_not_grow() -> None:
-    past = Past()
+    past = ReplicationHistory()
     for minute in range(1000):
         past.note([replica(R1, M, replication_lag_seconds=1)], minute * MINUTE, "")
     assert past.trend([R1], 999 * MINUTE) == [1] * 30
@@ -37,7 +37,7 @@ def test_the_trend_does_not_grow() -> None:
 
 def test_a_server_that_was_stopped_before_the_start_has_no_time() -> None:
     stopped = replica(R1, M, applier_state=ThreadState.STOPPED)
-    past = Past()
+    past = ReplicationHistory()
     past.note([stopped], 0, "02:00")
     assert past.stopped_at(R1) == ""
     past.note([replica(R1, M)], 0, "02:01")
@@ -76,7 +76,7 @@ def test_polls_are_counted_by_the_minute() -> None:
     ],
 )  # fmt: skip
 def test_the_sentence_on_top(ranks: list[int], text: str, detail: str, title: str) -> None:
-    found = headline_of(
+    found = build_headline(
         [
             ClusterHealth(f"{alias}:3306", alias, next(state for state in Health if state.rank == rank))
             for alias, rank in zip("abcde", ranks, strict=False)

@@ -7,23 +7,23 @@ from dataclasses import replace
 import pytest
 
 from services.model.keys import InstanceKey
-from services.views.refusals import in_short, refusal_in_words
-from services.views.words import Names
+from services.views.refusals import describe_refusal, shorten_message
+from services.views.words import ShortNames
 from tests.unit.planning.stories import LOSSLESS, acknowledging, master, refusal_of, replica
 
-NAMES = Names([InstanceKey(name, 3306) for name in "mab"])
+NAMES = ShortNames([InstanceKey(name, 3306) for name in "mab"])
 
 
 def test_who_may_hold_writes() -> None:
     refused = refusal_of(master(**LOSSLESS), replica("a"), gone=[acknowledging("b")])
     sentence = "b cannot be reached and may hold acknowledged writes"
-    assert refusal_in_words(replace(refused.cause, text="any wording"), refused.ranking, NAMES) == sentence
+    assert describe_refusal(replace(refused.cause, text="any wording"), refused.ranking, NAMES) == sentence
 
 
 def test_who_may_not_be_promoted() -> None:
     refused = refusal_of(master(), replica("a", promotion_rule="must_not", data_center="there"))
     assert (
-        refusal_in_words(replace(refused.cause, text="any wording"), refused.ranking, NAMES)
+        describe_refusal(replace(refused.cause, text="any wording"), refused.ranking, NAMES)
         == "a may not be promoted: promotion rule must_not"
     )
 
@@ -37,4 +37,4 @@ def test_who_may_not_be_promoted() -> None:
     ],
 )  # fmt: skip
 def test_others_are_told_with_short_names(reason: str, words: str) -> None:
-    assert in_short(reason, NAMES) == words
+    assert shorten_message(reason, NAMES) == words

@@ -16,10 +16,10 @@ from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AnalysisEntry, Recovery
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
-from services.recovery.failover.outlooks import Outlooks
+from services.recovery.failover.outlooks import OutlookCache
 from services.store.recoveries import RecoveryFilter, RecoveryOutcome
-from services.views.headline import ClusterHealth, headline_of
-from services.views.overview import ClusterLine, Overviews
+from services.views.headline import ClusterHealth, build_headline
+from services.views.overview import ClusterLine, OverviewCache
 from tests.unit.api.app_client import memory_node
 from tests.unit.api.memory_node import NOW, R1, R2, M, MemoryNode, master, replica
 from tests.unit.planning.stories import LOSSLESS
@@ -41,7 +41,7 @@ async def node(tmp_path: Path) -> AsyncIterator[MemoryNode]:
 
 async def line_of(node: MemoryNode, *servers: Instance) -> ClusterLine:
     node.show(servers)
-    (line,) = (await Overviews(Outlooks()).of(node)).lines
+    (line,) = (await OverviewCache(OutlookCache()).of(node)).lines
     return line
 
 
@@ -211,7 +211,7 @@ async def test_an_old_master_that_was_left_behind_is_shown_with_its_cluster(node
     identity = ClusterIdentity(id="c", master_key=R1, deposed=frozenset({M}))
     servers = (master(M, **DEAD), master(R1, replicas=(R2,)), replica(R2, R1))
     node.topology = derive(servers, [identity], TreePolicy(), NOW)
-    (line,) = (await Overviews(Outlooks()).of(node)).lines
+    (line,) = (await OverviewCache(OutlookCache()).of(node)).lines
     assert (line.state.health.word, [one.key for one in line.servers]) == ("Healthy", [M, R1, R2])
     assert (line.statuses[M].tone, line.statuses[M].brief) == (
         "left",
@@ -237,7 +237,7 @@ async def test_the_headline_does_not_call_it_well(
     node: MemoryNode, top: dict[str, Any], facts: dict[str, Any], state: str, headline: str
 ) -> None:
     line = await line_of(node, *fleet(top=top, **facts))
-    found = headline_of([ClusterHealth(line.cluster.name, "orders", line.state.health)])
+    found = build_headline([ClusterHealth(line.cluster.name, "orders", line.state.health)])
     assert (line.state.health.word, found.text) == (state, headline)
     assert not found.title.startswith("All")
 

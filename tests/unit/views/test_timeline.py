@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from dataclasses import replace
 
-from services.changes.journal.explanation import Explained, RecordedDecision
+from services.changes.journal.explanation import RecordedDecision, StoredExplanation
 from services.changes.journal.plans import PLAN_KIND, encode_steps
 from services.changes.journal.recovery_record import Decision, StepRun
 from services.model.instance import ThreadState
@@ -19,11 +19,11 @@ from services.model.records.recoveries import (
 )
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_freeze, plan_promotion
-from services.planning.failover.frozen_cluster import Frozen
+from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.plan import Cause, FailoverPlan, RefusalCode
 from services.planning.step_kinds import StepKind
-from services.views.timeline import timeline_of
-from services.views.words import Names
+from services.views.timeline import build_timeline
+from services.views.words import ShortNames
 from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, replica
 
 FAILED = master("m:1-5", **LOSSLESS)
@@ -47,7 +47,7 @@ def said(*lines: str) -> list[RecoveryStep]:
 
 
 def decided() -> tuple[RecordedDecision, tuple[StepRun, ...]]:
-    frozen = Frozen(cluster_id="c", failed=FAILED, reachable=REPLICAS, unreachable=())
+    frozen = FrozenCluster(cluster_id="c", failed=FAILED, reachable=REPLICAS, unreachable=())
     policy = PromotionPolicy()
     plan = plan_promotion(frozen, policy, first_step=100)
     assert isinstance(plan, FailoverPlan)
@@ -77,8 +77,8 @@ def test_a_recovery_that_has_ended() -> None:
         "FenceProcesses 1 of 2 ended in 0.051 s: exit code 0; output: vip [+0.090 s]\nwithdrawn",
         "FenceProcesses 2 of 2 ended in 1.000 s: killed after 1 s [+0.090 s]",
     )
-    found = timeline_of(
-        ended, Explained(version="1", decisions=(decision,), steps=runs), (), lines, Names(())
+    found = build_timeline(
+        ended, StoredExplanation(version="1", decisions=(decision,), steps=runs), (), lines, ShortNames(())
     )
     assert (found.state, found.sentence, found.lost) == ("done", "m died. a took over.", "None")
     assert [step.phase for step in found.steps][:3] == ["Freeze", "Freeze", "Rank"]
@@ -102,7 +102,7 @@ def test_a_recovery_that_runs_shows_how_far_its_journal_is() -> None:
         detail=f'{{"steps": {json.dumps(encode_steps(steps))}}}',
     )  # fmt: skip
     begun = replace(entry, kind=StepKind.STOP_RECEIVER.value, step_no=steps[0].number, detail="")
-    found = timeline_of(RECOVERY, Explained(), (entry, begun), (), Names(()))
+    found = build_timeline(RECOVERY, StoredExplanation(), (entry, begun), (), ShortNames(()))
     assert (found.state, found.no_writes_ms) == ("running", None)
     assert [step.state for step in found.steps] == ["now", "next"]
 
@@ -115,7 +115,9 @@ def test_a_refused_one_says_what_a_person_can_do() -> None:
     refused = replace(refused, cause=cause)
     why = "refused (rule 3): a:3306 may hold acknowledged writes; at least 2 transactions"
     ended = replace(RECOVERY, recovery_end_timestamp=ENDED, all_errors=(why,))
-    found = timeline_of(ended, Explained(version="1", decisions=(refused,), steps=runs), (), (), Names(()))
+    found = build_timeline(
+        ended, StoredExplanation(version="1", decisions=(refused,), steps=runs), (), (), ShortNames(())
+    )
     assert (found.state, found.reason) == ("refused", "a:3306 may hold acknowledged writes.")
     assert [(way.text, way.force_key) for way in found.ways_out] == [
         ("Bring m or a back.", NO_KEY), ("Force b.", key("b")),
@@ -130,13 +132,15 @@ def test_a_forced_failover_is_never_shown_as_lossless_and_its_outage_starts_at_t
         recovery_uid="1:a", term=41, step_no=0, kind="facts", phase=JournalPhase.DONE, at=ENDED,
         detail='[{"code": "last-contact", "after": 0, "fields": {"seconds": 88}}]',
     )  # fmt: skip
-    found = timeline_of(ended, Explained(decisions=(forced,), steps=runs), (contact,), (), Names(()))
+    found = build_timeline(
+        ended, StoredExplanation(decisions=(forced,), steps=runs), (contact,), (), ShortNames(())
+    )
     assert (found.lost, found.is_lossless) == ("Unknown (forced)", False)
     assert (found.failed_at, found.no_writes_ms // 1000) == ("2026-03-14T01:39:39Z", 88)
 
 
 def test_no_warning_of_hanging_writes_if_the_candidates_own_replica_acknowledges() -> None:
-    alone = Frozen(cluster_id="c", failed=FAILED, reachable=REPLICAS[:1], unreachable=())
+    alone = FrozenCluster(cluster_id="c", failed=FAILED, reachable=REPLICAS[:1], unreachable=())
     with_own = replace(
         alone, below=(replace(acknowledging("b"), master_key=key("a"), receiver_state=ThreadState.RUNNING),)
     )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from services.model.keys import InstanceKey
-from services.views.words import Names, clock, listed, many, span
+from services.views.words import ShortNames, format_duration, format_time_of_day, join_words, pluralize
 
 
 @pytest.mark.parametrize(
@@ -14,16 +14,19 @@ from services.views.words import Names, clock, listed, many, span
      (5400, "1.5 h"), (86_400, "24 h"), (259_200, "3 days")],
 )  # fmt: skip
 def test_a_duration_has_one_unit(seconds: float, text: str) -> None:
-    assert span(seconds) == text
+    assert format_duration(seconds) == text
 
 
 def test_numbers_lists_and_times() -> None:
-    assert (many(1, "server"), many(2310, "transaction")) == ("1 server", "2,310 transactions")
-    assert [listed(list("abcde"[:count])) for count in range(5)] == [
+    assert (pluralize(1, "server"), pluralize(2310, "transaction")) == ("1 server", "2,310 transactions")
+    assert [join_words(list("abcde"[:count])) for count in range(5)] == [
         "", "a", "a and b", "a, b and c", "a, b, c and 1 more",
     ]  # fmt: skip
-    assert clock("2026-03-14T02:03:16Z", "2026-03-14T09:00:00Z") == "02:03"
-    assert clock("2026-03-13T02:03:16Z", "2026-03-14T09:00:00Z", seconds=True) == "02:03:16 on 2026-03-13"
+    assert format_time_of_day("2026-03-14T02:03:16Z", "2026-03-14T09:00:00Z") == "02:03"
+    assert (
+        format_time_of_day("2026-03-13T02:03:16Z", "2026-03-14T09:00:00Z", seconds=True)
+        == "02:03:16 on 2026-03-13"
+    )
 
 
 def test_names_are_as_short_as_they_can_be_without_doubt() -> None:
@@ -34,7 +37,7 @@ def test_names_are_as_short_as_they_can_be_without_doubt() -> None:
             ("db3.ams1.example", 3306), ("10.0.0.7", 3306), ("10.0.0.8", 3306), ("::1", 3307),
         )
     ]  # fmt: skip
-    assert list(map(Names(keys), keys)) == [
+    assert list(map(ShortNames(keys), keys)) == [
         "db1", "db2:3307", "db3.fra1.example", "db3.ams1.example", "10.0.0.7", "10.0.0.8", "[::1]:3307",
     ]  # fmt: skip
-    assert Names(keys, without=".example")(keys[2]) == "db3.fra1"
+    assert ShortNames(keys, without=".example")(keys[2]) == "db3.fra1"

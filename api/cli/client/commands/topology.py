@@ -23,9 +23,9 @@ TOPOLOGY = (
         "Lookup an instance, investigate it in the background",
     ),
     change(
-        "forget", "forget/{instance}", printers.nothing, "instance", "Forget about an instance's existence"
+        "forget", "forget/{instance}", printers.no_output, "instance", "Forget about an instance's existence"
     ),
-    change("forget-cluster", "forget-cluster/{hint}", printers.nothing, HINT, "Forget about a cluster"),
+    change("forget-cluster", "forget-cluster/{hint}", printers.no_output, HINT, "Forget about a cluster"),
     query("topology", "topology/{hint}", printers.details_text, HINT, "Show an ascii-graph of a topology"),
     query(
         "topology-tabulated",
@@ -81,7 +81,7 @@ TOPOLOGY = (
     query(
         "which-broken-replicas",
         "instance-replicas/{instance}",
-        printers.broken,
+        printers.broken_replicas,
         "instance",
         "Output the direct replicas of a given instance whose replication stopped with an error",
     ),
@@ -137,7 +137,7 @@ TOPOLOGY = (
     query(
         "which-cluster-osc-running-replicas",
         "cluster-osc-replicas/{hint}",
-        printers.running,
+        printers.running_replicas,
         HINT,
         "Output the control replicas for an online schema change that are currently replicating",
     ),
@@ -158,14 +158,14 @@ TOPOLOGY = (
     query(
         "is-replicating",
         "instance/{instance}",
-        printers.if_threads_are(1),
+        printers.key_if_threads_in_state(1),
         "instance",
         "Output the instance if it is replicating, else nothing",
     ),
     query(
         "is-replication-stopped",
         "instance/{instance}",
-        printers.if_threads_are(0),
+        printers.key_if_threads_in_state(0),
         "instance",
         "Output the instance if both of its replication threads are stopped, else nothing",
     ),
@@ -193,14 +193,14 @@ TOPOLOGY = (
     query(
         "can-replicate-from",
         "can-replicate-from/{instance}/{destination}",
-        printers.allowed,
+        printers.key_if_allowed,
         "instance destination",
         "Output the destination (-d) if the instance (-i) can replicate from it, else nothing",
     ),
     query(
         "can-replicate-from-gtid",
         "can-replicate-from-gtid/{instance}/{destination}",
-        printers.allowed,
+        printers.key_if_allowed,
         "instance destination",
         "Output the destination (-d) if the instance (-i) can replicate from it by GTID, else nothing",
     ),

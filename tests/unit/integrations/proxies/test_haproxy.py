@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from services.integrations.proxies.haproxy import AgentRequestError, answer
+from services.integrations.proxies.haproxy import AgentRequestError, agent_check_response
 from services.model.instance import CheckOutcome, ThreadState
 from services.node.haproxy_agent import HAProxyAgent
 from tests.unit.api.app_client import memory_node
@@ -24,7 +24,7 @@ def _answer(line: str, of_master: dict, of_replica: dict) -> str:
         replica(R1, M, **of_replica),
         master(ALONE),
     )
-    return answer(line, snapshot(servers), default_port=3306, lag_seconds=10)
+    return agent_check_response(line, snapshot(servers), default_port=3306, lag_seconds=10)
 
 
 @pytest.mark.parametrize(

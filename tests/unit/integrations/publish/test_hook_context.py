@@ -6,7 +6,7 @@ import pytest
 
 from services.config.hook_commands import PLACEHOLDERS
 from services.integrations.publish.hook_context import HookContext
-from services.integrations.publish.shell_text import shell_text
+from services.integrations.publish.shell_text import substitute_placeholders
 from tests.unit.integrations.publish.samples import facts, promoted
 
 VALUES = {
@@ -75,7 +75,7 @@ def test_the_placeholders_are_those_of_the_reference() -> None:
 
 @pytest.mark.parametrize("name", VALUES)
 def test_each_placeholder_has_its_value(name: str) -> None:
-    assert shell_text(f"<{{{name}}}>", promoted().variables()) == f"<{VALUES[name]}>"
+    assert substitute_placeholders(f"<{{{name}}}>", promoted().variables()) == f"<{VALUES[name]}>"
 
 
 def test_the_environment_is_that_of_the_reference() -> None:
@@ -88,12 +88,12 @@ def test_the_environment_is_that_of_the_reference() -> None:
 def test_coordinates_that_are_not_known_are_not_told() -> None:
     without = promoted(successor_binlog_coordinates="").variables()
     assert "ORC_SUCCESSOR_BINLOG_COORDINATES" not in without
-    assert shell_text("{successorBinlogCoordinates}", without) == "{successorBinlogCoordinates}"
+    assert substitute_placeholders("{successorBinlogCoordinates}", without) == "{successorBinlogCoordinates}"
 
 
 def test_without_a_successor_its_placeholders_stay() -> None:
     text = "to {successorHost}:{successorPort} ({successorAlias})"
-    assert shell_text(text, facts().variables()) == text
+    assert substitute_placeholders(text, facts().variables()) == text
 
 
 def test_the_journal_gives_back_what_it_was_given() -> None:

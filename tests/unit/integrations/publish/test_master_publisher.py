@@ -15,7 +15,7 @@ from services.config import Settings, from_mapping
 from services.integrations.publish.current_masters import CurrentMasters
 from services.integrations.publish.key_values import KeyValueError
 from services.integrations.publish.master_publisher import MasterPublisher
-from services.integrations.publish.masters import PublishedMaster, masters_of
+from services.integrations.publish.masters import PublishedMaster, masters_to_publish
 from services.model.cluster import Cluster
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
@@ -185,7 +185,7 @@ def test_a_cluster_without_an_alias_has_its_id(read_only: bool, published: list[
     master = Instance(key=OLD, is_last_check_valid=True, read_only=read_only)
     cluster = Cluster(id="c1", name=str(OLD), alias=str(OLD), domain="", master_key=OLD, instance_keys=(OLD,))
     assert [
-        one.name for one in masters_of(Topology({OLD: master}, (cluster,), 0.0)) if one.is_verified
+        one.name for one in masters_to_publish(Topology({OLD: master}, (cluster,), 0.0)) if one.is_verified
     ] == published
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from services.integrations.publish.hooks import HookKind, HookPolicy, own_limit_seconds
+from services.integrations.publish.hooks import HookKind, HookPolicy, command_timeout_seconds
 
 PERCONA = (
     "echo 'PreFailoverProcesses:' && /opt/percona/orc-handler failover -source {failedHost} "
@@ -29,16 +29,16 @@ PERCONA = (
     ],
 )
 def test_the_limit_that_a_command_gives_itself(command: str, seconds: float) -> None:
-    assert own_limit_seconds(command) == seconds
+    assert command_timeout_seconds(command) == seconds
 
 
 def test_a_hook_before_a_failover_gets_the_time_that_it_says_it_needs() -> None:
     """Percona's waits for five minutes more than its time-out."""
     before, after = HookKind.PRE_FAILOVER, HookKind.POST_FAILOVER
     policy = HookPolicy(commands={})
-    assert policy.seconds_for(before, PERCONA) >= 3600 + 300
-    assert policy.seconds_for(before, "notify --timeout 5s") == 605
-    assert policy.seconds_for(before, "notify") == policy.seconds_for(after, PERCONA) == 60
+    assert policy.timeout_for(before, PERCONA) >= 3600 + 300
+    assert policy.timeout_for(before, "notify --timeout 5s") == 605
+    assert policy.timeout_for(before, "notify") == policy.timeout_for(after, PERCONA) == 60
     limited = HookPolicy(commands={}, seconds=30, pre_failover_seconds=900)
-    assert limited.seconds_for(before, PERCONA) == limited.seconds_for(before, "notify") == 900
-    assert limited.seconds_for(after, "notify") == 30
+    assert limited.timeout_for(before, PERCONA) == limited.timeout_for(before, "notify") == 900
+    assert limited.timeout_for(after, "notify") == 30

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from services.integrations.publish.shell_text import UnsafeValueError, shell_text
+from services.integrations.publish.shell_text import UnsafeValueError, substitute_placeholders
 from tests.unit.integrations.publish.samples import facts
 
 SHELLS = ("bash", "dash")
@@ -54,7 +54,7 @@ AWKWARD = (
 def run(command: str, value: str, shell: str, folder: Path) -> subprocess.CompletedProcess[bytes]:
     variables = facts(failed_host=value).variables()
     script = folder / "script"
-    script.write_text(shell_text(command, variables, shell))
+    script.write_text(substitute_placeholders(command, variables, shell))
     return subprocess.run(
         [shell, str(script)],
         env={"PATH": "/usr/bin:/bin", **variables},
@@ -108,20 +108,20 @@ def test_where_the_quoting_is_hard_to_read_nothing_is_executed(
 )
 def test_where_another_program_would_read_it_as_code_it_is_refused(command: str) -> None:
     with pytest.raises(UnsafeValueError, match="ORC_FAILED_HOST in a script"):
-        shell_text(command, facts(failed_host="x'; touch y; '").variables())
-    assert "db-1.example" in shell_text(command, facts(failed_host="db-1.example").variables())
+        substitute_placeholders(command, facts(failed_host="x'; touch y; '").variables())
+    assert "db-1.example" in substitute_placeholders(command, facts(failed_host="db-1.example").variables())
 
 
 def test_our_own_descriptions_may_stand_anywhere() -> None:
-    text = shell_text("ssh host 'logger {failureDescription}'", facts().variables())
+    text = substitute_placeholders("ssh host 'logger {failureDescription}'", facts().variables())
     assert text == ("ssh host 'logger The master cannot be reached and none of its replicas is replicating'")
 
 
 def test_an_interpreter_that_is_no_shell_gets_harmless_values_only() -> None:
     variables = facts(failure_cluster_alias='x"+evil()+"').variables()
-    assert shell_text('print("{failedHost}")', variables, "/usr/bin/python3") == 'print("db1")'
+    assert substitute_placeholders('print("{failedHost}")', variables, "/usr/bin/python3") == 'print("db1")'
     with pytest.raises(UnsafeValueError, match="for /usr/bin/python3"):
-        shell_text('print("{failureClusterAlias}")', variables, "/usr/bin/python3")
+        substitute_placeholders('print("{failureClusterAlias}")', variables, "/usr/bin/python3")
 
 
 @pytest.mark.parametrize(
@@ -147,9 +147,9 @@ def test_what_is_harmless_reads_as_orchestrator_would_have_it(command: str) -> N
     expected = command
     for placeholder, value in values.items():
         expected = expected.replace(placeholder, value)
-    assert shell_text(command, facts().variables()) == expected
+    assert substitute_placeholders(command, facts().variables()) == expected
 
 
 def test_shell_variables_and_unknown_words_are_left_alone() -> None:
     command = "echo ${failedHost} {unknown} {a,b} \\{failedHost} $((1+2))"
-    assert shell_text(command, facts().variables()) == command
+    assert substitute_placeholders(command, facts().variables()) == command

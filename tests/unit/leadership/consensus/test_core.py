@@ -1,4 +1,4 @@
-"""The rules at the head of ``services.leadership.consensus.core``, on members that nothing moves but the test."""
+"""The rules at the head of ``services.leadership.consensus.core``, on members that the test drives."""
 
 from __future__ import annotations
 

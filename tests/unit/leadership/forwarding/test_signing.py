@@ -13,15 +13,15 @@ from services.leadership.forwarding.challenges import LASTS_SECONDS, Challenges
 from services.leadership.forwarding.signing import (
     Claims,
     InvalidSignatureError,
-    digest_of,
     name_digest,
+    request_digest,
     sign,
     verify,
 )
 
 SECRET = Secret("s" * 32)
 CLAIMS = Claims(
-    request=digest_of("GET", "/api/forget/a/1", b""),
+    request=request_digest("GET", "/api/forget/a/1", b""),
     user="ann",
     peer="192.0.2.1",
     front="node-1",
@@ -84,8 +84,8 @@ def test_claims_of_another_version_are_refused(claims: object) -> None:
 
 def test_method_path_and_body_cannot_be_shifted_into_each_other() -> None:
     requests = [("GET", "/a", b"bc"), ("GET", "/ab", b"c"), ("GETA", "/", b"bc"), ("HEAD", "/a", b"bc")]
-    assert len({digest_of(*request) for request in requests}) == len(requests)
-    assert digest_of("get", "/a", b"") == digest_of("GET", "/a", b"")
+    assert len({request_digest(*request) for request in requests}) == len(requests)
+    assert request_digest("get", "/a", b"") == request_digest("GET", "/a", b"")
 
 
 def test_a_digest_identifies_a_node_only_to_those_that_know_its_name() -> None:

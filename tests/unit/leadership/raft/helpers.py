@@ -1,9 +1,9 @@
-from services.leadership.raft.own_end import OwnEnd
+from services.leadership.raft.own_end import LocalEndpoint
 from services.leadership.raft.peers import Peers
 
 
 def peers_of(config, receive):
     """The connections of a member without a log."""
-    own = OwnEnd(config)
+    own = LocalEndpoint(config)
     own.is_ready.set()
     return Peers(own, receive)

@@ -1,10 +1,10 @@
 """A member is behind unless it had the leader's state a moment ago."""
 
-from services.leadership.raft.state import CatchingUp
+from services.leadership.raft.state import CatchUpTracker
 
 
 def test_a_snapshot_does_not_make_a_new_member_current():
-    progress = CatchingUp()
+    progress = CatchUpTracker()
     progress.note(applied=500, committed=0, now=100.0)
     assert progress.is_behind(100.0)
     progress.note(applied=600, committed=900, now=100.1)
@@ -14,7 +14,7 @@ def test_a_snapshot_does_not_make_a_new_member_current():
 
 
 def test_a_member_that_was_cut_off_is_behind_as_soon_as_it_hears_of_changes():
-    progress = CatchingUp()
+    progress = CatchUpTracker()
     progress.note(applied=10, committed=10, now=100.0)
     assert not progress.is_behind(160.0)
     progress.note(applied=10, committed=80, now=160.0)
@@ -22,7 +22,7 @@ def test_a_member_that_was_cut_off_is_behind_as_soon_as_it_hears_of_changes():
 
 
 def test_a_member_that_keeps_up_with_constant_changes_is_not_behind():
-    progress = CatchingUp()
+    progress = CatchUpTracker()
     progress.note(applied=1, committed=1, now=100.0)
     for index in range(1, 100):
         progress.note(applied=index, committed=index + 1, now=100.0 + index / 10)
@@ -30,7 +30,7 @@ def test_a_member_that_keeps_up_with_constant_changes_is_not_behind():
 
 
 def test_reaching_an_old_target_does_not_hide_a_backlog():
-    progress = CatchingUp()
+    progress = CatchUpTracker()
     progress.note(applied=0, committed=100, now=100.0)
     progress.note(applied=100, committed=400, now=110.0)
     assert progress.is_behind(110.0)

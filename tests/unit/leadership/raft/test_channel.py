@@ -9,10 +9,10 @@ import pytest
 
 from services.host.ports import free_port
 from services.leadership.consensus.messages import Message, TimeoutNow
-from services.leadership.raft.channel import Channel, accept, greet
+from services.leadership.raft.channel import Channel, client_handshake, server_handshake
 from services.leadership.raft.config import Address, RaftConfig, TlsFiles
 from services.leadership.raft.errors import PeerError, RaftConfigurationError
-from services.leadership.raft.own_end import OwnEnd
+from services.leadership.raft.own_end import LocalEndpoint
 from tests.support.hosts.certificates import Authority
 from tests.support.mysql.servers import wait_until_async
 from tests.unit.leadership.raft.helpers import peers_of
@@ -57,14 +57,16 @@ async def shake(one: RaftConfig, other: RaftConfig, *, means: str = "b") -> tupl
 
     async def answer() -> None:
         try:
-            await accept(dialled, other, OwnEnd(other).standing)
-            OwnEnd(other).admit(dialled)
+            await server_handshake(dialled, other, LocalEndpoint(other).standing)
+            LocalEndpoint(other).admit(dialled)
         except PeerError:
             wire.readers[0].feed_eof()  # it hangs up
             raise
 
     results = await asyncio.gather(
-        greet(dialler, one, OwnEnd(one).standing, means, one.secret), answer(), return_exceptions=True
+        client_handshake(dialler, one, LocalEndpoint(one).standing, means, one.secret),
+        answer(),
+        return_exceptions=True,
     )
     for result in reversed(results):
         if isinstance(result, BaseException):

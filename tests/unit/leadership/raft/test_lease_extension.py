@@ -10,7 +10,7 @@ from services.leadership.consensus.messages import AppendEntries, AppendReply
 from services.leadership.consensus.state import HardState, Persist
 from services.leadership.raft.member_queries import REPLY
 from services.leadership.raft.storage import Storage
-from services.leadership.raft.wire import encode, extension_frame, extension_in
+from services.leadership.raft.wire import encode, extension_frame, parse_extension
 
 
 def test_messages_have_no_new_field() -> None:
@@ -29,9 +29,9 @@ def test_an_extension_travels_as_a_reply_to_no_query() -> None:
     frame = extension_frame(0.8)
     number, content = msgpack.unpackb(frame[1:])
     assert (frame[:1], number, type(content)) == (REPLY, -1, bytes)
-    assert extension_in(frame) == 0.8
-    assert extension_in(REPLY + msgpack.packb([1, content])) == 0
-    assert extension_in(extension_frame(float("nan"))) == 0
+    assert parse_extension(frame) == 0.8
+    assert parse_extension(REPLY + msgpack.packb([1, content])) == 0
+    assert parse_extension(extension_frame(float("nan"))) == 0
 
 
 async def test_a_member_remembers_that_it_extends_leases(tmp_path: Path) -> None:

@@ -7,12 +7,12 @@ from dataclasses import replace
 import pytest
 
 from services.host.ports import free_port
-from services.leadership.election.raft_status import status_of
+from services.leadership.election.raft_status import build_member_status
 from services.leadership.raft.config import Address, RaftConfig
 from services.leadership.raft.errors import RaftError, StorageError
 from services.leadership.raft.node import RaftNode
 from services.leadership.raft.recovery import recover
-from services.leadership.raft.running_members import refuse_working_cluster
+from services.leadership.raft.running_members import require_cluster_down
 from tests.support.hosts.certificates import Authority
 from tests.support.mysql.servers import wait_until_async
 
@@ -194,7 +194,7 @@ async def test_links_return_after_restarts_of_a_member_under_load(members):
 
 
 def notes_of(node):
-    return " ".join(status_of(node, acts=False, leader_uri="").notes)
+    return " ".join(build_member_status(node, acts=False, leader_uri="").notes)
 
 
 async def test_recovery_is_advised_and_allowed_only_without_a_majority(members):
@@ -206,11 +206,11 @@ async def test_recovery_is_advised_and_allowed_only_without_a_majority(members):
     assert "survives the loss of none" in notes_of(members.nodes[leader])
     await members.stop(removed)
     with pytest.raises(RaftError, match="a raft cluster runs on"):
-        await refuse_working_cluster(members.configs[removed], ())
+        await require_cluster_down(members.configs[removed], ())
 
     await members.stop(leader)
     await members.until(lambda: "raft recover" in notes_of(members.nodes[other]))
-    await refuse_working_cluster(members.configs[removed], ())
+    await require_cluster_down(members.configs[removed], ())
 
 
 async def test_a_recovered_outsider_stands_back_and_retires_no_member(members):

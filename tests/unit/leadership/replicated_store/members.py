@@ -13,7 +13,7 @@ from services.host.tasks import cancel_and_wait
 from services.leadership.consensus.state import Timing
 from services.leadership.election.raft_election import RaftElection
 from services.leadership.raft.config import Address, RaftConfig
-from services.leadership.replicated_store.store import agreed_store
+from services.leadership.replicated_store.store import make_replicated_store
 from services.store.backend import Backend, SQLiteBackend
 from services.store.store import Store
 from tests.support.mysql.servers import wait_until_async
@@ -92,7 +92,7 @@ async def start(
     )
     await seat.start()
     turning = asyncio.ensure_future(_turns(seat))
-    return Member(seat, local, agreed_store(local, seat.propose), changed, turning)
+    return Member(seat, local, make_replicated_store(local, seat.propose), changed, turning)
 
 
 @asynccontextmanager

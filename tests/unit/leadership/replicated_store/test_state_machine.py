@@ -12,12 +12,12 @@ from typing import Any
 import pytest
 
 from services.host.ports import free_port
-from services.leadership.raft.errors import MachineUnavailableError
+from services.leadership.raft.errors import StateMachineUnavailableError
 from services.leadership.replicated_store.agreed_changes import OPERATIONS
 from services.leadership.replicated_store.applied_index import leave_raft
 from services.leadership.replicated_store.commands import encode
 from services.leadership.replicated_store.snapshot import dump
-from services.leadership.replicated_store.state_machine import StoreMachine
+from services.leadership.replicated_store.state_machine import StoreStateMachine
 from services.model.records.recoveries import AuditEntry
 from services.model.records.registrations import Downtime
 from services.store.errors import StoreRefusedError, StoreUnavailableError
@@ -52,8 +52,8 @@ async def store(tmp_path: Path) -> AsyncIterator[Store]:
     await store.close()
 
 
-async def _machine(store: Store, member: str = "a", *, is_new: bool = False) -> StoreMachine:
-    machine = StoreMachine(store.database, member)
+async def _machine(store: Store, member: str = "a", *, is_new: bool = False) -> StoreStateMachine:
+    machine = StoreStateMachine(store.database, member)
     await machine.begin(is_new=is_new)
     return machine
 
@@ -63,7 +63,7 @@ async def test_what_was_applied_is_not_applied_again(store: Store) -> None:
     machine = await _machine(store)
     await machine.apply(1, _note("one"))
     await machine.apply(2, _note("two"))
-    again = StoreMachine(store.database, "a")
+    again = StoreStateMachine(store.database, "a")
     assert await again.begin(is_new=False) == 2
     await again.apply(2, _note("two"))
     assert await _notes(store) == [(2, "two"), (1, "one")]
@@ -88,7 +88,7 @@ async def test_a_store_that_fails_leaves_nothing_out(store: Store, tmp_path: Pat
     machine = await _machine(store)
     with closing(sqlite3.connect(tmp_path / "store.db", isolation_level=None)) as holder:
         holder.execute("BEGIN IMMEDIATE")
-        with pytest.raises(MachineUnavailableError, match="held by another process"):
+        with pytest.raises(StateMachineUnavailableError, match="held by another process"):
             await machine.apply(1, _note("one"))
         holder.execute("ROLLBACK")
     assert await machine.begin(is_new=False) == 0
@@ -124,17 +124,17 @@ async def test_a_number_that_no_row_can_have_is_refused_alike(store: Store) -> N
 
 async def test_a_command_of_a_newer_version_is_waited_for(store: Store) -> None:
     machine = await _machine(store)
-    with pytest.raises(MachineUnavailableError, match="upgrade this node"):
+    with pytest.raises(StateMachineUnavailableError, match="upgrade this node"):
         await machine.apply(1, b'{"op":"tags.put","args":{}}')
     assert await machine.begin(is_new=False) == 0
 
 
 async def test_two_members_on_one_store_are_found(store: Store) -> None:
     await _machine(store, "a")
-    with pytest.raises(MachineUnavailableError, match="is the one of raft member a, and this is b"):
+    with pytest.raises(StateMachineUnavailableError, match="is the one of raft member a, and this is b"):
         await _machine(store, "b")
-    with pytest.raises(MachineUnavailableError, match="is the one of raft member a"):
-        await StoreMachine(store.database, "b").apply(1, _note("one"))
+    with pytest.raises(StateMachineUnavailableError, match="is the one of raft member a"):
+        await StoreStateMachine(store.database, "b").apply(1, _note("one"))
     assert await _notes(store) == []
 
 
@@ -169,7 +169,7 @@ async def test_restoring_replaces_what_is_agreed_and_keeps_what_was_observed(tmp
         await machine.apply(11, _note("three"))
     assert await _notes(ours) == await _notes(theirs) == [(3, "three")]
     assert await ours.database.read(dump) == await theirs.database.read(dump)
-    assert await StoreMachine(ours.database, "b").begin(is_new=False) == 11
+    assert await StoreStateMachine(ours.database, "b").begin(is_new=False) == 11
     await theirs.close()
     await ours.close()
 

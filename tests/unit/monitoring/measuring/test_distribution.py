@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from services.model.keys import InstanceKey
-from services.monitoring.measuring.distribution import NO_SPREAD, concurrent_checks, spread_of
+from services.monitoring.measuring.distribution import NO_SPREAD, concurrent_checks, summary_stats
 from services.monitoring.measuring.samples import SAMPLES_KEPT, CheckSample, Samples
 
 KEY = InstanceKey("db1", 3306)
@@ -19,17 +19,17 @@ def check(at: float, seconds: float = 0.1) -> CheckSample:
 
 
 def test_of_no_values_there_are_zeros() -> None:
-    assert spread_of([]) == NO_SPREAD
+    assert summary_stats([]) == NO_SPREAD
 
 
 def test_a_spread() -> None:
-    found = spread_of([float(number) for number in range(1, 101)])
+    found = summary_stats([float(number) for number in range(1, 101)])
     assert (found.least, found.mean, found.median, found.p95, found.most) == (1.0, 50.5, 50.5, 95.0, 100.0)
 
 
 @given(st.lists(st.floats(min_value=0, max_value=1e6), min_size=1))
 def test_figures_stand_in_order(values: list[float]) -> None:
-    found = spread_of(values)
+    found = summary_stats(values)
     assert found.least <= found.median <= found.p95 <= found.most
     assert found.least <= found.mean * (1 + 1e-9)
     assert found.mean <= found.most * (1 + 1e-9)
