@@ -197,7 +197,7 @@ class Gateway:
         self._require_node().lead(lead)
 
     async def read(self, part: str, method: str, arguments: tuple[Any, ...], named: dict[str, Any]) -> Any:
-        """Call a `StoreReads` method on behalf of a worker node's gateway. Raises StoreError."""
+        """Call a `Store` method on behalf of a worker node's gateway. Raises StoreError."""
         return await getattr(getattr(self._require_node().store, part), method)(*arguments, **named)
 
     async def reload(self) -> tuple[str, ...]:

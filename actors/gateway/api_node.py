@@ -34,7 +34,6 @@ from services.monitoring.measuring.samples import Samples
 from services.monitoring.transport.topology_difference import TopologyDifference
 from services.node.events import EventLog
 from services.node.status import LeaderInfo, NodeStatus
-from services.node.store_reads import StoreReads
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
 from services.registrations import Request
@@ -55,9 +54,7 @@ _log = structlog.get_logger(__name__)
 class ApiNode:
     """Implements `services.node.interface.Node` for the application in this process."""
 
-    def __init__(
-        self, spec: NodeSpec, name: str, snapshot: Push, store: StoreReads, clock: LeaderClock
-    ) -> None:
+    def __init__(self, spec: NodeSpec, name: str, snapshot: Push, store: Store, clock: LeaderClock) -> None:
         """``name`` is the gateway's Ray actor name. ``snapshot`` must be a full push."""
         shown = apply_push(snapshot, None)
         assert shown is not None, "the first push has no base"
@@ -147,7 +144,7 @@ class ApiNode:
             await self._store.close()
 
     @property
-    def store(self) -> StoreReads:
+    def store(self) -> Store:
         return self._store
 
     @property

@@ -12,8 +12,8 @@ from actors.leadership import LeaderClock
 from services.config import Settings
 from services.host.clock import boottime
 from services.model.request_errors import NodeError
-from services.node.store_reads import StoreReads
 from services.store.errors import StoreUnavailableError
+from services.store.store import Store
 
 __all__ = ["follow_leader", "head_store_proxy", "listen_endpoint"]
 
@@ -58,9 +58,9 @@ class _StoreProxy:
         return _StorePartProxy(self._head, part)
 
 
-def head_store_proxy() -> StoreReads:
+def head_store_proxy() -> Store:
     """Return a proxy that reads the store through the head's gateway, as the store may be a file there."""
-    return cast(StoreReads, _StoreProxy(GatewayClient()))
+    return cast(Store, _StoreProxy(GatewayClient()))
 
 
 async def follow_leader(name: str, clock: LeaderClock) -> None:

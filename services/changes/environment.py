@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
@@ -11,9 +12,9 @@ from typing import Protocol
 from services.changes.clients import WITHOUT_PROXY, Clients
 from services.changes.journal.recovery_record import RecoveryRecord
 from services.changes.journal.saved_state import BEFORE_KIND, state_to_json
-from services.changes.read_ahead import ReadAhead
 from services.changes.sessions import Sessions
 from services.changes.step_errors import StepFailedError
+from services.changes.steps.channel_settings import ChannelState
 from services.changes.steps.replication_account import ChannelTemplate, ReplicationAccount, read_account
 from services.changes.wait_reports import WaitReporter
 from services.model.instance import Instance
@@ -40,6 +41,25 @@ DECIDED_KIND = "decided"
 """The kind of the journal entries that ``Environment.decide`` writes."""
 CHANNEL_KIND = "channel"
 """The kind of the journal entries that ``Environment.remember_channel`` writes."""
+_FRESH_SECONDS = 0.1
+
+
+@dataclass(slots=True)
+class ReadAhead:
+    with_stop: dict[InstanceKey, Instance] = field(default_factory=dict)
+    """The last known state of the replicas to read in the same packet that stops their IO thread."""
+    with_opening: tuple[InstanceKey, ...] = ()
+    """The replicas whose channels are read while the candidate is being made writable."""
+    channels: dict[InstanceKey, asyncio.Task[ChannelState | None]] = field(default_factory=dict)
+    _stopped: dict[InstanceKey, tuple[float, Instance]] = field(default_factory=dict)
+
+    def put_stopped(self, replica: Instance) -> None:
+        self._stopped[replica.key] = time.monotonic(), replica
+
+    def take_stopped(self, key: InstanceKey) -> Instance | None:
+        """Pop a replica's saved state. Return None if it is stale because another replica stopped slowly."""
+        at, replica = self._stopped.pop(key, (0.0, None))
+        return replica if time.monotonic() - at < _FRESH_SECONDS else None
 
 
 class Journal(Protocol):

@@ -4,7 +4,7 @@
 An implementation guarantees the following:
 
 - Reads are synchronous and served from caches, without actor calls or queries, so all fields of a reply are
-  consistent. Only reads from the store (`StoreReads`) run a query, and are therefore async.
+  consistent. Only reads from the store (`Store`) run a query, and are therefore async.
 - Changes are async, have a time limit, and either return a value or raise a `NodeError`.
 """
 
@@ -23,11 +23,11 @@ from services.monitoring.measuring.past import ReplicationHistory
 from services.monitoring.measuring.samples import Samples
 from services.node.events import EventLog
 from services.node.status import LeaderInfo, NodeStatus
-from services.node.store_reads import StoreReads
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
 from services.registrations import Request
 from services.store.recoveries import RecoveryFilter
+from services.store.store import Store
 
 __all__ = ["Node"]
 
@@ -66,7 +66,7 @@ class Node(Protocol):
     def events(self) -> EventLog: ...
 
     @property
-    def store(self) -> StoreReads: ...
+    def store(self) -> Store: ...
 
     @property
     def changelog(self) -> AnalysisChangelog: ...

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from services.changes.journal.explanation import StoredExplanation, read_explanation
 from services.model.records.recoveries import Recovery
 from services.model.topology.tree import Topology
-from services.node.store_reads import StoreReads
+from services.store.store import Store
 from services.views.outcomes import (
     Acknowledgement,
     acknowledgement_of,
@@ -43,7 +43,7 @@ class RecoveryLine:
     acknowledgement: Acknowledgement | None
 
 
-async def load_timeline(store: StoreReads, recovery: Recovery, name: ShortNames) -> Timeline:
+async def load_timeline(store: Store, recovery: Recovery, name: ShortNames) -> Timeline:
     """Read a recovery's journal and build its timeline. Raise StoreError if the store cannot be read."""
     journal = await store.journal.entries(recovery.uid)
     try:
@@ -60,7 +60,7 @@ class RecoveryLineBuilder:
         self._ended: dict[str, tuple[int | None, str, str]] = {}
 
     async def of(
-        self, store: StoreReads, recovery: Recovery, topology: Topology, name: ShortNames
+        self, store: Store, recovery: Recovery, topology: Topology, name: ShortNames
     ) -> RecoveryLine:
         """Return the list entry for a recovery. Raise StoreError if the store cannot be read."""
         known = self._ended.get(recovery.uid)

@@ -19,13 +19,7 @@ from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = [
-    "abort_applier",
-    "check_applier_not_blocked",
-    "pin_relay_log",
-    "start_without_delay",
-    "stop_both_threads",
-]
+__all__ = ["check_applier_not_blocked", "pin_relay_log", "start_without_delay", "stop_both_threads"]
 
 _STOP_SECONDS = 70.0
 """Unless it is killed, MySQL's applier waits 60 s for the rest of a partly received transaction."""

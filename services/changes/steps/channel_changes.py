@@ -29,7 +29,7 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import DelayOptions
 
-__all__ = ["reattach", "set_account", "set_delay", "use_gtid", "use_position"]
+__all__ = ["use_gtid", "use_position"]
 
 _RECEIVER, _APPLIER, _BOTH = "receiver", "applier", "both"
 

@@ -19,20 +19,7 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import KillOptions, PurgeOptions, ReadOnlyOptions, SemiSyncOptions
 
-__all__ = [
-    "flush_logs",
-    "kill_query",
-    "make_read_only",
-    "purge_logs",
-    "restart_applier",
-    "restart_receiver",
-    "semi_sync_replica",
-    "semi_sync_source_off",
-    "semi_sync_source_on",
-    "set_semi_sync_replica",
-    "start_replication",
-    "stop_replication",
-]
+__all__ = ["restart_receiver", "semi_sync_source_off", "set_semi_sync_replica"]
 
 _UNKNOWN_VARIABLE = 1193
 _RUNNING_SECONDS = 1.0

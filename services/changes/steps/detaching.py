@@ -19,8 +19,6 @@ from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = ["detach"]
-
 
 @implements(StepKind.DETACH)
 async def detach(step: Step, env: Environment) -> None:

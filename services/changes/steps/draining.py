@@ -22,7 +22,7 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ApplierOptions
 
-__all__ = ["drain", "wait_executed"]
+__all__ = ["wait_executed"]
 
 
 @implements(StepKind.DRAIN)

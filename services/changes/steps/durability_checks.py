@@ -20,7 +20,7 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import AwaitOptions, BlockedOptions, DurabilityOptions
 
-__all__ = ["await_replicas", "confirm_blocked", "record_durability"]
+__all__ = ["record_durability"]
 
 _BLOCKED_SECONDS = 1.0
 _STILL_BLOCKED_SECONDS = 0.3

@@ -32,7 +32,7 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import RejoinOptions
 
-__all__ = ["check_no_extra", "copy_channel", "follow", "rejoin"]
+__all__ = ["copy_channel", "rejoin"]
 
 _BEHIND_BINLOG = 1947
 _POSITION_ATTEMPTS = 50

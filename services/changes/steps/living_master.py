@@ -23,7 +23,7 @@ from services.planning.holdings import empty_set_for, executed_by, replica_trans
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = ["fence_live_master", "with_final_gtids"]
+__all__ = ["with_final_gtids"]
 
 _CONNECT_ATTEMPTS = 3
 

@@ -39,7 +39,7 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import MoveOptions
 
-__all__ = ["move_below", "move_up", "reconnect_source"]
+__all__ = ["reconnect_source"]
 
 _ATTEMPTS = 5
 

@@ -44,11 +44,7 @@ from services.planning.plan import (
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ApplierOptions, OldMasterOptions
 
-__all__ = [
-    "apply_semi_sync_source",
-    "fence_and_read",
-    "semi_sync_replica_on",
-]
+__all__ = ["apply_semi_sync_source", "fence_and_read", "semi_sync_replica_on"]
 
 
 _UNKNOWN_VARIABLE = 1193

@@ -23,7 +23,7 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import CopyOptions
 
-__all__ = ["await_restart", "check_rebuild", "copy_data"]
+__all__ = ["check_rebuild"]
 
 _NOT_SUPERVISED = 3707  # the clone is complete, and the server shuts down instead of restarting
 _POLL_SECONDS = 0.2

@@ -13,7 +13,7 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import EventOptions
 
-__all__ = ["disable_events", "enable_events", "set_scheduler", "start_scheduler", "stop_scheduler"]
+__all__ = ["set_scheduler"]
 
 _EVENTS = (
     "SELECT EVENT_SCHEMA AS db, EVENT_NAME AS name, DEFINER AS definer, STATUS AS status, "

@@ -35,8 +35,6 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import Threads
 
-__all__ = ["forget_errant", "inject_empty", "skip_transaction"]
-
 _GTID = re.compile(r"GTID_NEXT= *'([^']+)'|GTID ([0-9]+-[0-9]+-[0-9]+)")
 _PAGE_SIZE, _MAX_PAGES = 500, 40
 _FAILS_WITHIN_SECONDS = 10.0

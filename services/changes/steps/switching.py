@@ -40,8 +40,6 @@ from services.mysql.session import FencedSession, MandateOverError
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = ["switch"]
-
 _INTERRUPTED = 1317
 _ATTEMPTS = 2
 

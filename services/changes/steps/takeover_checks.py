@@ -24,14 +24,7 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import TakeoverOptions
 
-__all__ = [
-    "check_takeover",
-    "parse_position",
-    "position_of",
-    "position_query",
-    "predict_takeover",
-    "wait_for_position",
-]
+__all__ = ["parse_position", "position_of", "position_query", "predict_takeover", "wait_for_position"]
 
 _TARGET_LAG, _TOLERABLE_LAG = 0.2, 0.7
 """The target lag, and the lag accepted once it stops shrinking, as fractions of ``Timing.switch``."""

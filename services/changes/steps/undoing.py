@@ -17,14 +17,6 @@ from services.planning.plan import SemiSync, Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ApplierOptions
 
-__all__ = [
-    "restore_semi_sync_replica",
-    "restore_semi_sync_source",
-    "restore_source",
-    "restore_threads",
-    "restore_writes",
-]
-
 _NOT_A_REPLICA = frozenset({1200, 3074, 1617})
 """The errors for a server without a source, and for an unknown channel on MySQL and on MariaDB."""
 

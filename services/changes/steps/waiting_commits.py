@@ -24,7 +24,7 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import Threads
 
-__all__ = ["commit_counters", "release_writes"]
+__all__ = ["commit_counters"]
 
 _STUCK_SECONDS = 0.2
 _COUNTERS = (
