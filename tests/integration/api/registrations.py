@@ -118,7 +118,7 @@ def _names(watched: Watched, one: MySQLServer) -> None:
     _shown(watched, one, UnresolvedHostname="")
     status, lines, warning = client(watched, "register-hostname-unresolve", "-i", name, "-H", "vip2")
     assert (status, lines) == (0, [name])
-    assert "vip2 does not resolve here" in warning
+    assert "vip2 does not resolve on this node" in warning
     _shown(watched, one, UnresolvedHostname="vip2")
     assert enveloped(watched, "deregister-hostname-unresolve/{one}", "Key") == key(one)
     assert bare(watched, f"host-attribute/{one.host}/rack/7", "true") is True

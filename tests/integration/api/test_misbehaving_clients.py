@@ -191,7 +191,8 @@ def test_thousands_of_slow_connections(exposed: Watched) -> None:
 def _replies(node: Node, values: dict[str, str]) -> dict[str, str]:
     """Of all routes that read, of which the page is made too."""
     routes = node.api("openapi.json", 60)["paths"]
-    reading = [path for path, one in routes.items() if "needs permission" not in json.dumps(one)]
+    reading = [path for path, one in routes.items() if "Requires write permission" not in json.dumps(one)]
+    assert len(reading) < len(routes), "the routes that change something are left out"
     paths = [re.sub(r"{(\w+)}", lambda found: values.get(found[1], "0"), path) for path in reading]
     more = ("/metrics", "/web/index.html", "/debug/metrics", "/api/submit-masters-to-kv-stores")
     return {path: _get(node, path) for path in (*paths, *more)}
@@ -206,7 +207,7 @@ def test_no_secret_is_anywhere(exposed: Watched) -> None:
     places = {"takeover": str(node.api(f"graceful-master-takeover/orders/{new.host}/{new.port}"))}
     node.wait_settled(new, [old, other])
     new.kill()
-    for said in ("promoted ", "Consul is not reached", "ProxySQL .* is not reached", "hook .*Slack"):
+    for said in ("promoted ", "Consul is unreachable", "ProxySQL .* is unreachable: ", "hook .*Slack"):
         node.wait_said(said, 30)
     node.config.write_text(node.config.read_text().replace('",\n "HTTPReadOnly', '\n "HTTPReadOnly'))
     places["refused reload"] = _get(node, "/api/reload-configuration")

@@ -80,7 +80,7 @@ _DIGITS = "9" * 6000
         ("audit-failure-detection/id/-1", "Not an id: -1"),
         ("recently-active-instance-recovery/a/0", "Invalid port: 0"),
         ("replication-analysis/instance/a/0", "Invalid port: 0"),
-        ("events?since=x", "since must be the number of an event"),
+        ("events?since=x", "since must be an event sequence number"),
         ("discover/x..y/3306", "no such host"),
         ("stop-replica/{master}", "it is not a replica"),
         ("stop-replica/{nobody}", "127.0.0.1:1"),
@@ -95,7 +95,7 @@ _DIGITS = "9" * 6000
         ("graceful-master-takeover-auto/{cluster}/{leaf}", "must be directly replicating from the master"),
         ("graceful-master-takeover-auto/nobody", "Unable to determine cluster name by hint: nobody"),
         ("operations/nobody", "No operation has the uid nobody"),
-        ("cancel-operation/nobody", "no operation with the uid nobody runs"),
+        ("cancel-operation/nobody", "no running operation has the uid nobody"),
     ],
 )  # fmt: skip
 def test_what_makes_no_sense_is_an_error_envelope(live: Watched, path: str, text: str) -> None:

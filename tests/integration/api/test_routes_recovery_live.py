@@ -94,8 +94,8 @@ def _the_rehearsal_of_a_node_and_a_switch(live: Watched) -> None:
     one = str(live.topology.replicas[0].key)
     name = str(live.topology.master.key)
     status, lines, _ = client(live, "rehearse", "-a", name)
-    assert (status, "Nothing would hold the recovery back." in lines) == (0, True), lines
-    assert lines[1].startswith(f"  {one} would take over; lost: nothing that was acknowledged")
+    assert (status, "Nothing would block the recovery." in lines) == (0, True), lines
+    assert lines[1].startswith(f"  {one} would take over; lost: no acknowledged transactions")
     assert client(live, "disable-recoveries", "-a", name, "-o", "ann", "-r", "disks")[:2] == (0, [name])
     (line,) = client(live, "outlook")[1]
     assert f"no recovery: recoveries of cluster {name} are disabled by ann (disks)" in line
@@ -138,9 +138,9 @@ def _a_recovery_as_the_audit_has_it(live: Watched) -> None:
 def _the_recovery_is_explained_and_replayed(live: Watched) -> None:
     uid, one = live.node.api("audit-recovery")[0]["UID"], str(live.topology.replicas[0].key)
     status, lines, _ = client(live, "explain", "--uid", uid)
-    assert (status, f"Decided: promote {one}" in lines) == (0, True), lines
+    assert (status, f"Decision: promote {one}" in lines) == (0, True), lines
     assert any("unreachable" in line for line in lines), "the old master was dialled"
-    assert client(live, "replay", "--uid", uid)[1][-1] == "Decided again: the same, step by step."
+    assert client(live, "replay", "--uid", uid)[1][-1] == "Replay: same decision, same steps."
 
 
 def led_to(watched: Watched, recovery: int) -> dict[str, Any] | None:

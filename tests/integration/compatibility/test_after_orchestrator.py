@@ -111,4 +111,4 @@ def test_import_into_a_node_that_has_looked_on(mariadb_stage: Stage, make_node: 
     assert theirs.read_bytes() == before
     wrong = orchestray("import", "-U", node.url, "--from", str(node.config))
     assert wrong.returncode == 1
-    assert "has no table database_instance: name orchestrator's backend" in wrong.stderr
+    assert "has no table database_instance: use orchestrator's backend" in wrong.stderr

@@ -25,7 +25,7 @@ def fail_over(cluster):
 
 
 def refused(cluster, server, why):
-    cluster.node.wait_said(f"{server.key} does not rejoin by itself.*{why}.*-c rebuild -i {server.key}", 60)
+    cluster.node.wait_said(f"{server.key} cannot rejoin automatically.*{why}.*-c rebuild -i {server.key}", 60)
     assert not cluster.operations("rebuild")
 
 
@@ -103,14 +103,14 @@ def test_clone_does_not_empty_a_myisam_table_unless_that_is_accepted(mysqld, see
         cluster.watch().settled()
         old, new = fail_over(cluster)
         old.start()
-        refused(cluster, old, r"not InnoDB \(app.legacy\)")
+        refused(cluster, old, r"non-InnoDB tables empty \(app.legacy\)")
         command = f"`orchestray -c rebuild -i {old.key} --confirm --accept-loss`"
         assert command in cluster.client("rebuild", "-i", old.key, "--confirm").stderr
         cluster.until(lambda: command in cluster.findings(old))
         assert old.query("SELECT id FROM app.legacy")
 
         cluster.supervise(old)
-        assert "not InnoDB" in cluster.client("rebuild", "-i", old.key, "--confirm", "--accept-loss").stdout
+        assert "non-InnoDB" in cluster.client("rebuild", "-i", old.key, "--confirm", "--accept-loss").stdout
         cluster.node.wait_said(f"-c untag -i {old.key} --tag incomplete-copy", 90)
         (other,) = set(cluster.servers) - {old, new}
         assert (
@@ -277,7 +277,7 @@ def test_a_relay_log_is_saved_before_it_is_discarded(mysqld, tmp_path):
             replica.execute("START REPLICA IO_THREAD")
         new = cluster.master(others)
         delayed.start()
-        cluster.node.wait_said(f"{delayed.key} does not rejoin by itself.*are not saved", 60)
+        cluster.node.wait_said(f"{delayed.key} cannot rejoin automatically.*are not saved", 60)
         cluster.supervise(old)
         cluster.until(lambda: cluster.source_of(delayed) == new.port, 120)
         assert list(tmp_path.glob("*.binlog"))

@@ -24,7 +24,7 @@ async def _make_harmless(name: str, node: LiveNode, old: MySQLServer) -> None:
     assert await node.deposed.handles_request(request)
     before = old.variable("gtid_executed")
     shown = await node.deposed.rejoin(request, node.mandate, dry_run=True)
-    assert "stays in the data" in shown.plan.notes[0]
+    assert f"remain on {old.key}" in shown.plan.notes[0]
     assert old.variable("gtid_executed") == before
     with pytest.raises(ChangeRefusedError, match="has 1 transaction"):
         await node.deposed.rejoin(OperationRequest(name="rejoin", key=old.key), node.mandate)

@@ -168,7 +168,7 @@ def test_a_replica_dies_and_later_the_master_and_both_return(program):
         cluster.watch(RejoinPolicy="auto").settled()
         cluster.write()
         lost.kill()
-        cluster.node.wait_said("no longer blocks a failover", 20)
+        cluster.node.wait_said("no longer blocks failover", 20)
         cluster.writers.stop()
         master.kill()
         new = cluster.master(others)
@@ -207,7 +207,7 @@ def test_the_loss_of_a_zone(program, zones, lost_before, last):
         for one in (gone := [one for one in zone if zone[one] == lost_before]):
             one.kill()
         for one in gone:
-            cluster.node.wait_said(f"{one.key} is down and other replicas have all", 20)
+            cluster.node.wait_said(f"{one.key} is down, but other replicas have its commits", 20)
         for one in reversed([master] if gone else [one for one in zone if zone[one] == "a"]):
             one.kill()
         assert cluster.resume() < 6, cluster.story()

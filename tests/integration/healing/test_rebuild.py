@@ -75,7 +75,7 @@ def test_no_automatic_rebuild_without_proof_and_consent(program, why):
             old.execute("SET GLOBAL read_only = 0", "INSERT INTO app.written VALUES (1, 1)")
             del old.options["skip-networking"]
         old.restart()
-        cluster.node.wait_said(f"does not rejoin by itself.*{why}.*-c rebuild -i {old.key} --confirm", 30)
+        cluster.node.wait_said(f"cannot rejoin automatically.*{why}.*-c rebuild -i {old.key} --confirm", 30)
         assert old.query("SELECT id FROM app.written")
 
 
@@ -100,7 +100,7 @@ def test_refusals_and_an_empty_server(mysqld):
         assert "is a master" in refusal(cluster, master, "--confirm")
         assert "has replicas" in refusal(cluster, middle, "--confirm")
         assert "--confirm" in refusal(cluster, first)
-        assert "by CLONE" in cluster.client("rebuild", "-i", first.key, "--dry-run").stdout
+        assert "using CLONE" in cluster.client("rebuild", "-i", first.key, "--dry-run").stdout
         assert not cluster.operations("rebuild")
 
         flavour = mysqld.flavour
@@ -122,11 +122,11 @@ def test_refusals_and_an_empty_server(mysqld):
             new.restart()
             assert cluster.client("rebuild", "-i", new.key, *request[1:]).returncode == 0
             cluster.until(lambda: not new.is_running)
-            cluster.node.wait_said("start it if no supervisor does")
+            cluster.node.wait_said("without a supervisor, start it manually")
             new.start()
             cluster.servers.append(new)
             cluster.settled({first, middle, new})
-            cluster.node.wait_said(f"cluster {new.key} is forgotten")
+            cluster.node.wait_said(f"cluster {new.key} was removed")
         finally:
             new.kill()
 
@@ -214,7 +214,7 @@ def test_a_lost_replica_that_a_dba_has_stopped_is_left_alone(program):
         master, lost, *others = cluster.servers
         cluster.watch().settled()
         lost.kill()
-        cluster.node.wait_said("no longer blocks a failover", 20)
+        cluster.node.wait_said("no longer blocks failover", 20)
         master.kill()
         new = cluster.master(others)
         lost.options[f"skip-{cluster.replica}-start"] = "ON"
@@ -232,7 +232,7 @@ def test_a_lost_replica_returns_only_after_the_downtime_of_a_dba(program):
         cluster.watch().settled()
         cluster.node.api(f"begin-downtime/{lost.host}/{lost.port}/dba/disks/1h")
         lost.kill()
-        cluster.node.wait_said("no longer blocks a failover", 20)
+        cluster.node.wait_said("no longer blocks failover", 20)
         master.kill()
         new = cluster.master(others)
         cluster.node.wait_said("promoted .* in place of")

@@ -78,16 +78,16 @@ async def test_one_with_a_transaction_of_its_own_is_only_reported(
     semi_sync = "rpl_semi_sync_source_enabled" if flavour == "mysql" else "rpl_semi_sync_master_enabled"
     old.execute(f"SET GLOBAL {semi_sync} = 0", "INSERT INTO app.t VALUES (666)")
     async with live_node(world.topology, tmp_path, **settings_of(world, "auto")) as node:
-        await node.until(lambda: node.heard("save what you need of them"))
-        assert "1 transaction that" in node.heard("save what you need of them")[0]
+        await node.until(lambda: node.heard("save any that you need"))
+        assert "1 transaction that" in node.heard("save any that you need")[0]
 
         def reasons() -> list[str]:
             found = (one for view in node.views() for one in view.findings)
             return [text for one in found if one.analyzed_instance_key == old.key for text in one.reasons]
 
-        await node.until(lambda: any("save what you need of them" in text for text in reasons()))
+        await node.until(lambda: any("save any that you need" in text for text in reasons()))
         entries = await node.store.audit.page(instance=old.key)
-        assert any("save what you need of them" in entry.message for entry in entries)
+        assert any("save any that you need" in entry.message for entry in entries)
         with pytest.raises(ChangeRefusedError, match="has 1 transaction"):
             await node.deposed.rejoin(OperationRequest(name="rejoin", key=old.key), node.mandate)
         await asyncio.sleep(3)  # more attempts would have been due

@@ -135,7 +135,7 @@ def test_clients_see_a_pause_and_no_error_in_takeovers(behind: Behind) -> None:
     assert (clients.errors, _lost(clients, new)) == ([], set())
     assert 0 < behind.node.api(f"v2/recoveries/{done['UID']}")["Timeline"]["NoWritesMs"] < 5000
     steps = str(behind.node.api(f"audit-recovery-steps/{done['UID']}"))
-    assert all(f"clients of ProxySQL {one.address} wait" in steps for one in behind.proxies)
+    assert all(f"clients of ProxySQL {one.address} are held" in steps for one in behind.proxies)
     wait_until(lambda: behind.proxies[0].servers(READERS, layer="disk_")[old.key] == "ONLINE", 20)
 
 
@@ -191,11 +191,11 @@ def test_a_proxy_that_hangs_is_a_warning(behind: Behind) -> None:
     first = behind.proxies[0]
     first.answers.clear()
     try:
-        assert f"ProxySQL {first.address} is not reached" in behind.node.get("proxysql/test")[1]["Message"]
+        assert f"ProxySQL {first.address} is unreachable" in behind.node.get("proxysql/test")[1]["Message"]
         wait_until(lambda: first.address in str(behind.node.api("health")["Warnings"]), 20)
     finally:
         first.answers.set()
-    behind.node.wait_said("follows the masters again")
+    behind.node.wait_said("is in sync with the current masters again")
 
 
 def test_writers_that_a_dead_leader_held_are_released_by_the_next(behind: Behind) -> None:

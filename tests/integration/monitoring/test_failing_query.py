@@ -22,7 +22,7 @@ def test_it_is_reported_once_and_by_its_key(stage: Stage, make_node: MakeNode) -
     )
     node.start()
     node.wait_instances(topology.servers)
-    node.wait_said("DetectClusterAliasQuery fails: .*clusters.*SELECT on what the query reads", 30)
+    node.wait_said("DetectClusterAliasQuery failed: .*clusters.*SELECT on the tables", 30)
     later = add_seconds(utc_now(), 12)  # the query has run again
     wait_until(lambda: node.instances()[str(topology.master.key)]["LastSeenTimestamp"] > later, 30)
-    assert node.said.count("DetectClusterAliasQuery fails") == 1, node.said
+    assert node.said.count("DetectClusterAliasQuery failed") == 1, node.said

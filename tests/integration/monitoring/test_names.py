@@ -83,7 +83,7 @@ async def test_why_a_registered_name_cannot_be_used(mysql_server: StandaloneServ
         return await why_not_same_server(own, InstanceKey(host, port), login, timeout=5)
 
     assert await why("localhost") == ""
-    assert await why("no host name..") == "no host name.. does not resolve here"
+    assert await why("no host name..") == "no host name.. does not resolve on this node"
     assert "is unreachable" in await why("localhost", free_port())
 
 

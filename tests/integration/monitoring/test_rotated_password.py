@@ -37,7 +37,7 @@ def test_a_reload_reads_the_rotated_password(stage: Stage, make_node: MakeNode) 
 
     secrets.write_text("DB_PASSWORD='r0tated'\n")
     node.signal(signal.SIGHUP)
-    node.wait_said("configuration read again, changed: MySQLTopologyPassword\n", 30)
+    node.wait_said("configuration reloaded, changed: MySQLTopologyPassword\n", 30)
     node.wait_instances(topology.servers)
     wait_until(lambda: "refuse the login" not in warnings(), 20, warnings)
 

@@ -140,7 +140,7 @@ async def test_binary_logs_and_semi_sync(operate: Operated) -> None:
 
 async def test_single_transactions_cannot_be_told_apart(operate: Operated) -> None:
     for name in ("gtid-errant-reset-master", "gtid-errant-inject-empty"):
-        with pytest.raises(ChangeRefusedError, match="MariaDB has positions, not sets"):
+        with pytest.raises(ChangeRefusedError, match="GTID positions rather than sets"):
             await operate(name, operate.servers[1])
 
 

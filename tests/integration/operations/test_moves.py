@@ -86,7 +86,7 @@ async def test_every_move_by_file_and_position(by_position: Moves) -> None:
     wait_until(lambda: 4711 in moves.world.rows(moves.servers["a"]), describe="by way of the master")
     refusal = await moves.plan("relocate b a")
     assert isinstance(refusal, Refusal)
-    assert "does not replicate by GTID" in refusal.reason
+    assert "does not use GTID" in refusal.reason
 
 
 @pytest.mark.long
@@ -165,7 +165,7 @@ async def test_replicas_of_a_dead_server_are_regrouped_by_position(by_position: 
     assert isinstance(plan, Plan), plan
     ((left, reason),) = plan.left_out.items()
     assert left == late.key
-    assert "is unreachable, and of its binary log" in reason
+    assert "is unreachable, and its replicas differ" in reason
     outcome = await moves.run(plan)
     assert (outcome.error, outcome.failures) == ("", {})
     chosen, follower = ("c", "d") if plan.successor == moves.servers["c"].key else ("d", "c")
@@ -185,7 +185,7 @@ async def test_a_replica_that_cannot_follow_goes_on_as_before(moves: Moves) -> N
         plan = await moves.plan(words)
         assert isinstance(plan, Plan), plan
         outcome = await moves.run(plan)
-        assert "does not receive from" in outcome.error + str(outcome.failures)
+        assert "it cannot replicate from" in outcome.error + str(outcome.failures)
         moves.assert_sound("a>m b>m c>m d>a")
 
 
@@ -198,7 +198,7 @@ async def test_by_position_too(by_position: Moves) -> None:
         plan = await moves.plan(words)
         assert isinstance(plan, Plan), plan
         outcome = await moves.run(plan)
-        assert "does not receive from" in outcome.error
+        assert "it cannot replicate from" in outcome.error
         moves.assert_sound("a>m b>m c>m d>a")
 
 
@@ -232,7 +232,7 @@ async def test_what_was_purged_is_noticed_by_the_servers(moves: Moves) -> None:
     source.execute("FLUSH BINARY LOGS")
     wait_until(lambda: _purge(source) == 1)
     outcome = await moves.run(plan)
-    assert "does not receive from" in outcome.error
+    assert "it cannot replicate from" in outcome.error
     assert moves.channel("c")["Source_Port"] == moves.world.master.port
     assert moves.channel("c")["Replica_IO_Running"] == "No", "as it was before"
     late.execute(f"START {'SLAVE' if moves.mariadb else 'REPLICA'}")

@@ -21,7 +21,7 @@ _REPLICAS = 30
 async def test_thirty_replicas_of_mariadb_are_relocated_within_three_seconds(
     mariadbd: Mysqld, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(sandbox, "_MOST_SERVERS", _REPLICAS + 2)
+    monkeypatch.setattr(sandbox, "_MAX_SERVERS", _REPLICAS + 2)
     with ready_servers(mariadbd, TopologySpec(replicas=_REPLICAS + 1)) as topology:
         moves = Moves(topology)
         moves.world.create_table()

@@ -82,7 +82,7 @@ async def test_an_old_master_that_could_not_follow_stays_the_master(
     _lock_replication_account(world, world.replicas[0], "LOCK")
     outcome = await take_over(world, world.replicas[0].key)
     _lock_replication_account(world, world.replicas[0], "UNLOCK")
-    assert "does not receive from" in outcome.error
+    assert "it cannot replicate from" in outcome.error
     assert StepKind.SWITCH.value not in world.journal.kinds()
     assert_whole(world, client, world.master)
     assert world.master.query("SHOW REPLICA STATUS") == []
@@ -150,7 +150,7 @@ async def test_what_would_hold_it_up_is_named_before_writes_stop(world: World, c
         await asyncio.sleep(1.5)
         outcome = await take_over(world, world.replicas[0].key)
         assert "could not be set read-only at once: session " in outcome.error
-        assert "has run a statement for " in outcome.error
+        assert "has been running a statement for " in outcome.error
         assert StepKind.SWITCH.value not in world.journal.kinds()
         check_speed(client.longest_gap, 0.5)  # writes went on
         outcome = await take_over(world, world.replicas[0].key, argument=END_TRANSACTIONS)

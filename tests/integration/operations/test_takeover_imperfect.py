@@ -113,7 +113,7 @@ async def test_a_replica_that_both_masters_need_changes_sides_during_the_switch(
 
     world.journal.at(StepKind.SWITCH, JournalPhase.INTENT, lock)
     outcome = await take_over(world, new.key)
-    assert "does not receive from" in outcome.error and not outcome.failures
+    assert "it cannot replicate from" in outcome.error and not outcome.failures
     assert world.state() == before
     locally(new, f"{account} UNLOCK")
     with clients_of(world) as client:

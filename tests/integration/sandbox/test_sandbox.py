@@ -60,7 +60,7 @@ def test_a_killed_server_comes_back_as_it_was_configured(make_topology: MakeTopo
     pid, port = replica.pid, replica.port
     replica.kill()
     assert not replica.is_running
-    with pytest.raises(ServerFailedError, match="does not run"):
+    with pytest.raises(ServerFailedError, match="is not running"):
         _ = replica.pid
     replica.start()
     assert (replica.pid != pid, replica.port) == (True, port)

@@ -106,7 +106,7 @@ def test_up_status_down(sandbox: Command) -> None:
     processes = _processes(folder)
     assert len(processes) == 3
     assert all(process.is_alive for process in processes)
-    assert "3 of 3 servers run, lossless" in said
+    assert "3 of 3 servers running, lossless" in said
     passwords = [account["password"] for account in state["accounts"].values()]
     assert len(set(passwords)) == 3
     assert not [password for password in passwords if password in said]
@@ -120,18 +120,18 @@ def test_up_status_down(sandbox: Command) -> None:
     wait_until(lambda: sum(process.is_alive for process in processes) == 2)
     code, said, _ = sandbox("status")
     assert code == 0
-    assert "2 of 3 servers run" in said
+    assert "2 of 3 servers running" in said
     (line,) = [line for line in said.splitlines() if f"127.0.0.1:{master['port']} " in line]
-    assert line.endswith("does not run")
+    assert line.endswith("not running")
     assert said.count(f"replica of 127.0.0.1:{master['port']}, not replicating") == 2
 
     code, said, _ = sandbox("restart")
     assert code == 0
-    assert said.startswith(f"restarted: 127.0.0.1:{master['port']}\nsandbox (mysql): 3 of 3 servers run")
+    assert said.startswith(f"restarted: 127.0.0.1:{master['port']}\nsandbox (mysql): 3 of 3 servers running")
     processes = _processes(folder)
 
     code, said, _ = sandbox("down")
-    assert (code, said) == (0, "sandbox: 3 servers ended, data removed\n")
+    assert (code, said) == (0, "sandbox: 3 servers stopped, data removed\n")
     assert not any(process.is_alive for process in processes)
     assert not folder.exists()
     assert not list(sandbox.directory.glob("*.*"))
@@ -142,11 +142,11 @@ def test_up_status_down(sandbox: Command) -> None:
 
 @pytest.mark.long
 def test_up_and_status_of_mariadb(sandbox: Command, mariadbd: Mysqld) -> None:
-    assert "--image: only for docker" in sandbox("up", "mariadb", "--image", "x")[2]
+    assert "--image: only valid for a docker" in sandbox("up", "mariadb", "--image", "x")[2]
     options = ("--replicas", "1", "--intermediate", "--no-semi-sync")
     code, said, complaint = sandbox("up", "mariadb", *options)
     assert (code, complaint) == (0, "")
-    assert "sandbox (mariadb): 3 of 3 servers run, asynchronous" in said
+    assert "sandbox (mariadb): 3 of 3 servers running, asynchronous" in said
     state = json.loads((sandbox.directory / "sandbox.json").read_text())
     master, middle, leaf = (f"127.0.0.1:{server['port']}" for server in state["servers"])
     roles = {words[0]: line for line in said.splitlines() if (words := line.split())}
@@ -154,7 +154,7 @@ def test_up_and_status_of_mariadb(sandbox: Command, mariadbd: Mysqld) -> None:
     assert roles[middle].endswith(f" replica of {master}")
     assert roles[leaf].endswith(f" replica of {middle}")
     processes = _processes(Path(state["folder"]))
-    assert sandbox("down")[1] == "sandbox: 3 servers ended, data removed\n"
+    assert sandbox("down")[1] == "sandbox: 3 servers stopped, data removed\n"
     assert not any(process.is_alive for process in processes)
 
 
@@ -163,8 +163,8 @@ def test_a_second_sandbox_is_refused_and_the_first_left_alone(sandbox: Command) 
     assert sandbox("up", "--replicas", "1")[0] == 0
     code, _, complaint = sandbox("up")
     assert code == 1
-    assert "up already" in complaint
-    assert "2 of 2 servers run" in sandbox("status")[1]
+    assert "already up" in complaint
+    assert "2 of 2 servers running" in sandbox("status")[1]
 
 
 @pytest.mark.long

@@ -115,7 +115,7 @@ def test_up_and_down(image: str, tmp_path: Path) -> None:
         ).stdout
 
     try:
-        assert "sandbox (docker): 2 of 2 servers run" in sandbox(
+        assert "sandbox (docker): 2 of 2 servers running" in sandbox(
             "up", "docker", "--image", image, "--replicas", "1"
         )
         state = json.loads((tmp_path / "orchestray" / "sandbox" / "sandbox.json").read_text())
@@ -124,7 +124,7 @@ def test_up_and_down(image: str, tmp_path: Path) -> None:
         ).unlink()  # as if it had been cut off while it started
     finally:
         said = sandbox("down")
-    assert "1 server ended" in said
+    assert "1 server stopped" in said
     wait_until(lambda: _containers() == 0, 20)
     assert not Path(state["folder"]).exists()
 

@@ -323,7 +323,7 @@ async def test_roles_count_as_far_as_they_are_active(served: Served, flavour: st
     try:
         told = await _told_by_a_poll(topology, replica)
         assert told.startswith(f"{acting}: GRANT {acting} ON *.* TO ")
-        assert "make the role default" in told
+        assert "as a default role" in told
         _as_root(replica, to_default)
         assert await _told_by_a_poll(topology, replica) == ""
     finally:
