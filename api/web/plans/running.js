@@ -5,7 +5,7 @@ import { withParameter } from './reading.js';
 
 const LOOK_MS = 400;
 /** A reply that does not end it: see `RequestUnconfirmedError` of the node. */
-const GOES_ON = 'takes long and goes on';
+const GOES_ON = 'is still running: see /api/operations';
 
 /** What failed, with what is known about it. */
 export class Failure extends Error {
