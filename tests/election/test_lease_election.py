@@ -232,13 +232,13 @@ async def test_what_is_done_in_the_name_of_an_older_term_is_refused_by_the_store
 ) -> None:
     await seat(store, clock).step()
     await seat(store, clock, lock=True).step()
-    with pytest.raises(StaleTermError, match="term 1 is over: term 2 was elected"):
+    with pytest.raises(StaleTermError, match="term 1 is over: a leader was elected in term 2"):
         await store.recoveries.begin(recovery(term=1))
 
 
 @pytest.mark.parametrize(("node", "length", "renew"), [("", 3.0, 1.0), ("a", 1.0, 1.0), ("a", 1.0, 0.0)])
 def test_settings_that_cannot_work_are_refused(store: Store, node: str, length: float, renew: float) -> None:
-    with pytest.raises(ValueError, match=r"election needs|cannot be renewed"):
+    with pytest.raises(ValueError, match=r"must not be empty|cannot be renewed"):
         LeaseElection(store.database, node, length=length, renew=renew)
 
 
@@ -259,7 +259,7 @@ async def test_a_newer_term_elsewhere_ends_this_one_at_once(store: Store, clock:
         await a.step()
         await b.step()
         assert a.leadership() is None
-        assert "a newer term than 1 acts on db:3306, and this node's store does not know it" in a.last_error
+        assert "a newer term than 1 acts on db:3306, but is missing from this node's store" in a.last_error
         clock.now += 1.0
     clock.now = 100.0 + ASIDE_SECONDS + 0.1
     await b.step()  # it has seen the lease stand still, and knows nothing of all that

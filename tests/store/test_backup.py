@@ -38,8 +38,8 @@ async def test_a_backup_moves_the_state_to_sqlite_and_back(store, tmp_path):
 @pytest.mark.parametrize(
     ("damage", "message"),
     [
-        (lambda data: data[:-1], "checksum differs"),
-        (lambda data: data[:-5] + bytes([data[-5] ^ 1]) + data[-4:], "checksum differs"),
+        (lambda data: data[:-1], "checksum mismatch"),
+        (lambda data: data[:-5] + bytes([data[-5] ^ 1]) + data[-4:], "checksum mismatch"),
         (lambda data: b"", "not written by"),
         (lambda data: b"SQLite format 3\0" + data, "not written by"),
     ],

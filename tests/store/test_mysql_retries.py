@@ -69,7 +69,7 @@ def test_a_lock_is_awaited_again_while_that_can_come_to_an_end() -> None:
 def test_a_member_without_a_majority_is_left_and_tried_again(number: int) -> None:
     assert attempts(number) == ATTEMPTS
     assert FailedAttempt(number, is_new=True, committing=False).ends_session(DIRECT)
-    with pytest.raises(StoreUnavailableError, match="belongs to no majority"):
+    with pytest.raises(StoreUnavailableError, match="not part of its cluster's majority"):
         raise from_mysql(Exception(number, "x"), "d")
 
 

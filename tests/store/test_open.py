@@ -63,20 +63,20 @@ async def test_a_second_opening_keeps_what_the_first_wrote(path: Path) -> None:
 
 
 async def test_a_directory_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(StorePathError, match=f"{tmp_path} is a directory: name a file in it"):
+    with pytest.raises(StorePathError, match=f"{tmp_path} is a directory: specify a file"):
         await Store.open(tmp_path)
 
 
 async def test_a_path_through_a_file_is_refused(path: Path) -> None:
     path.write_text("")
-    with pytest.raises(StorePathError, match=r"cannot be made \(.*make its directory"):
+    with pytest.raises(StorePathError, match=r"cannot be created \(.*create its directory"):
         await Store.open(path / "store.db")
 
 
 async def test_a_file_that_is_no_database_is_refused_and_left_alone(path: Path) -> None:
     path.write_text("no database at all, " * 100)
     before = path.read_bytes()
-    with pytest.raises(StoreCorruptError, match=rf"{path} is damaged .* move it away and put a backup"):
+    with pytest.raises(StoreCorruptError, match=rf"{path} is damaged .* move it away, then restore a backup"):
         await Store.open(path)
     assert path.read_bytes() == before
 
@@ -117,9 +117,11 @@ async def test_what_this_user_may_not_write_is_refused() -> None:
         closed = folder / "closed"
         closed.mkdir(mode=0o700)
         with as_nobody():
-            with pytest.raises(StorePathError, match=f"{read_only} .*let this user write it"):
+            with pytest.raises(
+                StorePathError, match=f"{read_only} is not writable: check the write permissions"
+            ):
                 await Store.open(read_only)
-            with pytest.raises(StorePathError, match="see that this user may write it and its directory"):
+            with pytest.raises(StorePathError, match="cannot be opened: check the write permissions"):
                 await Store.open(folder / "new.db")
             with pytest.raises(StorePathError, match="Permission denied"):
                 await Store.open(closed / "store.db")
@@ -132,10 +134,12 @@ async def test_a_full_disk_is_reported_and_the_store_works_again_with_room(store
     pages = await store.database.write(lambda c: c.exec_driver_sql("PRAGMA page_count").scalar_one())
     await store.database.write(lambda c: c.exec_driver_sql(f"PRAGMA max_page_count={pages + 2}"))
     big = KnownInstance(MASTER, "x" * 100_000)
-    with pytest.raises(StoreFullError, match=f"no room for the store {store.database.path}: free space"):
+    with pytest.raises(StoreFullError, match=f"{store.database.path} is out of disk space: free space"):
         await store.instances.upsert_many([big])
     assert await store.instances.load_all() == ()
-    assert "no room" in store.database.last_error, "a read that works does not hide that writes fail"
+    assert "out of disk space" in store.database.last_error, (
+        "a read that works does not hide that writes fail"
+    )
     await store.database.write(lambda c: c.exec_driver_sql(f"PRAGMA max_page_count={pages + 2000}"))
     await store.instances.upsert_many([big])
     assert await store.instances.load_all() == (big,)
@@ -243,16 +247,16 @@ async def test_a_file_that_is_held_for_good_is_given_up(path: Path, monkeypatch:
     with closing(sqlite3.connect(path)) as holder:
         holder.execute("PRAGMA journal_mode=WAL")
         holder.execute("BEGIN EXCLUSIVE")
-        with pytest.raises(StoreBusyError, match=f"{path} is held by another process"):
+        with pytest.raises(StoreBusyError, match=f"{path} is locked by another process"):
             await Store.open(path)
 
 
 async def test_a_reader_creates_nothing_and_reports_what_is_missing(path: Path) -> None:
-    with pytest.raises(StorePathError, match=f"there is no store {path} yet"):
+    with pytest.raises(StorePathError, match=f"{path} does not exist yet"):
         await Store.open(path, read_only=True)
     assert not path.exists()
     path.touch()
-    with pytest.raises(StoreSchemaError, match="has schema none, this program needs"):
+    with pytest.raises(StoreSchemaError, match=r"has schema none, but \S+ is required"):
         await Store.open(path, read_only=True)
 
 

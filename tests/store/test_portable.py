@@ -67,7 +67,7 @@ async def test_nothing_is_cut_to_fit(store: Store, backend: Backend) -> None:
         key=MASTER, promotion_rule="x" * 65, last_suggested=T0, expires_at="2030-01-01T00:00:00Z"
     )
     if isinstance(backend, MySQLBackend):
-        with pytest.raises(StoreRefusedError, match="takes no value as long as this"):
+        with pytest.raises(StoreRefusedError, match="a value is too long"):
             await store.registrations.register_candidate(rule)
         assert await store.registrations.candidates(T0) == ()
     else:

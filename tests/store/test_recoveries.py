@@ -116,7 +116,7 @@ async def test_the_database_itself_holds_the_lock(store: Store) -> None:
 
 
 async def test_a_cluster_without_an_id_cannot_be_locked(store: Store) -> None:
-    with pytest.raises(ValueError, match="names no cluster id"):
+    with pytest.raises(ValueError, match="has no cluster id"):
         await store.recoveries.begin(recovery(about=entry(cluster_id="")))
 
 
@@ -357,7 +357,7 @@ async def test_a_leader_of_an_earlier_term_can_neither_begin_nor_end_a_recovery(
     await store.recoveries.begin(recovery("1:a", term=4))
     lease = {"name": "leader", "node_id": "other", "term": 5, "counter": 1, "length_ms": 3000}
     await store.database.write(lambda c: c.execute(insert(LEASE).values(lease)))
-    with pytest.raises(StaleTermError, match="term 4 is over: term 5 was elected"):
+    with pytest.raises(StaleTermError, match="term 4 is over: a leader was elected in term 5"):
         await store.recoveries.begin(recovery("2:b", about=entry(cluster_id="c2"), term=4))
     with pytest.raises(StaleTermError):
         await store.recoveries.resolve("1:a", PROMOTED, at=T0, term=4, block_seconds=1)

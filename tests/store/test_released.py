@@ -116,7 +116,9 @@ async def test_a_released_recovery_record_is_read_and_replayed(store: Store, rel
     assert decision.candidate == recovery.successor_key
     # That release promoted a downtimed replica, which is passed over here.
     assert [one.key for one in decision.frozen.reachable if one.is_downtimed] == [decision.candidate]
-    assert replay(decision)[1] == "then: 127.0.0.1:16836 is promoted; now: 127.0.0.1:28865 is promoted"
+    assert (
+        replay(decision)[1] == "recorded: 127.0.0.1:16836 is promoted; replayed: 127.0.0.1:28865 is promoted"
+    )
 
 
 def as_of_then(dumped: dict[str, Any]) -> dict[str, Any]:

@@ -96,7 +96,7 @@ async def test_a_writer_waits_for_another_process_and_then_reports_it(
     store = await Store.open(path)
     with held_by_another(path) as other:
         began = time.monotonic()
-        with pytest.raises(StoreBusyError, match=f"{path} is held by another process"):
+        with pytest.raises(StoreBusyError, match=f"{path} is locked by another process"):
             await store.database.write(note)
         assert time.monotonic() - began >= 0.2
         waiting = asyncio.create_task(store.database.write(note))
@@ -181,9 +181,9 @@ async def test_a_read_is_one_consistent_view(path: Path, store: Store) -> None:
 
 async def test_a_store_for_reading_writes_nothing(path: Path, store: Store) -> None:
     gateway = await Store.open(path, read_only=True)
-    with pytest.raises(StorePathError, match="opened for reading only"):
+    with pytest.raises(StorePathError, match="opened in read-only mode"):
         await gateway.instances.upsert_many([KnownInstance(REPLICA, "{}")])
-    with pytest.raises(StorePathError, match="may not be written"):
+    with pytest.raises(StorePathError, match="is not writable"):
         await gateway.database.read(note)
     await gateway.close()
     assert await names(store) == []

@@ -180,7 +180,7 @@ async def test_no_poll_waits_for_a_store_that_another_process_holds(
             await asyncio.sleep(0)
         await wait_until_async(lambda: not behind.healthy)
         assert slowest < 0.1
-        assert "held by another process" in behind.last_error
+        assert "locked by another process" in behind.last_error
         other.execute("ROLLBACK")
     await wait_until_async(lambda: behind.healthy and behind.pending == 0)
     assert sorted(int(one.facts) for one in await store.instances.load_all()) == list(range(190, 200))

@@ -163,7 +163,7 @@ def _what_the_other_database_missed_is_learnt_again(setup: SemiHA) -> None:
         "UPDATE orchestray.orchestray_writes SET writes = 1",
     )
     pair.second.kill()
-    lacking = "what it does not have is written again"
+    lacking = "rewriting missing data"
     wait_until(lambda: all(lacking in node.said for node in setup.nodes), FAILED_OVER_SECONDS, setup.story)
     leader = setup.leader()
     rows = "SELECT CONCAT(host, ':', port) AS name FROM orchestray.known_instances"

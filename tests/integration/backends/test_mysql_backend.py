@@ -87,10 +87,10 @@ async def test_a_server_that_is_down_fails_every_call_at_once(own: StandaloneSer
     own.kill()
     for call in (store.database.read(lambda c: None), store.database.write(write)):
         began = time.monotonic()
-        with pytest.raises(StoreUnavailableError, match=f"{own.port}/orchestray .*(not reached|was lost)"):
+        with pytest.raises(StoreUnavailableError, match=f"{own.port}/orchestray .*(is unreachable|was lost)"):
             await call
         assert time.monotonic() - began < LIMIT
-    assert "is not reached" in store.database.last_error
+    assert "is unreachable" in store.database.last_error
     own.start()
     await store.database.write(write)
     assert await names(store) == ["a"]
@@ -155,7 +155,7 @@ async def test_a_deadlock_is_a_lost_attempt_that_is_run_again(own: StandaloneSer
 async def test_another_write_that_takes_too_long_is_told_as_that(own: StandaloneServer, store: Store) -> None:
     with closing(raw(backend_on(own)).driver) as other:
         other.query(f"INSERT INTO {GUARD_TABLE} VALUES (1, 1) ON DUPLICATE KEY UPDATE writes = writes + 1")
-        with pytest.raises(StoreBusyError, match=r"writes to the store .* for too long"):
+        with pytest.raises(StoreBusyError, match=r"kept the store .* locked for too long"):
             await store.database.write(write)
         assert await names(store) == [], "reads go on"
         other.query("ROLLBACK")
@@ -198,7 +198,7 @@ async def test_a_read_only_server(own: StandaloneServer, rejects: bool) -> None:
     await store.database.write(write)
     before = await store.database.write(_session_id)
     own.execute("SET GLOBAL read_only = ON")
-    with pytest.raises(StoreReadOnlyError, match=r"is read-only .*name its writer"):
+    with pytest.raises(StoreReadOnlyError, match=r"is read-only .*use its master"):
         await store.database.write(lambda c: write(c, "b"))
     assert await names(store) == ["a"], "it can be read"
     own.execute("SET GLOBAL read_only = OFF")
@@ -214,7 +214,7 @@ def _session_id(connection: Connection) -> int:
 async def test_what_the_account_may_not_is_told_with_the_mend(own: StandaloneServer) -> None:
     own.execute("CREATE USER 'orc'@'%' IDENTIFIED BY 'secret'")
     wrong = backend_on(own, user="orc", password=Secret("not-the-secret"))
-    with pytest.raises(StoreAccessError, match=r"refuses the account .*see MySQLOrchestratorUser") as refused:
+    with pytest.raises(StoreAccessError, match=r"denied access .*check MySQLOrchestratorUser") as refused:
         await Store.open(wrong)
     assert "not-the-secret" not in str(refused.value)
     assert "not-the-secret" not in repr(wrong)
@@ -256,7 +256,7 @@ async def test_a_migration_that_stopped_halfway_is_brought_to_its_end(own: Stand
 
 
 async def test_a_reader_makes_nothing(own: StandaloneServer) -> None:
-    with pytest.raises(StoreAccessError, match="is not there for the account"):
+    with pytest.raises(StoreAccessError, match="does not exist or is not accessible"):
         await Store.open(backend_on(own), read_only=True)
     own.execute("CREATE DATABASE orchestray")
     skipping = backend_on(own, deploys_schema=False)
@@ -293,7 +293,7 @@ async def test_it_speaks_tls(stage: Stage) -> None:
     await store.close()
     with pytest.raises(StoreAccessError, match="MySQLOrchestratorSSLCAFile"):
         await Store.open(replace(backend, tls=TlsFiles(ca="/none.pem")))
-    with pytest.raises(StoreAccessError, match="refuses the account"):
+    with pytest.raises(StoreAccessError, match="denied access"):
         await Store.open(replace(over_tls, tls=None))
     server.execute("SET GLOBAL require_secure_transport = ON")
     with pytest.raises(StoreAccessError, match="set MySQLOrchestratorUseMutualTLS"):

@@ -46,7 +46,7 @@ def test_it_finds_remembers_and_acts_only_while_its_backend_works(stage: Stage, 
         return str(reply) if status == 500 else None
 
     said = wait_until(complaint, 10)
-    assert f"{backend.port}/orchestray is not reached" in said
+    assert f"{backend.port}/orchestray is unreachable" in said
     topology.replicas[1].execute("STOP REPLICA")
     stopped = str(topology.replicas[1].key)
     wait_until(lambda: not node.instances()[stopped]["ReplicationSQLThreadRuning"], 10)

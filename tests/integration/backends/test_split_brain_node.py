@@ -42,11 +42,11 @@ def test_a_node_that_meets_a_newer_term_stops_acting_and_says_why(stage: Stage, 
 
         said = wait_until(complaint, 20, lambda: node.said)
         assert f"a newer term than {term} acts on 127.0.0.1:" in said
-        assert "another node of this setup uses another store" in said
+        assert "another node uses a different store" in said
         assert not node.leads
         status, reply = node.get("disable-global-recoveries")
         assert (status, reply["Message"].startswith("Unauthorized")) == (500, True), reply
-        wait_until(lambda: "does not lead any more: a newer term" in node.said, 10, lambda: node.said)
+        wait_until(lambda: "is no longer the leader: a newer term" in node.said, 10, lambda: node.said)
         for replica in topology.replicas:
             assert replica.variable("read_only") == "1"
             acts = [one.text for one in general_log(replica, "orchestray term=")]

@@ -160,7 +160,7 @@ async def test_an_older_term_writes_nothing_on_any_server(stores: list[Store]) -
         lease = Lease("a", term, term, 3000)
         assert await new.database.write(lambda c, e=held, n=lease: replace(c, e, n))  # type: ignore[misc]
         held = lease
-        with pytest.raises(StaleTermError, match=f"term {term} was elected"):
+        with pytest.raises(StaleTermError, match=rf"elected in term {term}\b"):
             await old.recoveries.begin(recovery(f"{next(_numbers)}:a", term=term - 1))
 
 
@@ -283,7 +283,7 @@ def test_a_database_that_is_cut_off_makes_its_node_step_down(setup: Setup, seats
                 await store.close()
             return ""
 
-        with pytest.raises(StoreUnavailableError, match="belongs to no majority of its cluster"):
+        with pytest.raises(StoreUnavailableError, match="not part of its cluster's majority"):
             asyncio.run(told())
         assert cluster.members_seen_by(cluster.servers[int(taken.node)]) == SIZE - 1
     finally:

@@ -77,7 +77,7 @@ class TestEnding:
         assert process.signal(signal.SIGKILL)
         assert node.wait_exit(RAY_DEATH_SECONDS) == 1
         assert_nothing_left(node, RAY_DEATH_SECONDS - (time.monotonic() - began))
-        assert "orchestray: Ray ended by itself" in node.said
+        assert "orchestray: Ray exited unexpectedly" in node.said
 
     @pytest.mark.long
     def test_it_is_killed_itself_and_started_again(self, make_node: MakeNode) -> None:
@@ -110,7 +110,7 @@ def fails(node: Node, seconds: float) -> str:
 class TestThatCannotStart:
     def test_the_configuration_is_wrong(self, make_node: MakeNode) -> None:
         said = fails(make_node({"InstancePollSeconds": "5", "DiscoverySeed": ["db:1"]}), 5)
-        assert 'InstancePollSeconds: "5" is a string; give a whole number' in said
+        assert 'InstancePollSeconds: "5" is a string; use a whole number' in said
         assert "DiscoverySeed: is not a known key; did you mean DiscoverySeeds?" in said
 
     def test_unknown_keys_are_errors_with_strict_config(self, make_node: MakeNode) -> None:
@@ -237,7 +237,7 @@ def _a_second_one_on_the_same_state_is_refused(plain: Node, make_node: MakeNode)
     second = make_node()
     second.configure(SQLite3DataFile=str(plain.database), NodeDirectory=str(plain.node_file(".")))
     said = fails(second, 10)
-    assert f"runs already on {plain.node_file('.')} (process {plain.pid})" in said
+    assert f"is already running on {plain.node_file('.')} (process {plain.pid})" in said
     assert plain.node_file("ray-token").read_text() == token
     wait_until(lambda: plain.leads, 10)
 
@@ -254,9 +254,9 @@ def _reload_by_sighup(plain: Node) -> None:
     plain.configure(RecoverMasterClusterFilters=["beta"], ListenAddress="127.0.0.1:1")
     plain.signal(signal.SIGHUP)
     late = r"ListenAddress, HTTPAuthPassword \(\$\{ORC_HTTP\} is read from the environment at start only"
-    plain.wait_said(f"configuration reloaded; not before a restart: {late}", 30)
+    plain.wait_said(f"configuration reloaded; restart required for: {late}", 30)
     assert filters() == ["beta"]
-    plain.wait_said(r"reload .*changed: RecoverMasterClusterFilters; not before a restart: ListenAddress")
+    plain.wait_said(r"reload .*changed: RecoverMasterClusterFilters; restart required for: ListenAddress")
 
     plain.configure(RecoverMasterClusterFilters=["gamma"], InstancePollSeconds="often")
     plain.signal(signal.SIGHUP)

@@ -235,5 +235,5 @@ def test_members_survive_a_foreign_certificate_and_full_disks(
     _nodes_agree_over_tls(setup)
     _a_certificate_of_another_authority_is_not_let_in(setup, folder)
     _a_leader_with_a_full_disk_steps_down_until_there_is_room(setup, disks, "raft", "is full")
-    _a_leader_with_a_full_disk_steps_down_until_there_is_room(setup, disks, "store", "no room for the store")
+    _a_leader_with_a_full_disk_steps_down_until_there_is_room(setup, disks, "store", "is out of disk space")
     _a_master_that_dies_while_the_disk_of_who_leads_is_full_is_recovered_once(setup, disks)

@@ -188,7 +188,7 @@ async def test_an_error_of_one_member_passes_nothing_over_there(setup: Setup, wh
     await leader.ask("propose", "after")
 
     async def says_so() -> bool:
-        return "cannot be applied here, and none after it" in (await broken.ask("state"))["error"]
+        return "blocks all later entries" in (await broken.ask("state"))["error"]
 
     await wait_until_async(says_so, 5)
     assert (await broken.ask("state"))["failed_commands"] == 0
@@ -209,7 +209,7 @@ async def test_leadership_is_not_handed_to_who_is_not_there(setup: Setup) -> Non
         return not all(peer["can_send"] for peer in await leader.ask("peers"))
 
     await wait_until_async(is_missed, 5)
-    with pytest.raises(RuntimeError, match=f"{gone.name} is not reached and cannot lead now"):
+    with pytest.raises(RuntimeError, match=f"{gone.name} is unreachable and cannot become the leader"):
         await leader.ask("yield", gone.name)
     assert (await leader.ask("leadership"))[0] == held[0], "it goes on in its term"
     await gone.start()

@@ -89,7 +89,7 @@ def _who_leads_and_loses_its_backend_hands_over_and_the_others_go_on(setup: Setu
     acting = promise.kept(lambda: next((node for node in others if node.leads), None), raft.story)
     assert not alone.leads
     status, reply = wait_until(lambda: (s := alone.get("health"))[0] == 500 and s, 10, raft.story)
-    assert f"{setup.its_backend.port}/orchestray2 is not reached" in reply["Message"], (status, reply)
+    assert f"{setup.its_backend.port}/orchestray2 is unreachable" in reply["Message"], (status, reply)
     topology.master.kill()
     wait_until(lambda: preferred.variable("read_only") == "0", 20, raft.story)
     acting.wait_settled(preferred, [topology.replicas[0]])

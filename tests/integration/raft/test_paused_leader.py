@@ -96,10 +96,10 @@ def _assert_no_older_term_after_a_newer(servers: list[MySQLServer]) -> set[int]:
 
 
 def _wakes_up(setup: RaftNodes, paused: Node, leader: Process) -> None:
-    """It goes on, and finds that it does not lead any more."""
-    before = paused.said.count("does not lead any more")
+    """It goes on, and finds that it is no longer the leader."""
+    before = paused.said.count("is no longer the leader")
     assert leader.signal(signal.SIGCONT)
-    wait_until(lambda: paused.said.count("does not lead any more") > before, 20, setup.story)
+    wait_until(lambda: paused.said.count("is no longer the leader") > before, 20, setup.story)
     wait_until(lambda: paused.answers("raft-state") == "Follower", 20, setup.story)
 
 

@@ -141,7 +141,7 @@ def test_a_backup_moves_the_store_out_of_a_watched_cluster(stage, make_node, tmp
     offline_command(node, "restore", backup)
     elsewhere.kill()
     node.start().wait_instances(topology.servers)
-    wait_until(lambda: "is not reached" in str(node.get("health")), 20, lambda: node.get("health"))
+    wait_until(lambda: "is unreachable" in str(node.get("health")), 20, lambda: node.get("health"))
     assert not node.leads
 
     elsewhere.start()

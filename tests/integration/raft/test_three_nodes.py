@@ -232,7 +232,7 @@ def _who_leads_with_a_store_that_fails_hands_over(setup: RaftNodes) -> None:
         wait_until(lambda: any(node.leads for node in others), 20, setup.story)
         status, reply = leader.get("health")
         assert status == 500
-        assert "held by another process" in reply["Message"]
+        assert "locked by another process" in reply["Message"]
         acting = next(node for node in others if node.leads)
         acting.api(f"register-candidate/127.0.0.1/{replica.port}/prefer_not")
     for node in setup.nodes:
