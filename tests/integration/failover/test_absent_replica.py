@@ -21,7 +21,7 @@ def test_a_hung_replica_of_an_idle_master_is_released_across_a_node_restart(make
     hung, *others = topology.replicas
     hung.pause()
     node.wait_said("killed its dump thread", 30)
-    node.wait_said(f"{hung.key} .* no longer blocks a failover", 30)
+    node.wait_said(f"{hung.key} .* no longer blocks failover", 30)
     node.stop()
     topology.master.kill()
     node.start()

@@ -522,7 +522,7 @@ async def test_a_living_master_is_not_recovered(world: World, nodes: list[Node])
     view = await view_of(node.order.seen, node.order.failed, node.order.login)
     (finding,) = (one for one in view.findings if one.analyzed_instance_key == node.order.failed)
     assert not finding.actionable
-    with pytest.raises(ChangeRefusedError, match="is not acted upon"):
+    with pytest.raises(ChangeRefusedError, match="is not actionable"):
         await node.coordinator.recover_now(view, finding)
     assert world.writable() == [world.master]
 
@@ -532,7 +532,7 @@ async def test_who_does_not_lead_recovers_nothing(world: World, nodes: list[Node
     world.master.kill()
     view = await node.view()
     node.mandate = None  # type: ignore[assignment]
-    with pytest.raises(ChangeRefusedError, match="does not lead"):
+    with pytest.raises(ChangeRefusedError, match="is not the leader"):
         await node.recover(view)
     node.coordinator.consider(view)
     assert not node.coordinator.busy_clusters

@@ -136,7 +136,7 @@ async def test_a_newer_term_ends_what_still_waits_beside_the_session_of_an_older
     opened += [old, beside]
     waiting = asyncio.ensure_future(beside.act("DO SLEEP(30)", step="1", timeout=20))
     await wait_until_async(lambda: general_log(server, "SLEEP(30)"))
-    with pytest.raises(StatementError, match="still waits there"):
+    with pytest.raises(StatementError, match="still waiting on this server"):
         await old.second_session()
     await old.act("SET GLOBAL max_connections = 81", step="2")
     opened.append(await _session(server, term=8))
@@ -425,7 +425,7 @@ async def test_a_candidate_that_hangs_at_its_opening_and_wakes_gets_no_rival_and
         world.mandate.seconds = 0.2  # a later term begins only after this lease has ended
 
     world.journal.at(StepKind.OPEN, JournalPhase.INTENT, hang)
-    with pytest.raises(RecoveryInterruptedError, match=r"whether .* is writable is unknown"):
+    with pytest.raises(RecoveryInterruptedError, match=r"unknown whether .* is writable"):
         await world.recover()
     with pytest.raises(RecoveryInterruptedError, match="may already be writable"):
         await world.resume(FakeMandate(term=8))
@@ -452,7 +452,7 @@ async def test_a_pause_of_the_leader_before_the_opening_does_not_interrupt_the_f
         wait_until(lambda: replica.query("SELECT IS_USED_LOCK('orchestray:test') AS id") == [{"id": None}])
 
     world.journal.at(StepKind.OPEN, JournalPhase.INTENT, pause)
-    assert (await world.recover()).succeeded
+    assert (await world.recover()).has_successor
     assert world.writable() == [replica]
 
 
@@ -487,7 +487,7 @@ async def test_a_candidate_that_dies_at_its_opening_counts_as_gone(
         await world.recover()
     outcome = await world.resume(FakeMandate(term=8))
     assert not outcome.has_successor
-    assert any("refuses connections now" in line for line in world.journal.said)
+    assert any("now refuses connections" in line for line in world.journal.said)
     assert world.writable() == []
 
 

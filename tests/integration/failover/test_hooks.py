@@ -167,7 +167,7 @@ async def test_the_hooks_of_a_failover_and_their_order(world: World, hooked: Mak
     await wait_until_async(lambda: _said(h, "PostFailoverProcesses 1 of 1 ended"), 10)
     said = await h.said()
     for key in ("PreFailoverProcesses 1 of 2", "FenceProcesses 2 of 2", "PostMasterFailoverProcesses 1 of 1"):
-        assert any(line.startswith(f"{key} begins: ") for line in said)
+        assert any(line.startswith(f"{key} started: ") for line in said)
         assert any(line.startswith(f"{key} ended in ") and "exit code 0" in line for line in said)
     audit = await h.node.store.audit.page(instance=failed)
     assert {entry.type for entry in audit} == {"on-failure-detection", "begin-downtime"}  # it is lost

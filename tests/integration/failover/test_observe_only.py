@@ -98,7 +98,7 @@ def test_an_observer_changes_nothing_and_follows_a_failover_by_hand(any_stage, m
         node.wait_said(f"DeadMaster of {master.key} .*would now promote", 30)
 
         promote_by_hand(topology, new, middle)
-        node.wait_said(f"{new.key} was promoted by another tool", 30)
+        node.wait_said(f"{new.key} was promoted manually or by another tool", 30)
         assert key_of(node.api("master/orders")["Key"]) == str(new.key)
         master.start()
         node.wait_said(f"the deposed master {master.key} is back", 30)

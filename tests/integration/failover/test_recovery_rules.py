@@ -1,7 +1,7 @@
-"""The rules of recovery (docs/recovery.md) on real servers, each test named after its rule.
+"""The rules of recovery (docs/recovery.md) on real MySQL servers, each test named after its rule.
 
-Rule 4 is the analysis', rule 5 is about repairs that do not exist yet; what of rules 3, 6, 7 and 12 needs
-a store is in ``test_coordinator.py``.
+Scenarios that are the same on MariaDB are in ``test_recovery_rules_both.py``, and those that need a store
+are in ``test_coordinator.py``.
 """
 
 from __future__ import annotations
@@ -13,23 +13,20 @@ from typing import Any
 import pytest
 
 from services.changes.executor import Executor
-from services.changes.step_errors import RecoveryInterruptedError
-from services.model.gtid import GtidSet
 from services.model.records.recoveries import JournalPhase
-from services.mysql.session import FencedSession, MandateOverError
+from services.mysql.session import MandateOverError
 from services.planning.eligibility import PromotionPolicy
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
+from tests.support.changes.recovery_rules import await_received, comes_back
 from tests.support.changes.recovery_world import (
     FakeMandate,
     Shared,
     World,
     follows,
-    has_all,
-    login_of,
     state_of,
 )
 from tests.support.mysql.servers import connect, general_log, start_general_log, wait_until
@@ -67,48 +64,7 @@ def _conflict(server: MySQLServer, row: int) -> None:
     )
 
 
-def _retrieved(server: MySQLServer) -> str:
-    return str(server.query("SHOW REPLICA STATUS")[0]["Retrieved_Gtid_Set"])
-
-
-def _await_received(world: World, *servers: MySQLServer) -> None:
-    executed = world.master.variable("gtid_executed")
-    own = str(GtidSet.parse(executed).only([world.master.variable("server_uuid")]))
-    for server in servers:
-        wait_until(lambda server=server: GtidSet.parse(_retrieved(server)) >= GtidSet.parse(own))
-
-
-def _comes_back(world: World) -> None:
-    """The old master is started again, between the freeze and the moment when it is dialled."""
-
-    async def come_back() -> None:
-        await asyncio.to_thread(world.master.start)
-
-    world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back)
-
-
-def _comes_back_with(world: World, row: int) -> None:
-    """It is started again and takes a transaction that no replica has."""
-
-    async def come_back_with_more() -> None:
-        await asyncio.to_thread(world.master.start)
-        alone = "SET GLOBAL rpl_semi_sync_source_enabled = 0"
-        await asyncio.to_thread(world.master.execute, alone, f"INSERT INTO app.t VALUES ({row})")
-
-    world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back_with_more)
-
-
 # Rule 1
-
-
-async def test_rule_1_what_exists_only_in_relay_logs_is_executed_before_the_promotion(world: World) -> None:
-    world.stop_appliers()
-    world.write(*range(1, 21))
-    await world.take_sample()
-    world.master.kill()
-    assert all(world.rows(server) == set() for server in world.replicas), "they are in relay logs only"
-    outcome = await world.recover()
-    world.assert_sound(outcome, rows=range(1, 21), stopped=world.replicas)
 
 
 async def test_rule_1_an_applier_that_cannot_proceed_makes_way_for_another_that_holds_as_much(
@@ -119,7 +75,7 @@ async def test_rule_1_an_applier_that_cannot_proceed_makes_way_for_another_that_
     world.write(5, 6)
     await world.take_sample()
     world.register(stuck, promotion_rule="must")
-    _await_received(world, *world.replicas)
+    await_received(world)
     await world.take_sample()
     world.master.kill()
     outcome = await world.recover()
@@ -141,7 +97,7 @@ async def test_rule_1_nobody_is_promoted_while_the_only_holder_cannot_execute_it
     before = world.state()
     outcome = await world.recover()
     assert outcome.refusal is not None
-    assert "cannot hand it over: its SQL thread stopped with an error" in outcome.refusal.reason
+    assert "cannot supply it: its SQL thread stopped with an error" in outcome.refusal.reason
     assert world.state() == before
     assert all(5 not in world.rows(server) for server in others)
 
@@ -162,7 +118,7 @@ async def test_rule_1_a_relay_log_that_holds_more_than_the_new_source_is_not_thr
     env = world.environment()
     failures = await Executor(env).run([step])
     await env.sessions.close()
-    assert "its relay log holds what" in failures[holder.key]
+    assert "its relay log has transactions that" in failures[holder.key]
     assert state_of(holder)["source"] == (world.master.host, world.master.port, 1)
     holder.execute("START REPLICA SQL_THREAD")
     wait_until(lambda: world.rows(holder) == {1})
@@ -171,40 +127,12 @@ async def test_rule_1_a_relay_log_that_holds_more_than_the_new_source_is_not_thr
 # Rule 2
 
 
-async def test_rule_2_what_only_one_has_that_may_not_be_promoted_goes_to_the_candidate_first(
-    world: World,
-) -> None:
-    ahead = world.replicas[0]
-    world.only_receives(ahead)
-    world.lag_until_drained(ahead)
-    world.write(1, 2, 3)
-    await world.take_sample()
-    world.register(ahead, promotion_rule="must_not")
-    world.master.kill()
-    outcome = await world.recover()
-    assert outcome.successor != ahead.key
-    assert StepKind.COVER.value in world.journal.kinds()
-    world.assert_sound(outcome, rows=(1, 2, 3))
-
-
-async def test_rule_2_the_one_that_holds_most_is_promoted(world: World) -> None:
-    ahead = world.replicas[2]
-    world.only_receives(ahead)
-    world.write(1, 2, 3)
-    await world.take_sample()
-    world.master.kill()
-    outcome = await world.recover()
-    assert outcome.successor == ahead.key
-    assert StepKind.COVER.value not in world.journal.kinds()
-    world.assert_sound(outcome, rows=(1, 2, 3))
-
-
 async def test_rule_2_one_with_errant_transactions_is_not_preferred_and_follows(world: World) -> None:
     errant = min(world.replicas, key=lambda server: server.key)  # which would be the first of equals
     open_it, close_it = (f"SET GLOBAL super_read_only = {value}" for value in (0, 1))
     errant.execute(open_it, "CREATE DATABASE its_own", close_it)
     world.write(1)
-    _await_received(world, *world.replicas)
+    await_received(world)
     await world.take_sample()
     world.master.kill()
     outcome = await world.recover()
@@ -217,35 +145,11 @@ async def test_rule_2_one_with_errant_transactions_is_not_preferred_and_follows(
 
 
 @pytest.mark.parametrize("how", ["hangs", "is down"])
-async def test_rule_3_an_acknowledging_replica_that_is_not_stopped_keeps_everybody_from_being_promoted(
-    world: World, how: str
-) -> None:
-    gone = world.replicas[1]
-    world.write(1)
-    await world.take_sample()
-    world.master.kill()
-    others = [server for server in world.replicas if server is not gone]
-    before = world.state(*others)
-    if how == "hangs":
-        gone.pause()
-    else:
-        gone.kill()
-    outcome = await world.recover()
-    assert outcome.refusal is not None
-    assert outcome.refusal.rule == "rule 3"
-    assert str(gone.key) in outcome.refusal.reason
-    assert outcome.refusal.loss
-    assert world.state(*others) == before, "an abort undoes everything"
-    assert all(state_of(server)["receives"] for server in others)
-    assert world.deposed == []
-
-
-@pytest.mark.parametrize("how", ["hangs", "is down"])
 async def test_rule_3_without_lossless_semi_sync_it_is_lost_and_said_to_be(world: World, how: str) -> None:
     world.master.execute("SET GLOBAL rpl_semi_sync_source_timeout = 1000")
     gone = world.replicas[1]
     world.write(1)
-    _await_received(world, *world.replicas)
+    await_received(world)
     await world.take_sample()
     world.master.kill()
     if how == "hangs":
@@ -268,7 +172,7 @@ async def test_rule_3_without_lossless_semi_sync_it_is_lost_and_said_to_be(world
 async def test_rule_3_one_that_dies_after_it_was_stopped_is_lost_and_said_to_be(world: World) -> None:
     """It can acknowledge nothing any more, and what it retrieved was read: the promotion goes on."""
     world.write(1)
-    _await_received(world, *world.replicas)
+    await_received(world)
     await world.take_sample()
     world.master.kill()
     dies = max(world.replicas, key=lambda server: server.key)
@@ -282,28 +186,6 @@ async def test_rule_3_one_that_dies_after_it_was_stopped_is_lost_and_said_to_be(
 
 
 # Rule 6
-
-
-async def test_rule_6_a_newer_term_cancels_before_the_opening(world: World) -> None:
-    await world.take_sample()
-    world.master.kill()
-    newer = FakeMandate(term=8)
-    taken: list[FencedSession] = []
-
-    async def take_over() -> None:
-        for server in world.replicas:
-            taken.append(await FencedSession.open(server.key, login_of(world.topology), newer))
-
-    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, take_over)
-    with pytest.raises((MandateOverError, RecoveryInterruptedError)):
-        await world.recover()
-    assert world.writable() == []
-    assert world.deposed == []
-    for session in taken:
-        await session.close()
-    outcome = await world.resume(FakeMandate(term=8))
-    assert not outcome.has_successor
-    assert world.writable() == []
 
 
 async def test_rule_6_the_end_of_the_mandate_stops_everything_where_it_is(world: World) -> None:
@@ -405,76 +287,7 @@ async def test_rule_9_nobody_is_repointed_before_the_candidate_is_open(world: Wo
     world.assert_sound(outcome)
 
 
-async def test_rule_9_an_abort_undoes_what_was_done(world: World) -> None:
-    """A cover and a started applier, semi-sync settings and a stopped one: all is as it was before."""
-    ahead, chosen, other = world.replicas
-    chosen.execute(
-        "SET GLOBAL rpl_semi_sync_source_timeout = 77777",
-        "SET GLOBAL rpl_semi_sync_source_wait_for_replica_count = 3",
-    )
-    world.only_receives(ahead)
-    world.lag_until_drained(ahead)
-    world.stop_appliers(other)
-    world.write(1, 2)
-    await world.take_sample()
-    world.register(ahead, promotion_rule="must_not")
-    world.register(other, promotion_rule="must_not")
-    world.master.kill()
-    before = world.state()
-
-    _comes_back_with(world, 9)
-    outcome = await world.recover()
-    assert not outcome.has_successor
-    assert StepKind.COVER.value in world.journal.kinds()
-    assert StepKind.SEMI_SYNC_SOURCE.value in world.journal.kinds()
-    assert "has 1 extra transaction" in " ".join(outcome.errors)
-    assert world.state(*world.replicas) == before
-    assert world.writable() == [world.master]
-
-
-# Rule 10
-
-
-async def test_rule_10_the_forced_variant_promotes_with_the_loss_that_was_shown(world: World) -> None:
-    ahead = world.replicas[0]
-    world.write(1)
-    _await_received(world, *world.replicas)
-    world.only_receives(ahead)
-    world.write(2)
-    await world.take_sample()
-    world.master.kill()
-    ahead.kill()
-    refused = await world.recover()
-    assert refused.refusal is not None
-    assert "at least 1 transaction" in refused.refusal.loss
-    outcome = await world.recover(PromotionPolicy(forced=True))
-    world.assert_sound(outcome, rows=(1,), lost=(ahead,))
-
-
 # Rule 11
-
-
-async def test_rule_11_semi_sync_is_on_before_the_new_master_is_opened(world: World) -> None:
-    await world.take_sample()
-    world.master.kill()
-    seen: list[dict[str, object]] = []
-
-    async def look_at_candidate() -> None:
-        plan = next(entry for entry in reversed(world.journal.entries) if entry.kind == "plan")
-        seen.append(state_of(world.server(plan.instance)))
-
-    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, look_at_candidate)
-    outcome = await world.recover()
-    (state,) = seen
-    assert state["read_only"] == "1"
-    assert state["rpl_semi_sync_source_enabled"] == "ON"
-    assert state["rpl_semi_sync_source_wait_point"] == "AFTER_SYNC"
-    assert state["rpl_semi_sync_source_wait_for_replica_count"] == "1"
-    timeout_ms = world.seen[world.master.key].semi_sync_master_timeout_ms
-    assert state["rpl_semi_sync_source_timeout"] == str(timeout_ms)
-    promoted = world.assert_sound(outcome)
-    wait_until(lambda: promoted.status("Rpl_semi_sync_source_clients") == "2")
-    assert promoted.status("Rpl_semi_sync_source_status") == "ON"
 
 
 async def test_rule_11_a_candidate_that_cannot_run_semi_sync_makes_way_for_another(world: World) -> None:
@@ -486,7 +299,7 @@ async def test_rule_11_a_candidate_that_cannot_run_semi_sync_makes_way_for_anoth
     world.master.kill()
     outcome = await world.recover()
     assert outcome.successor != unable.key
-    assert any("next candidate, because semi-sync-source" in line for line in world.journal.said)
+    assert any("next candidate after a failure: semi-sync-source" in line for line in world.journal.said)
     world.assert_sound(outcome, rows=(1,))
 
 
@@ -526,7 +339,7 @@ async def test_rule_11_when_the_only_acknowledging_replica_is_promoted_writes_do
 
 async def test_rule_12_an_old_master_that_is_back_with_nothing_of_its_own_is_fenced(world: World) -> None:
     world.write(1)
-    _await_received(world, *world.replicas)
+    await_received(world)
     await world.take_sample()
     world.master.kill()
     client: list[Any] = []
@@ -546,61 +359,6 @@ async def test_rule_12_an_old_master_that_is_back_with_nothing_of_its_own_is_fen
     assert not [row for row in sessions if row["user"] == world.topology.accounts.application.user]
     assert any("it is now read-only and has no extra transactions" in line for line in world.journal.said)
     client[0].close()
-
-
-async def test_rule_12_an_old_master_that_is_back_with_more_is_left_the_master(world: World) -> None:
-    world.write(1)
-    await world.take_sample()
-    world.master.kill()
-    before = world.state()
-
-    _comes_back_with(world, 2)
-    outcome = await world.recover()
-    assert not outcome.has_successor
-    assert "the master is not dead" in " ".join(outcome.errors)
-    assert world.state(*world.replicas) == before
-    assert world.writable() == [world.master]
-    assert world.deposed == []
-    executed = world.master.variable("gtid_executed")
-    wait_until(lambda: all(has_all(server, executed) for server in world.replicas), 15)
-
-
-async def test_rule_12_a_commit_that_waits_for_an_acknowledgement_leaves_it_the_master(
-    world: World,
-) -> None:
-    """Its replicas' receivers are stopped, so its first commit hangs, with the lock that the fence needs."""
-    await world.take_sample()
-    world.master.kill()
-    before = world.state()
-    hanging: list[asyncio.Task[None]] = []
-
-    async def come_back_and_hang() -> None:
-        await asyncio.to_thread(world.master.start)
-        hanging.append(asyncio.ensure_future(asyncio.to_thread(_insert_in_vain, world, 3)))
-        await asyncio.to_thread(wait_until, lambda: _waits_for_acknowledgement(world.master))
-
-    world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back_and_hang)
-    outcome = await world.recover()
-    await asyncio.wait_for(hanging[0], 10)
-    assert not outcome.has_successor, "what hung is in its binary log: it has more than the candidate"
-    assert "it is reachable again and has 1 extra transaction" in " ".join(outcome.errors)
-    assert world.state(*world.replicas) == before
-    assert world.writable() == [world.master]
-    wait_until(lambda: all(3 in world.rows(server) for server in world.topology.servers), 15)
-
-
-def _insert_in_vain(world: World, row: int) -> None:
-    account = world.topology.accounts.application
-    try:
-        with connect(world.master, account) as session, session.cursor() as cursor:
-            cursor.execute(f"INSERT INTO app.t VALUES ({row})")
-    except Exception:  # it is killed
-        return
-
-
-def _waits_for_acknowledgement(server: MySQLServer) -> bool:
-    rows = server.query("SELECT STATE AS state FROM information_schema.processlist")
-    return any("semi-sync ACK" in str(row["state"]) for row in rows)
 
 
 async def test_rule_12_an_old_master_that_answers_with_an_error_is_alive(world: World) -> None:
@@ -633,7 +391,7 @@ async def test_rule_12_a_fenced_old_master_is_opened_again_when_nobody_can_be_pr
     await world.take_sample()
     world.master.kill()
 
-    _comes_back(world)
+    comes_back(world)
     outcome = await world.recover()
     assert not outcome.has_successor
     assert any("it is now read-only" in line for line in world.journal.said), "it was fenced"
@@ -648,7 +406,7 @@ async def test_rule_12_a_later_term_opens_a_fenced_old_master_too(world: World) 
     async def die() -> None:
         raise _LeaderDiedError
 
-    _comes_back(world)
+    comes_back(world)
     world.journal.at(StepKind.OPEN, JournalPhase.INTENT, die)
     with pytest.raises(_LeaderDiedError):
         await world.recover()
@@ -665,38 +423,37 @@ class _LeaderDiedError(Exception):
 # Whole trees
 
 
-async def test_a_server_below_a_replica_follows_with_it(mysqld: Mysqld) -> None:
-    shared = Shared(mysqld, TopologySpec(semi_sync="lossless", replicas=2, below_last=1))
-    try:
-        world = World(shared.topology())
-        world.create_table()
-        world.write(1)
-        (leaf,), intermediate = world.topology.below, world.replicas[-1]
-        await world.take_sample()
-        world.register(intermediate, promotion_rule="must_not")
-        world.master.kill()
-        outcome = await world.recover()
-        promoted = world.assert_sound(outcome, rows=(1,))
-        assert promoted is world.replicas[0]
-        assert follows(leaf, intermediate)
-        wait_until(lambda: world.rows(leaf) == {1, 4711})
-    finally:
-        shared.stop()
+@pytest.fixture(scope="module")
+def tree(mysqld: Mysqld) -> Iterator[Shared]:
+    tree = Shared(mysqld, TopologySpec(semi_sync="lossless", replicas=2, below_last=1))
+    yield tree
+    tree.stop()
 
 
-async def test_a_promoted_intermediate_master_keeps_what_is_below_it(mysqld: Mysqld) -> None:
-    shared = Shared(mysqld, TopologySpec(semi_sync="lossless", replicas=2, below_last=1))
-    try:
-        world = World(shared.topology())
-        world.create_table()
-        world.write(1)
-        (leaf,), intermediate = world.topology.below, world.replicas[-1]
-        await world.take_sample()
-        policy = PromotionPolicy(designated=intermediate.key)
-        world.master.kill()
-        outcome = await world.recover(policy)
-        promoted = world.assert_sound(outcome, rows=(1,))
-        assert promoted is intermediate
-        wait_until(lambda: follows(leaf, intermediate) and world.rows(leaf) == {1, 4711})
-    finally:
-        shared.stop()
+async def test_a_server_below_a_replica_follows_with_it(tree: Shared) -> None:
+    world = World(tree.topology())
+    world.create_table()
+    world.write(1)
+    (leaf,), intermediate = world.topology.below, world.replicas[-1]
+    await world.take_sample()
+    world.register(intermediate, promotion_rule="must_not")
+    world.master.kill()
+    outcome = await world.recover()
+    promoted = world.assert_sound(outcome, rows=(1,))
+    assert promoted is world.replicas[0]
+    assert follows(leaf, intermediate)
+    wait_until(lambda: world.rows(leaf) == {1, 4711})
+
+
+async def test_a_promoted_intermediate_master_keeps_what_is_below_it(tree: Shared) -> None:
+    world = World(tree.topology())
+    world.create_table()
+    world.write(1)
+    (leaf,), intermediate = world.topology.below, world.replicas[-1]
+    await world.take_sample()
+    policy = PromotionPolicy(designated=intermediate.key)
+    world.master.kill()
+    outcome = await world.recover(policy)
+    promoted = world.assert_sound(outcome, rows=(1,))
+    assert promoted is intermediate
+    wait_until(lambda: follows(leaf, intermediate) and world.rows(leaf) == {1, 4711})

@@ -2,6 +2,7 @@
 
 What differs: the relay log is thrown away at any START while both threads are stopped, and at every CHANGE
 MASTER; there are states and positions instead of sets; there is no ``super_read_only``.
+Scenarios that are the same on MySQL are in ``test_recovery_rules_both.py``.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.sandbox.server import MySQLServer
 from tests.conftest import MakeTopology
+from tests.support.changes.recovery_rules import await_received, comes_back
 from tests.support.changes.recovery_world import FakeMandate, World, follows, login_of, state_of
 from tests.support.mysql.servers import connect, general_log, start_general_log, wait_until
 
@@ -43,12 +45,6 @@ def _channel(server: MySQLServer) -> dict[str, Any]:
     return modern_columns(server.query("SHOW REPLICA STATUS")[0])
 
 
-def _await_received(world: World, *servers: MySQLServer) -> None:
-    state = world.master.variable("gtid_binlog_pos")
-    for server in servers or world.replicas:
-        wait_until(lambda server=server: _channel(server)["Gtid_IO_Pos"] == state)
-
-
 def _await_executed(world: World, *servers: MySQLServer) -> None:
     state = world.master.variable("gtid_binlog_pos")
     for server in servers or world.replicas:
@@ -60,32 +56,10 @@ def _conflict(server: MySQLServer, row: int) -> None:
     server.execute("SET SESSION sql_log_bin = 0", f"INSERT INTO app.t VALUES ({row})")
 
 
-def _comes_back(world: World, *statements: str) -> None:
-    """The old master is started again, between the freeze and the moment when it is dialled."""
-
-    async def come_back() -> None:
-        await asyncio.to_thread(world.master.start)
-        if statements:
-            await asyncio.to_thread(world.master.execute, *statements)
-
-    world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back)
-
-
 _ALONE = "SET GLOBAL rpl_semi_sync_master_enabled = 0"
 
 
 # Rule 1
-
-
-async def test_rule_1_what_exists_only_in_relay_logs_is_executed_before_the_promotion(world: World) -> None:
-    """Every applier is stopped: were the receivers stopped first, every relay log would be gone."""
-    world.stop_appliers()
-    world.write(*range(1, 21))
-    await world.take_sample()
-    world.master.kill()
-    assert all(world.rows(server) == set() for server in world.replicas), "they are in relay logs only"
-    outcome = await world.recover()
-    world.assert_sound(outcome, rows=range(1, 21), stopped=world.replicas)
 
 
 async def test_rule_1_a_replica_found_with_both_threads_stopped_is_never_started_nor_counted_as_safe(
@@ -96,14 +70,14 @@ async def test_rule_1_a_replica_found_with_both_threads_stopped_is_never_started
     world.only_receives(trapped)
     world.stop_appliers(trapped)
     world.write(1, 2)
-    _await_received(world, trapped)
+    await_received(world, trapped)
     trapped.execute("STOP REPLICA")
     await world.take_sample()
     world.master.kill()
     held, before = _channel(trapped)["Gtid_IO_Pos"], world.state()
     outcome = await world.recover()
     assert outcome.refusal is not None
-    assert "a start would discard its relay log" in outcome.refusal.reason
+    assert "starting one would discard its relay log" in outcome.refusal.reason
     assert world.state() == before, "nobody is promoted, and it is not started"
     assert _channel(trapped)["Gtid_IO_Pos"] == held
     assert world.writable() == []
@@ -117,7 +91,7 @@ async def test_rule_1_one_with_both_threads_stopped_and_nothing_that_others_lack
     trapped, *_ = world.replicas
     world.stop_appliers(trapped)
     world.write(1, 2)
-    _await_received(world)
+    await_received(world)
     trapped.execute("STOP REPLICA")
     await world.take_sample()
     world.register(trapped, promotion_rule="must")
@@ -134,7 +108,7 @@ async def test_rule_1_an_applier_that_cannot_proceed_makes_way_for_another_that_
     stuck = world.replicas[0]
     _conflict(stuck, 5)
     world.write(5, 6)
-    _await_received(world)
+    await_received(world)
     await world.take_sample()
     world.register(stuck, promotion_rule="must")
     world.master.kill()
@@ -153,7 +127,7 @@ async def test_rule_1_nobody_is_promoted_while_the_only_holder_cannot_execute_it
     _conflict(stuck, 5)
     world.only_receives(stuck)
     world.write(5)
-    _await_received(world, stuck)
+    await_received(world, stuck)
     wait_until(lambda: _channel(stuck)["Replica_SQL_Running"] == "No")
     await world.take_sample()
     world.master.kill()
@@ -174,7 +148,7 @@ async def test_rule_1_a_relay_log_that_holds_more_than_the_new_source_is_not_thr
     world.only_receives(holder)
     _conflict(holder, 1)
     world.write(1)
-    _await_received(world, holder)
+    await_received(world, holder)
     world.master.kill()
     step = Step(
         number=1, stage=1, kind=StepKind.REPOINT, instance=holder.key, source=source.key, required=False
@@ -182,7 +156,7 @@ async def test_rule_1_a_relay_log_that_holds_more_than_the_new_source_is_not_thr
     env = world.environment()
     failures = await Executor(env).run([step])
     await env.sessions.close()
-    assert "its relay log holds what" in failures[holder.key]
+    assert "its relay log has transactions that" in failures[holder.key]
     assert state_of(holder)["source"][:2] == (world.master.host, world.master.port)  # type: ignore[index]
 
 
@@ -192,7 +166,7 @@ async def test_rule_1_what_a_restart_threw_away_keeps_everybody_from_being_promo
     world.only_receives(ahead)
     world.stop_appliers(ahead)
     world.write(1, 2)
-    _await_received(world, ahead)
+    await_received(world, ahead)
     await world.take_sample()
     world.master.kill()
     ahead.restart()
@@ -206,35 +180,6 @@ async def test_rule_1_what_a_restart_threw_away_keeps_everybody_from_being_promo
 
 
 # Rule 2
-
-
-async def test_rule_2_what_only_one_has_that_may_not_be_promoted_goes_to_the_candidate_first(
-    world: World,
-) -> None:
-    ahead = world.replicas[0]
-    world.only_receives(ahead)
-    world.lag_until_drained(ahead)
-    world.write(1, 2, 3)
-    await world.take_sample()
-    world.register(ahead, promotion_rule="must_not")
-    world.master.kill()
-    outcome = await world.recover()
-    assert outcome.successor != ahead.key
-    assert StepKind.COVER.value in world.journal.kinds()
-    world.assert_sound(outcome, rows=(1, 2, 3))
-
-
-@pytest.mark.long
-async def test_rule_2_the_one_that_holds_most_is_promoted(world: World) -> None:
-    ahead = world.replicas[2]
-    world.only_receives(ahead)
-    world.write(1, 2, 3)
-    await world.take_sample()
-    world.master.kill()
-    outcome = await world.recover()
-    assert outcome.successor == ahead.key
-    assert StepKind.COVER.value not in world.journal.kinds()
-    world.assert_sound(outcome, rows=(1, 2, 3))
 
 
 @pytest.mark.long
@@ -265,7 +210,7 @@ async def test_rule_2_a_history_that_the_master_did_not_know_is_unknown_and_refu
     outcome = await world.recover()
     assert outcome.refusal is not None
     assert outcome.refusal.rule == "rule 10"
-    assert "it may have another history" in outcome.refusal.reason
+    assert "it may have a different history" in outcome.refusal.reason
     assert world.state() == before
 
 
@@ -307,34 +252,12 @@ async def test_rule_2_one_made_from_a_backup_follows_and_may_be_promoted(world: 
 # Rule 3
 
 
-@pytest.mark.parametrize("how", ["hangs", "is down"])
-async def test_rule_3_an_acknowledging_replica_that_is_not_stopped_keeps_everybody_from_being_promoted(
-    world: World, how: str
-) -> None:
-    gone = world.replicas[1]
-    world.write(1)
-    await world.take_sample()
-    world.master.kill()
-    others = [server for server in world.replicas if server is not gone]
-    before = world.state(*others)
-    if how == "hangs":
-        gone.pause()
-    else:
-        gone.kill()
-    outcome = await world.recover()
-    assert outcome.refusal is not None
-    assert outcome.refusal.rule == "rule 3"
-    assert str(gone.key) in outcome.refusal.reason
-    assert world.state(*others) == before, "an abort undoes everything"
-    assert all(state_of(server)["receives"] for server in others)
-
-
 @pytest.mark.long
 async def test_rule_3_without_lossless_semi_sync_it_is_lost_and_said_to_be(world: World) -> None:
     world.master.execute("SET GLOBAL rpl_semi_sync_master_timeout = 1000")
     gone = world.replicas[1]
     world.write(1)
-    _await_received(world)
+    await_received(world)
     await world.take_sample()
     world.master.kill()
     gone.kill()
@@ -344,28 +267,6 @@ async def test_rule_3_without_lossless_semi_sync_it_is_lost_and_said_to_be(world
 
 
 # Rule 6 and the fences of design, "Acting"
-
-
-@pytest.mark.long
-async def test_rule_6_a_newer_term_cancels_before_the_opening(world: World) -> None:
-    await world.take_sample()
-    world.master.kill()
-    taken: list[FencedSession] = []
-
-    async def take_over() -> None:
-        for server in world.replicas:
-            newer = FakeMandate(term=8)
-            taken.append(await FencedSession.open(server.key, login_of(world.topology), newer))
-
-    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, take_over)
-    with pytest.raises(Exception, match=r"whether|newer|guard"):
-        await world.recover()
-    assert world.writable() == []
-    for session in taken:
-        await session.close()
-    outcome = await world.resume(FakeMandate(term=8))
-    assert not outcome.has_successor
-    assert world.writable() == []
 
 
 async def test_rule_6_the_servers_own_guard_stops_what_comes_without_the_lock_or_too_late(
@@ -425,7 +326,7 @@ async def test_rule_8_the_old_master_is_made_read_only_and_who_may_write_neverth
         f"GRANT SELECT ON mysql.* TO '{user}'@'%'",
     )
     world.write(1)
-    _await_received(world)
+    await_received(world)
     await world.take_sample()
     world.master.kill()
     client: list[Any] = []
@@ -447,7 +348,7 @@ async def test_rule_8_the_old_master_is_made_read_only_and_who_may_write_neverth
     with pytest.raises(pymysql.MySQLError):
         client[0].cursor().execute("SELECT 1")
     client[0].close()
-    (finding,) = (line for line in world.journal.said if "does not keep these accounts" in line)
+    (finding,) = (line for line in world.journal.said if "can write despite read_only" in line)
     assert "'almighty'@'%'" in finding
     assert user not in finding
 
@@ -456,134 +357,10 @@ async def test_rule_8_the_old_master_is_made_read_only_and_who_may_write_neverth
 async def test_rule_8_what_cannot_be_listed_is_said_to_be_so(world: World) -> None:
     await world.take_sample()
     world.master.kill()
-    _comes_back(world)
+    comes_back(world)
     outcome = await world.recover()
     assert outcome.has_successor, outcome
     assert any("grant SELECT ON mysql.*" in line for line in world.journal.said)
-
-
-# Rule 9
-
-
-async def test_rule_9_an_abort_undoes_what_was_done(world: World) -> None:
-    """A cover and started appliers, semi-sync settings and a stopped one: all is as it was before."""
-    ahead, chosen, other = world.replicas
-    chosen.execute("SET GLOBAL rpl_semi_sync_master_timeout = 77777")
-    world.only_receives(ahead)
-    world.lag_until_drained(ahead)
-    world.stop_appliers(other)
-    world.write(1, 2)
-    await world.take_sample()
-    world.register(ahead, promotion_rule="must_not")
-    world.register(other, promotion_rule="must_not")
-    world.master.kill()
-    before = world.state()
-    _comes_back(world, _ALONE, "INSERT INTO app.t VALUES (9)")
-    outcome = await world.recover()
-    assert not outcome.has_successor
-    assert StepKind.COVER.value in world.journal.kinds()
-    assert StepKind.SEMI_SYNC_SOURCE.value in world.journal.kinds()
-    assert "has 1 extra transaction" in " ".join(outcome.errors)
-    assert world.state(*world.replicas) == before
-    assert world.writable() == [world.master]
-
-
-# Rule 10
-
-
-async def test_rule_10_the_forced_variant_promotes_with_the_loss_that_was_shown(world: World) -> None:
-    ahead = world.replicas[0]
-    world.write(1)
-    _await_received(world)
-    world.only_receives(ahead)
-    world.write(2)
-    await world.take_sample()
-    world.master.kill()
-    ahead.kill()
-    refused = await world.recover()
-    assert refused.refusal is not None
-    assert "at least 1 transaction" in refused.refusal.loss
-    outcome = await world.recover(PromotionPolicy(forced=True))
-    world.assert_sound(outcome, rows=(1,), lost=(ahead,))
-
-
-# Rule 11
-
-
-async def test_rule_11_semi_sync_is_on_before_the_new_master_is_opened(world: World) -> None:
-    await world.take_sample()
-    world.master.kill()
-    seen: list[dict[str, object]] = []
-
-    async def look_at_candidate() -> None:
-        plan = next(entry for entry in reversed(world.journal.entries) if entry.kind == "plan")
-        seen.append(state_of(world.server(plan.instance)))
-
-    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, look_at_candidate)
-    outcome = await world.recover()
-    (state,) = seen
-    assert state["read_only"] == "1"
-    assert state["rpl_semi_sync_master_enabled"] == "ON"
-    assert state["rpl_semi_sync_master_wait_point"] == "AFTER_SYNC"
-    timeout_ms = world.seen[world.master.key].semi_sync_master_timeout_ms
-    assert timeout_ms == 2**64 - 1
-    assert state["rpl_semi_sync_master_timeout"] == str(timeout_ms)
-    promoted = world.assert_sound(outcome)
-    wait_until(lambda: promoted.status("Rpl_semi_sync_master_clients") == "2")
-    assert promoted.status("Rpl_semi_sync_master_status") == "ON"
-
-
-# Rule 12
-
-
-@pytest.mark.long
-async def test_rule_12_an_old_master_that_is_back_with_more_is_left_the_master(world: World) -> None:
-    world.write(1)
-    await world.take_sample()
-    world.master.kill()
-    before = world.state()
-    _comes_back(world, _ALONE, "INSERT INTO app.t VALUES (2)")
-    outcome = await world.recover()
-    assert not outcome.has_successor
-    assert "the master is not dead" in " ".join(outcome.errors)
-    assert world.state(*world.replicas) == before
-    assert world.writable() == [world.master]
-    wait_until(lambda: all(world.rows(server) == {1, 2} for server in world.replicas), 15)
-
-
-async def test_rule_12_a_commit_that_waits_for_an_acknowledgement_leaves_it_the_master(
-    world: World,
-) -> None:
-    await world.take_sample()
-    world.master.kill()
-    before = world.state()
-    hanging: list[asyncio.Task[None]] = []
-
-    async def come_back_and_hang() -> None:
-        await asyncio.to_thread(world.master.start)
-        hanging.append(asyncio.ensure_future(asyncio.to_thread(_insert_in_vain, world, 3)))
-        await asyncio.to_thread(wait_until, lambda: _waits_for_acknowledgement(world.master))
-
-    world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back_and_hang)
-    outcome = await world.recover()
-    await asyncio.wait_for(hanging[0], 10)
-    assert not outcome.has_successor, "what hung is in its binary log: it has more than the candidate"
-    assert world.state(*world.replicas) == before
-    assert world.writable() == [world.master]
-    wait_until(lambda: all(3 in world.rows(server) for server in world.topology.servers), 15)
-
-
-def _insert_in_vain(world: World, row: int) -> None:
-    account = world.topology.accounts.application
-    try:
-        with connect(world.master, account) as session, session.cursor() as cursor:
-            cursor.execute(f"INSERT INTO app.t VALUES ({row})")
-    except Exception:  # it is killed
-        return
-
-
-def _waits_for_acknowledgement(server: MySQLServer) -> bool:
-    return any("semi-sync ACK" in str(row["State"]) for row in server.query("SHOW PROCESSLIST"))
 
 
 # States, and what is shown
@@ -621,7 +398,7 @@ async def test_what_is_shown_is_what_the_reference_shows_of_mariadb(world: World
 async def test_what_the_states_say_is_what_the_servers_have(world: World) -> None:
     world.write(1, 2, 3)
     _await_executed(world)
-    _await_received(world)  # which is told a moment after the applier may have done its work
+    await_received(world)  # which is told a moment after the applier may have done its work
     await world.take_sample()
     state = MariadbGtidSet.parse(world.master.variable("gtid_binlog_state"))
     assert MariadbGtidSet.parse(world.seen[world.master.key].executed) == state
@@ -639,7 +416,7 @@ async def test_a_replica_is_detached_once_it_has_executed_what_it_retrieved(worl
     replica, torn, _ = world.replicas
     torn.execute("STOP SLAVE SQL_THREAD")
     world.write(3)
-    _await_received(world)
+    await_received(world)
     _await_executed(world, replica)
     env = world.environment(FakeMandate(term=7))
 

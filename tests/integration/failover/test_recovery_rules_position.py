@@ -92,7 +92,7 @@ async def test_rule_2_the_most_advanced_is_promoted_its_equals_follow_and_the_ot
     outcome = await world.recover()
     promoted = world.assert_sound(outcome, rows=(1, 2, 3), lost=[behind])
     assert promoted in (ahead, equal)
-    assert "without GTID its exact place there is unknown" in outcome.failures[behind.key]
+    assert "without GTID it cannot be re-pointed" in outcome.failures[behind.key]
     assert any(f"{behind.key} is lost" in line for line in world.journal.said)
     assert world.rows(behind) == {1}
     assert state_of(behind)["receives"] is False, "it does not go on with the deposed master"
@@ -184,7 +184,7 @@ async def test_a_candidate_on_which_somebody_writes_meanwhile_is_not_opened(worl
     outcome = await world.recover()
     assert outcome.has_successor, outcome
     assert outcome.successor != chosen.key
-    assert any("another program writes there" in line for line in world.journal.said)
+    assert any("another client is writing to it" in line for line in world.journal.said)
 
 
 @pytest.mark.long

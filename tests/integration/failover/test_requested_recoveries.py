@@ -231,7 +231,9 @@ async def test_a_master_that_was_never_seen_is_recovered_once_the_others_were_lo
         return any(line.startswith("identified: ") for line in node.events.said)
 
     await wait_until_async(founded, 20)
-    assert "was already down at the first poll; looking for all its replicas for 2 s" in node.events.said[0]
+    assert (
+        "was already down at the first poll; waiting 2 s to discover all its replicas" in node.events.said[0]
+    )
     (record,) = await node.store.clusters.load()
     assert record.master_key == node.order.failed
     known = replace(view, cluster=replace(view.cluster, id=record.id))

@@ -100,7 +100,7 @@ async def test_a_registered_name_that_does_not_lead_there_costs_nobody(world: Wo
     (other,) = (server for server in world.replicas if server is not promoted)
     assert _channel(other)["Source_Host"] == promoted.host
     assert any(
-        f"the registered name {ELSEWHERE}:{promoted.port} cannot be reached" in line
+        f"the registered name {ELSEWHERE}:{promoted.port} is unreachable" in line
         and f"deregister-hostname-unresolve -i {promoted.key}" in line
         for line in world.journal.said
     )

@@ -90,7 +90,7 @@ def test_a_replica_that_was_restored_to_recover_rows_is_not_rebuilt(program):
         spare.stop()
         restore(spare)
         spare.start()
-        cluster.until(lambda: "there is no record of the server" in cluster.node.said)
+        cluster.until(lambda: "no record of which cluster member" in cluster.node.said)
         assert rows <= rows_of(spare)
 
 
@@ -161,7 +161,7 @@ def test_a_restored_master_does_not_rejoin_without_its_own_transactions(program,
         cluster.until(lambda: "has lost data" in cluster.findings(old))
         run(cluster, "end-downtime", "-i", old.key)
         cluster.master(replicas)
-        cluster.until(lambda: f"{old.key} does not rejoin by itself" in cluster.node.said)
+        cluster.until(lambda: f"{old.key} cannot rejoin automatically" in cluster.node.said)
         assert not cluster.source_of(old)
         cluster.supervise(old)
         run(cluster, "rebuild", "-i", old.key, "--confirm")

@@ -52,7 +52,7 @@ def finding(node: LiveNode, code: str) -> str:
 def assert_only_reported(node: LiveNode) -> None:
     assert node.promoted_to == []
     assert World(node.topology).writable() == [node.topology.master]
-    assert node.heard("the master is up, and this failure is only reported")
+    assert node.heard("the master is up, and by default this failure is only reported")
 
 
 # A full disk
@@ -83,7 +83,7 @@ async def test_a_full_disk_is_found_and_only_reported(topology: MySQLTopology, t
         async with live_node(topology, tmp_path, **QUICK) as node:
             Writers(topology.master, topology.accounts.application)
             await node.until(lambda: finding(node, "MasterWithStuckCommits"))
-            assert "its disk is full" in finding(node, "MasterWithStuckCommits")
+            assert "the disk is full" in finding(node, "MasterWithStuckCommits")
             await node.until(lambda: node.heard("only reported"))
             await asyncio.sleep(2)
             assert_only_reported(node)
@@ -255,7 +255,7 @@ async def test_an_acknowledgement_that_does_not_come_is_told_apart(
         wait = node.seen(topology.master.key).commit_wait
         assert wait is not None
         assert wait.cause is WaitCause.ACKNOWLEDGEMENT
-        await node.until(lambda: "an acknowledgement" in finding(node, "MasterWithStuckCommits"))
+        await node.until(lambda: "semi-sync acknowledgement" in finding(node, "MasterWithStuckCommits"))
         topology.replicas[0].resume()
         await node.until(lambda: not finding(node, "MasterWithStuckCommits"))
 
@@ -335,7 +335,7 @@ async def test_a_master_that_only_its_replicas_cannot_reach_is_closed_before_it_
             async with live_node(topology, tmp_path, **settings) as node:
                 cut(first, second)
                 await node.until(lambda: finding(node, "MasterCutOffFromReplicas"))
-                assert "IO thread in a network error (2003)" in finding(node, "MasterCutOffFromReplicas")
+                assert "IO thread reports a network error (2003)" in finding(node, "MasterCutOffFromReplicas")
                 assert node.promoted_to == []
                 await node.until(lambda: node.promoted_to)
                 (promoted,) = node.promoted_to

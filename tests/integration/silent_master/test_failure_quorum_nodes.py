@@ -142,9 +142,9 @@ def _a_master_that_is_dead_is_recovered_within_a_second(setup: Setup) -> None:
     leader.wait_said(rf"promoted {replica.key} in place of {master.key} ", 10)
     recovery = leader.api("audit-recovery")[0]
     steps = [step["Message"] for step in leader.api(f"audit-recovery-steps/{recovery['UID']}")]
-    assert any("a majority of the raft members sees it" in step for step in steps), steps
+    assert any("confirmed by a majority" in step for step in steps), steps
     assert sum(" reports dead at " in step for step in steps) >= 2, steps
-    print(next(step for step in steps if "waited for" in step))
+    print(next(step for step in steps if "confirmed by a majority" in step))
 
 
 def test_a_disputed_master_is_kept_and_a_dead_one_is_replaced(setup: Setup) -> None:

@@ -170,7 +170,7 @@ async def test_a_stall_leaves_a_stopped_sql_thread_and_its_relay_log_alone(
         events = f"SHOW RELAYLOG EVENTS IN '{status(replica, 'Relay_Log_File')}'"
         before = list(replica.query(events))
         topology.master.pause()
-        await node.until(lambda: node.heard("testing whether it hangs"))
+        await node.until(lambda: node.heard("testing it through its replicas"))
         topology.master.resume()
         await node.until(lambda: node.seen(topology.master.key).is_last_check_valid)
         assert status(replica, "Replica_SQL_Running") == "No"

@@ -91,7 +91,7 @@ async def test_a_hung_master_is_found_by_its_witness_and_replaced(
         took = time.monotonic() - began
         (promoted,) = node.promoted_to
         await node.until(lambda: not node.coordinator.busy_clusters)
-        assert node.heard("testing whether it hangs")
+        assert node.heard("testing it through its replicas")
         assert node.heard(f"{topology.master.key} is dead")
         (recovery,) = await node.recoveries()
         assert recovery.is_successful
@@ -169,7 +169,7 @@ async def test_a_master_that_has_all_connections_in_use_is_not_dead(
             assert node.seen(master.key).last_check_error.startswith("Too many connections")
             await asyncio.sleep(3)
             assert node.promoted_to == []
-            assert not node.heard("testing whether")
+            assert not node.heard("testing it through its replicas")
             cursor.execute("SET GLOBAL max_connections = 151")
         await node.until(lambda: node.seen(master.key).is_last_check_valid)
         await nothing_happens(node, 0.5)
@@ -203,7 +203,7 @@ async def test_a_master_whose_credentials_were_rotated_is_not_dead(
                 lambda: all(node.seen(one.key).last_io_errno == 1045 for one in topology.replicas)
             )
             await nothing_happens(node)
-            assert not node.heard("testing whether")
+            assert not node.heard("testing it through its replicas")
         finally:
             _set_passwords(topology, accounts.orchestray.password, accounts.replication.password)
 
@@ -269,7 +269,7 @@ async def test_a_witness_that_replicates_from_another_by_now_cannot_tell(
             node.store, lambda: node.settings, lambda: node.mandate, node.event, ClusterStates()
         )
         report = await witnesses.test(CLUSTER, node.seen(master.key), chosen, 0.5)
-        assert report.text == f"{witness.key} gives no evidence: it replicates from {source.key} now"
+        assert report.text == f"{witness.key} gives no evidence: it now replicates from {source.key}"
         assert witness.variable("replica_net_timeout") == "60"
         assert dump_threads(source) == connected, "its IO thread was not restarted"
         assert await node.store.witnesses.open() == {}

@@ -38,7 +38,7 @@ async def test_a_hung_master_is_found_by_its_witness_and_replaced(
         took = time.monotonic() - began
         (promoted,) = node.promoted_to
         await node.until(lambda: not node.coordinator.busy_clusters)
-        assert node.heard("testing whether it hangs")
+        assert node.heard("testing it through its replicas")
         (recovery,) = await node.recoveries()
         assert recovery.is_successful
         assert recovery.lost_replicas == ()

@@ -1,0 +1,289 @@
+"""The rules of recovery (docs/recovery.md) whose scenario is the same on MySQL and MariaDB.
+
+The other scenarios are in ``test_recovery_rules.py`` and ``test_recovery_rules_mariadb.py``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+
+import pytest
+
+from services.changes.step_errors import RecoveryInterruptedError
+from services.model.records.recoveries import JournalPhase
+from services.mysql.session import FencedSession, MandateOverError
+from services.planning.eligibility import PromotionPolicy
+from services.planning.step_kinds import StepKind
+from services.sandbox.binaries import Mysqld
+from services.sandbox.server import MySQLServer
+from services.sandbox.topology import TopologySpec
+from tests.support.changes.recovery_rules import await_received, comes_back, is_mariadb
+from tests.support.changes.recovery_world import FakeMandate, Shared, World, has_all, login_of, state_of
+from tests.support.mysql.servers import connect, wait_until
+
+_LONG_ON_MARIADB = pytest.mark.parametrize(
+    "world", ["mysql", pytest.param("mariadb", marks=pytest.mark.long)], indirect=True
+)
+
+
+@pytest.fixture(scope="module")
+def shared(mysqld: Mysqld) -> Iterator[Shared]:
+    shared = Shared(mysqld, TopologySpec(semi_sync="lossless"))
+    yield shared
+    shared.stop()
+
+
+@pytest.fixture(params=["mysql", "mariadb"])
+def world(request: pytest.FixtureRequest) -> World:
+    """One master and three replicas, lossless, with a table ``app.t``. The MySQL servers are reused."""
+    if request.param == "mysql":
+        world = World(request.getfixturevalue("shared").topology())
+    else:
+        world = World(request.getfixturevalue("make_mariadb_topology")())
+    world.create_table()
+    return world
+
+
+def _comes_back_with(world: World, row: int) -> None:
+    """The old master restarts and commits a transaction that no replica has."""
+    alone = world.master.flavour.to_dialect("SET GLOBAL rpl_semi_sync_source_enabled = 0")
+    comes_back(world, alone, f"INSERT INTO app.t VALUES ({row})")
+
+
+# Rule 1
+
+
+async def test_rule_1_what_exists_only_in_relay_logs_is_executed_before_the_promotion(world: World) -> None:
+    """On MariaDB, every relay log would be lost if the receivers were stopped first."""
+    world.stop_appliers()
+    world.write(*range(1, 21))
+    await world.take_sample()
+    world.master.kill()
+    assert all(world.rows(server) == set() for server in world.replicas), "they are in relay logs only"
+    outcome = await world.recover()
+    world.assert_sound(outcome, rows=range(1, 21), stopped=world.replicas)
+
+
+# Rule 2
+
+
+async def test_rule_2_what_only_one_has_that_may_not_be_promoted_goes_to_the_candidate_first(
+    world: World,
+) -> None:
+    ahead = world.replicas[0]
+    world.only_receives(ahead)
+    world.lag_until_drained(ahead)
+    world.write(1, 2, 3)
+    await world.take_sample()
+    world.register(ahead, promotion_rule="must_not")
+    world.master.kill()
+    outcome = await world.recover()
+    assert outcome.successor != ahead.key
+    assert StepKind.COVER.value in world.journal.kinds()
+    world.assert_sound(outcome, rows=(1, 2, 3))
+
+
+@_LONG_ON_MARIADB
+async def test_rule_2_the_one_that_holds_most_is_promoted(world: World) -> None:
+    ahead = world.replicas[2]
+    world.only_receives(ahead)
+    world.write(1, 2, 3)
+    await world.take_sample()
+    world.master.kill()
+    outcome = await world.recover()
+    assert outcome.successor == ahead.key
+    assert StepKind.COVER.value not in world.journal.kinds()
+    world.assert_sound(outcome, rows=(1, 2, 3))
+
+
+# Rule 3
+
+
+@pytest.mark.parametrize("how", ["hangs", "is down"])
+async def test_rule_3_an_acknowledging_replica_that_is_not_stopped_keeps_everybody_from_being_promoted(
+    world: World, how: str
+) -> None:
+    gone = world.replicas[1]
+    world.write(1)
+    await world.take_sample()
+    world.master.kill()
+    others = [server for server in world.replicas if server is not gone]
+    before = world.state(*others)
+    if how == "hangs":
+        gone.pause()
+    else:
+        gone.kill()
+    outcome = await world.recover()
+    assert outcome.refusal is not None
+    assert outcome.refusal.rule == "rule 3"
+    assert str(gone.key) in outcome.refusal.reason
+    assert outcome.refusal.loss
+    assert world.state(*others) == before, "an abort undoes everything"
+    assert all(state_of(server)["receives"] for server in others)
+    assert world.deposed == []
+
+
+# Rule 6
+
+
+@_LONG_ON_MARIADB
+async def test_rule_6_a_newer_term_cancels_before_the_opening(world: World) -> None:
+    await world.take_sample()
+    world.master.kill()
+    newer = FakeMandate(term=8)
+    taken: list[FencedSession] = []
+
+    async def take_over() -> None:
+        for server in world.replicas:
+            taken.append(await FencedSession.open(server.key, login_of(world.topology), newer))
+
+    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, take_over)
+    with pytest.raises((MandateOverError, RecoveryInterruptedError), match=r"whether|newer|guard"):
+        await world.recover()
+    assert world.writable() == []
+    assert world.deposed == []
+    for session in taken:
+        await session.close()
+    outcome = await world.resume(FakeMandate(term=8))
+    assert not outcome.has_successor
+    assert world.writable() == []
+
+
+# Rule 9
+
+
+async def test_rule_9_an_abort_undoes_what_was_done(world: World) -> None:
+    """A cover and a started applier, semi-sync settings and a stopped one: all is as it was before."""
+    ahead, chosen, other = world.replicas
+    chosen.execute(chosen.flavour.to_dialect("SET GLOBAL rpl_semi_sync_source_timeout = 77777"))
+    if not is_mariadb(world):  # MariaDB has no wait count
+        chosen.execute("SET GLOBAL rpl_semi_sync_source_wait_for_replica_count = 3")
+    world.only_receives(ahead)
+    world.lag_until_drained(ahead)
+    world.stop_appliers(other)
+    world.write(1, 2)
+    await world.take_sample()
+    world.register(ahead, promotion_rule="must_not")
+    world.register(other, promotion_rule="must_not")
+    world.master.kill()
+    before = world.state()
+
+    _comes_back_with(world, 9)
+    outcome = await world.recover()
+    assert not outcome.has_successor
+    assert StepKind.COVER.value in world.journal.kinds()
+    assert StepKind.SEMI_SYNC_SOURCE.value in world.journal.kinds()
+    assert "has 1 extra transaction" in " ".join(outcome.errors)
+    assert world.state(*world.replicas) == before
+    assert world.writable() == [world.master]
+
+
+# Rule 10
+
+
+async def test_rule_10_the_forced_variant_promotes_with_the_loss_that_was_shown(world: World) -> None:
+    ahead = world.replicas[0]
+    world.write(1)
+    await_received(world)
+    world.only_receives(ahead)
+    world.write(2)
+    await world.take_sample()
+    world.master.kill()
+    ahead.kill()
+    refused = await world.recover()
+    assert refused.refusal is not None
+    assert "at least 1 transaction" in refused.refusal.loss
+    outcome = await world.recover(PromotionPolicy(forced=True))
+    world.assert_sound(outcome, rows=(1,), lost=(ahead,))
+
+
+# Rule 11
+
+
+async def test_rule_11_semi_sync_is_on_before_the_new_master_is_opened(world: World) -> None:
+    await world.take_sample()
+    world.master.kill()
+    seen: list[dict[str, object]] = []
+
+    async def look_at_candidate() -> None:
+        plan = next(entry for entry in reversed(world.journal.entries) if entry.kind == "plan")
+        seen.append(state_of(world.server(plan.instance)))
+
+    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, look_at_candidate)
+    outcome = await world.recover()
+    (state,) = seen
+    named = world.master.flavour.to_dialect
+    assert state["read_only"] == "1"
+    assert state[named("rpl_semi_sync_source_enabled")] == "ON"
+    assert state[named("rpl_semi_sync_source_wait_point")] == "AFTER_SYNC"
+    timeout_ms = world.seen[world.master.key].semi_sync_master_timeout_ms
+    assert state[named("rpl_semi_sync_source_timeout")] == str(timeout_ms)
+    if is_mariadb(world):
+        assert timeout_ms == 2**64 - 1
+    else:
+        assert state["rpl_semi_sync_source_wait_for_replica_count"] == "1"
+    promoted = world.assert_sound(outcome)
+    wait_until(lambda: promoted.status(named("Rpl_semi_sync_source_clients")) == "2")
+    assert promoted.status(named("Rpl_semi_sync_source_status")) == "ON"
+
+
+# Rule 12
+
+
+@_LONG_ON_MARIADB
+async def test_rule_12_an_old_master_that_is_back_with_more_is_left_the_master(world: World) -> None:
+    world.write(1)
+    await world.take_sample()
+    world.master.kill()
+    before = world.state()
+
+    _comes_back_with(world, 2)
+    outcome = await world.recover()
+    assert not outcome.has_successor
+    assert "the master is not dead" in " ".join(outcome.errors)
+    assert world.state(*world.replicas) == before
+    assert world.writable() == [world.master]
+    assert world.deposed == []
+    wait_until(lambda: all(world.rows(server) == {1, 2} for server in world.replicas), 15)
+    if not is_mariadb(world):
+        executed = world.master.variable("gtid_executed")
+        wait_until(lambda: all(has_all(server, executed) for server in world.replicas), 15)
+
+
+async def test_rule_12_a_commit_that_waits_for_an_acknowledgement_leaves_it_the_master(
+    world: World,
+) -> None:
+    """Its replicas' receivers are stopped, so its first commit hangs, with the lock that the fence needs."""
+    await world.take_sample()
+    world.master.kill()
+    before = world.state()
+    hanging: list[asyncio.Task[None]] = []
+
+    async def come_back_and_hang() -> None:
+        await asyncio.to_thread(world.master.start)
+        hanging.append(asyncio.ensure_future(asyncio.to_thread(_insert_in_vain, world, 3)))
+        await asyncio.to_thread(wait_until, lambda: _waits_for_acknowledgement(world.master))
+
+    world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back_and_hang)
+    outcome = await world.recover()
+    await asyncio.wait_for(hanging[0], 10)
+    assert not outcome.has_successor, "what hung is in its binary log: it has more than the candidate"
+    if not is_mariadb(world):
+        assert "it is reachable again and has 1 extra transaction" in " ".join(outcome.errors)
+    assert world.state(*world.replicas) == before
+    assert world.writable() == [world.master]
+    wait_until(lambda: all(3 in world.rows(server) for server in world.topology.servers), 15)
+
+
+def _insert_in_vain(world: World, row: int) -> None:
+    account = world.topology.accounts.application
+    try:
+        with connect(world.master, account) as session, session.cursor() as cursor:
+            cursor.execute(f"INSERT INTO app.t VALUES ({row})")
+    except Exception:  # it is killed
+        return
+
+
+def _waits_for_acknowledgement(server: MySQLServer) -> bool:
+    return any("semi-sync ACK" in str(row["State"]) for row in server.query("SHOW PROCESSLIST"))

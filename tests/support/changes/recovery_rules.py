@@ -1,0 +1,43 @@
+"""Scenario steps that the tests of the recovery rules share. They work on MySQL and MariaDB."""
+
+from __future__ import annotations
+
+import asyncio
+
+from services.model.gtid import GtidSet
+from services.model.records.recoveries import JournalPhase
+from services.planning.step_kinds import StepKind
+from services.sandbox.server import MySQLServer
+from tests.support.changes.recovery_world import World
+from tests.support.mysql.servers import wait_until
+
+__all__ = ["await_received", "comes_back", "is_mariadb"]
+
+
+def is_mariadb(world: World) -> bool:
+    return world.master.flavour.name == "mariadb"
+
+
+def await_received(world: World, *servers: MySQLServer) -> None:
+    """Wait until the given replicas, or all of them, have received every transaction of the master."""
+    for server in servers or world.replicas:
+        wait_until(lambda server=server: _has_received(world, server))
+
+
+def _has_received(world: World, server: MySQLServer) -> bool:
+    master, channel = world.master, server.query("SHOW REPLICA STATUS")[0]
+    if is_mariadb(world):
+        return channel["Gtid_IO_Pos"] == master.variable("gtid_binlog_pos")
+    own = GtidSet.parse(master.variable("gtid_executed")).only([master.variable("server_uuid")])
+    return GtidSet.parse(channel["Retrieved_Gtid_Set"]) >= own
+
+
+def comes_back(world: World, *statements: str) -> None:
+    """Restart the old master and run the statements on it, after the freeze and before it is dialled."""
+
+    async def come_back() -> None:
+        await asyncio.to_thread(world.master.start)
+        if statements:
+            await asyncio.to_thread(world.master.execute, *statements)
+
+    world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back)
