@@ -116,5 +116,5 @@ class Evidence(Enum):
     """The evidence that is required, in addition to a problem's condition, before a recovery may start."""
 
     CONDITION = "the condition itself"
-    RECEIVERS = "a IO thread in a network error"
-    DEATH = "silence of the server itself, and a IO thread in a network error or a failed witness"
+    RECEIVERS = "an IO thread in a network error"
+    DEATH = "silence of the server itself, and an IO thread in a network error or a failed witness"

@@ -117,7 +117,7 @@ def describe_for_dialog(
     target, new = name(plan.subject), name(plan.successor)
     moved = pluralize(len({step.instance for step in plan.steps}), "replica")
     if words is None:
-        words = _DialogTexts(plan.name.replace("-", " ").capitalize() + " of {target}", "Run")
+        words = _DialogTexts(plan.name.replace("-", " ").capitalize() + " of {one}", "Run")
     texts = {
         "one": target,
         "other": name(request.other),
