@@ -38,7 +38,7 @@ def test_a_silent_master_with_a_receiver_in_a_network_error_may_be_replaced(outc
     assert entry.reasons == (
         "m:3306: nobody listens",
         "replicas: 2, valid 2, replicating 0, failing to connect 1",
-        "IO thread in a network error (2003): a:3306",
+        "IO thread reports a network error (2003): a:3306",
     )
 
 
@@ -49,7 +49,7 @@ def test_other_failures_of_a_check_are_no_evidence(outcome: CheckOutcome) -> Non
     assert entry.analysis.value == "DeadMaster"
     assert not entry.actionable
     assert entry.reasons[-2] == (
-        f"not acted upon: no refused or timed-out connection was seen (last check: {outcome.value})"
+        f"no recovery started: no refused or timed-out connection was seen (last check: {outcome.value})"
     )
 
 
@@ -64,7 +64,7 @@ def test_a_receiver_that_was_answered_is_evidence_of_nothing(errno: int) -> None
     entry = finding("m", server("m", "", LOST), server("a", "m", CANNOT_CONNECT, last_io_errno=errno))
     assert entry.analysis.value == "DeadMaster"
     assert not entry.actionable
-    assert "not acted upon: no replica's IO thread reports a network error" in entry.reasons[-2]
+    assert "no recovery started: no replica's IO thread reports a network error" in entry.reasons[-2]
 
 
 @pytest.mark.parametrize("misfortune", [RECEIVER_STOPPED, APPLIER_STOPPED])
@@ -110,7 +110,7 @@ def test_a_receiver_that_receives_means_alive_though_its_applier_is_stopped() ->
     entry = finding("m", *servers)
     assert entry.analysis.value == "DeadMaster"
     assert not entry.actionable
-    assert entry.reasons[-1] == "not acted upon: b:3306 still receives"
+    assert entry.reasons[-1] == "no recovery started: the IO thread is still connected on b:3306"
 
 
 def test_a_failed_witness_stands_for_receivers_that_still_believe() -> None:
@@ -176,7 +176,7 @@ def test_a_group_member_that_answers_keeps_its_code_and_is_left_alone() -> None:
     entry = finding("p", primary, server("a", "p", CANNOT_CONNECT))
     assert entry.analysis.value == "DeadReplicationGroupMemberWithReplicas"
     assert not entry.actionable
-    assert "not acted upon: the server is reachable" in entry.reasons
+    assert "the server is reachable" in entry.obstacles
 
 
 # Failing to connect: by number where it is known
@@ -226,7 +226,8 @@ def test_what_asks_for_nothing_is_not_actionable_and_gives_no_excuse() -> None:
     entry = finding("m", server("m", "", LOST), server("a", "m"))
     assert entry.analysis.value == "UnreachableMaster"
     assert not entry.actionable
-    assert not any(reason.startswith("not acted upon") for reason in entry.reasons)
+    assert not entry.obstacles
+    assert not any(reason.startswith("no recovery started") for reason in entry.reasons)
 
 
 def test_nothing_in_a_fragment_is_acted_upon() -> None:
@@ -254,7 +255,7 @@ def test_a_failure_under_maintenance_is_shown_and_not_acted_upon() -> None:
     assert entry.analysis.value == "DeadMaster"
     assert (entry.actionable, entry.is_detected) == (False, False)
     fix = f"end it with `orchestray -c end-maintenance -i {entry.analyzed_instance_key}`"
-    assert entry.reasons[-1] == f"not acted upon: it is under maintenance (me: new disk): {fix}"
+    assert entry.reasons[-1] == f"no recovery started: it is under maintenance (me: new disk): {fix}"
     replica = server("a", "m", CANNOT_CONNECT, maintenance="me: new disk")
     assert finding("m", server("m", "", LOST), replica).actionable, "it is not about the replica"
 

@@ -46,7 +46,7 @@ def test_commits_that_do_not_end_are_a_failure_that_may_be_acted_upon(check: dic
     entry = finding("m", server("m", "", check, stuck()), server("a", "m"))
     assert entry.analysis.value == "MasterWithStuckCommits"
     assert (entry.actionable, entry.is_detected) == (True, True)
-    assert "2 connections wait in their commits" in entry.reasons[-1]
+    assert "2 connections wait in COMMIT" in entry.reasons[-1]
 
 
 def test_so_they_are_if_nothing_replicates_either() -> None:
@@ -66,7 +66,7 @@ def test_for_less_than_the_configured_time_they_are_none() -> None:
 
 @pytest.mark.parametrize(
     ("cause", "described"),
-    [(WaitCause.ACKNOWLEDGEMENT, "an acknowledgement"), (WaitCause.READ_LOCK, "a global read lock")],
+    [(WaitCause.ACKNOWLEDGEMENT, "a semi-sync acknowledgement"), (WaitCause.READ_LOCK, "a global read lock")],
 )
 def test_another_master_would_not_help_against_a_lock_or_a_missing_acknowledgement(
     cause: WaitCause, described: str
@@ -191,7 +191,7 @@ def test_a_master_that_we_reach_and_its_replicas_do_not(replicas: str) -> None:
     entry = finding("m", server("m", "", UP), *(server(name, "m", CANNOT_CONNECT) for name in replicas))
     assert entry.analysis.value == "MasterCutOffFromReplicas"
     assert entry.actionable
-    assert any(reason.startswith("IO thread in a network error (2003)") for reason in entry.reasons)
+    assert any(reason.startswith("IO thread reports a network error (2003)") for reason in entry.reasons)
 
 
 @pytest.mark.parametrize(

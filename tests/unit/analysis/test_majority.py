@@ -133,7 +133,7 @@ def test_a_disputed_master_is_not_acted_upon_and_says_who_saw_what() -> None:
     entry = _found(replica=CANNOT_CONNECT, disputed=True)
     assert (entry.analysis.value, entry.actionable) == ("DisputedMaster", False)
     assert (entry.recovery, entry.is_detected) == (RecoveryKind.NONE, True)
-    assert "DeadMaster as seen from here" in entry.description
+    assert "DeadMaster as seen from this node" in entry.description
     assert "b reports alive" in entry.description
     assert "b reports alive" in entry.reasons
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from itertools import count
-from typing import Any, cast
+from typing import Any
 
 import pytest
 
@@ -30,7 +30,7 @@ class Busy:
 async def test_a_thread_that_may_hang_or_be_another_channels_counts_for_some_time_only(
     several: bool, step: int, ends: bool
 ) -> None:
-    progress = Progress(cast("FencedSession", Busy(several_sources=several, step=step)), PATIENCE)
+    progress = Progress(Busy(several_sources=several, step=step), PATIENCE)
     began, ended = time.monotonic(), False
     while not ended and time.monotonic() - began < PATIENCE * 20:
         ended = await progress.has_ended("binlog.000001:4")

@@ -106,7 +106,7 @@ async def test_the_next_term_runs_them_once_with_what_they_were_to_be_told(world
     assert sorted(world.lines()) == ["1:a db2", "2:b {successorHost}"]
     assert world.told == ["hook: PostMasterFailoverProcesses 2 of 2: exit code 3 (failure of db1:3306)"]
     said = [step.message for step in await world.store.journal.steps("1:a")]
-    assert said[0] == "the node stopped before the hooks had ended: term 2 runs them"
+    assert said[0] == "the node stopped before the hooks finished: running them again in term 2"
 
 
 async def test_of_one_cluster_only_the_newest_and_nothing_that_is_old(world: World) -> None:
@@ -138,7 +138,7 @@ async def test_those_of_two_recoveries_of_a_cluster_run_one_after_another(world:
     world.go.touch()
     await world.all_done()
     assert world.lines()[1:] == ["1:a db2", "2:b db2"]
-    begins = [step for step in await world.store.journal.steps("2:b") if "begins" in step.message]
+    begins = [step for step in await world.store.journal.steps("2:b") if "started" in step.message]
     ends = [step for step in await world.store.journal.steps("1:a") if "ended" in step.message]
     assert begins[0].id > ends[-1].id
 

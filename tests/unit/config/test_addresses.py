@@ -37,7 +37,7 @@ def test_a_listen_address(text: str, host: str, port: int) -> None:
         (":٣", "has a port that is not a number within 1..65535"),
         (":http", "has a port that is not a number within 1..65535"),
         ("::1:3000", "has an IPv6 address without brackets"),
-        ("a b:3000", "has an impossible host name"),
+        ("a b:3000", "has an invalid host name"),
         ("http://h:3000", "has an IPv6 address without brackets"),
     ],
 )

@@ -45,9 +45,9 @@ def test_without_any_the_settings_are_the_same_object() -> None:
     [
         ({"shop": {"HookTimeoutSeconds": "7"}}, "HookTimeoutSeconds"),
         ({"shop": {"HookTimeoutSeconds": 0}}, "HookTimeoutSeconds"),
-        ({"shop": {"BackendDB": "mysql"}}, '"BackendDB" holds for all clusters'),
+        ({"shop": {"BackendDB": "mysql"}}, '"BackendDB" cannot be set per cluster'),
         ({"shop": {"HookTimeout": 7}}, '"HookTimeout" is not a known key'),
-        ({"shop": 7}, "is no object"),
+        ({"shop": 7}, "is not an object"),
         ({"(": {}}, "is not a valid regular expression"),
     ],
 )

@@ -15,23 +15,29 @@ from tests.unit.config.helpers import problems_of, write
 @pytest.mark.parametrize(
     ("content", "problem"),
     [
-        ('{\n  "Debug": true,\n}', "line 2, column 16: a comma stands before the closing bracket; remove it"),
+        ('{\n  "Debug": true,\n}', "line 2, column 16: trailing comma before the closing bracket; remove it"),
         (
             '{"SSLValidOUs": ["a",]}',
-            "line 1, column 21: a comma stands before the closing bracket; remove it",
+            "line 1, column 21: trailing comma before the closing bracket; remove it",
         ),
-        ('{\n  // debug\n  "Debug": true}', "line 2, column 3: JSON has no comments; remove it"),
-        ('{"Debug": true # on\n}', "line 1, column 16: JSON has no comments; remove it"),
-        ('{"Debug": true, /* on */ "ReadOnly": true}', "line 1, column 17: JSON has no comments; remove it"),
-        ("{'Debug': true}", "line 1, column 2: JSON has no single quotes; use double quotes"),
-        ('{"Debug" true}', "line 1, column 10: is not JSON: Expecting ':' delimiter"),
+        (
+            '{\n  // debug\n  "Debug": true}',
+            "line 2, column 3: JSON does not allow comments; remove the comment",
+        ),
+        ('{"Debug": true # on\n}', "line 1, column 16: JSON does not allow comments; remove the comment"),
+        (
+            '{"Debug": true, /* on */ "ReadOnly": true}',
+            "line 1, column 17: JSON does not allow comments; remove the comment",
+        ),
+        ("{'Debug': true}", "line 1, column 2: JSON does not allow single quotes; use double quotes"),
+        ('{"Debug" true}', "line 1, column 10: is not valid JSON: Expecting ':' delimiter"),
         ('{"Debug": true', "line 1, column 15: the file ends too early (Expecting ',' delimiter)"),
-        ('{"Debug": yes}', "line 1, column 11: is not JSON: Expecting value"),
+        ('{"Debug": yes}', "line 1, column 11: is not valid JSON: Expecting value"),
         (
             '{"WebMessage": "NaN",\n "A": NaN}',
-            "line 2, column 7: NaN and Infinity are not JSON; write a number",
+            "line 2, column 7: NaN and Infinity are not valid JSON; write a number",
         ),
-        ('{"A": -Infinity}', "line 1, column 7: NaN and Infinity are not JSON; write a number"),
+        ('{"A": -Infinity}', "line 1, column 7: NaN and Infinity are not valid JSON; write a number"),
         ("[]", "is not a JSON object; it must begin with { and end with }"),
         ('"text"', "is not a JSON object; it must begin with { and end with }"),
         ("", "is empty; write a JSON object, at least {}"),
@@ -57,7 +63,7 @@ def test_a_file_as_editors_save_it(encoding: str, newline: str, tmp_path: Path) 
     [
         (
             '{"Debug": true}\n{"Debug": false}',
-            "line 2, column 1: what follows the closing brace is ignored: a file is one JSON object; "
+            "line 2, column 1: the text after the closing brace is ignored: a file is one JSON object; "
             "remove it",
         ),
         (b'{"Debug": true,\n"WebMessage": "\xfc"}', "line 2: is not UTF-8; save the file as UTF-8"),
@@ -89,9 +95,9 @@ def test_all_problems_of_all_files_are_reported_together(tmp_path: Path) -> None
     with pytest.raises(ConfigurationError) as caught:
         load([one, two, three])
     assert str(caught.value).split("\n") == [
-        f"{one}: Debug: 1 is a number; give true or false, without quotes",
-        f"{two}: line 1, column 15: a comma stands before the closing bracket; remove it",
-        f"{three}: DefaultInstancePort: -1 is out of range; give a whole number from 1 to 65535",
+        f"{one}: Debug: 1 is a number; use true or false, without quotes",
+        f"{two}: line 1, column 15: trailing comma before the closing bracket; remove it",
+        f"{three}: DefaultInstancePort: -1 is out of range; use a whole number from 1 to 65535",
         f"{one}: InstancePolSeconds: is not a known key; did you mean InstancePollSeconds?",
     ]
 
@@ -106,7 +112,7 @@ def test_a_missing_file_is_an_error(tmp_path: Path) -> None:
 
 
 def test_a_directory_is_an_error(tmp_path: Path) -> None:
-    with pytest.raises(ConfigurationError, match="is a directory; name the file in it"):
+    with pytest.raises(ConfigurationError, match="is a directory; specify a file"):
         load([tmp_path])
 
 
@@ -127,7 +133,7 @@ def test_an_unreadable_file_is_an_error(tmp_path: Path) -> None:
 @pytest.mark.timeout(10)
 def test_a_named_pipe_does_not_block(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")
-    with pytest.raises(ConfigurationError, match="is no regular file"):
+    with pytest.raises(ConfigurationError, match="is not a regular file"):
         load([tmp_path / "pipe"])
 
 

@@ -38,7 +38,7 @@ def read(name: str) -> LoadedConfiguration:
     [
         (
             "same-key-twice-same-value",
-            ["VerifyReplicationFilters: is given twice, the last value is used; keep one of them"],
+            ["VerifyReplicationFilters: is set twice, so the last value is used; keep only one"],
         ),
         ("null-lists-of-dump-config", []),
         (
@@ -48,8 +48,9 @@ def read(name: str) -> LoadedConfiguration:
         (
             "unknown-resolve-method",
             [
-                'MySQLHostnameResolveMethod: "SELECT @@report_host" is not known; give one of "", "none", '
-                '"default", "hostname", "@@hostname", "report_host", "@@report_host"; using "none" until then'
+                'MySQLHostnameResolveMethod: "SELECT @@report_host" is not a valid option; use one of "", '
+                '"none", "default", "hostname", "@@hostname", "report_host", "@@report_host"; using "none" '
+                "for now"
             ],
         ),
         (
@@ -60,14 +61,17 @@ def read(name: str) -> LoadedConfiguration:
             "obsolete-key-warned-under-another-name",
             [
                 "MasterFailoverDetachSlaveMasterHost: has no effect while "
-                "ApplyMySQLPromotionAfterMasterFailover is true, because the promoted server forgets its "
-                "source; remove it"
+                "ApplyMySQLPromotionAfterMasterFailover is true, because the promoted server's replication "
+                "source is reset; remove it"
             ],
         ),
         ("empty-backend", []),
         (
             "raft-number-and-name",
-            ['RaftBind: is the host of "localhost:10008" in RaftNodes; set RaftAdvertise to that entry'],
+            [
+                'RaftBind: refers to the same host as "localhost:10008" in RaftNodes; '
+                "set RaftAdvertise to that entry"
+            ],
         ),
     ],
 )
@@ -114,7 +118,7 @@ class TestRaftWithoutASecret:
     def test_it_is_derived_from_the_account_on_the_servers(self) -> None:
         first = read("raft-three-nodes")
         (warning,) = first.warnings
-        assert "RaftSecret: is empty, and so is MySQLTopologyPassword" in warning
+        assert "RaftSecret: is empty, as is MySQLTopologyPassword" in warning
         raft = {"RaftEnabled": True, "RaftDataDir": "/r", "RaftBind": "10.0.0.1"}
         one, same, other = (
             from_mapping({**raft, "MySQLTopologyUser": "orc", "MySQLTopologyPassword": password}, "x")
@@ -170,7 +174,7 @@ def test_files_that_operators_write_are_accepted(operator: str, monkeypatch: pyt
 
 def test_a_name_that_may_be_another_member_is_refused() -> None:
     nodes = ["orc.fra.example.invalid", "orc.ams.example.invalid"]
-    with pytest.raises(ConfigurationError, match="does not name this node"):
+    with pytest.raises(ConfigurationError, match="does not list this node"):
         from_mapping({**_RAFT, "RaftNodes": nodes, "RaftAdvertise": "orc"})
 
 
@@ -179,8 +183,8 @@ def test_a_listener_that_other_members_cannot_reach_is_warned_of() -> None:
     alone = {**raft, "ListenAddress": "127.0.0.1:3000", "RaftNodes": ["10.0.0.1", "10.0.0.2", "10.0.0.3"]}
     (warning,) = from_mapping(alone, "x").warnings
     assert warning == (
-        'x: ListenAddress: "127.0.0.1:3000" is reached from this host alone, while RaftNodes names others, '
-        'which need it; set ListenAddress to ":3000", or HTTPAdvertise to where a proxy leads to it'
+        'x: ListenAddress: "127.0.0.1:3000" is reachable only from this host, but the other RaftNodes need '
+        'access; set ListenAddress to ":3000", or HTTPAdvertise to the URL of a proxy for this node'
     )
     assert not from_mapping({**alone, "ListenAddress": ":3000"}).warnings
     assert not from_mapping({**alone, "HTTPAdvertise": "http://proxy:80"}).warnings

@@ -12,10 +12,10 @@ from tests.unit.config.helpers import loaded
 @pytest.mark.parametrize(
     ("command", "complaint"),
     [
-        ("", '"": is empty and is passed over; remove it'),
-        (" & ", '" & ": is empty and is passed over; remove it'),
+        ("", '"": is empty and is skipped; remove it'),
+        (" & ", '" & ": is empty and is skipped; remove it'),
         ("x {failedhost}", '"x {failedhost}": {failedhost} is not a placeholder; did you mean {failedHost}?'),
-        ("x {failedName}", '"x {failedName}": {failedName} is not a placeholder and stays as it is'),
+        ("x {failedName}", '"x {failedName}": {failedName} is not a placeholder and is left unchanged'),
     ],
 )
 @pytest.mark.parametrize("key", HOOK_KEYS)

@@ -151,7 +151,7 @@ def test_every_key_refuses_a_value_of_another_type(name: str, kind: str, default
 )
 def test_unsigned_keys_refuse_negative_numbers(name: str, kind: str) -> None:
     problem = problem_with({name: -1})
-    assert problem.startswith(f"{name}: -1 is out of range; give a whole number from ")
+    assert problem.startswith(f"{name}: -1 is out of range; use a whole number from ")
 
 
 def test_settings_cannot_be_changed() -> None:

@@ -42,8 +42,8 @@ def test_of_a_key_given_twice_the_last_one_counts(tmp_path: Path) -> None:
     loaded = load([path])
     assert (loaded.settings.Debug, loaded.settings.ReadOnly) == (False, True)
     assert loaded.warnings == (
-        f"{path}: Debug: is given twice, the last value is used; keep one of them",
-        f"{path}: ReadOnly: is the same key as readonly, the last value is used; keep one of them",
+        f"{path}: Debug: is set twice, so the last value is used; keep only one",
+        f"{path}: ReadOnly: is the same key as readonly, so the last value is used; keep only one",
     )
     assert len(problems_of('{"Debug": true, "Debug": true, "Debug": true}', tmp_path, strict=True)) == 1
 
@@ -62,7 +62,7 @@ def test_of_a_name_given_twice_in_a_map_the_last_one_counts(tmp_path: Path) -> N
     loaded = load([path])
     assert dict(loaded.settings.ClusterNameToAlias) == {"a": "c"}
     assert loaded.warnings == (
-        f'{path}: ClusterNameToAlias: has "a" twice, the last value is used; keep one',
+        f'{path}: ClusterNameToAlias: has "a" twice, so the last value is used; keep only one',
     )
 
 

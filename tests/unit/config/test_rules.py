@@ -21,62 +21,66 @@ VIOLATIONS: tuple[tuple[dict[str, object], str], ...] = (
             "DelayMasterPromotionIfSQLThreadNotUpToDate": True,
         },
         "FailMasterPromotionIfSQLThreadNotUpToDate: is true, and so is "
-        "DelayMasterPromotionIfSQLThreadNotUpToDate; set one of them false",
+        "DelayMasterPromotionIfSQLThreadNotUpToDate; set one of them to false",
     ),
     (
         {"FailMasterPromotionOnLagMinutes": 3},
-        "FailMasterPromotionOnLagMinutes: 3 requires ReplicationLagQuery; set that too, or this to 0",
+        "FailMasterPromotionOnLagMinutes: 3 requires ReplicationLagQuery; set that query, or set this key "
+        "to 0",
     ),
     (
         {"PostponeReplicaRecoveryOnLagMinutes": 3, "PostponeSlaveRecoveryOnLagMinutes": 4},
-        "PostponeReplicaRecoveryOnLagMinutes: 3 differs from 4 of its synonym "
-        "PostponeSlaveRecoveryOnLagMinutes; remove the synonym",
+        "PostponeReplicaRecoveryOnLagMinutes: is 3, but its synonym PostponeSlaveRecoveryOnLagMinutes is 4; "
+        "remove the synonym",
     ),
     (
         {"BackendDB": "sqlite3"},
-        'SQLite3DataFile: is empty, while BackendDB is "sqlite"; give the path of a file',
+        'SQLite3DataFile: is empty, but BackendDB is "sqlite"; set it to a file path',
     ),
     (
         {"MySQLOrchestratorHost": "db", "MySQLOrchestratorUser": "orc"},
-        'MySQLOrchestratorDatabase: is empty, while BackendDB is "mysql"; give the name of a database for '
-        "orchestray alone",
+        'MySQLOrchestratorDatabase: is empty, but BackendDB is "mysql"; set it to the name of a database '
+        "dedicated to orchestray",
     ),
     (
         {"BackendDB": "mysql", "MySQLOrchestratorDatabase": "orc", "MySQLOrchestratorUser": "orc"},
-        'MySQLOrchestratorHost: is empty, while BackendDB is "mysql"; give the host of the backend\'s server',
+        'MySQLOrchestratorHost: is empty, but BackendDB is "mysql"; set it to the host of the backend server',
     ),
     (
         {"MySQLOrchestratorUseMutualTLS": True, "MySQLOrchestratorSSLCertFile": "/c.pem"},
-        "MySQLOrchestratorSSLPrivateKeyFile: is empty, while MySQLOrchestratorSSLCertFile is set; give the "
-        "file that belongs to it",
+        "MySQLOrchestratorSSLPrivateKeyFile: is empty, but MySQLOrchestratorSSLCertFile is set; set both "
+        "the certificate and its private key",
     ),
     (
         {"RaftEnabled": True},
-        "RaftDataDir: is empty, while RaftEnabled is true; give the path of a directory",
+        "RaftDataDir: is empty, but RaftEnabled is true; set it to the path of a directory",
     ),
     (
         {"RaftEnabled": True, "RaftDataDir": "/r", "RaftBind": ""},
-        'RaftBind: is empty, while RaftEnabled is true; give this node\'s address as "host:port"',
+        'RaftBind: is empty, but RaftEnabled is true; set it to this node\'s address, as "host:port"',
     ),
     (
         {"LeaseMilliseconds": 1999},
-        "LeaseMilliseconds: 1999 is less than twice the 1000 of LeaseRenewMilliseconds, so that one slow "
-        "renewal would lose the lease; make it longer",
+        "LeaseMilliseconds: 1999 is less than twice LeaseRenewMilliseconds (1000), so one slow renewal "
+        "would lose the lease; increase it",
     ),
     (
         {**_RAFT, "RaftNodes": ["127.0.0.1:1", "127.0.0.1:2"]},
-        'RaftNodes: does not name this node, "127.0.0.1:10008" (RaftAdvertise, or RaftBind); add it, written '
-        "alike on every node, or set RaftAdvertise to the entry that means this node",
+        'RaftNodes: does not list this node, "127.0.0.1:10008" (RaftAdvertise, or RaftBind); add it with '
+        "the same spelling on every node, or set RaftAdvertise to this node's entry",
     ),
-    ({**_RAFT, "RaftSecret": "short"}, "RaftSecret: can be guessed; give at least 16 characters"),
+    (
+        {**_RAFT, "RaftSecret": "short"},
+        "RaftSecret: is too short and could be guessed; use at least 16 characters",
+    ),
     (
         {**_RAFT, "RaftSSLCertFile": "/c", "RaftSSLCAFile": "/a"},
-        "RaftSSLPrivateKeyFile: is empty, while RaftSSLCertFile is set; TLS between members needs all three "
+        "RaftSSLPrivateKeyFile: is empty, but RaftSSLCertFile is set; TLS between members needs all three "
         "files",
     ),
     (
         {"AuthenticationMethod": "multi"},
-        'HTTPAuthUser: is empty, while AuthenticationMethod is "multi"; give a user name',
+        'HTTPAuthUser: is empty, but AuthenticationMethod is "multi"; set a user name',
     ),
 )
 SOUND: tuple[dict[str, object], ...] = (
@@ -121,19 +125,19 @@ def test_an_advertised_address(url: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "url",
+    ("url", "problem"),
     [
-        "h:3000",
-        "ftp://h:1",
-        "http://h",
-        "http://:3000",
-        "http://h:3000/",
-        "http://h:3000/x",
-        "http://h:99999",
+        ("h:3000", "does not start with http"),
+        ("ftp://h:1", "does not start with http"),
+        ("http://h", "has no port"),
+        ("http://:3000", "has no host"),
+        ("http://h:3000/", "has extra text"),
+        ("http://h:3000/x", "has extra text"),
+        ("http://h:99999", "has a port that is not a number within"),
     ],
 )
-def test_an_advertised_address_has_scheme_host_and_port_and_nothing_else(url: str) -> None:
-    assert problem_with({"HTTPAdvertise": url}).startswith(f'HTTPAdvertise: "{url}" has ')
+def test_an_advertised_address_has_scheme_host_and_port_and_nothing_else(url: str, problem: str) -> None:
+    assert problem_with({"HTTPAdvertise": url}).startswith(f'HTTPAdvertise: "{url}" {problem}')
 
 
 def test_no_rule_speaks_of_a_key_that_is_wrong_in_itself(tmp_path: Path) -> None:
@@ -155,7 +159,7 @@ def test_a_dead_server_is_polled_at_least_as_seldom_as_a_live_one() -> None:
     shorter = loaded(InstancePollSeconds=50, DeadInstancePollSecondsMax=40)
     assert shorter.settings.DeadInstancePollSecondsMax == 50
     assert shorter.warnings == (
-        "x: DeadInstancePollSecondsMax: 40 is less than 50 of InstancePollSeconds, which is used instead; "
+        "x: DeadInstancePollSecondsMax: 40 is less than InstancePollSeconds (50), which is used instead; "
         "make it at least as large",
     )
 
@@ -272,7 +276,7 @@ def test_what_is_not_supported_says_so(values: dict[str, object]) -> None:
 
 def test_basic_authentication_without_a_user_is_remarked() -> None:
     assert loaded(AuthenticationMethod="basic").warnings == (
-        'x: AuthenticationMethod: is "basic", while HTTPAuthUser is empty; give a user name',
+        'x: AuthenticationMethod: is "basic", but HTTPAuthUser is empty; set a user name',
     )
 
 
@@ -281,25 +285,25 @@ def test_basic_authentication_without_a_user_is_remarked() -> None:
     [
         (
             {"PreventCrossDataCenterMasterFailover": True},
-            "PreventCrossDataCenterMasterFailover: has no effect, because nothing determines where servers "
-            "are; set DataCenterPattern or DetectDataCenterQuery",
+            "PreventCrossDataCenterMasterFailover: has no effect, because server locations are unknown; set "
+            "DataCenterPattern or DetectDataCenterQuery",
         ),
         (
             {"PreventCrossRegionMasterFailover": True, "DataCenterPattern": "(.)"},
-            "PreventCrossRegionMasterFailover: has no effect, because nothing determines where servers are; "
-            "set RegionPattern or DetectRegionQuery",
+            "PreventCrossRegionMasterFailover: has no effect, because server locations are unknown; set "
+            "RegionPattern or DetectRegionQuery",
         ),
         (
             {"MasterFailoverDetachReplicaMasterHost": True},
             "MasterFailoverDetachReplicaMasterHost: has no effect while "
-            "ApplyMySQLPromotionAfterMasterFailover is true, because the promoted server forgets its source; "
-            "remove it",
+            "ApplyMySQLPromotionAfterMasterFailover is true, because the promoted server's replication "
+            "source is reset; remove it",
         ),
         (
             {"MasterFailoverDetachSlaveMasterHost": True},
             "MasterFailoverDetachSlaveMasterHost: has no effect while "
-            "ApplyMySQLPromotionAfterMasterFailover is true, because the promoted server forgets its source; "
-            "remove it",
+            "ApplyMySQLPromotionAfterMasterFailover is true, because the promoted server's replication "
+            "source is reset; remove it",
         ),
     ],
 )
@@ -323,11 +327,11 @@ def test_settings_about_promotion_that_do_what_they_say_are_not_remarked() -> No
 def test_an_even_number_of_raft_members_is_warned_of() -> None:
     nodes = ["127.0.0.1", "127.0.0.1:2"]
     (warning,) = loaded(**_RAFT, RaftNodes=nodes, RaftSecret="s" * 16).warnings
-    assert "RaftNodes: names 2 members, which survive the loss of no more than 1 would" in warning
+    assert "RaftNodes: lists 2 members, which tolerate no more failures than 1 would" in warning
 
 
 def test_members_that_cannot_pass_changes_on_are_warned_of() -> None:
     nodes = ["127.0.0.1", "127.0.0.1:2", "127.0.0.1:3"]
     (warning,) = loaded(**_RAFT, RaftNodes=nodes).warnings
-    assert "RaftSecret: is empty: a node that does not lead refuses changes" in warning
+    assert "RaftSecret: is empty, so followers refuse changes" in warning
     assert not loaded(**_RAFT, RaftNodes=nodes[:1]).warnings

@@ -80,15 +80,15 @@ def test_a_variable_of_the_environment_may_hold_any_secret(name: str) -> None:
 @pytest.mark.parametrize("name", SECRETS)
 def test_an_unset_variable_is_an_error(name: str) -> None:
     assert problem_with({name: "${ORC_SECRET}"}, env={"ORC_SECRETS": "x"}) == (
-        f'{name}: the environment variable "ORC_SECRET" is not set; set it where the service starts'
+        f'{name}: the environment variable "ORC_SECRET" is not set; set it for the service'
     )
 
 
 def test_an_unset_variable_for_a_backend_that_is_not_used_is_a_warning() -> None:
     sqlite = {"BackendDB": "sqlite", "SQLite3DataFile": "/o.db"}
     assert doubt_about({**sqlite, "MySQLOrchestratorPassword": "${NONE}"}) == (
-        'MySQLOrchestratorPassword: the environment variable "NONE" is not set, nor used with SQLite; '
-        "remove the key"
+        'MySQLOrchestratorPassword: the environment variable "NONE" is not set, and SQLite does not need '
+        "it; remove the key"
     )
 
 
@@ -188,7 +188,7 @@ def test_a_variable_in_a_credentials_file(tmp_path: Path) -> None:
         ("[mysqld]\nuser=x\n", "has neither user nor password under [client]; add them"),
         ("[client]\nuser\n", "line 2: the user has no value; write user = VALUE"),
         ("!source other.cnf\n", "line 1: write !include FILE or !includedir FOLDER"),
-        ("!include cnf\n", "line 1: more than 100 files are included; is it a ring?"),
+        ("!include cnf\n", "line 1: more than 100 files are included; check for an include loop"),
         (b"[client]\nuser=\xff\n", "line 2: is not UTF-8; save the file as UTF-8"),
         (None, "cannot be read: No such file or directory; create it or correct the path"),
     ],

@@ -13,85 +13,85 @@ from tests.unit.config.helpers import doubt_about, loaded, problem_with
 @pytest.mark.parametrize(
     ("name", "value", "problem"),
     [
-        ("ReadOnly", 1, "ReadOnly: 1 is a number; give true or false, without quotes"),
-        ("ReadOnly", "true", 'ReadOnly: "true" is a string; give true or false, without quotes'),
+        ("ReadOnly", 1, "ReadOnly: 1 is a number; use true or false, without quotes"),
+        ("ReadOnly", "true", 'ReadOnly: "true" is a string; use true or false, without quotes'),
         (
             "InstancePollSeconds",
             "5",
-            'InstancePollSeconds: "5" is a string; give a whole number from 1 to 2147483647, without quotes',
+            'InstancePollSeconds: "5" is a string; use a whole number from 1 to 2147483647, without quotes',
         ),
         (
             "InstancePollSeconds",
             True,
-            "InstancePollSeconds: true is true or false; "
-            "give a whole number from 1 to 2147483647, without quotes",
+            "InstancePollSeconds: true is true or false; use a whole number from 1 to 2147483647, without "
+            "quotes",
         ),
         (
             "InstancePollSeconds",
             5.0,
-            "InstancePollSeconds: 5.0 is not written as a whole number; "
-            "give a whole number from 1 to 2147483647",
+            "InstancePollSeconds: 5.0 is not written as a whole number; use a whole number from 1 to "
+            "2147483647",
         ),
         (
             "InstancePollSeconds",
             -1,
-            "InstancePollSeconds: -1 is out of range; give a whole number from 1 to 2147483647",
+            "InstancePollSeconds: -1 is out of range; use a whole number from 1 to 2147483647",
         ),
         (
             "DeadInstancePollSecondsMultiplyFactor",
             0.5,
-            "DeadInstancePollSecondsMultiplyFactor: 0.5 is out of range; give a number from 1 to 1000",
+            "DeadInstancePollSecondsMultiplyFactor: 0.5 is out of range; use a number from 1 to 1000",
         ),
-        ("PowerAuthUsers", "joe", 'PowerAuthUsers: "joe" is a string; give a list of strings, such as ["…"]'),
+        ("PowerAuthUsers", "joe", 'PowerAuthUsers: "joe" is a string; use a list of strings, such as ["…"]'),
         (
             "PowerAuthUsers",
             ["joe", 3],
-            "PowerAuthUsers: entry 2: 3 is a number; give a string in double quotes",
+            "PowerAuthUsers: entry 2: 3 is a number; use a string in double quotes",
         ),
         (
             "ClusterNameToAlias",
             ["a"],
-            'ClusterNameToAlias: ["a"] is a list; give an object, such as {"…": …}',
+            'ClusterNameToAlias: ["a"] is a list; use an object, such as {"…": …}',
         ),
         (
             "ClusterNameToAlias",
             {"a": 3},
-            'ClusterNameToAlias: entry "a": 3 is a number; give a string in double quotes',
+            'ClusterNameToAlias: entry "a": 3 is a number; use a string in double quotes',
         ),
         (
             "AuthenticationMethod",
             "ldap",
-            'AuthenticationMethod: "ldap" is not known; '
-            'give one of "", "basic", "multi", "proxy", "token", "oauth"',
+            'AuthenticationMethod: "ldap" is not a valid option; use one of "", "basic", "multi", "proxy", '
+            '"token", "oauth"',
         ),
-        ("BackendDB", "postgres", 'BackendDB: "postgres" is not known; give "sqlite" or "mysql"'),
-        ("SQLite3DataFile", "a\0b", 'SQLite3DataFile: "a\\u0000b" holds a NUL character; remove it'),
+        ("BackendDB", "postgres", 'BackendDB: "postgres" is not a valid option; use "sqlite" or "mysql"'),
+        ("SQLite3DataFile", "a\0b", 'SQLite3DataFile: "a\\u0000b" contains a NUL character; remove it'),
         (
             "WebMessage",
             "\ud800",
-            'WebMessage: "\\ud800" holds half a surrogate pair, which is no character; remove it',
+            'WebMessage: "\\ud800" contains an unpaired Unicode surrogate; remove it',
         ),
         (
             "StatusEndpoint",
             "api/status",
-            'StatusEndpoint: "api/status" is no absolute path of a URL; write it as "/path"',
+            'StatusEndpoint: "api/status" is not an absolute URL path; write it as "/path"',
         ),
-        ("URLPrefix", "a b", 'URLPrefix: "a b" is no path of a URL; write it as "/prefix"'),
+        ("URLPrefix", "a b", 'URLPrefix: "a b" is not a valid URL path; write it as "/prefix"'),
         (
             "RaftBind",
             "a b:1",
-            'RaftBind: "a b:1" does not name a server; write "host:port", with a port within 1..65535',
+            'RaftBind: "a b:1" is not a server address; write "host:port", with a port within 1..65535',
         ),
         (
             "SetupName",
             "my setup",
-            'SetupName: "my setup" is not usable in a lock name; '
-            "give 1 to 32 of the characters A-Z a-z 0-9 _ -",
+            'SetupName: "my setup" is not valid in a lock name; use 1 to 32 of the characters A-Z a-z 0-9 _ '
+            "-",
         ),
         (
             "LeaseRenewMilliseconds",
             9,
-            "LeaseRenewMilliseconds: 9 is out of range; give a whole number from 10 to 2147483647",
+            "LeaseRenewMilliseconds: 9 is out of range; use a whole number from 10 to 2147483647",
         ),
     ],
 )
@@ -99,31 +99,31 @@ def test_an_impossible_value_is_named_with_key_value_and_mend(name: str, value: 
     assert problem_with({name: value}) == problem
 
 
-PASSED_OVER = "ignored until then"
+PASSED_OVER = "ignored for now"
 DOUBTFUL: tuple[tuple[str, object, object, str], ...] = (
     (
         "InstancePollSeconds",
         0,
         5,
-        "0 is out of range; give a whole number from 1 to 2147483647; using 5 until then",
+        "0 is out of range; use a whole number from 1 to 2147483647; using 5 for now",
     ),
     (
         "MySQLConnectTimeoutSeconds",
         -1,
         2,
-        "-1 is out of range; give a whole number from 1 to 2147483647; using 2 until then",
+        "-1 is out of range; use a whole number from 1 to 2147483647; using 2 for now",
     ),
     (
         "DefaultInstancePort",
         65536,
         3306,
-        "65536 is out of range; give a whole number from 1 to 65535; using 3306 until then",
+        "65536 is out of range; use a whole number from 1 to 65535; using 3306 for now",
     ),
     (
         "RecoveryPeriodBlockSeconds",
         10**10,
         2**31 - 1,
-        "10000000000 is out of range; give a whole number from 0 to 2147483647; using 2147483647 until then",
+        "10000000000 is out of range; use a whole number from 0 to 2147483647; using 2147483647 for now",
     ),
     ("ReadOnly", None, False, "is null, which is treated as not given; remove it or give a value"),
     ("PowerAuthUsers", ["joe", None], ("joe",), f"entry 2: is null; remove it; {PASSED_OVER}"),
@@ -131,26 +131,26 @@ DOUBTFUL: tuple[tuple[str, object, object, str], ...] = (
         "MySQLHostnameResolveMethod",
         "SELECT @@report_host",
         "none",
-        '"SELECT @@report_host" is not known; give one of "", "none", "default", "hostname", "@@hostname", '
-        '"report_host", "@@report_host"; using "none" until then',
+        '"SELECT @@report_host" is not a valid option; use one of "", "none", "default", "hostname", '
+        '"@@hostname", "report_host", "@@report_host"; using "none" for now',
     ),
     (
         "StatusEndpoint",
         "",
         "/api/status",
-        '"" is no absolute path of a URL; write it as "/path"; using "/api/status" until then',
+        '"" is not an absolute URL path; write it as "/path"; using "/api/status" for now',
     ),
     (
         "ConsulKVStoreProvider",
         "",
         "consul",
-        '"" is not known; give one of "consul", "consul-txn"; using "consul" until then',
+        '"" is not a valid option; use one of "consul", "consul-txn"; using "consul" for now',
     ),
     (
         "DiscoverySeeds",
         ["db1:3306", "db1:0"],
         ("db1:3306",),
-        'entry 2: "db1:0" does not name a server; write "host:port", with a port within 1..65535; '
+        'entry 2: "db1:0" is not a server address; write "host:port", with a port within 1..65535; '
         + PASSED_OVER,
     ),
 )
@@ -178,15 +178,15 @@ def test_a_store_in_memory_is_a_file(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_STATE_HOME", "/state")
     memory = {"BackendDB": "sqlite", "SQLite3DataFile": ":memory:"}
     assert doubt_about(memory) == (
-        'SQLite3DataFile: ":memory:" does not outlive the process; give the path of a file; using '
-        '"/state/orchestray/in-memory.db" until then'
+        'SQLite3DataFile: ":memory:" is lost when the process exits; use the path of a file; using '
+        '"/state/orchestray/in-memory.db" for now'
     )
     assert loaded(**memory).settings.SQLite3DataFile == "/state/orchestray/in-memory.db"
 
 
 @pytest.mark.parametrize("name", ["", "x" * 33, "a'b", "ä", "a\n"])
 def test_the_setup_name_fits_a_lock_name(name: str) -> None:
-    assert "is not usable in a lock name" in problem_with({"SetupName": name})
+    assert "is not valid in a lock name" in problem_with({"SetupName": name})
     assert loaded(SetupName="x" * 32).settings.SetupName == "x" * 32
 
 
@@ -215,7 +215,7 @@ def test_an_invalid_pattern_in_a_filter_list_is_passed_over(name: str) -> None:
 @pytest.mark.parametrize("name", ["DataCenterPattern", "RegionPattern", "PhysicalEnvironmentPattern"])
 def test_a_place_pattern_that_tells_nothing_is_passed_over(name: str) -> None:
     assert "is not a valid regular expression" in doubt_about({name: "(open"})
-    assert "has no group" in doubt_about({name: "dc[0-9]"})
+    assert "has no capture group" in doubt_about({name: "dc[0-9]"})
     assert getattr(loaded(**{name: "dc[0-9]"}).settings, name) == ""
     assert getattr(loaded(**{name: "(dc[0-9])"}).settings, name) == "(dc[0-9])"
     assert getattr(loaded(**{name: ""}).settings, name) == ""
@@ -249,7 +249,7 @@ def test_a_pattern_of_go_means_the_same(pattern: str, matches: str, does_not: st
 def test_an_empty_entry_of_a_filter_list_is_passed_over() -> None:
     assert "would match every host" in doubt_about({"DiscoveryIgnoreHostnameFilters": [""]})
     for entry in ("", "alias=", "alias~="):
-        assert "names no cluster" in doubt_about({"RecoverMasterClusterFilters": [entry]})
+        assert "matches no cluster" in doubt_about({"RecoverMasterClusterFilters": [entry]})
 
 
 def test_words_are_taken_in_any_case_and_kept_in_one_spelling() -> None:

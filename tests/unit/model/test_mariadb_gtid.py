@@ -128,5 +128,5 @@ def test_what_is_written_and_what_is_not() -> None:
 
 
 def test_the_flavours_do_not_mix() -> None:
-    with pytest.raises(TypeError, match="do not mix"):
+    with pytest.raises(TypeError, match="cannot combine"):
         parse("0-1-1") | GtidSet.EMPTY  # type: ignore[operator]

@@ -61,7 +61,7 @@ async def test_the_first_cluster_keeps_it_after_a_restart_and_a_promotion(store:
     await node.see(shop(master(A)), shop(replica(A2, of=A)), shop(replica(B2, of=B)))
     assert node.master_of("shop") == [B], "though the other has as many replicas, and a smaller name"
     (conflict,) = node.said
-    assert "b1:3306 has it, a1:3306 has none" in conflict
+    assert "assigned to b1:3306, so a1:3306 has no alias" in conflict
     assert "set-cluster-alias/a1:3306?alias=" in conflict
     assert [entry.message for entry in await store.audit.page() if entry.type == "alias"] == [conflict]
     await node.tick(2.0)

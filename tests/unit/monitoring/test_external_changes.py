@@ -121,7 +121,7 @@ async def test_another_master_that_people_set_is_recorded(node: Node) -> None:
     identity = node.inventory.identity(CLUSTER)
     assert identity is not None
     assert identity.master_key == OTHER
-    assert any(f"{OTHER} is the master in place of {NEW}" in line for line in node.said)
+    assert any(f"{OTHER} is the new master; the old master {NEW}" in line for line in node.said)
 
 
 async def test_a_deposed_master_above_the_new_one_is_not_followed(node: Node) -> None:
@@ -155,7 +155,7 @@ async def test_a_node_that_does_not_act_reports_promotions_by_another(tmp_path: 
         await store.clusters.promote(CLUSTER, expected=OLD, master=NEW, at=UTC, term=1, deposed=deposed)
         for _ in range(2):
             await store_sync.synchronise()
-        assert said == [f"{NEW} was promoted in place of {OLD}"]
+        assert said == [f"{NEW} was promoted to replace {OLD}"]
     finally:
         await store_sync.close()
 

@@ -223,7 +223,7 @@ def test_missing_privileges_are_reported_once_and_when_they_are_granted() -> Non
     can_fail = f"db2:3306: failover may fail: the account lacks {lacking}"
     assert notes(lacking_privileges=lacking) == [can_fail]
     assert notes(lacking_privileges=lacking) == []
-    assert notes() == ["db2:3306: the account has all privileges now"]
+    assert notes() == ["db2:3306: the account now has all required privileges"]
     assert notes() == []
 
 

@@ -87,7 +87,7 @@ def test_an_absent_replica_is_released_when_all_three_conditions_hold(polls):
     polls.master("a", "m:1-6")
     assert not polls.known("m").departures[0].is_released, "it may have the only copy of m:6"
     ((_, message),) = polls.replica("a", "m:1-6").messages
-    assert "no longer blocks a failover" in message
+    assert "no longer blocks failover" in message
     assert polls.fails_over()
     assert not polls.inventory.semi_sync.servers_to_poll_early(polls.now)
 

@@ -130,7 +130,7 @@ async def test_a_cluster_without_servers_is_forgotten_with_its_alias(store: Stor
     assert len(await store.clusters.load()) == 1, "counted from when this node acts"
     await store_sync.clusters.forget_empty(200.0, 60.0)
     assert await store.clusters.load() == ()
-    assert "cluster shop is forgotten" in (await store.audit.page())[0].message
+    assert "cluster shop was removed" in (await store.audit.page())[0].message
     see(inventory, master(), now=201.0)
     assert inventory.topology(201.0).clusters[0].alias == str(OLD)
 

@@ -18,7 +18,7 @@ def test_a_failing_query_is_named_as_in_the_configuration() -> None:
     assert classifier.complaint == ""
     classifier._record_error("connection", ValueError("lost"))
     classifier._record_error("data_center", ValueError("no such column"))
-    assert classifier.complaint == "DetectDataCenterQuery fails: no such column"
+    assert classifier.complaint == "DetectDataCenterQuery failed: no such column"
 
 
 def test_a_failure_reads_the_same_on_all_servers() -> None:
@@ -32,8 +32,8 @@ def test_a_failure_reads_the_same_on_all_servers() -> None:
 
     assert complaint("db1") == complaint("db2")
     assert complaint("db1") == (
-        "DetectDataCenterQuery fails: SELECT command denied "
-        "(grant the account of MySQLTopologyUser SELECT on what the query reads)"
+        "DetectDataCenterQuery failed: SELECT command denied (grant the MySQLTopologyUser account SELECT on "
+        "the tables that the query reads)"
     )
 
 

@@ -104,7 +104,7 @@ def test_a_role_that_is_not_active_is_mentioned() -> None:
     assert said.startswith(
         "REPLICATION_SLAVE_ADMIN, SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN, SYSTEM_USER: GRANT "
     )
-    assert said.endswith(" (or make the role default that grants it)")
+    assert said.endswith(" (or set a role that grants it as a default role)")
 
 
 def test_the_hash_of_the_password_is_not_passed_on() -> None:

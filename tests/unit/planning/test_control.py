@@ -118,7 +118,7 @@ def test_binary_logs_that_a_replica_needs_stay() -> None:
 def test_a_replica_that_was_never_seen_may_need_all_binary_logs() -> None:
     servers = tree()
     servers[0] = replace(servers[0], replicas=(key("a"), key("b"), key("x")))
-    assert "x:3306 has executed is not known" in refused(
+    assert "its replica x:3306 is unknown" in refused(
         "purge-binary-logs", "m", servers, argument="binlog.000002"
     )
     detached = [*tree(), replica("c", master_key=InstanceKey("//m", 3306), exec_coordinates=_log(1))]
@@ -153,8 +153,8 @@ def test_errant_transactions_are_forgotten_only_where_nobody_needs_the_binary_lo
     assert f"{name} will not operate on a:3306: it has no errant transactions" in refused(name, "a")
     assert done(name, "a", tree(**errant)) == ["stop-replication a", "forget-errant a", "start-replication a"]
     below = [*tree(**errant), replica("c", master_key=key("a"))]
-    assert "c:3306 replicate from it" in refused(name, "a", below)
-    assert "it takes writes" in refused(name, "a", tree(**{**errant, "read_only": False}))
+    assert "it has replicas: c:3306" in refused(name, "a", below)
+    assert "it is writable" in refused(name, "a", tree(**{**errant, "read_only": False}))
 
 
 def test_empty_transactions_go_to_the_master_that_takes_writes() -> None:
@@ -163,7 +163,7 @@ def test_empty_transactions_go_to_the_master_that_takes_writes() -> None:
     assert done(name, "a", servers) == ["inject-empty m"]
     closed = [replace(servers[0], read_only=True), *servers[1:]]
     closed[2] = replace(closed[2], read_only=True)
-    assert "no master that takes writes" in refused(name, "a", closed)
+    assert "no writable master" in refused(name, "a", closed)
     many = tree(gtid_errant=transactions("a:1-10001"))
     assert "10001 errant transactions" in refused(name, "a", many)
 
@@ -175,7 +175,7 @@ def test_gtid_is_enabled_only_where_nothing_would_be_missing() -> None:
     assert "gtid_mode is OFF on a" in refused("enable-gtid", "a", tree(**by_position, gtid_mode="OFF"))
     servers = tree(**by_position, executed_gtid_set=transactions("m:3-5"))
     servers[0] = replace(servers[0], gtid_purged=transactions("m:1-2"))
-    assert "has purged transactions that it does not have" in refused("enable-gtid", "a", servers)
+    assert "has purged transactions that the replica needs" in refused("enable-gtid", "a", servers)
     assert done("disable-gtid", "a") == ["use-position a"]
     assert "is not using GTID" in refused("disable-gtid", "a", tree(**by_position))
 

@@ -76,7 +76,7 @@ def test_by_position_only_siblings_and_the_source_above_are_within_reach() -> No
     servers = tree(**POSITION)
     assert moved("relocate", "a", "b", servers=servers) == ["move-below a > b"]
     assert moved("relocate", "c", "m", servers=servers) == ["move-up c > m"]
-    assert "does not replicate by GTID" in refused("relocate", "c", "b", servers=servers)
+    assert "does not use GTID" in refused("relocate", "c", "b", servers=servers)
     assert "are not GTID compatible" in refused("move-below-gtid", "c", "m", servers=servers)
     assert moved("take-master", "c", servers=servers) == ["move-up c > m", "move-below a > c"]
 
@@ -88,9 +88,7 @@ def test_by_position_a_master_follows_its_replica_from_the_end_of_its_log() -> N
         ("follow", key("m"), True)
     ]
     pair = [master(master_key=key("b"), is_co_master=True, **POSITION), *tree(**POSITION)[1:]]
-    assert "end that first (`orchestray -c reset-replica -i m:3306`)" in refused(
-        "make-co-master", "a", servers=pair
-    )
+    assert "first run `orchestray -c reset-replica -i m:3306`" in refused("make-co-master", "a", servers=pair)
 
 
 def test_by_position_both_have_to_come_to_the_same_place() -> None:
@@ -128,7 +126,7 @@ def test_below_a_dead_source_the_fullest_replica_takes_the_others() -> None:
     assert (plan.successor, [step.instance for step in plan.steps]) == (key("c"), [key("a")])
     ((left, reason),) = plan.left_out.items()
     assert left == key("b")
-    assert "has transactions of m:3306, which is unreachable, that c:3306 lacks" in reason
+    assert "has transactions from its unreachable source m:3306 that c:3306 lacks" in reason
 
 
 def test_no_replica_gets_what_another_wrote_itself() -> None:
@@ -173,11 +171,11 @@ def test_a_pattern_chooses_among_replicas() -> None:
 def test_a_plan_without_steps_says_so() -> None:
     made = plan_move(MoveRequest("relocate-replicas", key("b"), key("a")), tree(), ReplicationPolicy())
     assert isinstance(made, Plan)
-    assert (made.steps, made.notes) == ((), ("no replica has to be moved",))
+    assert (made.steps, made.notes) == ((), ("no replica needs to be moved",))
 
 
 def test_no_replica_is_put_below_itself() -> None:
-    assert refused("relocate", "a", "c") == "c:3306 is a:3306 or one of its replicas"
+    assert refused("relocate", "a", "c") == "c:3306 is either a:3306 itself or one of its replicas"
 
 
 def test_those_that_can_be_moved_are_moved_and_one_alone_is_refused_with_its_rule() -> None:

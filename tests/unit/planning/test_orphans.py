@@ -119,7 +119,7 @@ def test_what_cannot_be_moved_is_named_with_the_reason() -> None:
     )
     assert told(plan) == ["move d > a"]
     assert left(plan)["c"] == "it is unreachable: connection refused"
-    assert "b:3306 has transactions of x:3306, which is unreachable, that a:3306 lacks" in left(plan)["b"]
+    assert "b:3306 has transactions from its unreachable source x:3306 that a:3306 lacks" in left(plan)["b"]
 
 
 def test_a_source_that_was_tried_is_not_tried_again() -> None:
@@ -128,7 +128,7 @@ def test_a_source_that_was_tried_is_not_tried_again() -> None:
     assert told(plan_for_intermediate(key("x"), family, EarlierRounds(tried))) == ["move d > m"]
     plan = plan_for_intermediate(key("x"), family, EarlierRounds({**tried, (key("d"), key("m")): "nor here"}))
     assert not plan.steps
-    assert "it could not follow m:3306: nor here" in left(plan)["d"]
+    assert "it could not replicate from m:3306: nor here" in left(plan)["d"]
 
 
 END = BinlogCoordinates("binlog.000002", 700)

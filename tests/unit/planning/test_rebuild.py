@@ -38,7 +38,7 @@ def planned(*servers, target="a", **request):
     [
         ([running("a"), running("b", master_key=key("a"))], "has replicas (b:3306)"),
         ([running("a", is_co_master=True)], "is a master"),
-        ([running("a", master_key=key("x"), cluster_id="other")], "belongs to another cluster"),
+        ([running("a", master_key=key("x"), cluster_id="other")], "is not in the same cluster"),
         ([running("a", version="9.7.1-x"), running("b")], None),
         ([running("a", version="10.0.0")], "CLONE needs 10.0.0"),
         ([running("a", gtid_mode="OFF")], "GTID"),
@@ -174,7 +174,7 @@ def test_a_replica_may_have_lost_its_relay_log(facts, departures, expected):
     [
         ({}, {}, (), ""),
         ({}, {}, None, "GRANT SHOW VIEW"),
-        ({}, {}, ("app.legacy",), "not InnoDB (app.legacy)"),
+        ({}, {}, ("app.legacy",), "non-InnoDB tables empty (app.legacy)"),
         ({}, {"is_encrypted": True, "has_tls": True}, (), "no writable keyring"),
         ({"has_keyring": True}, {"is_encrypted": True}, (), "only over TLS"),
         ({"has_keyring": True}, {"is_encrypted": True, "has_tls": True}, (), ""),

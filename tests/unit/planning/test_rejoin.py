@@ -98,7 +98,7 @@ def test_on_mariadb_states_are_compared_and_the_account_has_to_be_queried() -> N
         return master(**_MARIADB, gtid_binlog_state=had), new, below
 
     assert steps(*servers("0-1-5"), queries_account=True)[-1] == "rejoin m b:3306"
-    assert "MariaDB keeps it in no table" in refusal(*servers("0-1-5"))
+    assert "MariaDB has no table for it" in refusal(*servers("0-1-5"))
     reason = refusal(*servers("0-1-6"), queries_account=True)
     assert "m:3306 has 1 transaction that a:3306 lacks: 0-1-6" in reason
     assert "inject" not in reason, "MariaDB cannot"
@@ -106,7 +106,7 @@ def test_on_mariadb_states_are_compared_and_the_account_has_to_be_queried() -> N
 
 @pytest.mark.parametrize("state", [{"read_only": True}, {"master_key": key("x"), "using_oracle_gtid": True}])
 def test_the_successor_has_to_be_a_master(state: dict[str, Any]) -> None:
-    assert "is not a master that takes writes" in refusal(master(), successor(**state), follower())
+    assert "is not a writable master" in refusal(master(), successor(**state), follower())
 
 
 def test_a_master_that_nobody_replaced_does_not_rejoin() -> None:
@@ -118,6 +118,6 @@ def test_a_master_that_nobody_replaced_does_not_rejoin() -> None:
 def test_one_that_was_reset_would_execute_everything_again() -> None:
     for executed, lacking in (("m:1-2", "m:3-4"), ("", "m:1-4")):
         found = planned(master(executed), successor(), follower(), had="m:1-4")
-        assert f"does not know any more that it executed {lacking};" in shown(str(found))
-    assert "does not know what it has executed" in refusal(master(""), successor(), follower())
+        assert f"missing the previously executed transactions {lacking};" in shown(str(found))
+    assert "executed GTID set is empty" in refusal(master(""), successor(), follower())
     assert isinstance(planned(master(), successor(), follower(), had="m:1-4"), Plan)

@@ -91,7 +91,7 @@ def test_exact_never_leaves_fewer_than_the_master_waits_for() -> None:
     plan = plan_semi_sync(key("m"), servers(waiting(2, 3), *family), exact=True)
     ((_, why),) = plan.left_out.items()
     assert not plan.steps
-    assert "only 1 that replicate a priority above 0" in why
+    assert "only 1 of the running replicas a priority above 0" in why
 
 
 def test_without_a_priority_nothing_is_done_and_the_key_is_named() -> None:

@@ -84,7 +84,7 @@ def test_rule_1_what_only_an_applier_that_stands_still_has_is_a_reason_to_refuse
         master(**LOSSLESS), acknowledging("a", "m:1-5", "m:6"), acknowledging("b", "m:1-5"), policy=policy
     )
     assert refusal.rule == "rule 3"
-    assert "others hold transactions that it cannot get from them" in reasons(refusal, "b")
+    assert "transactions that it cannot fetch" in reasons(refusal, "b")
 
 
 def test_rule_1_one_that_does_not_drain_still_gives_what_it_has_executed() -> None:
@@ -228,7 +228,7 @@ def test_rule_2_a_briefly_delayed_replica_that_holds_more_gives_it_first() -> No
     [
         ({"log_bin_enabled": False}, "has no binary log"),
         ({"has_replication_filters": True}, "has replication filters"),
-        ({"log_replica_updates_enabled": False}, "does not log what it replicates"),
+        ({"log_replica_updates_enabled": False}, "does not log replicated transactions"),
     ],
 )
 def test_rule_2_what_cannot_be_had_from_its_only_holder_is_a_reason_to_refuse(
@@ -239,13 +239,13 @@ def test_rule_2_what_cannot_be_had_from_its_only_holder_is_a_reason_to_refuse(
     )
     assert refusal.rule == "rule 3"
     assert why in reasons(refusal, "b")
-    assert "others hold transactions that it cannot get from them" in reasons(refusal, "a")
+    assert "transactions that it cannot fetch" in reasons(refusal, "a")
 
 
 def test_rule_2_a_holder_that_purged_it_cannot_give_it() -> None:
     purged = acknowledging("b", "m:1-6", promotion_rule="must_not", gtid_purged=transactions("m:1-6"))
     refusal = refusal_of(master(**LOSSLESS), acknowledging("a", "m:1-5"), purged)
-    assert "others hold transactions that it cannot get from them" in reasons(refusal, "a")
+    assert "transactions that it cannot fetch" in reasons(refusal, "a")
 
 
 def test_rule_2_a_holder_refuses_who_lacks_any_of_what_it_purged() -> None:
@@ -352,7 +352,7 @@ def test_rule_3_an_unreachable_acknowledging_replica_is_a_reason_to_refuse() -> 
 
 def test_rule_3_a_loss_that_cannot_be_told_is_not_called_none() -> None:
     refusal = refusal_of(master("m:1-5", **LOSSLESS), acknowledging("a"), gone=[acknowledging("b")])
-    assert "what it executed since is not known" in refusal.loss
+    assert "later ones are unknown" in refusal.loss
     unknown = refusal_of(master("", **LOSSLESS), acknowledging("a"), gone=[acknowledging("b")])
     assert "is unknown" in unknown.loss
 

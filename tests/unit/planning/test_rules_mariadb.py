@@ -79,8 +79,8 @@ def test_rule_1_one_that_a_start_would_empty_is_not_promoted_and_what_it_alone_h
         "a", "0-1-5", "0-1-9", applier_state=ThreadState.STOPPED, semi_sync_replica_enabled=True
     )
     refused = refusal_of(master("0-1-9", **LOSSLESS), trapped, replica("b"), replica("c"))
-    assert "a start would discard its relay log" in reasons(refused, "a")
-    assert "others hold transactions that it cannot get from them" in reasons(refused, "b")
+    assert "would discard its relay log" in reasons(refused, "a")
+    assert "transactions that it cannot fetch" in reasons(refused, "b")
     assert promotable(refused) == []
 
 
@@ -152,7 +152,7 @@ def test_rule_2_a_position_that_the_master_did_not_know_tells_nothing_more() -> 
 def test_rule_2_one_whose_source_refused_it_may_be_of_another_history() -> None:
     refused = refusal_of(master("0-1-2"), replica("a", "0-1-9", last_io_errno=1236), replica("b", "0-1-2"))
     assert refused.rule == "rule 10"
-    assert "it may have another history" in refused.reason
+    assert "it may have a different history" in refused.reason
 
 
 def test_rule_2_one_that_was_refused_long_ago_and_is_merely_behind_is_no_hindrance() -> None:
@@ -167,7 +167,7 @@ def test_rule_2_what_a_relay_log_holds_cannot_be_told_without_gtid() -> None:
     facts = {"using_mariadb_gtid": False, "read_coordinates": BinlogCoordinates("binlog.1", 900)}
     behind = replica("a", exec_coordinates=BinlogCoordinates("binlog.1", 500), **facts)
     refused = refusal_of(master(), behind, replica("b"))
-    assert (refused.rule, "what its relay log holds is unknown" in refused.reason) == ("rule 10", True)
+    assert (refused.rule, "its relay log are unknown" in refused.reason) == ("rule 10", True)
     plan = plan_of(
         master(), replica("a", exec_coordinates=BinlogCoordinates("binlog.1", 900), **facts), replica("b")
     )

@@ -124,7 +124,7 @@ def test_a_server_that_cannot_take_over_is_refused_with_the_reason(facts: dict[s
 def test_a_replica_that_could_not_follow_stops_it_unless_it_is_downtimed() -> None:
     old = {"version": "8.4.0"}
     said = refusal(master(), working("a"), working("b", **old), designated=key("a"))
-    assert said.startswith("b:3306 could not follow a:3306") and "begin-downtime -i b:3306" in said
+    assert said.startswith("b:3306 cannot replicate from a:3306") and "begin-downtime -i b:3306" in said
     left = plan(master(), working("a"), working("b", is_downtimed=True, **old), designated=key("a"))
     assert not any(step.instance == key("b") for step in left.steps)
 

@@ -141,13 +141,13 @@ def test_hold_down_ends_with_evidence_from_after_it(clock: Clock) -> None:
     why_not(checks, view)
     assert checks.hold_down_remaining(view, view.findings[0]) == 2.0
     clock.now += 2.0
-    assert "waiting for a poll" in why_not(checks, view)
+    assert "waiting for a new poll" in why_not(checks, view)
     assert checks.hold_down_remaining(view, view.findings[0]) == 0.0
     master, replica = view.instances
     only_master = replace(view, instances=(replace(master, checked_at=clock.now), replica))
     only_replica = replace(view, instances=(master, replace(replica, checked_at=clock.now)))
-    assert "waiting for a poll" in why_not(checks, only_master)
-    assert "waiting for a poll" in why_not(checks, only_replica)
+    assert "waiting for a new poll" in why_not(checks, only_master)
+    assert "waiting for a new poll" in why_not(checks, only_replica)
     assert why_not(checks, later(view, clock.now)) == ""
 
 
@@ -209,8 +209,8 @@ def test_what_is_downtimed_is_acted_upon_once_that_ends(clock: Clock) -> None:
     ("changes", "reason"),
     [
         ({}, ""),
-        ({"is_downtimed": True}, "it is unknown, or downtimed"),
-        ({"maintenance": "me: new disk"}, "it is under maintenance"),
+        ({"is_downtimed": True}, "the master is unknown or downtimed"),
+        ({"maintenance": "me: new disk"}, "the master is under maintenance"),
     ],
 )
 def test_no_witness_is_asked_about_who_is_left_alone(changes: dict[str, object], reason: str) -> None:
@@ -329,7 +329,7 @@ def test_a_replica_that_was_seen_ahead_is_given_time_to_come_back(clock: Clock) 
     checks = checks_with(AheadReplicaWaitSeconds=20)
     stale = replace(there, checked_at=clock.now - 1)
     before = replace(view, instances=(view.instances[0], stale, away))
-    assert why_not(checks, before) == "waiting for a poll of its replicas"
+    assert why_not(checks, before) == "waiting for its replicas to be polled"
     why = why_not(checks, view)
     assert f"{other} was last seen with 50 transactions that no reachable replica has" in why
     assert "waiting up to 20 s for it (AheadReplicaWaitSeconds)" in why

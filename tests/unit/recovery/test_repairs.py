@@ -105,8 +105,8 @@ async def test_the_recovery_of_the_master_goes_first(store: Store, tmp_path: Pat
     assert code_of(view, "m")[0] is AnalysisCode.DEAD_MASTER_AND_SOME_REPLICAS
     with coordinator.runner.locks.hold("c1", "the recovery of x:3306") as repair:
         whys = dict(coordinator.consider(view))
-        assert whys[key("x")] == "the recovery of the cluster's master goes first"
-        assert repair.stop_reason() == "a recovery of the cluster is due"
+        assert whys[key("x")] == "the cluster's master must be recovered first"
+        assert repair.stop_reason() == "a recovery of the cluster is pending"
     await coordinator.stop()
 
 

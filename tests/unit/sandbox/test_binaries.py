@@ -100,7 +100,7 @@ def test_an_installed_server_of_the_wanted_version_is_used(machine: Path) -> Non
     assert find_mysqld("8.0").path == own
     with pytest.raises(BinaryNotFoundError, match=r"is MySQL 8\.0\.41.*conda-forge: no network"):
         find_mysqld("8.0.4")
-    with pytest.raises(BinaryNotFoundError, match="is no version"):
+    with pytest.raises(BinaryNotFoundError, match="is not a valid version"):
         find_mysqld("../8")
 
 
@@ -119,7 +119,7 @@ def test_the_error_names_every_place_and_the_mend(machine: Path, monkeypatch: py
 
 
 def test_without_installer_it_says_so(machine: Path) -> None:
-    with pytest.raises(BinaryNotFoundError, match=r"none is on PATH.*install a mysqld"):
+    with pytest.raises(BinaryNotFoundError, match=r"none found on PATH.*install a mysqld"):
         find_mysqld()
 
 

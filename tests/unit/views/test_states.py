@@ -59,7 +59,7 @@ def fleet(*, top: dict[str, Any] | None = None, **facts: Any) -> tuple[Instance,
         (
             {"applier_state": ThreadState.STOPPED, "replication_lag_seconds": None},
             "Degraded",
-            "orders-3:3307 does not replicate: it was stopped.",
+            "orders-3:3307 is not replicating: it was stopped.",
         ),
         (
             {
@@ -68,8 +68,8 @@ def fleet(*, top: dict[str, Any] | None = None, **facts: Any) -> tuple[Instance,
                 "last_io_error": "Got fatal error 1236",
             },
             "Degraded",
-            "orders-3:3307 cannot receive from orders-1: "
-            "the source has purged the binary logs that it needs.",
+            "orders-3:3307 cannot replicate from orders-1: the source has purged the binary logs that it "
+            "needs.",
         ),
         (
             {"last_check_outcome": CheckOutcome.SILENT, "last_seen_timestamp": "2026-01-02T03:04:05Z"},
@@ -143,7 +143,7 @@ async def test_a_dead_master_until_its_recovery_is_acknowledged(node: MemoryNode
         "run",
         1,
     )
-    assert line.state.sentence.endswith("Its recovery begins.")
+    assert line.state.sentence.endswith("Recovery is starting.")
     node.global_recoveries_enabled = False
     line = await line_of(node, *dead)
     assert (line.state.health.word, line.state.health.tone, line.state.health.rank) == (
@@ -198,7 +198,7 @@ async def test_a_group_chooses_by_itself_while_it_has_a_majority(node: MemoryNod
 
     line = await line_of(node, member(M, "PRIMARY"), member(R1, "SECONDARY"), member(R2, "SECONDARY"))
     assert (line.state.health.word, line.protection.word) == ("Healthy", "Group")
-    assert (line.succession.outcome, line.succession.name) == ("safe", "The group chooses")
+    assert (line.succession.outcome, line.succession.name) == ("safe", "Elected by the group")
     silent = member(R2, "SECONDARY", last_check_outcome=CheckOutcome.SILENT)
     line = await line_of(node, member(M, "PRIMARY"), member(R1, "SECONDARY"), silent)
     assert (line.state.health.word, line.succession.reason) == (

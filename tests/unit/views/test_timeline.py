@@ -120,7 +120,7 @@ def test_a_refused_one_says_what_a_person_can_do() -> None:
     )
     assert (found.state, found.reason) == ("refused", "a:3306 may hold acknowledged writes.")
     assert [(way.text, way.force_key) for way in found.ways_out] == [
-        ("Bring m or a back.", NO_KEY), ("Force b.", key("b")),
+        ("Bring m or a back.", NO_KEY), ("Force a failover to b.", key("b")),
     ]  # fmt: skip
 
 
