@@ -179,7 +179,7 @@ def _add_routes(app: FastAPI, settings: Settings) -> None:
     ):
         served.append((f"{prefix}/api", module.changes))
     for module in (instances, registrations, pools, rules, hostnames, node, raft):
-        served.append((f"{prefix}/api", module.local_deadline))
+        served.append((f"{prefix}/api", module.here))
     app.include_router(stream.reads, prefix=f"{prefix}/api")
     served += [(prefix, login.reads), (prefix, web.reads)]
     for base in _monitoring_prefixes(settings):
