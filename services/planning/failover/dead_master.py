@@ -16,7 +16,7 @@ from services.model.records.durability_record import NO_RECORD
 from services.model.transactions import TransactionSet
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.candidates import Candidate, assess
-from services.planning.failover.frozen_cluster import FrozenCluster, is_stop_deferred
+from services.planning.failover.frozen_cluster import FrozenCluster, is_stop_deferred, with_recorded_semi_sync
 from services.planning.failover.loss import describe_known_loss
 from services.planning.failover.promotion import build_promotion_plan
 from services.planning.failover.refusals import (
@@ -130,7 +130,7 @@ def plan_promotion(
     if chosen is not None:
         plan = build_promotion_plan(
             chosen,
-            frozen,
+            with_recorded_semi_sync(frozen),
             candidates,
             ranking,
             first_step=first_step,

@@ -3,12 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from services.model.instance import Instance, ThreadState
+from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import SEMI_SYNC_FIELDS
 
-__all__ = ["FrozenCluster", "acknowledges", "indirect_replicas", "is_stop_deferred", "was_never_seen"]
+__all__ = [
+    "FrozenCluster",
+    "acknowledges",
+    "indirect_replicas",
+    "is_stop_deferred",
+    "was_never_seen",
+    "with_recorded_semi_sync",
+]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,6 +49,19 @@ def acknowledges(replica: Instance) -> bool:
 def was_never_seen(failed: Instance) -> bool:
     """Return whether the master was already down at the first poll, so that its settings are unknown."""
     return not failed.seen_at and not failed.last_seen_timestamp and failed.version == "Unknown"
+
+
+def with_recorded_semi_sync(frozen: FrozenCluster) -> FrozenCluster:
+    """Take the semi-sync settings of a master that this node never polled from the cluster record.
+
+    A new raft member or a restored store has the record, but no polls. The record may be old, so it counts
+    only if a replica still has semi-sync enabled.
+    """
+    failed = frozen.failed
+    if not was_never_seen(failed) or not any(map(acknowledges, frozen.reachable)):
+        return frozen
+    settings = dict(zip(SEMI_SYNC_FIELDS, failed.membership.semi_sync, strict=False))
+    return replace(frozen, failed=with_fields(failed, settings))
 
 
 def indirect_replicas(master: Instance, cluster: Iterable[Instance]) -> tuple[Instance, ...]:

@@ -6,8 +6,16 @@ import pytest
 
 from services.analysis import AnalysisCode
 from services.model.durability_policy import DurabilityPolicy
-from services.model.instance import ThreadState
-from services.model.records.cluster_record import NO_MEMBERSHIP, History, Membership, WriteState
+from services.model.instance import Instance, ThreadState
+from services.model.records.cluster_record import (
+    NO_MEMBERSHIP,
+    SEMI_SYNC_FIELDS,
+    History,
+    Member,
+    Membership,
+    Role,
+    WriteState,
+)
 from services.model.records.durability_record import DurabilityRecord, Protection
 from services.monitoring.external_changes import Origin, tree_origin
 from services.planning.cluster_record_updates import SETTLED_SECONDS, stray_members
@@ -16,7 +24,7 @@ from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.rehearsal import rehearse
 from services.planning.failover.succession import SuccessionCheck
 from services.planning.manual_promotions import find_manual_promotion, why_cannot_follow_promotion
-from services.planning.plan import FailoverPlan, RefusalCode
+from services.planning.plan import FailoverPlan, RefusalCode, SemiSync
 from services.planning.rejoin.delete_evidence import with_recorded_identity
 from services.planning.semi_sync.policy_changes import Transition, due_plans
 from services.planning.step_kinds import StepKind
@@ -334,3 +342,20 @@ def test_a_stranger_that_briefly_had_the_masters_address_leaves_no_replica_diver
     site.set("m", "m:1-5", server_uuid=UUIDS["m"], started_at=5000)
     site.set("a", receiver_state=ThreadState.RUNNING)
     assert site.failover().successor == key("a")
+
+
+def test_the_successor_of_a_master_known_only_from_its_record_stays_lossless():
+    lossless = stories.master(**stories.LOSSLESS)
+    record = Membership(
+        members=(Member(key=lossless.key, role=Role.MASTER),),
+        master=lossless.key,
+        writes=WriteState.WRITABLE,
+        semi_sync=tuple(getattr(lossless, name) for name in SEMI_SYNC_FIELDS),
+    )
+    unpolled = Instance(key=lossless.key, membership=Membership.from_json(record.to_json()))
+    plan = stories.plan_of(unpolled, stories.acknowledging("a"), stories.acknowledging("b"))
+    assert stories.one(plan, StepKind.SEMI_SYNC_SOURCE).semi_sync == SemiSync.of(lossless)
+    assert (plan.acknowledging, plan.warning) == ((key("b"),), "")
+
+    plan = stories.plan_of(unpolled, stories.replica("a"), stories.replica("b"))
+    assert all(step.semi_sync is None for step in plan.steps), "semi-sync was disabled after the backup"
