@@ -18,7 +18,13 @@ __all__ = ["Registrar", "reading"]
 RULES = ("prefer", "neutral", "prefer_not")
 _ANSWER_SECONDS = 8.0
 _PAGES = 50
-_NOTHING_WAS_DONE = ("does not lead", "nothing was done")
+_NOTHING_WAS_DONE = (
+    "nothing was done",
+    "too many queued writes",
+    "this node is not the leader",
+    "does not lead",
+)
+"""The last is the wording of earlier releases."""
 
 
 class Registrar:

@@ -167,8 +167,9 @@ def _dry_run(seen: OperationEvidence) -> Iterator[str]:
     yield from _differences(seen.before, seen.after_dry_run, "the dry run")
     if dry_run.ok != reply.ok or dry_run.successor != reply.successor:
         yield f"it said {dry_run}, but the operation said {reply}"
+    notes = dry_run.text.partition(" steps, none ")[2]  # what comes before repeats the request
     for name in seen.scenario.names:
-        if seen.is_excused(name) and f"<{name}>" not in dry_run.text.partition("none of them done")[2]:
+        if seen.is_excused(name) and f"<{name}>" not in notes:
             yield f"it did not predict the failure of {name}: {reply.text}"
     for name, before in seen.before.items():
         is_moved = before.source not in ("", seen.after[name].source)

@@ -38,8 +38,8 @@ def test_rule_3_removed(tmp_path: Path) -> None:
         shutil.copytree(ROOT / package, mutant / package)
     refusals = mutant / "services/planning/failover/refusals.py"
     source = refusals.read_text()
-    assert "\ndef may_still_acknowledge(" in source
-    removed = "may_still_acknowledge = lambda *_, **__: ''"
+    assert "\ndef check_acknowledged_writes(" in source
+    removed = "check_acknowledged_writes = lambda *_, **__: ''"
     refusals.write_text(f"{source}\n{removed}\n")
 
     verdicts = run_trials(on_both_flavours(Fault.ISOLATED_WITH_VICTIM, "c"), tmp_path, f"--checkout={mutant}")

@@ -52,7 +52,7 @@ MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
     ),
     "absent replicas are never released": (
         "although a safe promotion exists",
-        ((commit_holders, "_any_has", lambda *_: False),),
+        ((commit_holders, "_any_reached", lambda *_: False),),
     ),
     "a refusal names no command": (
         "no named command restores writes",
@@ -81,13 +81,13 @@ MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
     ),
     "no evidence of death is needed": (
         "is to be replaced and has worked for",
-        ((evidence, "_missing", lambda *_: ()),),
+        ((evidence, "_missing_evidence", lambda *_: ()),),
     ),
     "recoveries do not exclude each other": (
         "begins beside that of",
         (
             (cluster_states.ClusterStates, "may_enter", lambda *_: True),
-            (cluster_states, "_check", lambda *_: None),
+            (cluster_states, "_check_transition", lambda *_: None),
         ),
     ),
     "a recovery keeps its cluster": (

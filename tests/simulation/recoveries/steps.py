@@ -132,7 +132,7 @@ class Steps:
     async def _drain(self, step: Step, env: Environment) -> None:
         wanted = self.servers.gtids.parse(step.gtid_set)
         server = await self.reach(step.instance)
-        if step.options.starts_applier:
+        if step.kind is not StepKind.COVER and step.options.starts_applier:
             server.is_delayed = False
         elif server.is_trapped:
             server.retrieved = 0

@@ -123,8 +123,7 @@ _CASES = {
 def _without(condition: Write | Delete) -> AbstractContextManager[object]:
     if isinstance(condition, Delete):
         return patch.dict(delete_gate._CHECKS, {condition: lambda _facts: ""})
-    name = {Write.ROLE: "_role", Write.IDENTITY: "_identity", Write.EXCLUSIVITY: "_exclusivity"}
-    return patch.object(write_gate, name.get(condition, "_no_group"), lambda *_: [])
+    return patch.object(write_gate, f"_check_{condition.name.lower()}", lambda *_: [])
 
 
 @pytest.mark.parametrize("condition", _CASES, ids=lambda condition: condition.name)

@@ -22,7 +22,7 @@ from tests.support.outside.orchestrator_shapes import misfits
 T = TypeVar("T")
 
 ANSWER_SECONDS = 30  # the longest that a change may take, discover with its 20, is less
-_NOT_LEADING = "does not lead"
+_NOT_LEADING = "this node is not the leader"
 JSON = "application/json; charset=UTF-8"
 TEXT = "text/plain; charset=utf-8"
 NOT_FOUND = b"404 page not found\n"
