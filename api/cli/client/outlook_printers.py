@@ -59,7 +59,7 @@ def _cluster_label(cluster: Any) -> str:
 
 def _blocker_lines(blockers: list[Any]) -> Iterator[str]:
     if not blockers:
-        yield "Nothing would block the recovery."
+        yield "Nothing would hold the recovery back."
         yield ""
     for effect, group in groupby(blockers, key=lambda blocker: str(blocker["Effect"])):
         yield _BLOCKER_HEADINGS[effect]
