@@ -94,7 +94,7 @@ def _the_rehearsal_of_a_node_and_a_switch(live: Watched) -> None:
     one = str(live.topology.replicas[0].key)
     name = str(live.topology.master.key)
     status, lines, _ = client(live, "rehearse", "-a", name)
-    assert (status, "Nothing would block the recovery." in lines) == (0, True), lines
+    assert (status, "Nothing would hold the recovery back." in lines) == (0, True), lines
     assert lines[1].startswith(f"  {one} would take over; lost: no acknowledged transactions")
     assert client(live, "disable-recoveries", "-a", name, "-o", "ann", "-r", "disks")[:2] == (0, [name])
     (line,) = client(live, "outlook")[1]

@@ -23,7 +23,11 @@ def topology(mysqld: Mysqld) -> Iterator[MySQLTopology]:
     stage = Stage(without_gtid(mysqld))
     made = stage.topology(TopologySpec(replicas=1))
     made.master.execute("CREATE TABLE app.t (id INT PRIMARY KEY, text TEXT)")
-    wait_until(lambda: made.replicas[0].query("SHOW TABLES FROM app"))
+    wait_until(
+        lambda: made.replicas[0].query(
+            "SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'app' AND TABLE_NAME = 't'"
+        )
+    )
     yield made
     stage.clear()
 

@@ -67,7 +67,10 @@ def test_a_killed_server_comes_back_as_it_was_configured(make_topology: MakeTopo
     assert replica.variable("super_read_only") == "1"
     with connect(topology.master, account) as client, client.cursor() as cursor:
         cursor.execute("CREATE TABLE app.t (a INT PRIMARY KEY)")  # waits until the replica acknowledges it
-    wait_until(lambda: replica.query("SHOW TABLES FROM app"), describe=replica.log_tail)
+    wait_until(
+        lambda: replica.query("SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'app'"),
+        describe=replica.log_tail,
+    )
 
 
 @pytest.mark.long

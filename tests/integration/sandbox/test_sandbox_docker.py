@@ -69,7 +69,11 @@ def test_a_topology_of_containers_is_one_like_any_other(image: str) -> None:
         assert _containers() == 3
         topology.master.execute("CREATE TABLE app.t (a INT PRIMARY KEY)")
         leaf = topology.below[0]
-        wait_until(lambda: leaf.query("SHOW TABLES FROM app"), 20, describe=leaf.log_tail)
+        wait_until(
+            lambda: leaf.query("SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'app'"),
+            20,
+            describe=leaf.log_tail,
+        )
         os.kill(leaf.pid, signal.SIGKILL)  # as the command that the sandbox prints
         wait_until(lambda: not leaf.is_running)
         leaf.start()

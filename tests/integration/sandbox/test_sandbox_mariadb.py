@@ -58,7 +58,10 @@ def test_a_killed_server_comes_back_as_it_was_configured(make_mariadb_topology: 
     assert replica.variable("read_only") == "1"
     with connect(topology.master, topology.accounts.application) as client, client.cursor() as cursor:
         cursor.execute("CREATE TABLE app.t (a INT PRIMARY KEY)")  # waits until the replica acknowledges it
-    wait_until(lambda: replica.query("SHOW TABLES FROM app"), describe=replica.log_tail)
+    wait_until(
+        lambda: replica.query("SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'app'"),
+        describe=replica.log_tail,
+    )
 
 
 def test_nobody_logs_in_over_tcp_without_a_password(mariadb_stage: Stage) -> None:
