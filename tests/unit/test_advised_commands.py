@@ -20,6 +20,15 @@ from tests.support.paths import ROOT
 _COMMAND = re.compile(r"orchestray -c\s+([a-z][^`|#]*?)(?=\s*(?:[`|#]|$))")
 
 
+def _markdown_lines(text: str) -> Iterator[str]:
+    """Join inline code that wraps. In fenced blocks, keep the lines and treat ``$(...)`` as inline code."""
+    for index, part in enumerate(text.split("```")):
+        if index % 2:
+            yield from re.sub(r"\$\(([^()]*)\)", r"`\1`", part).splitlines()
+        else:
+            yield from re.sub(r"`[^`]+`", lambda span: " ".join(span[0].split()), part).splitlines()
+
+
 def _texts() -> Iterator[str]:
     for folder in ("actors", "api", "services"):
         for file in (ROOT / folder).rglob("*.py"):
@@ -38,8 +47,7 @@ def _texts() -> Iterator[str]:
         text = re.sub(r"\$\{[^{}]*\}", "X", file.read_text(encoding="utf-8"))
         yield from re.sub(r"\$\{[^{}]*\}", "X", text).replace("'", "`").splitlines()
     for file in (*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")):
-        text = re.sub(r"`[^`]+`", lambda span: " ".join(span[0].split()), file.read_text(encoding="utf-8"))
-        yield from text.splitlines()
+        yield from _markdown_lines(file.read_text(encoding="utf-8"))
 
 
 def fault_of(line: str) -> str:

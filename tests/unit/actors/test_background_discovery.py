@@ -72,7 +72,7 @@ async def test_too_many_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     checks = Checks()
     for key in (A, B, A):
         checks.discovery.add(key)
-    with pytest.raises(UnavailableError, match="2 servers are queued"):
+    with pytest.raises(UnavailableError, match="2 servers are already queued"):
         checks.discovery.add(C)
     await checks.end()
     assert C not in checks.begun

@@ -23,9 +23,13 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> list[float]:
 
 def test_a_follower_reports_the_acting_node_once(clock: list[float]) -> None:
     events = ElectionEvents("node")
-    assert events.of(Lead(holder="b:1", holder_term=3, raft=ME)) == (("leader", "b:1 leads, with term 3"),)
+    assert events.of(Lead(holder="b:1", holder_term=3, raft=ME)) == (
+        ("leader", "b:1 is the leader (term 3)"),
+    )
     assert events.of(Lead(holder="b:1", holder_term=3, raft=ME)) == ()
-    assert events.of(Lead(holder="b:1", holder_term=4, raft=ME)) == (("leader", "b:1 leads, with term 4"),)
+    assert events.of(Lead(holder="b:1", holder_term=4, raft=ME)) == (
+        ("leader", "b:1 is the leader (term 4)"),
+    )
 
 
 def test_a_member_that_is_cut_off_reports_no_acting_node(clock: list[float]) -> None:
@@ -35,7 +39,7 @@ def test_a_member_that_is_cut_off_reports_no_acting_node(clock: list[float]) -> 
         ME, state=CANDIDATE, leader="", notes=("raft has no leader: nobody acts", "b:1 is not reached: x")
     )
     assert events.of(Lead(raft=alone)) == (
-        ("leader", "does not lead any more: no other node has taken over yet"),
+        ("leader", "is no longer the leader: no other node has taken over yet"),
     )
     assert events.of(Lead(raft=alone)) == ()
     clock[0] += 2.0
@@ -45,9 +49,9 @@ def test_a_member_that_is_cut_off_reports_no_acting_node(clock: list[float]) -> 
     )
     assert events.of(Lead(raft=alone)) == ()
     assert events.of(Lead(holder="b:1", holder_term=4, raft=ME)) == (
-        ("leader", "b:1 leads, with term 4"),
-        ("raft", "over: b:1 is not reached"),
-        ("raft", "over: raft has no leader"),
+        ("leader", "b:1 is the leader (term 4)"),
+        ("raft", "resolved: b:1 is not reached"),
+        ("raft", "resolved: raft has no leader"),
     )
 
 
@@ -62,4 +66,4 @@ def test_what_belongs_to_every_election_is_no_event(clock: list[float]) -> None:
 def test_on_a_shared_store_the_holder_of_the_lease_is_named(clock: list[float]) -> None:
     events = ElectionEvents("node")
     assert events.of(Lead(holder="node", holder_term=2)) == ()
-    assert events.of(Lead(holder="other", holder_term=3)) == (("leader", "other leads, with term 3"),)
+    assert events.of(Lead(holder="other", holder_term=3)) == (("leader", "other is the leader (term 3)"),)

@@ -95,7 +95,7 @@ async def test_semi_sync_that_loses_writes_is_reported_when_it_lasts_and_when_it
             await reports.make(inventory)
     assert reports.events[1:] == [
         f"{MASTER}: semi-sync is lossless again",
-        f"{MASTER}: semi-sync is disabled, and was enabled before",
+        f"{MASTER}: semi-sync is disabled, but was enabled earlier",
     ]
 
 

@@ -128,7 +128,7 @@ async def test_an_error_of_a_call_is_raised_in_its_caller(node: RunningNode) -> 
 
 async def test_a_node_that_stands_down_is_elected_again(node: RunningNode) -> None:
     await node.leader.reelect()
-    with pytest.raises(NotLeaderError, match="this node does not lead"):
+    with pytest.raises(NotLeaderError, match="this node is not the leader"):
         await node.leader.reelect()
     await node.acts()
 

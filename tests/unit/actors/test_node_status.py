@@ -206,4 +206,4 @@ def test_a_raft_member_is_healthy_once_it_has_had_a_leader_and_while_it_reports(
         assert me.status([]).healthy is is_healthy, raft
     me.update(Lead(raft=following))
     clock.now += 3.0
-    assert "does not report" in me.status([]).error
+    assert "is not reporting" in me.status([]).error

@@ -296,11 +296,14 @@ def test_the_configuration_decides_what_is_recovered(analyze: Any, tmp_path: Pat
         (b"", "is not JSON: Expecting value (line 1, column 1)"),
         (b'[{"Key": ]', "is not JSON: Expecting value (line 1, column 10)"),
         (b"\xff\xfe", "is not UTF-8 text (byte 0)"),
-        (b"[" * 100_000, "is not JSON that can be read: "),
-        (b"7", "expected a JSON array of instances, or an object with one in Details"),
-        (b"null", "expected a JSON array of instances, or an object with one in Details"),
-        (b"{}", "expected a JSON array of instances, or an object with one in Details"),
-        (b'{"Code":"ERROR","Message":"no such"}', "holds an error reply of the API, not instances: no such"),
+        (b"[" * 100_000, "cannot be parsed as JSON: "),
+        (b"7", "expected a JSON array of instances, or an object with such an array in Details"),
+        (b"null", "expected a JSON array of instances, or an object with such an array in Details"),
+        (b"{}", "expected a JSON array of instances, or an object with such an array in Details"),
+        (
+            b'{"Code":"ERROR","Message":"no such"}',
+            "contains an API error response instead of instances: no such",
+        ),
         (b"[7]", "instance 0: expected an object, found 7"),
         (b"[{}]", "instance 0: Key: expected a hostname and a port, found null"),
     ],
@@ -324,7 +327,7 @@ def test_wrong_types_are_named(analyze: Any) -> None:
 def test_a_server_that_is_there_twice_is_an_error(analyze: Any) -> None:
     status, _, err = analyze([*topology(), instance(22295)])
     assert status == 1
-    assert err.endswith("instance 5 (db:22295) is there already, as instance 2\n")
+    assert err.endswith("instance 5 (db:22295) is a duplicate of instance 2\n")
 
 
 def test_files_that_are_not_there(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

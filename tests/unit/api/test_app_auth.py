@@ -287,7 +287,7 @@ async def test_a_caller_that_runs_wild_is_slowed_down(case: Any) -> None:
     slow = await case(ChangesPerMinute=20)
     replies = [await slow.get(CHANGE) for _ in range(3)]
     assert [reply.status_code for reply in replies] == [200, 200, 429]
-    assert "more than 20 changes a minute by 127.0.0.1" in replies[2].json()["Message"]
+    assert "127.0.0.1 exceeded the limit of 20 changes" in replies[2].json()["Message"]
     assert (await slow.get(READ)).status_code == 200
 
 
@@ -356,7 +356,7 @@ async def test_a_token_logs_in_once(case: Any) -> None:
     assert await node.may_change({"cookie": f"theme=dark; {cookie}"}, peer=STRANGER)
     assert not await node.may_change({"cookie": cookie, "sec-fetch-site": "same-site"})
     again = await node.get(LOGIN + public)
-    assert "was used already" in again.text
+    assert "has already been used" in again.text
     assert "set-cookie" not in again.headers
     audit = (await node.get("/api/audit")).text
     assert f"from {STRANGER}" in audit
@@ -367,9 +367,11 @@ async def test_tokens_and_cookies_that_do_not_count(case: Any) -> None:
     node, now = await case(AuthenticationMethod="token"), time.time()
     good, foreign = new_token(SECRET, "ann", now), new_token(Secret("another"), "ann", now)
     renamed = b"bob".hex() + good[6:]
-    for public in ("", "é", foreign, renamed, new_token(SECRET, "ann", now - 61)):
+    expired = new_token(SECRET, "ann", now - 61)
+    for public in ("", "é", foreign, renamed, expired):
         reply = await node.get(LOGIN + public)
-        assert reply.json()["Message"].startswith("Unauthorized: this token is ")
+        reason = "is older than" if public == expired else "was not issued"
+        assert reply.json()["Message"].startswith(f"Unauthorized: this token {reason}")
         assert "set-cookie" not in reply.headers
     old = cookie_for(SECRET, new_token(SECRET, "ann", now - 86_401))
     for cookie in ("", ":", '"\\351:x"', good, f"{good}:", f"{good}:{good[-64:]}", old):

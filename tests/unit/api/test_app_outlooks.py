@@ -65,7 +65,7 @@ async def test_a_rehearsal_names_successor_steps_and_loss(able: MemoryNode, http
     assert found["Loss"]["IsLossless"] is False
     lines = list(outlook_printers.rehearsal(found))
     assert lines[0] == f"orders ({M}): if its master died now"
-    assert lines[1].startswith(f"  {R1} would take over; lost: nothing that was seen")
+    assert lines[1].startswith(f"  {R1} would take over; lost: no transactions as of")
     assert "Nothing would hold the recovery back." in lines
     assert f"  1. {R1} may be promoted: " in "\n".join(lines)
 
@@ -76,9 +76,9 @@ async def test_what_holds_it_back_has_its_fix_in_the_text(able: MemoryNode, http
     found = await read(http, f"v2/clusters/{M}/rehearsal")
     assert [one["Kind"] for one in found["HeldBackBy"]] == ["disabled", "filter", "hold-down"]
     text = "\n".join(outlook_printers.rehearsal(found))
-    assert "No recovery would begin, until this is removed:\n  - recoveries are globally disabled\n" in text
+    assert "Recovery is blocked by:\n  - recoveries are globally disabled\n" in text
     assert "    enable them with `orchestray -c enable-global-recoveries`" in text
-    assert "It would be delayed:\n  - the failure has to last 500 ms" in text
+    assert "Recovery would be delayed by:\n  - the failure must last 500 ms" in text
 
 
 async def test_lossless_semi_sync_loses_nothing_that_was_acknowledged(
@@ -95,7 +95,7 @@ async def test_lossless_semi_sync_loses_nothing_that_was_acknowledged(
     able.show(able_fleet(**lossless))
     found = await read(http, "v2/clusters/orders/rehearsal")
     assert found["Loss"]["IsLossless"] is True
-    assert "nothing that was acknowledged" in found["Summary"]
+    assert "no acknowledged transactions" in found["Summary"]
 
 
 async def test_the_overview_has_a_line_for_each_cluster(able: MemoryNode, http: httpx.AsyncClient) -> None:
@@ -140,7 +140,7 @@ async def test_a_recovery_is_explained_and_replayed(able: MemoryNode, http: http
     await able.store.recoveries.begin(recovery)
     before = await read(http, f"v2/recoveries/{uid}")
     assert before["RecordedBy"] == ""
-    assert any("no record of the decision" in line for line in outlook_printers.explanation(before))
+    assert any("No decision was recorded" in line for line in outlook_printers.explanation(before))
 
     failed, *replicas = able.topology.instances.values()
     reachable = tuple(one for one in replicas if one.master_key == M)
@@ -161,7 +161,7 @@ async def test_a_recovery_is_explained_and_replayed(able: MemoryNode, http: http
     (decision,) = found["Decisions"]
     assert (decision["ReplayDiffers"], decision["SuccessorKey"]["Hostname"]) == ("", R1.hostname)
     text = "\n".join(outlook_printers.explanation(found))
-    assert f"Decided: promote {R1}" in text
+    assert f"Decision: promote {R1}" in text
     assert "unreachable: refused" in text
-    assert "Decided again: the same, step by step." in list(outlook_printers.replay(found))
+    assert "Replay: same decision, same steps." in list(outlook_printers.replay(found))
     assert (await http.get("/api/v2/recoveries/none")).status_code == 500

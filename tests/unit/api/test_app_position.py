@@ -33,7 +33,8 @@ async def test_one_that_does_not_come_so_far_is_an_error(
 
 
 @pytest.mark.parametrize(
-    ("place", "reason"), [("binlog.000010", "no position"), ("other.000001:4", "are not one sequence")]
+    ("place", "reason"),
+    [("binlog.000010", "no position"), ("other.000001:4", "different log file sequences")],
 )
 async def test_a_place_that_cannot_be_compared_is_refused(
     http: httpx.AsyncClient, place: str, reason: str

@@ -157,7 +157,7 @@ async def test_measurements(node: MemoryNode, http: httpx.AsyncClient) -> None:
     assert len(queue) == 60
     assert (await got(http, "discovery-queue-metrics-aggregated/DEFAULT/60"))["ActiveMaxEntries"] == 3
     assert (await got(http, "discovery-queue-metrics-aggregated/DEADINSTANCES/60"))["ActiveMaxEntries"] == 1
-    assert "No queue has the name X" in await error_of(http, "discovery-queue-metrics-raw/X/60")
+    assert "Unknown queue X" in await error_of(http, "discovery-queue-metrics-raw/X/60")
     (query,) = await got(http, "backend-query-metrics-raw/60")
     assert (query["WaitLatency"], query["ExecuteLatency"]) == (1_000_000, 4_000_000)
     assert (await got(http, "backend-query-metrics-aggregated/60"))["P95LatencySeconds"] == 0.004

@@ -105,15 +105,15 @@ async def test_an_unknown_server_can_be_downtimed(node: MemoryNode, http: httpx.
 @pytest.mark.parametrize(
     ("path", "message"),
     [
-        ("begin-downtime/a/1/me/why/10", "Invalid duration: '10'; write a number and s, m, h, d or w"),
+        ("begin-downtime/a/1/me/why/10", "Invalid duration: '10'; use a number followed by s, m, h, d or w"),
         ("begin-downtime/a/1/me/why/x", "Invalid duration"),
         ("begin-downtime/a/1/me/why/-5m", "Invalid duration"),
         ("begin-downtime/a/1/me/why/999999999w", "more than a hundred years"),
         ("begin-downtime/a/0/me/why", "Invalid port: 0"),
-        (f"begin-downtime/a/1/{'o' * 256}/why", "the owner has 256 characters: give 255 at most"),
-        (f"begin-downtime/a/1/me/{'r' * 10_001}", "the reason has 10001 characters: give 10000 at most"),
+        (f"begin-downtime/a/1/{'o' * 256}/why", "the owner has 256 characters: the maximum is 255"),
+        (f"begin-downtime/a/1/me/{'r' * 10_001}", "the reason has 10001 characters: the maximum is 10000"),
         (f"begin-downtime/{'h' * 256}/1/me/why", "the host name has 256 characters"),
-        ("begin-downtime/a%20b/1/me/why", "the host name is empty, or has blanks in it: 'a b'"),
+        ("begin-downtime/a%20b/1/me/why", "the host name is empty or contains whitespace: 'a b'"),
         ("begin-maintenance/a/x/me/why", "Invalid port: x"),
         (f"begin-maintenance/a/1/{'o' * 256}/why", "the owner has 256 characters"),
         ("end-maintenance/x", "Not a maintenance key: x"),
@@ -123,9 +123,9 @@ async def test_an_unknown_server_can_be_downtimed(node: MemoryNode, http: httpx.
         ("register-candidate/a/1/PREFER", "Invalid CandidatePromotionRule: PREFER; use prefer, neutral"),
         (f"register-candidate/{'h' * 256}/1/prefer", "the host name has 256 characters"),
         ("set-cluster-alias/orders?alias=x", "No cluster has the name orders"),
-        ("register-hostname-unresolve/a/1/b%20c", "the virtual name is empty, or has blanks in it"),
+        ("register-hostname-unresolve/a/1/b%20c", "the virtual name is empty or contains whitespace"),
         (f"register-hostname-unresolve/a/1/{'v' * 256}", "the virtual name has 256 characters"),
-        (f"host-attribute/a/{'n' * 129}/v", "the attribute's name has 129 characters: give 128 at most"),
+        (f"host-attribute/a/{'n' * 129}/v", "the attribute's name has 129 characters: the maximum is 128"),
         ("tag/a/1", "Unable to parse tag: ''; write name or name=value"),
         ("tag/a/1?tag=~role", "A tag cannot begin with ~ or !"),
         ("tag/a/1/x=y/z", "The name of a tag cannot contain =: x=y"),
@@ -135,8 +135,8 @@ async def test_an_unknown_server_can_be_downtimed(node: MemoryNode, http: httpx.
         ("tagged", "Unable to parse tag"),
         ("tagged?tag=a,,b", "Unable to parse tag: ''"),
         ("untag/a/1", "Unable to parse tag"),
-        ("untag/a/1?tag=~role", "untag: ~role is no tag that could be removed"),
-        ("untag-all?tag=role", "untag: give an instance, or a value: role=value"),
+        ("untag/a/1?tag=~role", "untag: cannot remove the negated tag ~role"),
+        ("untag-all?tag=role", "untag: specify an instance or a tag value: role=value"),
         ("submit-pool-instances/%20?instances=a", "the pool's name is empty"),
         ("submit-pool-instances/web?instances=orders-2,a:0", "the port in 'a:0' is not a number"),
         (f"submit-pool-instances/{'p' * 129}?instances=a", "the pool's name has 129 characters"),
@@ -161,7 +161,7 @@ async def test_maintenance(node: MemoryNode, http: httpx.AsyncClient) -> None:
     assert await ok(http, "in-maintenance/orders-2/3306") == ""
     assert await ok(http, "begin-maintenance/orders-2/3306/me/disk") == wire(R1)
     message = await error(http, "begin-maintenance/orders-2/3306/you/memory", details=0)
-    assert message == f"Cannot begin maintenance for instance: {R1}: it is in maintenance already"
+    assert message == f"Cannot begin maintenance for instance: {R1}: it is already in maintenance"
     (listed,) = await bare(http, "maintenance")
     begun = listed.pop("BeginTimestamp")
     assert 0 <= listed.pop("SecondsElapsed") <= -seconds_until(begun)
@@ -235,9 +235,9 @@ async def test_the_alias_of_a_cluster(node: MemoryNode, http: httpx.AsyncClient)
         assert record.alias == kept
     assert await audited(node.store) == [
         ("set-cluster-alias", NO_KEY, f"cluster {M}: shop"),
-        ("set-cluster-alias", NO_KEY, f"cluster {M}: the alias that its servers suggest"),
+        ("set-cluster-alias", NO_KEY, f"cluster {M}: reset to the alias suggested by its servers"),
     ]
-    assert "has no identity yet" in await error(http, f"set-cluster-alias/{ALONE}?alias=x")
+    assert "has no ID yet" in await error(http, f"set-cluster-alias/{ALONE}?alias=x")
     assert "the alias has 256" in await error(http, f"set-cluster-alias/{M}?alias={'a' * 256}")
 
 
@@ -264,13 +264,13 @@ async def test_unresolved_names(node: MemoryNode, http: httpx.AsyncClient) -> No
 async def test_a_name_that_does_not_lead_to_the_server_is_registered_with_a_warning(
     node: MemoryNode, http: httpx.AsyncClient, led_to: list[str]
 ) -> None:
-    led_to.append("vip does not resolve here")
+    led_to.append("vip does not resolve on this node")
     reply = await http.get("/api/register-hostname-unresolve/orders-2/3306/vip")
     assert reply.status_code == 200
-    assert "; warning: vip does not resolve here. " in reply.json()["Message"]
+    assert "; warning: vip does not resolve on this node. " in reply.json()["Message"]
     assert f"deregister-hostname-unresolve -i {R1}" in reply.json()["Message"]
     (entry,) = await node.store.audit.page()
-    assert entry.message == "vip (warning: vip does not resolve here), by 127.0.0.1"
+    assert entry.message == "vip (warning: vip does not resolve on this node), by 127.0.0.1"
 
 
 async def test_attributes_of_hosts(node: MemoryNode, http: httpx.AsyncClient) -> None:

@@ -287,7 +287,7 @@ def test_downtime_and_maintenance(served: Served, ask: Ask) -> None:
     assert ask("-c", "begin-maintenance", "-i", key, "-r", reason, "-o", "me") == (0, f"{key}\n", "")
     status, out, err = ask("-c", "begin-maintenance", "-i", key, "-r", "more", "-o", "you")
     assert (status, out) == (1, "0\n")
-    assert err == f"Cannot begin maintenance for instance: {key}: it is in maintenance already\n"
+    assert err == f"Cannot begin maintenance for instance: {key}: it is already in maintenance\n"
     assert ask("-c", "end-maintenance", "-i", key) == (0, f"{key}\n", "")
     assert ask("-c", "register-hostname-unresolve", "-i", key, "-H", "vip") == (0, f"{key}\n", "")
     assert ask("-c", "deregister-hostname-unresolve", "-i", key) == (0, f"{key}\n", "")
@@ -367,13 +367,13 @@ def test_misread_options_are_errors(words: list[str], complaint: str) -> None:
         (["-c", "ack-all-recoveries"], "reason must be provided"),
         (["-c", "begin-downtime", "-i", "a"], "reason must be provided"),
         (["-c", "begin-downtime", "-i", "a", "-r", "x", "-o", ""], "owner must be provided"),
-        (["-c", "begin-maintenance", "-i", "a", "-r", "a/b"], "reason must be without / # and ?"),
+        (["-c", "begin-maintenance", "-i", "a", "-r", "a/b"], "reason must not contain /, # or ?"),
         (["-c", "tag", "-i", "a"], "tag must be provided"),
         (["-c", "tagged"], "tag must be provided"),
         (["-c", "submit-pool-instances", "-i", "a"], "pool must be provided"),
         (["-c", "register-hostname-unresolve", "-i", "a"], "hostname must be provided"),
         (["-c", "api"], "path must be provided"),
-        (["-c", "clusters", "-U", "ftp://a"], "is not an URL of http or https"),
+        (["-c", "clusters", "-U", "ftp://a"], "it needs http or https"),
         (["-c", "clusters", "-e", "nonsense"], "Name:value"),
     ],
 )
@@ -474,7 +474,7 @@ def test_a_dry_run_prints_the_plan_in_words(served: Served, ask: Ask) -> None:
 def test_what_cannot_be_planned_is_not_done_either(served: Served, ask: Ask, words: str) -> None:
     status, out, err = ask(*words.split())
     assert (status, out) == (1, "")
-    assert "has no --dry-run; nothing was done" in err
+    assert "does not support --dry-run; nothing was done" in err
     assert served.node.done == []
 
 
@@ -485,13 +485,13 @@ def test_a_forced_failover_accepts_a_loss_only_if_that_is_written(served: Served
     assert [each[1].force for each in served.node.done if each[0] == "operate"] == [False, True]
     status, _, err = ask("-c", "graceful-master-takeover-auto", "-i", "orders-1", "--accept-loss")
     assert (status, len(served.node.done)) == (1, 2)
-    assert "graceful-master-takeover-auto has no --accept-loss; nothing was done" in err
+    assert "graceful-master-takeover-auto does not support --accept-loss; nothing was done" in err
 
 
 def test_a_dry_run_behind_a_word_too_many_is_none(served: Served, ask: Ask) -> None:
     status, _, err = ask("-c", "stop-replica", "-i", "orders-2", "more", "--dry-run")
     assert (status, served.node.done) == (1, [])
-    assert "nothing was done: write --dry-run before more" in err
+    assert "nothing was done: put --dry-run before more" in err
 
 
 def test_a_server_that_would_ignore_a_dry_run_is_not_asked(
@@ -513,4 +513,4 @@ def test_a_server_that_would_ignore_a_dry_run_is_not_asked(
         assert run(("-c", "stop-replica", "-i", "db1", "--dry-run")) == 1
         server.shutdown()
     assert asked == ["/api/operations"]
-    assert "has no dry runs; nothing was done" in capsys.readouterr().err
+    assert "does not support dry runs; nothing was done" in capsys.readouterr().err

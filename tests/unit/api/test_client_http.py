@@ -100,7 +100,7 @@ def test_without_a_leader_any_node_that_serves_is_read_and_none_changed(
     for words, status in (("api -P clusters", 0), ("ack-all-recoveries -r x", 1)):
         with Scripted((404, "x"), (404, "x"), OK, (200, '["c"]')) as left:
             assert run(["-c", *words.split(), "-U", f"http://127.0.0.1:1 {left.url}"]) == status
-        said = "read from" if status == 0 else "Cannot determine leader"
+        said = "reading from" if status == 0 else "Cannot determine leader"
         assert said in capsys.readouterr().err
 
 
@@ -158,7 +158,7 @@ def test_a_change_that_may_have_happened_is_not_repeated(
     with Scripted(answer) as server:
         assert run(["-c", "recover", "-i", "db1", "-U", server.url]) == 1
     assert len(server.asked) == 1
-    assert "it may have been carried out" in capsys.readouterr().err
+    assert "may have been executed" in capsys.readouterr().err
 
 
 def test_api_repeats_only_known_reads(pauses: list[float]) -> None:

@@ -46,12 +46,12 @@ def test_what_it_does_not_set_stays(profile: Path) -> None:
 
 def test_a_profile_that_ends_the_shell_is_reported(profile: Path) -> None:
     profile.write_text("exit 3\n")
-    with pytest.raises(ClientError, match="ends with status 3"):
+    with pytest.raises(ClientError, match="exited with status 3"):
         environment_with_profile(HERE, profile)
 
 
 def test_a_profile_that_hangs_is_reported(profile: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client_profile, "_SECONDS", 0.3)
     profile.write_text("while :; do :; done\n")
-    with pytest.raises(ClientError, match="does not end within"):
+    with pytest.raises(ClientError, match="did not finish within"):
         environment_with_profile(HERE, profile)

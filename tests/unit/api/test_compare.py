@@ -27,7 +27,9 @@ def _finding(port: int, code: str) -> dict[str, Any]:
 
 def test_another_alias_is_a_difference() -> None:
     here, there = (([_server(1, ClusterAlias=alias)], []) for alias in ("db:1", "shop"))
-    assert list(compare.differences(here, there)) == ["db:1: cluster alias is db:1 here, shop there"]
+    assert list(compare.differences(here, there)) == [
+        "db:1: cluster alias is db:1 in orchestray, shop in orchestrator"
+    ]
 
 
 def test_what_differs_is_named() -> None:
@@ -35,16 +37,16 @@ def test_what_differs_is_named() -> None:
     theirs = [_server(1), _server(2, 3), _server(3, 1), _server(4, 1, SecondsBehindMaster=0)]
     here, there = (ours, [_finding(1, "DeadMaster")]), (theirs, [_finding(1, "UnreachableMaster")])
     assert list(compare.differences(here, there)) == [
-        "db:2: source is db:1 here, db:3 there",
-        "db:3: known there alone",
-        "db:4: downtimed is true here, false there",
-        "db:1: DeadMaster is found here alone",
-        "db:1: UnreachableMaster is found there alone",
+        "db:2: source is db:1 in orchestray, db:3 in orchestrator",
+        "db:3: known only to orchestrator",
+        "db:4: downtimed is true in orchestray, false in orchestrator",
+        "db:1: only orchestray reports DeadMaster",
+        "db:1: only orchestrator reports UnreachableMaster",
     ]
     assert list(compare.differences(here, here)) == []
 
 
 def test_an_api_that_is_none(capsys: pytest.CaptureFixture[str]) -> None:
     assert compare.run(["--with", "ftp://x"]) == 2
-    assert "is not an URL of http or https" in capsys.readouterr().err
+    assert "it needs http or https" in capsys.readouterr().err
     assert compare.run([]) == 2

@@ -247,23 +247,23 @@ async def test_a_signature_is_valid_once(two: Two) -> None:
     assert (await sent(two, said))[0] == 200
     status, message = await sent(two, said)
     assert (status, message.startswith("Unauthorized")) == (500, True)
-    assert "was used before, or has expired" in message
+    assert "has already been used or has expired" in message
     assert two.acts.done == [("forget", ALONE)]
 
 
 @pytest.mark.parametrize(
     ("changed", "why"),
     [
-        ({"challenge": "1-2-3"}, "its challenge was used before, or has expired"),
-        ({"challenge": ""}, "its challenge was used before, or has expired"),
-        ({"to": "host-3:/x:1"}, f"it is meant for host-3:/x:1, this is {ACTS}"),
-        ({"term": 8}, f"{FRONT} knows term 8, this node only 7"),
+        ({"challenge": "1-2-3"}, "its challenge has already been used or has expired"),
+        ({"challenge": ""}, "its challenge has already been used or has expired"),
+        ({"to": "host-3:/x:1"}, f"it is meant for host-3:/x:1, but this node is {ACTS}"),
+        ({"term": 8}, f"{FRONT} is at term 8, this node at 7"),
         (
             {"request": request_digest("GET", "/api/forget/other/1", b"")},
-            "it differs from the one that was signed",
+            "the request does not match its signature",
         ),
-        ({"request": request_digest("GET", FORGET, b"x")}, "it differs from the one that was signed"),
-        ({"request": request_digest("HEAD", FORGET, b"")}, "it differs from the one that was signed"),
+        ({"request": request_digest("GET", FORGET, b"x")}, "the request does not match its signature"),
+        ({"request": request_digest("HEAD", FORGET, b"")}, "the request does not match its signature"),
     ],
 )
 async def test_what_was_signed_for_something_else_is_refused(
@@ -279,7 +279,7 @@ async def test_what_was_signed_for_something_else_is_refused(
 async def test_a_signature_with_another_secret_is_refused(two: Two) -> None:
     said = claims(challenge=await challenge(two))
     status, message = await sent(two, said, secret=Secret("guessed"))
-    assert (status, "its signature is not of this setup's secret" in message) == (500, True)
+    assert (status, "its signature does not match this setup's secret" in message) == (500, True)
     assert (await sent(two, said))[0] == 200, "and has not used up the challenge"
 
 
@@ -294,7 +294,7 @@ async def test_a_body_is_signed_too(two: Two) -> None:
         reply = await http.request(
             "GET", two.uri + FORGET, content=b"two", headers={HEADER: sign(SECRET, said)}
         )
-        assert "it differs from the one that was signed" in reply.json()["Message"]
+        assert "the request does not match its signature" in reply.json()["Message"]
         reply = await http.request(
             "GET", two.uri + FORGET, content=b"one", headers={HEADER: sign(SECRET, said)}
         )
@@ -303,7 +303,7 @@ async def test_a_body_is_signed_too(two: Two) -> None:
         reply = await http.request("GET", FORGET, content=b"a body")
         assert reply.json()["Code"] == "OK"
         reply = await http.request("GET", FORGET, content=b"x" * (1024 * 1024 + 1))
-        assert "a body of more than 1048576 bytes" in reply.json()["Message"]
+        assert "body exceeds 1048576 bytes" in reply.json()["Message"]
 
 
 # when no node can be reached
@@ -347,7 +347,7 @@ async def test_when_it_is_not_known_where_the_other_is(two: Two, monkeypatch: py
     monkeypatch.setattr("api.forwarding.ELECTION_SECONDS", 0.1)
     two.front.acts = LeaderInfo(me=FRONT, node=ACTS, term=7)
     async with two.client() as http:
-        assert f"nothing was done; {ACTS} does" in (await http.get(FORGET)).json()["Message"]
+        assert f"nothing was done; the leader is {ACTS}" in (await http.get(FORGET)).json()["Message"]
 
 
 async def test_a_node_that_is_gone(two: Two) -> None:
@@ -400,8 +400,8 @@ async def test_an_answer_that_does_not_come_is_an_unknown_outcome(
         if late == "SUCCEEDED_SECONDS":
             two.front.acts = replace(two.front.acts, node="host-3:/x:1")
         message = (await asyncio.wait_for(asking, 5)).json()["Message"]
-    assert message.startswith(f"no reply from {ACTS} ({uri}), to which the change was forwarded")
-    assert message.endswith("it may have been done. Check before you repeat it")
+    assert message.startswith(f"no reply from {ACTS} ({uri}) to the forwarded request")
+    assert message.endswith("it may have been done. Check before you retry")
     assert slow.done == [("forget", ALONE)]
 
 
@@ -410,7 +410,10 @@ async def test_a_node_that_does_not_act_after_all(two: Two) -> None:
     async with two.client() as http:
         message = (await http.get(FORGET)).json()["Message"]
         assert (await http.get("/api/routed-leader-check")).status_code == 404
-    assert message == f"nothing was done: {ACTS} is not the leader, though {FRONT} takes it for the leader"
+    assert (
+        message
+        == f"nothing was done: {ACTS} is not the leader, although {FRONT} still lists it as the leader"
+    )
     assert two.acts.done == []
 
 
@@ -428,7 +431,7 @@ async def test_an_address_that_leads_to_another_node(two: Two) -> None:
     two.acts.acts = LeaderInfo(me="host-3:/x:1", term=7)
     async with two.client() as http:
         message = (await http.get(FORGET)).json()["Message"]
-    assert f"{two.uri} is not the leader {ACTS}, but another one; check HTTPAdvertise" in message
+    assert f"{two.uri} points to a different node than the leader {ACTS}; check HTTPAdvertise" in message
     assert two.acts.done == []
 
 
@@ -492,7 +495,7 @@ async def test_no_election_while_another_node_may_act(two: Two) -> None:
     two.acts.fails_with = RefusedError("no")
     async with two.client() as http:
         message = (await http.get("/api/grab-election")).json()["Message"]
-    assert message.startswith(f"{ACTS} is the leader and does not resign: ")
+    assert message.startswith(f"The leader {ACTS} refused to resign: ")
     assert two.front.done == []
     two.front.acts = replace(two.front.acts, uri="http://127.0.0.1:1")
     async with two.client() as http:
@@ -516,7 +519,7 @@ async def test_grabbing_without_an_acting_node_forwards_nothing(two: Two) -> Non
 async def test_raft_members_are_not_grabbed(two: Two) -> None:
     two.front.raft = MemberStatus(bind="a:1", advertise="a:1")
     async with two.client() as http:
-        assert "not with raft" in (await http.get("/api/grab-election")).json()["Message"]
+        assert "not supported with raft" in (await http.get("/api/grab-election")).json()["Message"]
     assert (two.front.done, two.acts.done) == ([], [])
 
 
@@ -527,7 +530,7 @@ async def test_a_token_logs_in_once_whichever_node_is_asked(two: Two) -> None:
         assert (await front.get(login)).status_code == 302
         assert (await front.get(FORGET)).json()["Code"] == "OK"
         for client in (front, acts):
-            assert "was used already" in (await client.get(login)).text
+            assert "has already been used" in (await client.get(login)).text
     assert [one.message for one in await two.acts.store.audit.page()] == [
         f"GET {FORGET}, by ann from 192.0.2.1",
         "logged in, by ann from 192.0.2.1",

@@ -66,11 +66,11 @@ def test_a_command_is_sent_to_the_node_of_the_configuration(
 @pytest.mark.parametrize(
     ("line", "why"),
     [
-        ("", "says neither http nor -c COMMAND"),
-        ("-onfig x http", "does not know the flag -onfig"),
+        ("", "specify either http or -c COMMAND"),
+        ("-onfig x http", "unknown flag -onfig"),
         ("-config", "-config needs a value"),
-        ("serve", "does not know 'serve'"),
-        ("-c clusters http", "-c belongs to a command"),
+        ("serve", "unexpected argument 'serve'"),
+        ("-c clusters http", "-c is a client option"),
         ("-discovery=false http", "always polls"),
     ],
 )

@@ -33,7 +33,7 @@ async def test_a_tree_says_what_is_wrong_and_with_whom(node: MemoryNode, http: h
     broken = replace(broken, is_downtimed=False, last_sql_error=error, last_sql_errno=1062)
     node.show([master, well, broken])
     found = (await http.get("/api/v2/clusters/orders/tree")).json()
-    sentence = "orders-3:3307 does not replicate: duplicate key in line_items."
+    sentence = "orders-3:3307 is not replicating: duplicate key in line_items."
     assert (found["Cluster"]["State"], found["Cluster"]["Sentence"]) == ("Degraded", sentence)
     servers = {one["Name"]: one for one in found["Servers"]}
     assert {name: one["Tone"] for name, one in servers.items()} == {

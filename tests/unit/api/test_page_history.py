@@ -94,7 +94,7 @@ async def test_members_of_raft_and_what_the_loss_of_one_means(
         ("orc-1", False, "ok"), ("orc-2", True, "ok"), ("orc-3", False, "down"),
     ]  # fmt: skip
     assert (found["ActingNode"], found["Since"] != "", found["Terms"][0]["Node"]) == ("orc-2", True, "orc-2")
-    assert found["Detail"] == "orc-3 is unreachable. If one more is lost, there is no leader."
+    assert found["Detail"] == "orc-3 is unreachable. If one more node is lost, no leader can be elected."
 
 
 @pytest.mark.parametrize("page", ["0", "99999999999999999999", "x"])

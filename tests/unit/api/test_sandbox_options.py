@@ -55,8 +55,8 @@ def test_the_image_of_docker() -> None:
     ("words", "complaint"),
     [
         ("--sandbox postgres", "invalid choice: 'postgres'"),
-        ("--replicas 2 --no-semi-sync", "--replicas, --semi-sync: only with --sandbox"),
-        ("--image mine:1 --sandbox mariadb", "--image: only with --sandbox docker"),
+        ("--replicas 2 --no-semi-sync", "--replicas, --semi-sync: only valid with --sandbox"),
+        ("--image mine:1 --sandbox mariadb", "--image: only valid with --sandbox docker"),
     ],
 )
 def test_what_does_not_go_together(words: str, complaint: str, capsys: pytest.CaptureFixture[str]) -> None:

@@ -371,11 +371,11 @@ def test_what_a_file_does_not_tell_is_unknown() -> None:
         ({"Key": "a:3306"}, 'instance 3: Key: expected an object {"Hostname":…,"Port":…}, found "a:3306"'),
         (
             {"Key": {"Hostname": "a", "Port": "3306"}},
-            'instance 3: Key.Port: expected a whole number, found "3306"',
+            'instance 3: Key.Port: expected an integer, found "3306"',
         ),
         (
             {"Key": {"Hostname": "a", "Port": 70000}},
-            "instance 3: Key.Port: expected a port within 0..65535, found 70000",
+            "instance 3: Key.Port: expected a port between 0 and 65535, found 70000",
         ),
         (
             {"Key": WIRE_A, "ReadOnly": "yes"},
@@ -383,19 +383,19 @@ def test_what_a_file_does_not_tell_is_unknown() -> None:
         ),
         (
             {"Key": WIRE_A, "ServerID": True},
-            "instance 3 (a.example.com:3306): ServerID: expected a whole number, found true",
+            "instance 3 (a.example.com:3306): ServerID: expected an integer, found true",
         ),
         (
             {"Key": WIRE_A, "ServerID": 1.5},
-            "instance 3 (a.example.com:3306): ServerID: expected a whole number, found 1.5",
+            "instance 3 (a.example.com:3306): ServerID: expected an integer, found 1.5",
         ),
         (
             {"Key": WIRE_A, "Version": 8},
-            "instance 3 (a.example.com:3306): Version: expected a text, found 8",
+            "instance 3 (a.example.com:3306): Version: expected a string, found 8",
         ),
         (
             {"Key": WIRE_A, "Replicas": [WIRE_B, {"Port": "x"}]},
-            'instance 3 (a.example.com:3306): Replicas[1].Port: expected a whole number, found "x"',
+            'instance 3 (a.example.com:3306): Replicas[1].Port: expected an integer, found "x"',
         ),
         (
             {"Key": WIRE_A, "Replicas": WIRE_B},
@@ -404,7 +404,7 @@ def test_what_a_file_does_not_tell_is_unknown() -> None:
         ),
         (
             {"Key": WIRE_A, "SlaveLagSeconds": {"Int64": "7", "Valid": True}},
-            'instance 3 (a.example.com:3306): SlaveLagSeconds.Int64: expected a whole number, found "7"',
+            'instance 3 (a.example.com:3306): SlaveLagSeconds.Int64: expected an integer, found "7"',
         ),
         (
             {"Key": WIRE_A, "ReplicationSQLThreadState": 3},

@@ -40,7 +40,7 @@ def _answer(line: str, of_master: dict, of_replica: dict) -> str:
         (f"reader {M} orders", {}, {}, "down #the master"),
         (f"reader {R1} orders", {}, {"replication_lag_seconds": 11}, "down #lags by 11 s"),
         (f"reader {R1} orders", {}, {"is_downtimed": True}, "down #downtimed"),
-        (f"reader {R1} orders", {}, STOPPED, "down #does not replicate"),
+        (f"reader {R1} orders", {}, STOPPED, "down #not replicating"),
         (f"reader {R1} orders", SILENT, STOPPED, ""),
     ],
 )

@@ -79,7 +79,7 @@ async def test_the_writer_moves_with_its_limits_and_the_old_one_reads_once_it_re
         await until(lambda: proxy.servers(READERS)[A] == "ONLINE")
         assert proxy.servers(READERS, "comment")[A] == "Zoë's \\"
         assert proxy.servers(READERS) == {A: "ONLINE"}
-        assert leader.said == [f"ProxySQL {proxy.address}: hostgroup 10 leads to {B} in place of {A}"]
+        assert leader.said == [f"ProxySQL {proxy.address}: hostgroup 10 now routes to {B} instead of {A}"]
 
 
 @pytest.mark.parametrize(
@@ -121,7 +121,9 @@ async def test_settings_for_all_clusters_never_lead_to_another_cluster(proxy) ->
         assert leader.said == []
         leader.masters.reported([USERS])
         await until(lambda: leader.said)
-        assert f"hostgroup 10 has {A}, and no cluster that is configured for it does" in leader.said[0]
+        assert (
+            f"hostgroup 10 contains {A}, but no cluster configured for that hostgroup does" in leader.said[0]
+        )
         assert await is_left_alone(proxy)
 
 
@@ -157,7 +159,7 @@ async def test_hostgroups_that_the_proxy_manages_by_other_rules_are_left_alone(p
     async with leading(proxy, ON_B) as leader:
         assert await is_left_alone(proxy)
         (said,) = leader.said
-        assert f"moves the servers of hostgroup 10 itself (mysql_{table.split(maxsplit=1)[0]})" in said
+        assert f"manages hostgroup 10 itself (mysql_{table.split(maxsplit=1)[0]})" in said
         assert leader.proxysql.problems == (said,)
 
 
@@ -298,7 +300,7 @@ async def test_a_transaction_that_does_not_end_is_waited_for_only_so_long(proxy)
             async with leader.proxysql.held("c1", A, B, leader.note):
                 await until(lambda: proxy.servers() == {A: "OFFLINE_SOFT"})
                 raise ZeroDivisionError
-        assert f"may still use {A} after 0.1 s (ProxySQLDrainMilliseconds)" in leader.said[0]
+        assert f"may still be using {A} after 0.1 s (ProxySQLDrainMilliseconds)" in leader.said[0]
         await until(lambda: proxy.servers() == {A: "ONLINE"})
 
 
@@ -311,10 +313,10 @@ async def test_a_refused_login_names_the_keys(proxy) -> None:
 
 def test_settings_that_cannot_work_are_named() -> None:
     for pair in ("10/10", "a", "10,20"):
-        with pytest.raises(ConfigurationError, match="names no hostgroups"):
+        with pytest.raises(ConfigurationError, match="not a valid hostgroup entry"):
             from_mapping({"ProxySQLHostgroups": [pair]})
-    assert "no hostgroup follows the master" in from_mapping({"ProxySQLAdminAddress": "proxy"}).warnings[0]
-    assert "no proxy is named" in from_mapping({"ProxySQLWriterHostgroup": 1}).warnings[0]
+    assert "no writer hostgroup" in from_mapping({"ProxySQLAdminAddress": "proxy"}).warnings[0]
+    assert "no proxy is configured" in from_mapping({"ProxySQLWriterHostgroup": 1}).warnings[0]
 
 
 @pytest.mark.parametrize(

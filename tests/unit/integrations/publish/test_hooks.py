@@ -44,11 +44,11 @@ async def test_one_after_another_each_with_exit_code_and_output() -> None:
     )
     assert failures == ("PostFailoverProcesses 2 of 3: exit code 3",)
     assert [line.partition(" in ")[0] for line in said] == [
-        "PostFailoverProcesses 1 of 3 begins: sleep 0.05; echo one",
+        "PostFailoverProcesses 1 of 3 started: sleep 0.05; echo one",
         "PostFailoverProcesses 1 of 3 ended",
-        "PostFailoverProcesses 2 of 3 begins: echo two; echo err >&2; exit 3",
+        "PostFailoverProcesses 2 of 3 started: echo two; echo err >&2; exit 3",
         "PostFailoverProcesses 2 of 3 ended",
-        "PostFailoverProcesses 3 of 3 begins: echo {successorHost}",
+        "PostFailoverProcesses 3 of 3 started: echo {successorHost}",
         "PostFailoverProcesses 3 of 3 ended",
     ]
     assert said[1].endswith("exit code 0; output: one")
@@ -108,7 +108,7 @@ async def test_a_hook_that_hangs_is_ended_with_its_children(tmp_path: Path) -> N
     began = time.monotonic()
     failures, said = await run(command, "echo next", seconds=0.5)
     assert time.monotonic() - began < 10
-    assert failures == ("PostFailoverProcesses 1 of 2: was ended, because it took longer than 0.5 s",)
+    assert failures == ("PostFailoverProcesses 1 of 2: was terminated because it took longer than 0.5 s",)
     assert said[1].endswith("output: begun")
     assert said[3].endswith("output: next")
     started = [int(pid) for pid in pids.read_text().split()]
@@ -129,7 +129,7 @@ async def test_one_that_is_to_end_early_may_clean_up(tmp_path: Path) -> None:
     await wait_until_async((tmp_path / "runs").exists, 10)
     reasons[0] = "ann cancelled the recovery"
     assert await asyncio.wait_for(work, 10) == (
-        "PostFailoverProcesses 1 of 2: was ended, because ann cancelled the recovery",
+        "PostFailoverProcesses 1 of 2: was terminated because ann cancelled the recovery",
     )
     assert cleaned.exists()
     assert not any("next" in line for line in said)
@@ -162,7 +162,7 @@ async def test_only_the_head_and_the_tail_of_an_output_are_kept() -> None:
     output = said[1].partition("output: ")[2]
     assert output.startswith("first\nxxx")
     assert output.endswith("xxx\nlast")
-    assert "bytes left out" in output
+    assert "bytes omitted" in output
     assert len(output) < 400
 
 
@@ -185,7 +185,7 @@ async def test_one_that_is_not_waited_for_is_bounded_too_and_its_end_is_said(tmp
     began = time.monotonic()
     assert await hooks.run(KIND, facts(), said, to_the_end=True) == ()
     assert time.monotonic() - began < 3
-    assert [line for line in said if "begins, not waited for" in line] == said
+    assert [line for line in said if "started in the background" in line] == said
     (tmp_path / "go").touch()
     await wait_until_async(lambda: len(said) == 4, 15)
     assert "1 of 2 ended" in said[2]
@@ -209,7 +209,7 @@ async def test_one_that_is_cancelled_after_its_time_is_killed_though_it_ignores_
 async def test_an_interpreter_that_is_not_there_is_a_failure_that_names_it() -> None:
     failures, _ = await run("echo", interpreter="/no/such/shell")
     assert failures == (
-        "PostFailoverProcesses 1 of 1: cannot be started: /no/such/shell: No such file or directory",
+        "PostFailoverProcesses 1 of 1: could not be started: /no/such/shell: No such file or directory",
     )
 
 

@@ -151,11 +151,13 @@ async def test_a_store_that_is_down_delays_no_other_and_is_reported_once(
         await _until(lambda: consul.data["fra"] and len(running.said) == 2)
         await asyncio.sleep(0.4)
         about_etcd, about_ams = sorted(running.said, key=lambda text: "Consul" in text)
-        assert about_etcd.startswith("etcd http://127.0.0.1:1 is not reached: ")
-        assert about_ams.startswith("Consul of other data centres ams answered 500: No path to datacenter: ")
+        assert about_etcd.startswith("etcd http://127.0.0.1:1 is unreachable: ")
+        assert about_ams.startswith(
+            "Consul in other data centers ams returned HTTP 500: No path to datacenter: "
+        )
         consul.unreachable.clear()
         await _until(lambda: consul.data["ams"] == consul.data["fra"])
-        await _until(lambda: "Consul of other data centres has all masters again" in running.said)
+        await _until(lambda: "Consul in other data centers is up to date again" in running.said)
 
 
 async def test_submitting_says_what_was_refused(consul: FakeConsul) -> None:
@@ -164,7 +166,7 @@ async def test_submitting_says_what_was_refused(consul: FakeConsul) -> None:
         assert (await running.publisher.submit([ORDERS]))["mysql/master/orders"] == "127.0.0.1:3306"
     async with _running(ConsulAddress=consul.address, ConsulAclToken="secret") as running:
         running.masters.reported([ORDERS])
-        with pytest.raises(KeyValueError, match="Consul answered 403: Permission denied") as caught:
+        with pytest.raises(KeyValueError, match="Consul returned HTTP 403: Permission denied") as caught:
             await running.publisher.submit([ORDERS])
         assert "secret" not in str(caught.value)
 
@@ -175,7 +177,7 @@ async def test_a_certificate_that_nobody_trusts_is_refused(tmp_path: Path) -> No
         (store,) = key_value_stores(
             from_mapping({"ConsulAddress": consul.address, "ConsulScheme": "https"}).settings
         )
-        with pytest.raises(KeyValueError, match="its certificate is not accepted"):
+        with pytest.raises(KeyValueError, match="failed certificate verification"):
             await store.read("x")
         await store.close()
 

@@ -43,7 +43,7 @@ def test_the_secret_is_not_in_it() -> None:
 
 
 def test_another_secret_signs_nothing() -> None:
-    with pytest.raises(InvalidSignatureError, match="not of this setup's secret"):
+    with pytest.raises(InvalidSignatureError, match="does not match this setup's secret"):
         verify([SECRET], sign(Secret("t" * 32), CLAIMS))
 
 
@@ -52,7 +52,7 @@ def test_every_claim_is_signed(field: str) -> None:
     mac = sign(SECRET, CLAIMS).partition(".")[2]
     claims = asdict(CLAIMS) | {field: 9 if field == "term" else "other"}
     changed = base64.urlsafe_b64encode(json.dumps(claims).encode()).decode()
-    with pytest.raises(InvalidSignatureError, match="not of this setup's secret"):
+    with pytest.raises(InvalidSignatureError, match="does not match this setup's secret"):
         verify([SECRET], f"{changed}.{mac}")
 
 
@@ -77,7 +77,7 @@ def test_claims_of_another_version_are_refused(claims: object) -> None:
     from services.leadership.forwarding import signing
 
     said = json.dumps(claims).encode()
-    header = f"{signing._encoded(said)}.{signing._encoded(signing._mac(SECRET, said))}"
+    header = f"{signing._b64encode(said)}.{signing._b64encode(signing._mac(SECRET, said))}"
     with pytest.raises(InvalidSignatureError, match="another version"):
         verify([SECRET], header)
 

@@ -137,7 +137,8 @@ async def test_a_frame_too_long_is_not_read(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("certificate_of_a", "said"), [("a", ""), ("z", "the certificate of a names z"), ("foreign", "foreign")]
+    ("certificate_of_a", "said"),
+    [("a", ""), ("z", "the certificate of a is issued for z"), ("foreign", "foreign")],
 )
 async def test_mutual_tls(tmp_path: Path, certificate_of_a: str, said: str) -> None:
     """Both show a certificate of the same authority, in the member's own name."""

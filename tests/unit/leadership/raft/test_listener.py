@@ -55,7 +55,7 @@ async def test_callers_that_say_nothing_keep_no_member_out_for_long(
         )
         await asyncio.wait_for(asyncio.gather(*beyond), 5)
         assert peers[1].refused == (
-            "refused a raft connection from 127.0.0.1: it did not authenticate in time",
+            "refused a raft connection from 127.0.0.1: the peer did not authenticate in time",
         )
         await peers[0].start()
         await wait_until_async(lambda: peers[0].members["b"].connected, 5, "a is let in")

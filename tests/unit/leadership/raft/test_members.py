@@ -203,7 +203,7 @@ async def test_recovery_is_advised_and_allowed_only_without_a_majority(members):
     await members.until(lambda: "not a member" in notes_of(members.nodes[removed]))
     await members.until(lambda: members.nodes[removed].leader is None)
     assert "raft recover" not in notes_of(members.nodes[removed])
-    assert "survives the loss of none" in notes_of(members.nodes[leader])
+    assert "cannot tolerate a node failure" in notes_of(members.nodes[leader])
     await members.stop(removed)
     with pytest.raises(RaftError, match="a raft cluster runs on"):
         await require_cluster_down(members.configs[removed], ())
@@ -257,7 +257,7 @@ async def test_a_certificate_that_the_others_would_refuse_is_not_used(members, t
     untrusted = replace(Authority(tmp_path / "new").files("127.0.0.1"), authority=files.authority)
     for name in names:
         members.nodes[name].use_credentials(replace(members.configs[name], tls=untrusted))
-        assert "keeps its former TLS files" in notes_of(members.nodes[name])
+        assert "still using the previous TLS files" in notes_of(members.nodes[name])
     await members.stop(names[0])
     await members.start(names[0])
     await members.settled(names)

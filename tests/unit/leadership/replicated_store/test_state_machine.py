@@ -88,7 +88,7 @@ async def test_a_store_that_fails_leaves_nothing_out(store: Store, tmp_path: Pat
     machine = await _machine(store)
     with closing(sqlite3.connect(tmp_path / "store.db", isolation_level=None)) as holder:
         holder.execute("BEGIN IMMEDIATE")
-        with pytest.raises(StateMachineUnavailableError, match="held by another process"):
+        with pytest.raises(StateMachineUnavailableError, match="locked by another process"):
             await machine.apply(1, _note("one"))
         holder.execute("ROLLBACK")
     assert await machine.begin(is_new=False) == 0
@@ -131,9 +131,9 @@ async def test_a_command_of_a_newer_version_is_waited_for(store: Store) -> None:
 
 async def test_two_members_on_one_store_are_found(store: Store) -> None:
     await _machine(store, "a")
-    with pytest.raises(StateMachineUnavailableError, match="is the one of raft member a, and this is b"):
+    with pytest.raises(StateMachineUnavailableError, match="belongs to raft member a, but this node is b"):
         await _machine(store, "b")
-    with pytest.raises(StateMachineUnavailableError, match="is the one of raft member a"):
+    with pytest.raises(StateMachineUnavailableError, match="belongs to raft member a"):
         await StoreStateMachine(store.database, "b").apply(1, _note("one"))
     assert await _notes(store) == []
 
@@ -272,7 +272,7 @@ async def test_three_members_agree_and_the_next_leader_has_everything(tmp_path: 
         held = leader.seat.leadership()
         assert held is not None
         follower = next(member for member in members if member is not leader)
-        with pytest.raises(StoreUnavailableError, match=rf"nothing was done: {leader.name} leads"):
+        with pytest.raises(StoreUnavailableError, match=rf"nothing was done: {leader.name} is the leader"):
             await follower.store.audit.add(AuditEntry(at=T0, type="t", message="lost"))
         late = next(member for member in members if member not in (leader, follower))
         await wait_until_async(lambda: follower.seat.leader_uri == leader.seat.leader_uri != "", 5)
