@@ -31,6 +31,7 @@ class Replication(MemberState):
         if not self._accept_leader(sender, append.term, extension):
             self._reply(sender, append.seq, accepted=False, index=self.log.last_index)
             return
+        self.leader_commit = append.commit  # also if the entries are rejected below
         verified = append.previous_index + len(append.entries)
         if append.previous_index < self.commit_index:
             # Every leader has the committed entries, so skip the check: they may be compacted locally.
@@ -59,7 +60,7 @@ class Replication(MemberState):
 
     def _acknowledge(self, sender: str, seq: int, verified: int, commit: int, extension: float = 0.0) -> None:
         """Acknowledge that the log matches the leader's up to ``verified``, and commit no further."""
-        self._verified, self.leader_commit = max(self._verified, verified), commit
+        self._verified = max(self._verified, verified)
         self._follow_commit(commit, verified)
         self._promote_learner_if_ready()
         self._reply(sender, seq, accepted=True, index=verified, extension=extension)

@@ -55,13 +55,18 @@ def with_recorded_semi_sync(frozen: FrozenCluster) -> FrozenCluster:
     """Take the semi-sync settings of a master that this node never polled from the cluster record.
 
     A new raft member or a restored store has the record, but no polls. The record may be old, so it counts
-    only if a replica still has semi-sync enabled.
+    only if a replica still has semi-sync enabled and the successor will have a replica. It never shows that
+    semi-sync lasted until the failure, which would allow relay logs to be discarded.
     """
     failed = frozen.failed
-    if not was_never_seen(failed) or not any(map(acknowledges, frozen.reachable)):
+    if (
+        not was_never_seen(failed)
+        or len(frozen.reachable) < 2
+        or not any(map(acknowledges, frozen.reachable))
+    ):
         return frozen
     settings = dict(zip(SEMI_SYNC_FIELDS, failed.membership.semi_sync, strict=False))
-    return replace(frozen, failed=with_fields(failed, settings))
+    return replace(frozen, failed=with_fields(failed, {**settings, "semi_sync_unbroken": False}))
 
 
 def indirect_replicas(master: Instance, cluster: Iterable[Instance]) -> tuple[Instance, ...]:

@@ -28,6 +28,7 @@ from services.planning.plan import FailoverPlan, RefusalCode, SemiSync
 from services.planning.rejoin.delete_evidence import with_recorded_identity
 from services.planning.semi_sync.policy_changes import Transition, due_plans
 from services.planning.step_kinds import StepKind
+from services.planning.step_options import RepointOptions
 from services.planning.write_gate import Condition, WriteReason
 from tests.unit.planning import stories
 from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site, opens
@@ -356,6 +357,14 @@ def test_the_successor_of_a_master_known_only_from_its_record_stays_lossless():
     plan = stories.plan_of(unpolled, stories.acknowledging("a"), stories.acknowledging("b"))
     assert stories.one(plan, StepKind.SEMI_SYNC_SOURCE).semi_sync == SemiSync.of(lossless)
     assert (plan.acknowledging, plan.warning) == ((key("b"),), "")
+
+    stopped = stories.replica("c", "m:1-5", "m:6-8", applier_state=ThreadState.STOPPED)
+    plan = stories.plan_of(unpolled, stories.acknowledging("a"), stories.acknowledging("b"), stopped)
+    assert stories.shown(plan.abandoned) == "m:6-8", "semi-sync may have lapsed after the backup"
+    assert all(step.options != RepointOptions(discards_surplus=True) for step in plan.steps)
+
+    plan = stories.plan_of(unpolled, stories.acknowledging("a"))
+    assert all(step.semi_sync is None for step in plan.steps), "an old record must not block commits"
 
     plan = stories.plan_of(unpolled, stories.replica("a"), stories.replica("b"))
     assert all(step.semi_sync is None for step in plan.steps), "semi-sync was disabled after the backup"

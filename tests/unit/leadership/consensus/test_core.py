@@ -250,3 +250,10 @@ def test_one_member_leads_alone() -> None:
 def test_times_that_do_not_fit_are_refused() -> None:
     with pytest.raises(ValueError, match="two heartbeats"):
         Timing(heartbeat=0.3, election_min=0.4)
+
+
+def test_a_follower_learns_the_leaders_commit_index_from_entries_that_it_rejects(table: Table) -> None:
+    table.elect("a", "b", "c")
+    follower = table.raft["b"]
+    follower.step("a", AppendEntries(table.term("a"), 99, 9000, table.term("a"), (), 9500), table.now)
+    assert (follower.leader_commit, follower.commit_index < 9000) == (9500, True)
