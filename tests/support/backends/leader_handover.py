@@ -59,6 +59,7 @@ class Shared:
 
     settings: Mapping[str, object]
     pair: Pair | None = None
+    proxy: HAProxy | None = None
 
     def make_whole(self) -> None:
         """Nothing of it was taken away."""
@@ -82,7 +83,7 @@ def opened_shared(name: str) -> Iterator[Shared]:
         pair = Pair(stage)
         proxy = HAProxy(folder, "orchestray-db", "bind :3306", pair.documented)
         endings.callback(proxy.stop)
-        yield Shared(mysql_settings(proxy.port, pair.account, pair.password), pair)
+        yield Shared(mysql_settings(proxy.port, pair.account, pair.password), pair, proxy)
 
 
 SHARED = ("mariadb-pair", "mysql", "sqlite")
