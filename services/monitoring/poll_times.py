@@ -10,6 +10,7 @@ from heapq import nsmallest
 
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
+from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Cluster, Topology
 from services.monitoring.policy import MISSED_POLLS, InventoryPolicy
 
@@ -90,7 +91,11 @@ class PollTimes:
         if not self._unpolled:
             self._awaited_since.clear()
             return ()
-        if cluster.id:
+        master = self._instances.get(cluster.master_key)
+        has_unknown_members = (
+            master is not None and was_never_polled(master) and not master.membership.members
+        )
+        if cluster.id and not has_unknown_members:
             return self._still_awaited(self._unpolled & self._related_servers(cluster, topology), now)
         # The master was never polled, so any server may be its replica. Cached, as many clusters may ask.
         until, awaited = self._awaited_cache
@@ -110,7 +115,9 @@ class PollTimes:
             if other.id == cluster.id:  # a fragment left by an earlier failover
                 related.update(other.instance_keys)
         for key in cluster.instance_keys:
-            related.update(self._instances[key].replicas if key in self._instances else ())
+            if (server := self._instances.get(key)) is not None:
+                # A restored store has no poll results, so only the cluster record knows the members.
+                related.update(server.replicas, (member.key for member in server.membership.members))
         return related
 
     def long_unseen_servers(self, now: float, utc_limit: str, seconds: float) -> tuple[InstanceKey, ...]:

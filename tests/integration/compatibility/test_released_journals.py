@@ -27,7 +27,7 @@ def release(tmp_path_factory):
 
 
 def interrupt(release, topology, folder, *arguments):
-    servers = [SimpleNamespace(key=one.key, pid=one.pid, is_running=True) for one in topology.servers]
+    servers = [SimpleNamespace(key=str(one.key), pid=one.pid, is_running=True) for one in topology.servers]
     described = SimpleNamespace(
         servers=servers,
         master=servers[0],

@@ -10,12 +10,16 @@ import signal
 import sys
 from pathlib import Path
 
+from services.topology.keys import InstanceKey
+
 from tests.live_node import live_node
 from tests.operated import Operated
 
 
 async def main(folder, change, fatal_kind):
     topology = pickle.loads((folder / "topology.pickle").read_bytes())
+    for server in topology.servers:  # the class is in another module in this release
+        server.key = InstanceKey.parse(server.key)
     async with live_node(topology, folder, ReplicationCredentialsQuery=topology.account_query) as node:
         write = node.store.journal.write
 

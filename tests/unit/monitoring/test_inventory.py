@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from services.model.channel import Channel, ChannelTls
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import Member, Membership
 from services.model.topology.tree import ClusterIdentity
 from services.monitoring.instance_json import instance_from_json, instance_to_json, lasting_facts
 from services.monitoring.inventory import Inventory
@@ -182,7 +185,7 @@ def test_servers_of_a_cluster_that_have_not_been_polled_are_awaited_for_a_while(
     old, stale = InstanceKey("db4", 3306), InstanceKey("db5", 3306)
     inventory.restore(
         [
-            Instance(key=MASTER),
+            Instance(key=MASTER, version="8.4.0"),
             Instance(key=REPLICA, master_key=MASTER, using_oracle_gtid=True),
             Instance(key=LEAF),
             Instance(key=old),
@@ -237,3 +240,19 @@ def test_a_failed_witness_speaks_against_its_master_until_that_answers_or_time_h
     assert not inventory.evidence.has_failed_witness(REPLICA, 3.1)
     inventory.observe([master()], now=4.0, utc=UTC)
     assert not inventory.evidence.has_failed_witness(MASTER, 4.1)
+
+
+@pytest.mark.parametrize("has_record", [True, False])
+def test_after_a_restore_of_the_store_a_dead_master_waits_for_all_possible_replicas(has_record: bool) -> None:
+    """A backup has the names of the servers, but not their poll results."""
+    inventory, stranger = Inventory(InventoryPolicy()), InstanceKey("db9", 3306)
+    inventory.restore([Instance(key=key) for key in (MASTER, REPLICA, LEAF, stranger)])
+    inventory.set_identities([ClusterIdentity(id="c", master_key=MASTER)])
+    if has_record:
+        members = tuple(Member(key=key) for key in (MASTER, REPLICA, LEAF))
+        inventory.memberships.adopt("c", Membership(members=members, master=MASTER))
+    inventory.observe([failed(MASTER), ok(Instance(key=REPLICA, master_key=MASTER))], now=100.0, utc=UTC)
+    topology = inventory.topology(100.0)
+    awaited = inventory.polls.awaiting_first_poll(topology.cluster_of(MASTER), topology, 100.0)
+    assert LEAF in awaited
+    assert (stranger in awaited) is not has_record
