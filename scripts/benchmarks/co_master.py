@@ -69,7 +69,7 @@ def _measured(topology: MySQLTopology, folder: Path, arguments: argparse.Namespa
         wait_for("the first write", lambda: master.port in writer.first_at)
         time.sleep(1.0)
         others = [server for server in servers if server is not master]
-        result, successor = one_failover(master, others, service, writer, arguments.move_kind)
+        result, successor = one_failover(master, others, service, writer, arguments.how)
         if successor is not other:
             sys.exit(f"bench: {successor.key} was promoted, not the co-master {other.key}")
     except SystemExit:

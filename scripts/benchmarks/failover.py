@@ -129,9 +129,7 @@ def one_round(
         wait_settled(service, topology.master, servers)
         wait_at_rest(service)
         with polled(service.url, arguments.clients):
-            results = list(
-                two_failovers(topology, service, writer, arguments.move_kind, is_loaded=arguments.load)
-            )
+            results = list(two_failovers(topology, service, writer, arguments.how, is_loaded=arguments.load))
         for turn, result in enumerate(results, 1):
             print(
                 f"round {number} failover {turn}: write after {result.write:.3f} s, replicas after "
