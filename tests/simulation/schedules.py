@@ -235,7 +235,7 @@ def answer_on_a_long_way(core: type[Raft]) -> None:
     table.burn()
     table.pass_time(table.timing.election_min + 0.001)  # B is free again
     table.hand(late)
-    table.take_sample()
+    table.look()
     table.time_out("c")
     table.exchange("b", "c")
     assert table.may_act("c")

@@ -79,9 +79,9 @@ class Table:
                 raft.applied(entry.index)
                 if self.proposed.get((name, entry.index)) == entry:
                     self.checker.acknowledge(entry)
-        self.take_sample()
+        self.look()
 
-    def take_sample(self) -> None:
+    def look(self) -> None:
         """Note the members that may act at this moment, with their deadlines."""
         for name, raft in self.raft.items():
             if raft.role is Role.LEADER:

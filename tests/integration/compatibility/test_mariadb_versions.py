@@ -175,7 +175,7 @@ async def test_a_master_that_dies_is_replaced(version: str) -> None:
         world = World(stage.topology(TopologySpec(replicas=2, semi_sync="lossless")))
         world.create_table()
         world.write(1)
-        await world.take_sample()
+        await world.look()
         assert all(isinstance(one, Instance) and not one.lacking_privileges for one in world.seen.values())
         world.master.kill()
         world.assert_sound(await world.recover(), rows=(1,))

@@ -27,10 +27,10 @@ async def test_roles_swapped_by_hand_are_followed(
         passive.execute("SET GLOBAL read_only = 1")
         active.execute("SET GLOBAL read_only = 0")
         if dies == "at once":
-            node.take_sample(active.key)
+            node.look(active.key)
             await node.until(lambda: not node.seen(active.key).read_only)
         else:
-            node.take_sample(active.key, passive.key)
+            node.look(active.key, passive.key)
             await node.until(lambda: node.views()[0].cluster.master_key == active.key)
         if dies != "while the node is down":
             active.kill()

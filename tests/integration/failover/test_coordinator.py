@@ -95,7 +95,7 @@ async def world(shared: Shared) -> World:
     world = World(shared.topology())
     world.create_table()
     world.write(1)
-    await world.take_sample()
+    await world.look()
     return world
 
 
@@ -586,7 +586,7 @@ async def test_a_promoted_server_that_dies_next_is_recovered_too(world: World, n
     wait_until(lambda: promoted.status("Rpl_semi_sync_source_clients") == "1")
     promoted.execute("INSERT INTO app.t VALUES (2)")
     world.seen = {}
-    await world.take_sample()
+    await world.look()
     await node.store.recoveries.acknowledge(RecoveryFilter(), owner="t", comment="t", at=utc_now())
     node.order = replace(node.order, failed=promoted.key, seen=tuple(world.seen.values()))
     promoted.kill()

@@ -65,7 +65,7 @@ class Node:
 async def node(make_mariadb_topology: MakeTopology, tmp_path: Path) -> AsyncIterator[Node]:
     world = World(make_mariadb_topology())
     world.create_table()
-    await world.take_sample()
+    await world.look()
     order = Order(
         database=tmp_path / "orchestray.db",
         login=login_of(world.topology),

@@ -126,7 +126,7 @@ def scene(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Scene]:
             "INSERT INTO app.u VALUES ('ü\\n''')",
         )
         world.write(9)
-        asyncio.run(world.take_sample())
+        asyncio.run(world.look())
         world.master.kill()
         for replica in world.replicas:
             replica.execute("START REPLICA IO_THREAD")

@@ -49,7 +49,7 @@ async def world(shared: Shared) -> World:
     world = World(shared.topology())
     world.create_table()
     world.write(1)
-    await world.take_sample()
+    await world.look()
     return world
 
 
@@ -226,7 +226,7 @@ async def test_a_block_is_listed_and_ends_when_it_is_acknowledged(world: World, 
     (third,) = (server for server in world.replicas if server is not promoted)
     wait_until(lambda: follows(third, promoted))
     world.seen = {}
-    await world.take_sample()
+    await world.look()
     node.order = replace(node.order, failed=promoted.key, seen=tuple(world.seen.values()))
     promoted.kill()
     view = await node.view()

@@ -379,7 +379,7 @@ async def test_every_changing_statement_says_which_term_and_step_it_belongs_to(
     world = World(make_topology(replicas=2))
     world.create_table()
     world.write(1)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     for server in world.replicas:
         start_general_log(server)
@@ -414,7 +414,7 @@ async def test_a_candidate_that_hangs_at_its_opening_and_wakes_gets_no_rival_and
     world = World(make_topology(replicas=2))
     world.create_table()
     world.write(1)
-    await world.take_sample()
+    await world.look()
     chosen = world.replicas[0]
     world.register(chosen, promotion_rule="must")
     world.master.kill()
@@ -444,7 +444,7 @@ async def test_a_pause_of_the_leader_before_the_opening_does_not_interrupt_the_f
     make_each_topology: MakeTopology,
 ) -> None:
     world = World(make_each_topology(replicas=1, semi_sync=None))
-    await world.take_sample()
+    await world.look()
     (replica,) = world.replicas
     world.master.kill()
 
@@ -474,7 +474,7 @@ async def test_a_candidate_that_dies_at_its_opening_counts_as_gone(
 ) -> None:
     monkeypatch.setattr(interrupted_promotion, "_RESUME_PATIENCE_SECONDS", 0.3)
     world = World(make_topology(replicas=2))
-    await world.take_sample()
+    await world.look()
     chosen = world.replicas[0]
     world.register(chosen, promotion_rule="must")
     world.master.kill()

@@ -58,7 +58,7 @@ async def world(shared: Shared) -> World:
     world = World(shared.topology())
     world.create_table()
     world.write(1)
-    await world.take_sample()
+    await world.look()
     return world
 
 
@@ -80,7 +80,7 @@ class Hooked:
         describe = f"{line!r} in the notes"
         await wait_until_async(lambda: line in self.lines(), 20, lambda: f"{describe}: {self.lines()}")
 
-    def take_sample(self, server: str, event: str) -> str:
+    def look(self, server: str, event: str) -> str:
         """A hook that looks at a server, which must not be changed yet, or must be."""
         script = self.folder / "look.py"
         script.write_text(_LOOK)
@@ -129,13 +129,13 @@ def all_hooks(h: Hooked) -> dict[str, Any]:
         ],
         "PreFailoverProcesses": [
             h.note("pre {isSuccessful} {successorHost} {failureClusterAlias} {autoMasterRecovery}"),
-            h.take_sample(f"127.0.0.1 {h.node.world.replicas[0].port}", "pre"),
+            h.look(f"127.0.0.1 {h.node.world.replicas[0].port}", "pre"),
         ],
         "FenceProcesses": [
             h.note("fence {failedHost}:{failedPort} {successorHost}:{successorPort}"),
-            h.take_sample("{successorHost} {successorPort}", "fence"),
+            h.look("{successorHost} {successorPort}", "fence"),
         ],
-        "PostMasterFailoverProcesses": [h.take_sample("{successorHost} {successorPort}", "post-master")],
+        "PostMasterFailoverProcesses": [h.look("{successorHost} {successorPort}", "post-master")],
         "PostFailoverProcesses": [
             h.note("post {isSuccessful} {instanceType} {lostReplicas} {successorAlias} {recoveryUID}")
         ],
@@ -470,7 +470,7 @@ def scene(shared: Shared, tmp_path: Path) -> Scene:
     world = World(shared.topology())
     world.create_table()
     world.write(*range(1, 11))
-    asyncio.run(world.take_sample())
+    asyncio.run(world.look())
     world.master.kill()
     order = Order(
         database=tmp_path / "orchestray.db",

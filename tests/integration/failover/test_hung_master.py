@@ -39,7 +39,7 @@ async def world(shared: Shared) -> World:
     world.create_table()
     world.write(1)
     wait_until(lambda: all(world.rows(server) == {1} for server in world.replicas))
-    await world.take_sample()
+    await world.look()
     return world
 
 

@@ -56,7 +56,7 @@ def write_unacknowledged(world, row):
 
 
 async def kill_master(world):
-    await world.take_sample()
+    await world.look()
     world.master.kill()
 
 
@@ -97,7 +97,7 @@ async def test_a_refusal_keeps_the_only_copy_until_its_sql_thread_is_started(wor
     assert "its SQL thread is stopped" in (await world.recover()).refusal.reason
     assert world.rows(stopped) == set()
     stopped.execute("START REPLICA SQL_THREAD")
-    await world.take_sample()
+    await world.look()
     world.assert_sound(await world.recover(), rows=(1,))
 
 
@@ -168,7 +168,7 @@ async def test_a_relay_log_that_the_new_master_has_purged_is_kept(world, is_seen
     world.write(1, 2)
     await_received(world, slow)
     wait_until(lambda: world.rows(fresh) == {1, 2})
-    await world.take_sample()
+    await world.look()
     fresh.execute("FLUSH LOCAL BINARY LOGS")
 
     def purge():
@@ -186,7 +186,7 @@ async def test_a_relay_log_that_the_new_master_has_purged_is_kept(world, is_seen
     world.write(3)
     await_received(world, slow, fresh)
     if is_seen:
-        await world.take_sample()
+        await world.look()
         assert "error 1236" in rehearsal(world).decided.left_out[slow.key]
     world.master.kill()
     outcome = await world.recover()
@@ -279,7 +279,7 @@ async def test_a_partly_received_transaction_delays_nothing(make_world):
     world.master.execute("CREATE TABLE app.big (id INT PRIMARY KEY, text LONGBLOB)")
     world.master.execute("INSERT INTO app.t VALUES " + ", ".join(f"({row})" for row in range(400)))
     await_received(world, *world.replicas)
-    await world.take_sample()
+    await world.look()
     for one in world.replicas:  # only what fits into the socket buffers is sent
         one.pause()
 

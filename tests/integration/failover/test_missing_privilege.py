@@ -21,7 +21,7 @@ async def test_the_audit_names_the_missing_privilege_and_the_mend(make_topology:
     topology = make_topology(replicas=1)
     _revoke(topology, "SYSTEM_VARIABLES_ADMIN")
     world = World(topology)
-    await world.take_sample()
+    await world.look()
     replica = topology.replicas[0]
     lacks = world.seen[replica.key].lacking_privileges
     assert lacks.startswith("SYSTEM_VARIABLES_ADMIN: GRANT SYSTEM_VARIABLES_ADMIN ON *.* TO ")
@@ -41,7 +41,7 @@ async def test_with_what_managed_services_give_replicas_are_watched_and_not_touc
     withheld = "REPLICATION_SLAVE_ADMIN, SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN, SYSTEM_USER"
     _revoke(topology, withheld)
     world = World(topology)
-    await world.take_sample()
+    await world.look()
     for replica in topology.replicas:
         seen = world.seen[replica.key]
         assert (seen.master_key, seen.replication_running) == (topology.master.key, True)

@@ -77,7 +77,7 @@ def _one_long_transaction(world: World, rows: int) -> None:
 async def test_rule_1_one_long_transaction_is_progress(world: World) -> None:
     _one_long_transaction(world, rows=250)
     world.timing = replace(world.timing, no_progress=1.0)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     outcome = await world.recover()
     assert not any("next candidate" in line for line in world.journal.said)
@@ -96,7 +96,7 @@ async def test_rule_1_an_applier_that_waits_for_a_lock_makes_no_progress(world: 
             cursor.execute("SELECT * FROM app.t WHERE id = 1 FOR SHARE")
     world.master.execute("UPDATE app.t SET id = 2 WHERE id = 1")
     world.timing = replace(world.timing, no_progress=0.5)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     before = world.state()
     try:
@@ -116,7 +116,7 @@ async def test_an_applier_that_is_not_up_to_date_in_time_fails_the_promotion(wor
     """It moves all the time: without the key it would be awaited (the test before the last)."""
     _one_long_transaction(world, rows=250)
     world.timing = replace(world.timing, drain_within=0.5)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     before = world.state()
     outcome = await world.recover()
@@ -131,7 +131,7 @@ async def test_an_applier_that_is_not_up_to_date_in_time_fails_the_promotion(wor
 async def test_a_promotion_that_is_not_applied_leaves_the_opening_to_others(world: World) -> None:
     world.stop_appliers()
     world.write(1, 2)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     outcome = await recover(world, NOT_APPLIED)
     assert outcome.has_successor
@@ -164,7 +164,7 @@ async def test_rule_9_a_promotion_that_is_not_applied_turns_at_the_deposal(
 
     If it was not carried out all is put back, else the others are re-pointed.
     """
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     before = world.state()
 
@@ -198,7 +198,7 @@ async def _resumed(world: World) -> ChangeResult:
 
 
 async def test_a_promoted_server_that_keeps_its_source_is_detached_if_configured(world: World) -> None:
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     outcome = await recover(world, replace(NOT_APPLIED, detach_promoted=True))
     promoted = world.server(outcome.successor)
@@ -213,7 +213,7 @@ async def test_a_promoted_server_that_keeps_its_source_is_detached_if_configured
 async def test_lost_replicas_are_detached_as_far_as_they_can_be_reached(world: World) -> None:
     """One has lost its semi-sync plugin when it is to follow."""
     promoted, lost = world.replicas
-    await world.take_sample()
+    await world.look()
     world.register(promoted, promotion_rule="prefer")
     world.master.kill()
 
@@ -245,7 +245,7 @@ async def test_one_that_has_another_name_for_the_master_is_detached_also_by_a_la
     chosen, lost = world.replicas
     _point(lost, "localhost")
     wait_until(lambda: follows(lost, world.master))
-    await world.take_sample()
+    await world.look()
     world.register(world.master, also_known_as=(InstanceKey("localhost", world.master.port),))
     world.register(lost, master_key=world.master.key)  # as the inventory resolves it
     world.register(chosen, promotion_rule="prefer")
@@ -277,7 +277,7 @@ def _point(server: MySQLServer, host: str) -> None:
 
 async def test_a_lost_replica_that_cannot_be_reached_is_said_not_to_be_detached(world: World) -> None:
     promoted, lost = world.replicas
-    await world.take_sample()
+    await world.look()
     world.register(promoted, promotion_rule="prefer")
     world.seen[world.master.key] = replace(world.seen[world.master.key], semi_sync_master_timeout_ms=10_000)
     world.master.kill()

@@ -73,10 +73,10 @@ async def test_rule_1_an_applier_that_cannot_proceed_makes_way_for_another_that_
     stuck = world.replicas[0]
     _conflict(stuck, 5)
     world.write(5, 6)
-    await world.take_sample()
+    await world.look()
     world.register(stuck, promotion_rule="must")
     await_received(world)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     outcome = await world.recover()
     assert outcome.has_successor
@@ -92,7 +92,7 @@ async def test_rule_1_nobody_is_promoted_while_the_only_holder_cannot_execute_it
     _conflict(stuck, 5)
     world.only_receives(stuck)
     world.write(5)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     before = world.state()
     outcome = await world.recover()
@@ -133,7 +133,7 @@ async def test_rule_2_one_with_errant_transactions_is_not_preferred_and_follows(
     errant.execute(open_it, "CREATE DATABASE its_own", close_it)
     world.write(1)
     await_received(world)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     outcome = await world.recover()
     assert outcome.successor != errant.key
@@ -150,7 +150,7 @@ async def test_rule_3_without_lossless_semi_sync_it_is_lost_and_said_to_be(world
     gone = world.replicas[1]
     world.write(1)
     await_received(world)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     if how == "hangs":
         gone.pause()
@@ -173,7 +173,7 @@ async def test_rule_3_one_that_dies_after_it_was_stopped_is_lost_and_said_to_be(
     """It can acknowledge nothing any more, and what it retrieved was read: the promotion goes on."""
     world.write(1)
     await_received(world)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     dies = max(world.replicas, key=lambda server: server.key)
 
@@ -189,7 +189,7 @@ async def test_rule_3_one_that_dies_after_it_was_stopped_is_lost_and_said_to_be(
 
 
 async def test_rule_6_the_end_of_the_mandate_stops_everything_where_it_is(world: World) -> None:
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     before = world.state()
 
@@ -213,7 +213,7 @@ async def test_rule_6_a_replica_that_somebody_promoted_by_hand_is_not_given_a_ri
     by_hand, other, third = world.replicas
     if was_seen_stopped:  # polled in the middle of the other failover
         other.execute("STOP REPLICA IO_THREAD")
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     account = world.topology.accounts.replication
     by_hand.execute("STOP REPLICA", "RESET REPLICA ALL", "SET GLOBAL read_only = 0")
@@ -237,7 +237,7 @@ async def test_rule_6_a_replica_that_somebody_promoted_by_hand_is_not_given_a_ri
 async def test_rule_6_nor_is_one_that_nobody_follows_yet(world: World) -> None:
     """It has no channel any more, is writable, and without semi-sync no replica need be reachable."""
     world.master.execute("SET GLOBAL rpl_semi_sync_source_enabled = OFF")
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     by_hand = world.replicas[0]
     by_hand.execute("STOP REPLICA", "RESET REPLICA ALL", "SET GLOBAL read_only = 0")
@@ -251,7 +251,7 @@ async def test_rule_6_nor_is_one_that_nobody_follows_yet(world: World) -> None:
 
 
 async def test_rule_8_the_old_master_is_made_read_only_before_anything_is_asked_of_it(world: World) -> None:
-    await world.take_sample()
+    await world.look()
     world.master.kill()
 
     async def come_back() -> None:
@@ -272,7 +272,7 @@ async def test_rule_8_the_old_master_is_made_read_only_before_anything_is_asked_
 
 
 async def test_rule_9_nobody_is_repointed_before_the_candidate_is_open(world: World) -> None:
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     sources: list[object] = []
 
@@ -294,7 +294,7 @@ async def test_rule_11_a_candidate_that_cannot_run_semi_sync_makes_way_for_anoth
     unable = world.replicas[0]
     unable.execute(*_UNINSTALL)
     world.write(1)
-    await world.take_sample()
+    await world.look()
     world.register(unable, promotion_rule="must")
     world.master.kill()
     outcome = await world.recover()
@@ -306,7 +306,7 @@ async def test_rule_11_a_candidate_that_cannot_run_semi_sync_makes_way_for_anoth
 async def test_rule_11_when_no_candidate_can_run_semi_sync_all_is_put_back(world: World) -> None:
     for server in world.replicas:
         server.execute(*_UNINSTALL)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     before = world.state()
     outcome = await world.recover()
@@ -326,7 +326,7 @@ async def test_rule_11_when_the_only_acknowledging_replica_is_promoted_writes_do
         server.execute(off, "STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD")
     wait_until(lambda: world.master.status("Rpl_semi_sync_source_clients") == "1")
     world.write(1)
-    await world.take_sample()
+    await world.look()
     world.register(only, promotion_rule="must")
     world.master.kill()
     outcome = await world.recover()
@@ -340,7 +340,7 @@ async def test_rule_11_when_the_only_acknowledging_replica_is_promoted_writes_do
 async def test_rule_12_an_old_master_that_is_back_with_nothing_of_its_own_is_fenced(world: World) -> None:
     world.write(1)
     await_received(world)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     client: list[Any] = []
 
@@ -362,7 +362,7 @@ async def test_rule_12_an_old_master_that_is_back_with_nothing_of_its_own_is_fen
 
 
 async def test_rule_12_an_old_master_that_answers_with_an_error_is_alive(world: World) -> None:
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     before = world.state()
     user = world.topology.accounts.orchestray.user
@@ -388,7 +388,7 @@ async def test_rule_12_a_fenced_old_master_is_opened_again_when_nobody_can_be_pr
     """It has nothing of its own, so it is fenced; then no candidate can run semi-sync."""
     for server in world.replicas:
         server.execute(*_UNINSTALL)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
 
     comes_back(world)
@@ -400,7 +400,7 @@ async def test_rule_12_a_fenced_old_master_is_opened_again_when_nobody_can_be_pr
 
 async def test_rule_12_a_later_term_opens_a_fenced_old_master_too(world: World) -> None:
     """The Leader dies between the fence and the opening."""
-    await world.take_sample()
+    await world.look()
     world.master.kill()
 
     async def die() -> None:
@@ -435,7 +435,7 @@ async def test_a_server_below_a_replica_follows_with_it(tree: Shared) -> None:
     world.create_table()
     world.write(1)
     (leaf,), intermediate = world.topology.below, world.replicas[-1]
-    await world.take_sample()
+    await world.look()
     world.register(intermediate, promotion_rule="must_not")
     world.master.kill()
     outcome = await world.recover()
@@ -450,7 +450,7 @@ async def test_a_promoted_intermediate_master_keeps_what_is_below_it(tree: Share
     world.create_table()
     world.write(1)
     (leaf,), intermediate = world.topology.below, world.replicas[-1]
-    await world.take_sample()
+    await world.look()
     policy = PromotionPolicy(designated=intermediate.key)
     world.master.kill()
     outcome = await world.recover(policy)

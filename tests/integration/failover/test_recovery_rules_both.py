@@ -58,7 +58,7 @@ async def test_rule_1_what_exists_only_in_relay_logs_is_executed_before_the_prom
     """On MariaDB, every relay log would be lost if the receivers were stopped first."""
     world.stop_appliers()
     world.write(*range(1, 21))
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     assert all(world.rows(server) == set() for server in world.replicas), "they are in relay logs only"
     outcome = await world.recover()
@@ -75,7 +75,7 @@ async def test_rule_2_what_only_one_has_that_may_not_be_promoted_goes_to_the_can
     world.only_receives(ahead)
     world.lag_until_drained(ahead)
     world.write(1, 2, 3)
-    await world.take_sample()
+    await world.look()
     world.register(ahead, promotion_rule="must_not")
     world.master.kill()
     outcome = await world.recover()
@@ -89,7 +89,7 @@ async def test_rule_2_the_one_that_holds_most_is_promoted(world: World) -> None:
     ahead = world.replicas[2]
     world.only_receives(ahead)
     world.write(1, 2, 3)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     outcome = await world.recover()
     assert outcome.successor == ahead.key
@@ -106,7 +106,7 @@ async def test_rule_3_an_acknowledging_replica_that_is_not_stopped_keeps_everybo
 ) -> None:
     gone = world.replicas[1]
     world.write(1)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     others = [server for server in world.replicas if server is not gone]
     before = world.state(*others)
@@ -129,7 +129,7 @@ async def test_rule_3_an_acknowledging_replica_that_is_not_stopped_keeps_everybo
 
 @_LONG_ON_MARIADB
 async def test_rule_6_a_newer_term_cancels_before_the_opening(world: World) -> None:
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     newer = FakeMandate(term=8)
     taken: list[FencedSession] = []
@@ -163,7 +163,7 @@ async def test_rule_9_an_abort_undoes_what_was_done(world: World) -> None:
     world.lag_until_drained(ahead)
     world.stop_appliers(other)
     world.write(1, 2)
-    await world.take_sample()
+    await world.look()
     world.register(ahead, promotion_rule="must_not")
     world.register(other, promotion_rule="must_not")
     world.master.kill()
@@ -188,7 +188,7 @@ async def test_rule_10_the_forced_variant_promotes_with_the_loss_that_was_shown(
     await_received(world)
     world.only_receives(ahead)
     world.write(2)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     ahead.kill()
     refused = await world.recover()
@@ -202,7 +202,7 @@ async def test_rule_10_the_forced_variant_promotes_with_the_loss_that_was_shown(
 
 
 async def test_rule_11_semi_sync_is_on_before_the_new_master_is_opened(world: World) -> None:
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     seen: list[dict[str, object]] = []
 
@@ -234,7 +234,7 @@ async def test_rule_11_semi_sync_is_on_before_the_new_master_is_opened(world: Wo
 @_LONG_ON_MARIADB
 async def test_rule_12_an_old_master_that_is_back_with_more_is_left_the_master(world: World) -> None:
     world.write(1)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     before = world.state()
 
@@ -255,7 +255,7 @@ async def test_rule_12_a_commit_that_waits_for_an_acknowledgement_leaves_it_the_
     world: World,
 ) -> None:
     """Its replicas' receivers are stopped, so its first commit hangs, with the lock that the fence needs."""
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     before = world.state()
     hanging: list[asyncio.Task[None]] = []

@@ -72,7 +72,7 @@ async def test_rule_1_a_replica_found_with_both_threads_stopped_is_never_started
     world.write(1, 2)
     await_received(world, trapped)
     trapped.execute("STOP REPLICA")
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     held, before = _channel(trapped)["Gtid_IO_Pos"], world.state()
     outcome = await world.recover()
@@ -93,7 +93,7 @@ async def test_rule_1_one_with_both_threads_stopped_and_nothing_that_others_lack
     world.write(1, 2)
     await_received(world)
     trapped.execute("STOP REPLICA")
-    await world.take_sample()
+    await world.look()
     world.register(trapped, promotion_rule="must")
     world.master.kill()
     outcome = await world.recover()
@@ -109,7 +109,7 @@ async def test_rule_1_an_applier_that_cannot_proceed_makes_way_for_another_that_
     _conflict(stuck, 5)
     world.write(5, 6)
     await_received(world)
-    await world.take_sample()
+    await world.look()
     world.register(stuck, promotion_rule="must")
     world.master.kill()
     outcome = await world.recover()
@@ -129,7 +129,7 @@ async def test_rule_1_nobody_is_promoted_while_the_only_holder_cannot_execute_it
     world.write(5)
     await_received(world, stuck)
     wait_until(lambda: _channel(stuck)["Replica_SQL_Running"] == "No")
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     held, before = _channel(stuck)["Gtid_IO_Pos"], world.state(*others)
     outcome = await world.recover()
@@ -167,7 +167,7 @@ async def test_rule_1_what_a_restart_threw_away_keeps_everybody_from_being_promo
     world.stop_appliers(ahead)
     world.write(1, 2)
     await_received(world, ahead)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     ahead.restart()
     others = world.replicas[1:]
@@ -188,7 +188,7 @@ async def test_rule_2_one_with_errant_transactions_is_not_preferred(world: World
     errant.execute("SET SESSION gtid_domain_id = 7", "CREATE DATABASE its_own")
     world.write(1)
     _await_executed(world)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     outcome = await world.recover()
     assert outcome.successor != errant.key
@@ -204,7 +204,7 @@ async def test_rule_2_a_history_that_the_master_did_not_know_is_unknown_and_refu
     for server in world.replicas:
         server.execute("STOP REPLICA", "START REPLICA")
         wait_until(lambda server=server: _channel(server)["Last_IO_Errno"] == 1236)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     before = world.state()
     outcome = await world.recover()
@@ -222,7 +222,7 @@ async def test_rule_2_one_without_log_slave_updates_is_not_promoted_and_follows(
     wait_until(lambda: follows(silent, world.master))
     world.write(1)
     _await_executed(world)
-    await world.take_sample()
+    await world.look()
     world.register(silent, promotion_rule="must")
     world.master.kill()
     outcome = await world.recover()
@@ -242,7 +242,7 @@ async def test_rule_2_one_made_from_a_backup_follows_and_may_be_promoted(world: 
     wait_until(lambda: follows(restored, world.master))
     world.write(3)
     _await_executed(world)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     outcome = await world.recover(PromotionPolicy(designated=restored.key))
     assert outcome.successor == restored.key
@@ -258,7 +258,7 @@ async def test_rule_3_without_lossless_semi_sync_it_is_lost_and_said_to_be(world
     gone = world.replicas[1]
     world.write(1)
     await_received(world)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     gone.kill()
     outcome = await world.recover()
@@ -327,7 +327,7 @@ async def test_rule_8_the_old_master_is_made_read_only_and_who_may_write_neverth
     )
     world.write(1)
     await_received(world)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     client: list[Any] = []
 
@@ -355,7 +355,7 @@ async def test_rule_8_the_old_master_is_made_read_only_and_who_may_write_neverth
 
 @pytest.mark.long
 async def test_rule_8_what_cannot_be_listed_is_said_to_be_so(world: World) -> None:
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     comes_back(world)
     outcome = await world.recover()
@@ -368,7 +368,7 @@ async def test_rule_8_what_cannot_be_listed_is_said_to_be_so(world: World) -> No
 
 @pytest.mark.long
 async def test_what_is_shown_is_what_the_reference_shows_of_mariadb(world: World) -> None:
-    await world.take_sample()
+    await world.look()
     master, replica = (instance_to_wire(world.seen[s.key]) for s in (world.master, world.replicas[0]))
     assert (replica["FlavorName"], replica["UsingMariaDBGTID"], replica["UsingOracleGTID"]) == (
         "MariaDB",
@@ -399,7 +399,7 @@ async def test_what_the_states_say_is_what_the_servers_have(world: World) -> Non
     world.write(1, 2, 3)
     _await_executed(world)
     await_received(world)  # which is told a moment after the applier may have done its work
-    await world.take_sample()
+    await world.look()
     state = MariadbGtidSet.parse(world.master.variable("gtid_binlog_state"))
     assert MariadbGtidSet.parse(world.seen[world.master.key].executed) == state
     for server in world.replicas:

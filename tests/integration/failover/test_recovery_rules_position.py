@@ -69,7 +69,7 @@ async def test_rule_1_what_is_in_relay_logs_is_executed_by_all_and_then_all_can_
     world.stop_appliers()
     world.write(*range(1, 21))
     _await_received(world)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     assert all(world.rows(server) == set() for server in world.replicas), "they are in relay logs only"
     outcome = await world.recover()
@@ -86,7 +86,7 @@ async def test_rule_2_the_most_advanced_is_promoted_its_equals_follow_and_the_ot
     behind.execute("STOP REPLICA IO_THREAD")
     world.write(2, 3)
     _await_received(world, ahead, equal)
-    await world.take_sample()
+    await world.look()
     world.register(behind, promotion_rule="must")
     world.master.kill()
     outcome = await world.recover()
@@ -114,7 +114,7 @@ async def test_rule_2_nobody_is_promoted_where_the_most_advanced_may_not_be(worl
     ahead = world.replicas[0]
     world.only_receives(ahead)
     world.write(1, 2)
-    await world.take_sample()
+    await world.look()
     world.register(ahead, promotion_rule="must_not")
     world.master.kill()
     before = world.state()
@@ -139,7 +139,7 @@ async def test_rule_1_nobody_is_promoted_while_the_most_advanced_cannot_execute_
     world.only_receives(stuck)
     world.write(5)
     _await_received(world, stuck)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     outcome = await world.recover()
     assert outcome.refusal is not None
@@ -151,7 +151,7 @@ async def test_rule_12_an_old_master_that_is_back_is_left_the_master(world: Worl
     """Without GTID nobody can tell whether it has more."""
     world.write(1)
     _await_received(world)
-    await world.take_sample()
+    await world.look()
     world.master.kill()
     before = world.state()
 
@@ -171,7 +171,7 @@ async def test_a_candidate_on_which_somebody_writes_meanwhile_is_not_opened(worl
     """The others would begin at the wrong place of its binary log."""
     world.write(1)
     _await_received(world)
-    await world.take_sample()
+    await world.look()
     chosen = world.replicas[0]
     world.register(chosen, promotion_rule="must")
     world.master.kill()
@@ -200,7 +200,7 @@ async def test_rule_1_a_transaction_that_the_master_could_not_send_to_its_end_is
     world.stop_appliers()
     world.write(1)
     _await_received(world)
-    await world.take_sample()
+    await world.look()
     begins = _ends_at(world.master)
     rows = ", ".join(f"({number}, REPEAT('x', 10000))" for number in range(3000))
     world.master.execute(f"INSERT INTO app.big VALUES {rows}")

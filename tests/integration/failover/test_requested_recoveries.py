@@ -43,7 +43,7 @@ async def world(shared: Shared) -> World:
     world = World(shared.topology())
     world.create_table()
     world.write(1)
-    await world.take_sample()
+    await world.look()
     return world
 
 

@@ -121,7 +121,7 @@ def scene(shared: Shared, tmp_path: Path) -> Scene:
     world.create_table()
     world.stop_appliers()
     world.write(*ROWS)
-    asyncio.run(world.take_sample())
+    asyncio.run(world.look())
     world.master.kill()
     order = Order(
         database=tmp_path / "orchestray.db",

@@ -37,7 +37,7 @@ async def world(shared: Shared) -> World:
     for replica in world.replicas:
         _point(replica, NAME)
     wait_until(lambda: all(follows(replica, world.master) for replica in world.replicas))
-    await world.take_sample()
+    await world.look()
     world.register(world.master, also_known_as=(InstanceKey(NAME, world.master.port),))
     for replica in world.replicas:
         assert world.seen[replica.key].source_host == NAME

@@ -70,7 +70,7 @@ async def test_a_follower_is_read_only_once_before_its_applier_has_made_a_checkp
     world.create_table()
     world.write(1, 2, 3)
     await wait_until_async(lambda: all(len(world.rows(one)) == 3 for one in world.replicas))
-    await world.take_sample()
+    await world.look()
     for replica in world.replicas:
         (status,) = replica.query("SHOW REPLICA STATUS")
         assert status["Exec_Source_Log_Pos"] != status["Read_Source_Log_Pos"]

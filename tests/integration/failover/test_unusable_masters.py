@@ -144,7 +144,7 @@ async def _replace(world: World) -> ChangeResult:
 async def test_a_busy_master_loses_nothing_that_it_acknowledged(topology: MySQLTopology) -> None:
     world = World(topology)
     world.create_table()
-    await world.take_sample()
+    await world.look()
     written: set[int] = set()
 
     def write() -> None:
@@ -169,7 +169,7 @@ async def test_a_busy_master_loses_nothing_that_it_acknowledged(topology: MySQLT
 async def test_a_leader_that_dies_after_the_closing_leaves_nobody_closed(topology: MySQLTopology) -> None:
     """The next term opens the master again."""
     world = World(topology)
-    await world.take_sample()
+    await world.look()
 
     class DiedError(Exception):
         pass

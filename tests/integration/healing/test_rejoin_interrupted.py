@@ -104,7 +104,7 @@ def scene(topology: MySQLTopology, tmp_path: Path) -> Scene:
     world = World(topology)
     new, old = topology.master, topology.replicas[0]
     wait_until(lambda: all(map(world.has_table, topology.servers)))
-    asyncio.run(world.take_sample())
+    asyncio.run(world.look())
     account = topology.accounts.replication
     order = Order(
         database=tmp_path / "orchestray.db",

@@ -124,7 +124,7 @@ async def test_it_is_put_under_the_new_master_and_goes_on_with_the_other(both: B
     both.restart_channels()
     start_general_log(both.replica)
     before = both.threads()
-    await world.take_sample()
+    await world.look()
     world.register(both.replica, promotion_rule="must")
     world.master.kill()
     outcome = await world.recover()
@@ -160,7 +160,7 @@ async def test_it_is_put_back_when_nobody_is_promoted(both: Both) -> None:
     world.write(1)
     start_general_log(both.replica)
     before, threads = both.channels(), both.threads()
-    await world.take_sample()
+    await world.look()
     for server in world.replicas:
         world.register(server, promotion_rule="must_not")
     world.master.kill()
@@ -180,7 +180,7 @@ async def test_a_later_term_puts_it_back(both: Both) -> None:
     world = both.world
     world.write(1)
     threads = both.threads()
-    await world.take_sample()
+    await world.look()
     await _interrupted_recovery(world)
     start_general_log(both.replica)
     world.mandate.term += 1
@@ -195,7 +195,7 @@ async def test_one_that_somebody_removed_meanwhile_is_left_so(both: Both) -> Non
     """There is nothing to start any more, which the servers say with an error of their own each."""
     world = both.world
     world.write(1)
-    await world.take_sample()
+    await world.look()
     await _interrupted_recovery(world)
     main = both.dialect.with_channel_name(both.main)
     both.replica.execute(main.stop_replica, main.reset_replica_all)
@@ -213,7 +213,7 @@ async def test_one_that_somebody_removed_meanwhile_is_left_so(both: Both) -> Non
 @pytest.mark.long
 async def test_a_stop_of_the_other_channel_is_not_taken_for_ours(both: Both) -> None:
     """It waits in the server as ours would, and tells nothing of the receiver that must not acknowledge."""
-    await both.world.take_sample()
+    await both.world.look()
     aside = both.dialect.with_channel_name(ASIDE)
     both.other.pause()
     both.replica.execute(aside.stop_receiver, aside.start_receiver)

@@ -225,7 +225,7 @@ async def test_replicas_that_somebody_stopped_are_evidence_of_nothing(
     async with live_node(topology, tmp_path) as node:
         for server in topology.replicas:
             server.execute("STOP REPLICA IO_THREAD")
-        node.take_sample(*(server.key for server in topology.replicas))
+        node.look(*(server.key for server in topology.replicas))
         await nothing_happens(node, 2)
         topology.master.pause()
         await node.until(lambda: node.heard("no reachable replica has a running IO thread"))

@@ -109,13 +109,13 @@ class Moves:
     async def plan(self, words: str, pattern: str = "") -> Plan | Refusal:
         """``"relocate c a"``, for the servers as they are now."""
         name, server, *other = words.split()
-        await self.take_sample()
+        await self.look()
         key = self.servers[other[0]].key if other else NO_KEY
         request = MoveRequest(name, self.servers[server].key, key, pattern)
         return plan_move(request, self.instances(), ReplicationPolicy())
 
-    async def take_sample(self) -> None:
-        await self.world.take_sample()
+    async def look(self) -> None:
+        await self.world.look()
         for server in self.world.topology.servers:
             if not server.is_running:
                 dead = Observation(key=server.key, outcome=CheckOutcome.REFUSED, error="connection refused")

@@ -25,7 +25,7 @@ __all__ = ["Operated", "carry_out", "operating"]
 
 async def carry_out(world: World, name: str, server: MySQLServer, argument: str = "") -> ChangeResult:
     """Plan an operation for the servers of a world, and do it; the journal is the world's."""
-    await world.take_sample()
+    await world.look()
     seen = tuple(derive(world.seen.values(), [], TreePolicy(), 100.0).instances.values())
     request = OperationRequest(name=name, key=server.key, argument=argument)
     plan = plan_operation(request, seen, OperationPolicy())
@@ -67,7 +67,7 @@ class Operated:
     async def _view(self, key: InstanceKey, _others: tuple[InstanceKey, ...]) -> ClusterView:
         self.polls += 1
         began = time.monotonic()
-        self.node.take_sample(*self.node.keys, burst=False)
+        self.node.look(*self.node.keys, burst=False)
         await self.node.until(
             lambda: all(
                 one.checked_at >= began or one.may_be_waiting_for_ack

@@ -255,7 +255,7 @@ class World:
 
     # what orchestray sees
 
-    async def take_sample(self) -> None:
+    async def look(self) -> None:
         """Poll every server that runs; what is not reached stays as it was last seen."""
         for server in self.topology.servers:
             if server.is_running:

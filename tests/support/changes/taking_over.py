@@ -22,7 +22,7 @@ async def take_over(
     world: World, designated: InstanceKey = NO_KEY, *, master: InstanceKey = NO_KEY, argument: str = ""
 ) -> ChangeResult:
     """Have a replica take the place of ``master``, or of the one that was set up as master."""
-    await world.take_sample()
+    await world.look()
     seen = _derived(world)
     policy = TakeoverPolicy(may_choose=True)
     key = world.master.key if master == NO_KEY else master

@@ -116,9 +116,9 @@ class LiveNode:
                 self._spawn(self.deposed.answered(instance, self.mandate))
         if changes.affects_analysis:
             self.judge()
-        self.take_sample(*changes.poll_now)
+        self.look(*changes.poll_now)
 
-    def take_sample(self, *keys: InstanceKey, burst: bool = True) -> None:
+    def look(self, *keys: InstanceKey, burst: bool = True) -> None:
         for key in keys:
             if key in self._watchers:
                 self._watchers[key].check_now(burst=burst)
@@ -171,15 +171,15 @@ class LiveNode:
 
     def changed(self, keys: tuple[InstanceKey, ...]) -> None:
         self._spawn(self._synchronise())
-        self.take_sample(*keys)
+        self.look(*keys)
 
     def poll_again(self, key: InstanceKey) -> None:
-        self.take_sample(key)
+        self.look(key)
         self.judge()
 
     async def fresh_view_of(self, key: InstanceKey, others: tuple[InstanceKey, ...] = ()) -> ClusterView:
         began = time.monotonic()
-        self.take_sample(*self.keys, burst=False)
+        self.look(*self.keys, burst=False)
         with contextlib.suppress(AssertionError):
             await self.until(lambda: all(self.seen(one).checked_at >= began for one in self.keys), 2)
         views = self.views()

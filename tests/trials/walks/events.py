@@ -223,7 +223,7 @@ class Events:
         site, moments = self._site, []
 
         def is_ready() -> bool:
-            moments.append(self._operator.take_sample())
+            moments.append(self._operator.look())
             return has_been_sound(moments, is_managed=site.walk.is_managed)
 
         self.undo(everything=True)
@@ -234,10 +234,10 @@ class Events:
         if was_sound:
             within(
                 _REPLACEMENT_SECONDS,
-                lambda: is_replaced(master, self._operator.take_sample()),
+                lambda: is_replaced(master, self._operator.look()),
                 pause_seconds=0,
             )
-            site.seen.deaths.append(Death(master, tuple(moments), self._operator.take_sample()))
+            site.seen.deaths.append(Death(master, tuple(moments), self._operator.look()))
             if not is_replaced(master, site.seen.deaths[-1].after):
                 for text in self._operator.findings():
                     site.note(f"finding: {text}")

@@ -95,7 +95,7 @@ class Operator:
 
     # Findings
 
-    def take_sample(self) -> Moment:
+    def look(self) -> Moment:
         """Watch the clients for a moment, and return the true state of the cluster."""
         site, since = self._site, time.monotonic()
         time.sleep(_WATCH_SECONDS)

@@ -101,9 +101,7 @@ class WalkTrial:
 
     def _prepare(self) -> None:
         self._operator.console.discover()
-        wait_until(
-            lambda: self._is_healed(self._operator.take_sample()), SETUP_SECONDS, "no protected writes"
-        )
+        wait_until(lambda: self._is_healed(self._operator.look()), SETUP_SECONDS, "no protected writes")
         time.sleep(NOTICE_SECONDS)
 
     def _is_healed(self, moment: Moment) -> bool:
@@ -140,7 +138,7 @@ class WalkTrial:
         site, operator = self._site, self._operator
 
         def is_done() -> bool:
-            moment = operator.take_sample()
+            moment = operator.look()
             master = moment.states.get(site.observer.master)
             cannot_improve = moment.absent and master and master.writable and not site.cuts
             return self._is_healed(moment) or bool(cannot_improve) or not operator.is_node_up
@@ -153,7 +151,7 @@ class WalkTrial:
         if not is_due:
             self._await_healing()
         for _ in range(2):
-            moment = self._operator.take_sample()
+            moment = self._operator.look()
             if self._is_healed(moment) or moment.is_hindered:
                 return
             self._finish_own_work(moment)
@@ -195,7 +193,7 @@ class WalkTrial:
         began = progress_at = time.monotonic()
         rounds = 0
         while True:
-            moment = operator.take_sample()
+            moment = operator.look()
             is_healed = self._is_healed(moment)
             is_over = moment.at > began + _END_SECONDS
             if is_healed and not moment.is_hindered and moment.at > began + STEADY_SECONDS:
