@@ -7,9 +7,11 @@ from typing import Any
 import pytest
 
 from services.analysis import AnalysisPolicy
+from services.analysis.evidence import format_obstacle
 from services.model.instance import CheckOutcome, ThreadState
 from services.model.network_errors import NETWORK_ERRNOS
 from services.model.topology.tree import ClusterIdentity
+from tests.support.messages import mentions
 from tests.unit.analysis.stories import (
     APPLIER_STOPPED,
     CANNOT_CONNECT,
@@ -35,11 +37,13 @@ def test_a_silent_master_with_a_receiver_in_a_network_error_may_be_replaced(outc
     master = server("m", "", LOST, last_check_outcome=outcome, last_check_error="nobody listens")
     entry = finding("m", master, server("a", "m", CANNOT_CONNECT), server("b", "m", RECEIVER_STOPPED))
     assert entry.actionable
-    assert entry.reasons == (
-        "m:3306: nobody listens",
-        "replicas: 2, valid 2, replicating 0, failing to connect 1",
-        "IO thread reports a network error (2003): a:3306",
-    )
+    assert entry.obstacles == ()
+    counts = entry.count_replicas, entry.count_valid_replicas, entry.count_valid_replicating_replicas
+    assert (*counts, entry.count_replicas_failing_to_connect_to_master) == (2, 2, 0, 1)
+    check, replicas, receivers = entry.reasons
+    assert mentions(check, "m:3306", "nobody listens")
+    assert mentions(replicas, "2", "2", "0", "1")
+    assert mentions(receivers, "2003", "a:3306") and "b:3306" not in receivers
 
 
 @pytest.mark.parametrize("outcome", [CheckOutcome.UNRESOLVED, CheckOutcome.NOT_MYSQL])
@@ -48,9 +52,8 @@ def test_other_failures_of_a_check_are_no_evidence(outcome: CheckOutcome) -> Non
     entry = finding("m", master, server("a", "m", CANNOT_CONNECT))
     assert entry.analysis.value == "DeadMaster"
     assert not entry.actionable
-    assert entry.reasons[-2] == (
-        f"no recovery started: no refused or timed-out connection was seen (last check: {outcome.value})"
-    )
+    assert mentions(entry.obstacles[-1], "timed-out", outcome.value)
+    assert entry.reasons[-2] == format_obstacle(entry.obstacles[-1])
 
 
 @pytest.mark.parametrize("errno", sorted(NETWORK_ERRNOS))
@@ -64,7 +67,8 @@ def test_a_receiver_that_was_answered_is_evidence_of_nothing(errno: int) -> None
     entry = finding("m", server("m", "", LOST), server("a", "m", CANNOT_CONNECT, last_io_errno=errno))
     assert entry.analysis.value == "DeadMaster"
     assert not entry.actionable
-    assert "no recovery started: no replica's IO thread reports a network error" in entry.reasons[-2]
+    assert mentions(entry.obstacles[-1], "no replica", "network error")
+    assert entry.reasons[-2] == format_obstacle(entry.obstacles[-1])
 
 
 @pytest.mark.parametrize("misfortune", [RECEIVER_STOPPED, APPLIER_STOPPED])
@@ -110,7 +114,9 @@ def test_a_receiver_that_receives_means_alive_though_its_applier_is_stopped() ->
     entry = finding("m", *servers)
     assert entry.analysis.value == "DeadMaster"
     assert not entry.actionable
-    assert entry.reasons[-1] == "no recovery started: the IO thread is still connected on b:3306"
+    (obstacle,) = entry.obstacles
+    assert mentions(obstacle, "still connected", "b:3306") and "a:3306" not in obstacle
+    assert entry.reasons[-1] == format_obstacle(obstacle)
 
 
 def test_a_failed_witness_stands_for_receivers_that_still_believe() -> None:
@@ -118,7 +124,7 @@ def test_a_failed_witness_stands_for_receivers_that_still_believe() -> None:
     assert not finding("m", *servers).actionable
     entry = finding("m", *servers, failed_witnesses={key("m")})
     assert entry.actionable
-    assert "a replica whose IO thread was restarted as a test could not connect" in entry.reasons
+    assert any(mentions(reason, "restarted", "test") for reason in entry.reasons)
     assert not finding("m", *servers, failed_witnesses={key("x")}).actionable
 
 
@@ -176,7 +182,7 @@ def test_a_group_member_that_answers_keeps_its_code_and_is_left_alone() -> None:
     entry = finding("p", primary, server("a", "p", CANNOT_CONNECT))
     assert entry.analysis.value == "DeadReplicationGroupMemberWithReplicas"
     assert not entry.actionable
-    assert "the server is reachable" in entry.obstacles
+    assert any("is reachable" in obstacle for obstacle in entry.obstacles)
 
 
 # Failing to connect: by number where it is known
@@ -254,8 +260,9 @@ def test_a_failure_under_maintenance_is_shown_and_not_acted_upon() -> None:
     entry = finding("m", *servers)
     assert entry.analysis.value == "DeadMaster"
     assert (entry.actionable, entry.is_detected) == (False, False)
-    fix = f"end it with `orchestray -c end-maintenance -i {entry.analyzed_instance_key}`"
-    assert entry.reasons[-1] == f"no recovery started: it is under maintenance (me: new disk): {fix}"
+    (obstacle,) = entry.obstacles
+    assert mentions(obstacle, "me: new disk", "`orchestray -c end-maintenance -i m:3306`")
+    assert entry.reasons[-1] == format_obstacle(obstacle)
     replica = server("a", "m", CANNOT_CONNECT, maintenance="me: new disk")
     assert finding("m", server("m", "", LOST), replica).actionable, "it is not about the replica"
 

@@ -12,6 +12,7 @@ from services.model.commit_wait import CommitWait, StuckCommitDetector, WaitCaus
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.poll_reports import DeltaReport
 from services.model.topology.merging import merge, merge_difference
+from tests.support.messages import mentions
 from tests.unit.analysis.stories import (
     APPLIER_STOPPED,
     CANNOT_CONNECT,
@@ -46,7 +47,7 @@ def test_commits_that_do_not_end_are_a_failure_that_may_be_acted_upon(check: dic
     entry = finding("m", server("m", "", check, stuck()), server("a", "m"))
     assert entry.analysis.value == "MasterWithStuckCommits"
     assert (entry.actionable, entry.is_detected) == (True, True)
-    assert "2 connections wait in COMMIT" in entry.reasons[-1]
+    assert mentions(entry.reasons[-1], "2 connections", "COMMIT")
 
 
 def test_so_they_are_if_nothing_replicates_either() -> None:
@@ -144,7 +145,7 @@ def test_of_several_causes_the_one_that_explains_the_others_counts() -> None:
 def test_a_master_that_refuses_for_too_many_connections_is_not_dead(replica: dict[str, Any]) -> None:
     entry = finding("m", server("m", "", TOO_MANY), server("a", "m", replica))
     assert entry.analysis.value == "MasterWithTooManyConnections"
-    assert entry.reasons[-1] == "raise max_connections, or kill connections"
+    assert mentions(entry.reasons[-1], "max_connections", "kill")
 
 
 @pytest.mark.parametrize("errno", [1203, 1226, 1045])
@@ -191,7 +192,7 @@ def test_a_master_that_we_reach_and_its_replicas_do_not(replicas: str) -> None:
     entry = finding("m", server("m", "", UP), *(server(name, "m", CANNOT_CONNECT) for name in replicas))
     assert entry.analysis.value == "MasterCutOffFromReplicas"
     assert entry.actionable
-    assert any(reason.startswith("IO thread reports a network error (2003)") for reason in entry.reasons)
+    assert any(mentions(reason, "network error", "2003", "a:3306") for reason in entry.reasons)
 
 
 @pytest.mark.parametrize(

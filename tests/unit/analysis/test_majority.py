@@ -17,6 +17,7 @@ from services.analysis import (
 )
 from services.model.instance import CheckOutcome
 from services.model.topology.tree import TreePolicy, derive
+from tests.support.messages import mentions
 from tests.unit.analysis.stories import CANNOT_CONNECT, LOST, NOW, key, server
 
 MEMBERS = "abcde"
@@ -133,7 +134,7 @@ def test_a_disputed_master_is_not_acted_upon_and_says_who_saw_what() -> None:
     entry = _found(replica=CANNOT_CONNECT, disputed=True)
     assert (entry.analysis.value, entry.actionable) == ("DisputedMaster", False)
     assert (entry.recovery, entry.is_detected) == (RecoveryKind.NONE, True)
-    assert "DeadMaster as seen from this node" in entry.description
+    assert mentions(entry.description, "DeadMaster", "this node")
     assert "b reports alive" in entry.description
     assert "b reports alive" in entry.reasons
 

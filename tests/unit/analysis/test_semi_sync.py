@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
+from tests.support.messages import mentions
 from tests.unit.analysis.stories import LOST, finding, server, structure
 
 CODE = "SemiSyncNotLosslessStructureWarning"
@@ -26,7 +27,9 @@ def replicas(**facts: Any) -> tuple[Any, Any]:
 
 
 def gap(*servers: Any) -> str:
-    (reason,) = (one for one in finding("m", *servers).reasons if "can lose committed writes" in one)
+    entry = finding("m", *servers)
+    (reason,) = (text for code, text in entry.advice if code.value == CODE)
+    assert entry.reasons.count(reason) == 1
     return reason
 
 
@@ -39,9 +42,13 @@ def test_semi_sync_that_is_on_at_the_replicas_and_off_at_the_master() -> None:
     """As after a restart of a master on which it was switched on at run time."""
     servers = server("m", semi_sync_master_new_names=True), *replicas(**WILLING)
     assert structure(*servers) == {"m": [CODE]}
-    assert gap(*servers) == (
-        "a failover from m:3306 can lose committed writes: rpl_semi_sync_source_enabled is OFF, although "
-        "semi-sync is enabled on 2 replicas (fix: SET GLOBAL rpl_semi_sync_source_enabled = ON)"
+    assert mentions(
+        gap(*servers),
+        "m:3306",
+        "rpl_semi_sync_source_enabled",
+        "OFF",
+        "2 replicas",
+        "SET GLOBAL rpl_semi_sync_source_enabled = ON",
     )
     assert finding("m", *servers).description == gap(*servers), "there is no problem that is worse"
 

@@ -6,9 +6,10 @@ from typing import Any
 
 import pytest
 
-from services.analysis import AnalysisPolicy, ReplicationAnalysis, analyze
+from services.analysis import AnalysisCode, AnalysisPolicy, ReplicationAnalysis, analyze
 from services.model.keys import InstanceKey
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
+from tests.support.messages import mentions
 from tests.unit.analysis.stories import (
     CANNOT_CONNECT,
     LOST,
@@ -169,7 +170,7 @@ def test_a_privilege_that_a_recovery_would_need_is_named_where_there_is_to_be_on
     assert entry.analyzed_instance_key == servers[1].key
     assert [code.value for code in entry.structure_analysis] == ["MissingPrivilegesStructureWarning"]
     assert entry.text == "MissingPrivilegesStructureWarning"
-    assert entry.description == f"failover may fail on a:3306: the account lacks {lacking}"
+    assert mentions(entry.description, "a:3306", lacking)
     assert entry.description in entry.reasons
     assert not entry.actionable
 
@@ -212,12 +213,11 @@ def test_a_deposed_master_that_answers_is_a_finding_where_that_is_to_be_reported
     (entry,) = found("1-5")
     assert entry.analyzed_instance_key == old_key
     assert entry.text == "DeposedMasterStructureWarning"
-    assert any(
-        "`orchestray -c rejoin -i m:3306` makes it a replica of a:3306" in one for one in entry.reasons
-    )
+    advice = dict(entry.advice)[AnalysisCode.DEPOSED_MASTER]
+    assert mentions(advice, "`orchestray -c rejoin -i m:3306`", "a:3306") and advice in entry.reasons
     assert not entry.actionable
     (entry,) = found("1-6")
-    assert any(f"m:3306 has 1 transaction that a:3306 lacks: {gtid}:6" in one for one in entry.reasons)
+    assert any(mentions(one, "m:3306", "1 transaction", "a:3306", f"{gtid}:6") for one in entry.reasons)
     assert found("1-5", AnalysisPolicy()) == ()
 
 

@@ -135,6 +135,11 @@ def reasons(decided: FailoverPlan | Refusal, name: str) -> str:
     return "; ".join(next(ranked.reasons for ranked in decided.ranking if ranked.key == key(name)))
 
 
+def missing(decided: FailoverPlan | Refusal, name: str) -> str:
+    """Return the transactions that a replica lacks and other replicas have, in short form."""
+    return shown(next(ranked.missing for ranked in decided.ranking if ranked.key == key(name)))
+
+
 def promotable(decided: FailoverPlan | Refusal) -> list[str]:
     """Those that may be promoted, the best first."""
     return [ranked.key.hostname for ranked in decided.ranking if ranked.promotable]

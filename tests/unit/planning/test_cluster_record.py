@@ -30,6 +30,7 @@ from services.planning.semi_sync.policy_changes import Transition, due_plans
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import RepointOptions
 from services.planning.write_gate import Condition, WriteReason
+from tests.support.messages import mentions
 from tests.unit.planning import stories
 from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site, opens
 from tests.unit.planning.stories import UUIDS, key, transactions
@@ -234,7 +235,7 @@ def test_an_operator_can_declare_a_promotion_once_the_old_master_takes_no_writes
     assert find_manual_promotion(site["m"], site.topology) is None  # b still follows m
     assert f"follow-promotion -i {key('m')} -d {key('a')}" in " ".join(site.finding().reasons)
     assert why_not() == ""
-    assert "not the recorded master" in why_not(old="b")
+    assert mentions(why_not(old="b"), "b:3306", "not the recorded")
     assert "already" in why_not(new="m")
     site.kill("a")
     assert "unreachable" in why_not()
@@ -280,7 +281,9 @@ def test_the_old_source_of_a_restored_master_is_not_failed_over():
     site.set("m", read_only=True)
     site.set("a", "m:1-5", **BOOTED, master_key=key("m"), master_server_id=7, using_oracle_gtid=True)
     site.kill("m")
-    assert "the recorded master is" in site.failover().reason
+    refusal = site.failover()
+    assert refusal.cause.code is RefusalCode.WRITE_GATE
+    assert mentions(refusal.reason, "recorded master", "a:3306", "m:3306")
 
 
 def test_a_master_that_has_lost_data_names_the_detached_member_that_has_it():

@@ -14,6 +14,7 @@ from services.planning.operations.control import CONTROLS, plan_control
 from services.planning.operations.control_subject import ControlPolicy, Subject
 from services.planning.plan import Plan, Refusal
 from services.planning.step_options import DelayOptions, Threads
+from tests.support.messages import mentions
 from tests.unit.planning.stories import key, master, replica, transactions
 
 RUNNING: dict[str, Any] = {
@@ -96,7 +97,7 @@ def test_threads_that_are_stopped_stay_so_when_a_channel_is_changed() -> None:
     plan = _plan("delay-replication", "a", tree(applier_state=ThreadState.STOPPED), "60", force=False)
     assert isinstance(plan, Plan)
     assert [(step.options, step.threads) for step in plan.steps] == [(DelayOptions(60), Threads.RECEIVER)]
-    assert "is not a number of seconds" in refused("delay-replication", "a", argument="-1")
+    assert "number of seconds" in refused("delay-replication", "a", argument="-1")
 
 
 def test_a_running_receiver_is_restarted_for_semi_sync() -> None:
@@ -107,9 +108,7 @@ def test_a_running_receiver_is_restarted_for_semi_sync() -> None:
 
 def test_binary_logs_that_a_replica_needs_stay() -> None:
     assert done("purge-binary-logs", "m", argument="binlog.000003") == ["purge-logs m binlog.000003"]
-    assert "its replica b:3306 has only applied up to binlog.000003:4" in refused(
-        "purge-binary-logs", "m", argument="latest"
-    )
+    assert mentions(refused("purge-binary-logs", "m", argument="latest"), "b:3306", "binlog.000003:4")
     assert done("purge-binary-logs", "m", argument="latest", force=True) == ["purge-logs m binlog.000005"]
     assert "no binary log 'binlog.000006'" in refused("purge-binary-logs", "m", argument="binlog.000006")
     assert 'no binary log "x\'; --"' in refused("purge-binary-logs", "m", argument="x'; --")
@@ -118,9 +117,7 @@ def test_binary_logs_that_a_replica_needs_stay() -> None:
 def test_a_replica_that_was_never_seen_may_need_all_binary_logs() -> None:
     servers = tree()
     servers[0] = replace(servers[0], replicas=(key("a"), key("b"), key("x")))
-    assert "its replica x:3306 is unknown" in refused(
-        "purge-binary-logs", "m", servers, argument="binlog.000002"
-    )
+    assert mentions(refused("purge-binary-logs", "m", servers, argument="binlog.000002"), "x:3306", "unknown")
     detached = [*tree(), replica("c", master_key=InstanceKey("//m", 3306), exec_coordinates=_log(1))]
     assert "c:3306 has only applied" in refused("purge-binary-logs", "m", detached, argument="binlog.000002")
 
@@ -172,10 +169,12 @@ def test_gtid_is_enabled_only_where_nothing_would_be_missing() -> None:
     by_position = {"using_oracle_gtid": False, "read_coordinates": _log(5)}
     assert done("enable-gtid", "a", tree(**by_position)) == ["use-gtid a"]
     assert "already uses GTID" in refused("enable-gtid", "a")
-    assert "gtid_mode is OFF on a" in refused("enable-gtid", "a", tree(**by_position, gtid_mode="OFF"))
+    assert mentions(
+        refused("enable-gtid", "a", tree(**by_position, gtid_mode="OFF")), "gtid_mode", "OFF", "a:3306"
+    )
     servers = tree(**by_position, executed_gtid_set=transactions("m:3-5"))
     servers[0] = replace(servers[0], gtid_purged=transactions("m:1-2"))
-    assert "has purged transactions that the replica needs" in refused("enable-gtid", "a", servers)
+    assert "has purged" in refused("enable-gtid", "a", servers)
     assert done("disable-gtid", "a") == ["use-position a"]
     assert "is not using GTID" in refused("disable-gtid", "a", tree(**by_position))
 

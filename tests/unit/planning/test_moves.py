@@ -13,6 +13,7 @@ from services.planning.compatibility import ReplicationPolicy
 from services.planning.operations.moves import MoveRequest, plan_move
 from services.planning.plan import Plan, Refusal
 from services.planning.rollback import plan_rollback
+from tests.support.messages import mentions
 from tests.unit.planning.stories import key, master, replica, transactions
 
 POSITION: dict[str, Any] = {
@@ -126,14 +127,12 @@ def test_below_a_dead_source_the_fullest_replica_takes_the_others() -> None:
     assert (plan.successor, [step.instance for step in plan.steps]) == (key("c"), [key("a")])
     ((left, reason),) = plan.left_out.items()
     assert left == key("b")
-    assert "has transactions from its unreachable source m:3306 that c:3306 lacks" in reason
+    assert mentions(reason, "unreachable source", "m:3306", "c:3306")
 
 
 def test_no_replica_gets_what_another_wrote_itself() -> None:
     servers = [*tree()[:2], replica("b", "m:1-5 b:1", gtid_errant=transactions("b:1")), *tree()[3:]]
-    assert "b:3306 has errant transactions, which c:3306 would get" in refused(
-        "relocate", "c", "b", servers=servers
-    )
+    assert mentions(refused("relocate", "c", "b", servers=servers), "b:3306", "errant", "c:3306")
     request = MoveRequest("relocate", key("b"), key("a"))
     plan = plan_move(request, servers, ReplicationPolicy())
     assert isinstance(plan, Plan)
@@ -175,7 +174,7 @@ def test_a_plan_without_steps_says_so() -> None:
 
 
 def test_no_replica_is_put_below_itself() -> None:
-    assert refused("relocate", "a", "c") == "c:3306 is either a:3306 itself or one of its replicas"
+    assert mentions(refused("relocate", "a", "c"), "c:3306", "a:3306", "its replicas")
 
 
 def test_those_that_can_be_moved_are_moved_and_one_alone_is_refused_with_its_rule() -> None:

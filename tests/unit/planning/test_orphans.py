@@ -18,6 +18,7 @@ from services.planning.failover.orphans import (
 )
 from services.planning.operations.move_checks import Servers, ignore_none
 from services.planning.plan import Plan
+from tests.support.messages import mentions
 from tests.unit.planning.stories import key, master, replica
 
 RUNNING: dict[str, Any] = {"receiver_state": ThreadState.RUNNING}
@@ -118,8 +119,8 @@ def test_what_cannot_be_moved_is_named_with_the_reason() -> None:
         ),
     )
     assert told(plan) == ["move d > a"]
-    assert left(plan)["c"] == "it is unreachable: connection refused"
-    assert "b:3306 has transactions from its unreachable source x:3306 that a:3306 lacks" in left(plan)["b"]
+    assert mentions(left(plan)["c"], "unreachable", "connection refused")
+    assert mentions(left(plan)["b"], "b:3306", "unreachable source", "x:3306", "a:3306")
 
 
 def test_a_source_that_was_tried_is_not_tried_again() -> None:
@@ -128,7 +129,7 @@ def test_a_source_that_was_tried_is_not_tried_again() -> None:
     assert told(plan_for_intermediate(key("x"), family, EarlierRounds(tried))) == ["move d > m"]
     plan = plan_for_intermediate(key("x"), family, EarlierRounds({**tried, (key("d"), key("m")): "nor here"}))
     assert not plan.steps
-    assert "it could not replicate from m:3306: nor here" in left(plan)["d"]
+    assert mentions(left(plan)["d"], "m:3306", "nor here")
 
 
 END = BinlogCoordinates("binlog.000002", 700)
@@ -207,7 +208,8 @@ def test_those_of_a_group_member_go_to_another_that_is_online() -> None:
     )
     assert told(plan) == ["move d > a"]
     none = plan_for_group_member(key("x"), servers(member("x", **DEAD), orphan("d")))
-    assert left(none) == {"d": "no server can take the place of x:3306"}
+    assert set(left(none)) == {"d"}
+    assert mentions(left(none)["d"], "no server", "x:3306")
 
 
 def filtered(rules: str) -> dict[str, Any]:

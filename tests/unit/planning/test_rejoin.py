@@ -14,6 +14,7 @@ from services.planning.operations.move_checks import Servers
 from services.planning.operations.request import OperationPolicy, OperationRequest
 from services.planning.plan import Plan, Refusal
 from services.planning.rejoin.rejoin import RejoinRules, plan_rejoin
+from tests.support.messages import mentions
 from tests.unit.planning.stories import LOSSLESS, key, master, replica, shown, transactions
 
 _MARIADB: dict[str, Any] = {"version": "10.11.6-MariaDB", "gtid_mode": "", "executed_gtid_set": ""}
@@ -63,7 +64,7 @@ def test_it_is_closed_before_anything_else_and_acknowledges_as_the_others_do() -
 
 def test_one_with_transactions_of_its_own_is_never_touched() -> None:
     reason = refusal(master("m:1-7"), successor(), follower())
-    assert "m:3306 has 2 transactions that a:3306 lacks: m:6-7" in reason
+    assert mentions(reason, "m:3306", "2 transactions", "a:3306", "m:6-7")
     assert "gtid-errant-inject-empty -i m:3306" in reason and "-c rebuild -i m:3306" in reason
 
 
@@ -98,26 +99,28 @@ def test_on_mariadb_states_are_compared_and_the_account_has_to_be_queried() -> N
         return master(**_MARIADB, gtid_binlog_state=had), new, below
 
     assert steps(*servers("0-1-5"), queries_account=True)[-1] == "rejoin m b:3306"
-    assert "MariaDB has no table for it" in refusal(*servers("0-1-5"))
+    assert mentions(refusal(*servers("0-1-5")), "MariaDB", "ReplicationCredentialsQuery")
     reason = refusal(*servers("0-1-6"), queries_account=True)
-    assert "m:3306 has 1 transaction that a:3306 lacks: 0-1-6" in reason
+    assert mentions(reason, "m:3306", "1 transaction", "a:3306", "0-1-6")
     assert "inject" not in reason, "MariaDB cannot"
 
 
 @pytest.mark.parametrize("state", [{"read_only": True}, {"master_key": key("x"), "using_oracle_gtid": True}])
 def test_the_successor_has_to_be_a_master(state: dict[str, Any]) -> None:
-    assert "is not a writable master" in refusal(master(), successor(**state), follower())
+    assert mentions(refusal(master(), successor(**state), follower()), "a:3306", "not a writable")
 
 
 def test_a_master_that_nobody_replaced_does_not_rejoin() -> None:
     request = OperationRequest(name="rejoin", key=key("m"), other=key("a"))
     found = plan_operation(request, (master(), successor(), follower()), OperationPolicy())
-    assert str(found) == "m:3306 is not a deposed master"
+    assert isinstance(found, Refusal)
+    assert mentions(found.reason, "m:3306", "not a deposed")
 
 
 def test_one_that_was_reset_would_execute_everything_again() -> None:
     for executed, lacking in (("m:1-2", "m:3-4"), ("", "m:1-4")):
         found = planned(master(executed), successor(), follower(), had="m:1-4")
-        assert f"missing the previously executed transactions {lacking};" in shown(str(found))
-    assert "executed GTID set is empty" in refusal(master(""), successor(), follower())
+        assert isinstance(found, Refusal)
+        assert mentions(shown(found.reason), "previously executed", lacking)
+    assert mentions(refusal(master(""), successor(), follower()), "GTID set", "empty")
     assert isinstance(planned(master(), successor(), follower(), had="m:1-4"), Plan)

@@ -15,10 +15,11 @@ from services.planning.failover.read_only_master import plan_make_writable
 from services.planning.operations.control import plan_control
 from services.planning.operations.control_subject import ControlPolicy, Subject
 from services.planning.operations.move_checks import Servers
-from services.planning.plan import Plan
+from services.planning.plan import Plan, RefusalCode
 from services.planning.semi_sync.repair import plan_semi_sync
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import SemiSyncOptions
+from tests.support.messages import mentions
 from tests.unit.planning.stories import LOSSLESS, NEVER_POLICY, key, master, plan_of, refusal_of, replica
 
 
@@ -91,7 +92,7 @@ def test_exact_never_leaves_fewer_than_the_master_waits_for() -> None:
     plan = plan_semi_sync(key("m"), servers(waiting(2, 3), *family), exact=True)
     ((_, why),) = plan.left_out.items()
     assert not plan.steps
-    assert "only 1 of the running replicas a priority above 0" in why
+    assert mentions(why, "DetectSemiSyncEnforcedQuery", "only 1")
 
 
 def test_without_a_priority_nothing_is_done_and_the_key_is_named() -> None:
@@ -117,7 +118,7 @@ def test_a_master_that_is_closed_on_purpose_stays_closed() -> None:
     detached = master(read_only=True, master_key=InstanceKey("//x", 3306), membership=RECORDED)
     left = plan_make_writable(key("m"), servers(detached), NO_ROUNDS)
     assert not deposed.steps and not left.steps
-    assert "not the recorded master" in str(deposed.left_out)
+    assert "not the recorded" in deposed.left_out[key("m")]
     assert "was left read-only" in str(left.left_out)
 
 
@@ -147,4 +148,5 @@ def test_the_other_co_master_takes_the_place_of_a_dead_one() -> None:
         replace(failed, is_co_master=True), (better,), replace(NEVER_POLICY, must_promote_co_master=True)
     )
     refusal = refusal_of(failed, better, policy=policy)
-    assert "CoMasterRecoveryMustPromoteOtherCoMaster: only a:3306 may take its place" in refusal.reason
+    assert refusal.cause.code is RefusalCode.NO_ELIGIBLE_REPLICA
+    assert mentions(refusal.reason, "CoMasterRecoveryMustPromoteOtherCoMaster", "a:3306")

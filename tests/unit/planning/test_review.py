@@ -11,6 +11,7 @@ from services.planning.operations.kinds import plan_operation
 from services.planning.operations.request import OperationPolicy, OperationRequest
 from services.planning.plan import Plan, Refusal
 from services.planning.step_kinds import StepKind
+from tests.support.messages import mentions
 from tests.unit.planning.stories import LOSSLESS, key, master
 from tests.unit.planning.test_takeover import ACKS, working
 
@@ -31,7 +32,7 @@ def planned(words, servers=ONE_ACKNOWLEDGES, deposed=(), **more):
 def test_a_move_that_would_block_commits_is_refused_unless_forced(words):
     refusal = planned(words)
     assert isinstance(refusal, Refusal)
-    assert refusal.reason.startswith("m:3306 would have too few acknowledging replicas")
+    assert mentions(refusal.reason, "m:3306", "too few")
     assert planned(words, force=True).warning == refusal.reason
 
 
@@ -40,7 +41,7 @@ def test_a_move_that_would_block_commits_is_refused_unless_forced(words):
 )
 def test_a_command_that_is_meant_to_stop_a_replica_warns(name):
     plan = planned(f"{name} a")
-    assert "wait count is 1, and none would be left" in plan.warning and plan.warning in plan.notes
+    assert mentions(plan.warning, "wait count", "1", "none") and plan.warning in plan.notes
     assert not planned(f"{name} b").warning
     with_undiscovered_client = master(**LOSSLESS, semi_sync_master_clients=2), *ONE_ACKNOWLEDGES[1:]
     assert not planned(f"{name} a", with_undiscovered_client).warning
@@ -82,11 +83,11 @@ def test_a_takeover_is_possible_whichever_replicas_acknowledge():
 )
 def test_stopped_sql_threads_are_listed(words, receiver, outcome):
     servers = master(), working("a"), working("b", receiver_state=receiver, applier_state=ThreadState.STOPPED)
-    assert f"the SQL thread of b:3306 is stopped and {outcome}" in planned(words, servers).notes
+    assert any(mentions(note, "SQL thread", "b:3306", outcome) for note in planned(words, servers).notes)
 
 
 @pytest.mark.parametrize("words", ["restart-replica a", "repoint a m", "repoint-replicas m"])
 def test_a_reconnect_needs_a_spare_acknowledging_replica_on_mysql(words):
-    assert "pause for a second" in planned(words).reason
+    assert mentions(planned(words).reason, "m:3306", "pause")
     assert planned(words, force=True).steps[-1].kind is StepKind.RELEASE_WRITES
     assert not planned(words, (*ONE_ACKNOWLEDGES, working("d", **ACKS))).warning

@@ -12,8 +12,9 @@ from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_freeze, plan_promotion
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.rehearsal import rehearse
-from services.planning.plan import FailoverPlan, Refusal, SemiSync
+from services.planning.plan import Cause, FailoverPlan, Refusal, RefusalCode, SemiSync
 from services.planning.step_kinds import StepKind
+from tests.support.messages import mentions
 from tests.unit.planning.stories import (
     LOSSLESS,
     UUIDS,
@@ -21,6 +22,7 @@ from tests.unit.planning.stories import (
     decide,
     key,
     master,
+    missing,
     one,
     plan_of,
     promotable,
@@ -56,6 +58,22 @@ def test_the_whole_plan_as_a_story() -> None:
     assert dict(plan.left_out) == {}
 
 
+@pytest.mark.parametrize(
+    ("code", "number"),
+    [
+        (RefusalCode.ACKNOWLEDGED_WRITES_MISSING, 1),
+        (RefusalCode.NO_ELIGIBLE_REPLICA, 2),
+        (RefusalCode.BACKLOG_UNAVAILABLE, 2),
+        (RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES, 3),
+        (RefusalCode.TOPOLOGY_CHANGED, 6),
+        (RefusalCode.NOT_COMPARABLE, 10),
+        (RefusalCode.WRITE_GATE, 10),
+    ],
+)
+def test_a_refusal_names_its_rule(code: RefusalCode, number: int) -> None:
+    assert Refusal(cause=Cause(code, "why")).rule == f"rule {number}"
+
+
 # Rule 1: an acknowledged transaction may exist only in a relay log
 
 
@@ -75,7 +93,8 @@ def test_rule_1_one_that_does_not_drain_makes_way_for_one_that_holds_as_much() -
     plan = plan_of(master(), replica("a", "m:1-5", "m:6"), replica("b", "m:1-5", "m:6"), policy=policy)
     assert plan.successor == key("b")
     assert [step.instance for step in steps(plan, StepKind.DRAIN)] == [key("b")]
-    assert "did not apply its relay log in time" in reasons(plan, "a")
+    assert "a" not in promotable(plan)
+    assert "in time" in reasons(plan, "a")
 
 
 def test_rule_1_what_only_an_applier_that_stands_still_has_is_a_reason_to_refuse() -> None:
@@ -83,8 +102,9 @@ def test_rule_1_what_only_an_applier_that_stands_still_has_is_a_reason_to_refuse
     refusal = refusal_of(
         master(**LOSSLESS), acknowledging("a", "m:1-5", "m:6"), acknowledging("b", "m:1-5"), policy=policy
     )
-    assert refusal.rule == "rule 3"
-    assert "transactions that it cannot fetch" in reasons(refusal, "b")
+    assert refusal.cause.code is RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES
+    assert "cannot fetch" in reasons(refusal, "b")
+    assert missing(refusal, "b") == "m:6"
 
 
 def test_rule_1_one_that_does_not_drain_still_gives_what_it_has_executed() -> None:
@@ -107,8 +127,9 @@ def test_rule_1_what_a_restart_threw_away_and_nobody_else_has_is_refused() -> No
 
     refused = decided(acknowledging("b", "m:1-8"))
     assert isinstance(refused, Refusal)
-    assert refused.rule == "rule 3"
-    assert "a:3306 discarded its relay log" in refused.reason
+    assert refused.cause.code is RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES
+    assert mentions(refused.reason, "a:3306", "discarded")
+    assert refused.cause.unreachable == ()
     assert isinstance(decided(acknowledging("b", "m:1-9")), Refusal), "it may have had more since its poll"
     assert isinstance(decided(acknowledging("b", "m:1-8"), forced=True), FailoverPlan)
 
@@ -117,9 +138,9 @@ def test_rule_1_what_was_acknowledged_and_is_on_no_replica_any_more_is_refused()
     """The replica that had it restarted with an empty relay log, and was polled since."""
     replicas = acknowledging("a", "m:1-5"), acknowledging("b", "m:1-4")
     refused = refusal_of(master("m:1-7", **LOSSLESS), *replicas)
-    assert refused.rule == "rule 1"
-    assert shown(refused.reason) == (
-        "a replica had acknowledged m:6-7 to m:3306, and no reachable replica still has it"
+    assert refused.cause.code is RefusalCode.ACKNOWLEDGED_WRITES_MISSING
+    assert mentions(shown(refused.reason), "m:6-7", "m:3306", "still has"), (
+        "it is gone, not just out of reach"
     )
     assert "--accept-loss" in refused.way
     plan_of(master("m:1-7", **LOSSLESS), *replicas, forced=True)
@@ -214,7 +235,8 @@ def test_rule_2_one_that_may_not_be_promoted_and_holds_more_gives_it_first(
 def test_rule_2_a_delayed_replica_is_not_promoted() -> None:
     plan = plan_of(master(), replica("a", "m:1-5"), replica("b", "m:1-5", sql_delay_seconds=3600))
     assert plan.successor == key("a")
-    assert "is delayed by 3600 s" in reasons(plan, "b")
+    assert promotable(plan) == ["a"]
+    assert mentions(reasons(plan, "b"), "delayed", "3600 s")
 
 
 def test_rule_2_a_briefly_delayed_replica_that_holds_more_gives_it_first() -> None:
@@ -237,15 +259,17 @@ def test_rule_2_what_cannot_be_had_from_its_only_holder_is_a_reason_to_refuse(
     refusal = refusal_of(
         master(**LOSSLESS), acknowledging("a", "m:1-5"), acknowledging("b", "m:1-6", **facts)
     )
-    assert refusal.rule == "rule 3"
+    assert refusal.cause.code is RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES
     assert why in reasons(refusal, "b")
-    assert "transactions that it cannot fetch" in reasons(refusal, "a")
+    assert "cannot fetch" in reasons(refusal, "a")
+    assert missing(refusal, "a") == "m:6"
 
 
 def test_rule_2_a_holder_that_purged_it_cannot_give_it() -> None:
     purged = acknowledging("b", "m:1-6", promotion_rule="must_not", gtid_purged=transactions("m:1-6"))
     refusal = refusal_of(master(**LOSSLESS), acknowledging("a", "m:1-5"), purged)
-    assert "transactions that it cannot fetch" in reasons(refusal, "a")
+    assert "cannot fetch" in reasons(refusal, "a")
+    assert missing(refusal, "a") == "m:6"
 
 
 def test_rule_2_a_holder_refuses_who_lacks_any_of_what_it_purged() -> None:
@@ -324,14 +348,16 @@ def test_rule_2_nobody_may_be_promoted() -> None:
     refusal = refusal_of(
         master("m:1-9"), replica("a", promotion_rule="must_not"), replica("b", log_bin_enabled=False)
     )
-    assert refusal.rule == "rule 2"
+    assert refusal.cause.code is RefusalCode.NO_ELIGIBLE_REPLICA
     assert "a:3306: promotion rule must_not" in refusal.reason
-    assert "b:3306: has no binary log" in refusal.reason
+    assert mentions(refusal.reason, "b:3306", "no binary log")
     assert shown(refusal.loss).endswith("m:6-9")
 
 
 def test_rule_2_nobody_is_there() -> None:
-    assert "none can be reached" in refusal_of(master(), gone=[replica("a")]).reason
+    refusal = refusal_of(master(), gone=[replica("a")])
+    assert (refusal.cause.code, refusal.ranking) == (RefusalCode.NO_ELIGIBLE_REPLICA, ())
+    assert "reached" in refusal.reason
 
 
 # Rule 3: nothing is promoted while transactions can still be acknowledged elsewhere
@@ -341,8 +367,9 @@ def test_rule_3_an_unreachable_acknowledging_replica_is_a_reason_to_refuse() -> 
     refusal = refusal_of(
         master("m:1-6", **LOSSLESS), acknowledging("a", "m:1-5"), gone=[acknowledging("b", "m:1-5")]
     )
-    assert refusal.rule == "rule 3"
-    assert "b:3306 may hold or still acknowledge" in refusal.reason
+    assert refusal.cause.code is RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES
+    assert refusal.cause.unreachable == (key("b"),)
+    assert "b:3306" in refusal.reason
     assert "`orchestray -c force-master-failover -i m:3306 --accept-loss`" in str(refusal)
     assert "at least 1 transaction" in refusal.loss
     assert "2026-11-23T08:00:00Z" in refusal.loss, "the age of the bound"
@@ -352,7 +379,7 @@ def test_rule_3_an_unreachable_acknowledging_replica_is_a_reason_to_refuse() -> 
 
 def test_rule_3_a_loss_that_cannot_be_told_is_not_called_none() -> None:
     refusal = refusal_of(master("m:1-5", **LOSSLESS), acknowledging("a"), gone=[acknowledging("b")])
-    assert "later ones are unknown" in refusal.loss
+    assert mentions(refusal.loss, "later", "unknown")
     unknown = refusal_of(master("", **LOSSLESS), acknowledging("a"), gone=[acknowledging("b")])
     assert "is unknown" in unknown.loss
 
@@ -370,17 +397,22 @@ def test_rule_3_with_a_wait_count_of_two_one_unreachable_is_not_enough() -> None
 def test_rule_3_one_that_does_not_acknowledge_blocks_nothing() -> None:
     plan = plan_of(master(**LOSSLESS), acknowledging("a"), gone=[replica("b")])
     assert plan.successor == key("a")
-    assert dict(plan.left_out) == {key("b"): "could not be reached"}
+    assert set(plan.left_out) == {key("b")}
+    assert "reached" in plan.left_out[key("b")]
 
 
 def test_rule_3_one_whose_setting_was_switched_off_while_it_acknowledged_still_does() -> None:
     still = replica("b", semi_sync_replica_enabled=False, semi_sync_replica_status=True)
-    assert refusal_of(master(**LOSSLESS), acknowledging("a"), gone=[still]).rule == "rule 3"
+    assert (
+        refusal_of(master(**LOSSLESS), acknowledging("a"), gone=[still]).cause.code
+        is RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES
+    )
 
 
 def test_rule_3_one_that_was_never_seen_may_acknowledge() -> None:
     assert (
-        refusal_of(master(**LOSSLESS), acknowledging("a"), gone=[replica("b", seen_at=0.0)]).rule == "rule 3"
+        refusal_of(master(**LOSSLESS), acknowledging("a"), gone=[replica("b", seen_at=0.0)]).cause.code
+        is RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES
     )
 
 
@@ -389,7 +421,8 @@ def test_rule_3_acknowledging_replicas_that_nobody_knows_count() -> None:
     two = {**LOSSLESS, "semi_sync_master_clients": 2}
     as_read = {"seen_at": 0.0}  # what was read after the freeze carries no times
     refusal = refusal_of(master(**two), acknowledging("a", **as_read), replica("c", **as_read))
-    assert "2 semi-sync replicas, 1 of them not discovered" in refusal.reason
+    assert (refusal.cause.code, refusal.cause.unreachable) == (RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES, ())
+    assert mentions(refusal.reason, "2 semi-sync", "1 of", "not discovered")
     assert isinstance(decide(master(**two), acknowledging("a"), acknowledging("c")), FailoverPlan)
 
 
@@ -408,14 +441,18 @@ def test_rule_3_anything_less_than_lossless_names_the_setting_and_blocks_nothing
     failed = master(**{**LOSSLESS, **setting})
     assert complaint in why_not_lossless(failed)
     plan = plan_of(failed, acknowledging("a"), gone=[acknowledging("b")])
-    assert dict(plan.left_out) == {key("b"): "could not be reached"}
+    assert set(plan.left_out) == {key("b")}
+    assert "reached" in plan.left_out[key("b")]
 
 
 @pytest.mark.parametrize("lapse", [{"semi_sync_master_status": False}, {"semi_sync_unbroken": False}])
 def test_rule_3_follows_the_settings_even_after_a_lapse(lapse: dict[str, object]) -> None:
     failed = master(**{**LOSSLESS, **lapse})
     assert why_not_lossless(failed), "nothing is promised about earlier commits"
-    assert refusal_of(failed, acknowledging("a"), gone=[acknowledging("b")]).rule == "rule 3"
+    assert (
+        refusal_of(failed, acknowledging("a"), gone=[acknowledging("b")]).cause.code
+        is RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES
+    )
 
 
 def test_rule_3_lossless_is_lossless() -> None:
@@ -453,7 +490,7 @@ def test_rule_6_a_replica_that_somebody_else_moved_is_a_reason_to_refuse(
 ) -> None:
     """Somebody promoted b by hand a moment ago: promoting a would make a second master."""
     refusal = refusal_of(master(), replica("a"), replica("b", **facts))
-    assert refusal.rule == "rule 6"
+    assert refusal.cause.code is RefusalCode.TOPOLOGY_CHANGED
     assert how in refusal.reason
 
 
@@ -484,15 +521,16 @@ def test_rule_9_what_an_abort_undoes_is_said_in_every_step_before_the_opening() 
 
 def test_rule_10_what_cannot_be_decided_yet_is_refused() -> None:
     mixed = refusal_of(master(), replica("a", version="10.11.6-MariaDB", using_mariadb_gtid=True))
-    assert mixed.rule == "rule 10"
+    assert mixed.cause.code is RefusalCode.NOT_COMPARABLE
     mariadb = refusal_of(master(version="10.11.6-MariaDB"), replica("a"))
-    assert mariadb.rule == "rule 10"
+    assert mariadb.cause.code is RefusalCode.NOT_COMPARABLE
 
 
 def test_rule_10_one_without_gtid_among_others_is_not_promoted() -> None:
     plan = plan_of(master(), replica("a", using_oracle_gtid=False), replica("b"))
     assert plan.successor == key("b")
-    assert "does not replicate by GTID" in reasons(plan, "a")
+    assert promotable(plan) == ["b"]
+    assert "by GTID" in reasons(plan, "a")
 
 
 def test_rule_10_sets_that_cannot_be_read_are_not_trusted() -> None:
@@ -629,14 +667,15 @@ def test_a_rehearsal_ranks_everybody_on_what_is_known() -> None:
     decided = rehearse("c", master(), [replica("a"), replica("b", "m:1-6"), late], PromotionPolicy()).decided
     assert isinstance(decided, FailoverPlan)
     assert decided.successor == key("b")
-    assert dict(decided.left_out) == {key("c"): "could not be reached"}
+    assert set(decided.left_out) == {key("c")}
+    assert "reached" in decided.left_out[key("c")]
 
 
 def test_a_rehearsal_says_when_it_would_be_refused() -> None:
     late = acknowledging("b", is_last_check_valid=False)
     decided = rehearse("c", master(**LOSSLESS), [acknowledging("a"), late], PromotionPolicy()).decided
     assert isinstance(decided, Refusal)
-    assert decided.rule == "rule 3"
+    assert decided.cause.code is RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES
 
 
 def test_nobody_whom_the_others_cannot_follow_is_promoted_while_another_will_do() -> None:
@@ -652,8 +691,8 @@ def test_a_master_that_was_never_seen_is_replaced_unless_a_replica_that_is_away_
 ):
     unseen = Instance(key=key("m"))
     plan = plan_of(unseen, acknowledging("a"), acknowledging("b"))
-    assert "its semi-sync settings are unknown" in " ".join(plan.notes)
+    assert any(mentions(note, "m:3306", "semi-sync", "unknown") for note in plan.notes)
     assert isinstance(decide(unseen, replica("a"), gone=[replica("b")]), FailoverPlan), "plainly asynchronous"
     refusal = refusal_of(unseen, acknowledging("a"), gone=[acknowledging("b")])
-    assert refusal.rule == "rule 3"
-    assert "b:3306 may hold transactions that no reachable replica has" in refusal.reason
+    assert refusal.cause.code is RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES
+    assert mentions(refusal.reason, "m:3306", "first poll", "b:3306")

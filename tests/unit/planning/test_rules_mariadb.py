@@ -16,8 +16,9 @@ from services.model.lossless import why_not_lossless
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.planning.failover.candidates import assess
 from services.planning.failover.rehearsal import rehearse
-from services.planning.plan import FailoverPlan, Refusal
+from services.planning.plan import FailoverPlan, Refusal, RefusalCode
 from services.planning.step_kinds import StepKind
+from tests.support.messages import mentions
 from tests.unit.planning.stories import (
     LOSSLESS,
     NEVER_POLICY,
@@ -79,8 +80,8 @@ def test_rule_1_one_that_a_start_would_empty_is_not_promoted_and_what_it_alone_h
         "a", "0-1-5", "0-1-9", applier_state=ThreadState.STOPPED, semi_sync_replica_enabled=True
     )
     refused = refusal_of(master("0-1-9", **LOSSLESS), trapped, replica("b"), replica("c"))
-    assert "would discard its relay log" in reasons(refused, "a")
-    assert "transactions that it cannot fetch" in reasons(refused, "b")
+    assert "discard" in reasons(refused, "a")
+    assert "cannot fetch" in reasons(refused, "b")
     assert promotable(refused) == []
 
 
@@ -151,8 +152,8 @@ def test_rule_2_a_position_that_the_master_did_not_know_tells_nothing_more() -> 
 
 def test_rule_2_one_whose_source_refused_it_may_be_of_another_history() -> None:
     refused = refusal_of(master("0-1-2"), replica("a", "0-1-9", last_io_errno=1236), replica("b", "0-1-2"))
-    assert refused.rule == "rule 10"
-    assert "it may have a different history" in refused.reason
+    assert refused.cause.code is RefusalCode.NOT_COMPARABLE
+    assert mentions(refused.reason, "a:3306", "1236")
 
 
 def test_rule_2_one_that_was_refused_long_ago_and_is_merely_behind_is_no_hindrance() -> None:
@@ -167,7 +168,8 @@ def test_rule_2_what_a_relay_log_holds_cannot_be_told_without_gtid() -> None:
     facts = {"using_mariadb_gtid": False, "read_coordinates": BinlogCoordinates("binlog.1", 900)}
     behind = replica("a", exec_coordinates=BinlogCoordinates("binlog.1", 500), **facts)
     refused = refusal_of(master(), behind, replica("b"))
-    assert (refused.rule, "its relay log are unknown" in refused.reason) == ("rule 10", True)
+    assert refused.cause.code is RefusalCode.NOT_COMPARABLE
+    assert mentions(refused.reason, "a:3306", "by GTID", "relay log")
     plan = plan_of(
         master(), replica("a", exec_coordinates=BinlogCoordinates("binlog.1", 900), **facts), replica("b")
     )
@@ -176,7 +178,10 @@ def test_rule_2_what_a_relay_log_holds_cannot_be_told_without_gtid() -> None:
 
 
 def test_rule_2_a_text_that_is_no_state_is_refused() -> None:
-    assert refusal_of(master(), replica("a", gtid_slave_pos="nonsense"), replica("b")).rule == "rule 10"
+    assert (
+        refusal_of(master(), replica("a", gtid_slave_pos="nonsense"), replica("b")).cause.code
+        is RefusalCode.NOT_COMPARABLE
+    )
 
 
 def test_rule_2_without_log_slave_updates_nobody_can_follow_it() -> None:
@@ -193,13 +198,16 @@ def test_rule_3_settings_are_called_as_mariadb_calls_them() -> None:
     assert why_not_lossless(master(**LOSSLESS)) == ""
     short = {**LOSSLESS, "semi_sync_master_new_names": False, "semi_sync_master_timeout_ms": 10000}
     complaint = why_not_lossless(master(**short))
-    assert complaint == "rpl_semi_sync_master_timeout is 10000 ms, not its maximum"
+    assert mentions(complaint, "rpl_semi_sync_master_timeout", "10000 ms")
 
 
 def test_rule_3_without_a_wait_count_one_acknowledgement_counts() -> None:
     lossless = {**LOSSLESS, "semi_sync_master_wait_count": 0}
     gone = replica("b", semi_sync_replica_enabled=True)
-    assert refusal_of(master(**lossless), replica("a"), gone=[gone]).rule == "rule 3"
+    assert (
+        refusal_of(master(**lossless), replica("a"), gone=[gone]).cause.code
+        is RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES
+    )
     semi_sync = one(plan_of(master(**lossless), replica("a")), StepKind.SEMI_SYNC_SOURCE).semi_sync
     assert semi_sync is not None
     assert semi_sync.wait_count == 1

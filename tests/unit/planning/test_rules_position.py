@@ -9,7 +9,7 @@ from services.model.instance import Instance
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_drain
 from services.planning.failover.frozen_cluster import FrozenCluster
-from services.planning.plan import FailoverPlan
+from services.planning.plan import FailoverPlan, RefusalCode
 from services.planning.step_kinds import StepKind
 from tests.unit.planning.stories import (
     LOSSLESS,
@@ -95,7 +95,7 @@ def test_rule_1_one_that_could_not_execute_what_it_retrieved_holds_it_all_the_sa
     stuck = replica("a", "binlog.000003:500", "binlog.000003:900", semi_sync_replica_enabled=True)
     policy = drained("b", undrainable=frozenset({key("a")}))
     refused = refusal_of(master(**LOSSLESS), stuck, replica("b"), policy=policy)
-    assert (refused.rule, promotable(refused)) == ("rule 3", [])
+    assert (refused.cause.code, promotable(refused)) == (RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES, [])
     behind = refusal_of(master(**LOSSLESS), stuck, replica("b", "binlog.000003:899"), policy=policy)
     assert promotable(behind) == []
     plan = plan_of(master(**LOSSLESS), stuck, replica("b", "binlog.000003:900"), policy=policy)
@@ -104,13 +104,19 @@ def test_rule_1_one_that_could_not_execute_what_it_retrieved_holds_it_all_the_sa
 
 def test_rule_2_what_the_most_advanced_may_not_be_promoted_with_is_not_given_up() -> None:
     ahead = replica("a", "binlog.000004:900", promotion_rule="must_not")
-    assert refusal_of(master(), ahead, replica("b"), policy=drained("a", "b")).rule == "rule 2"
+    assert (
+        refusal_of(master(), ahead, replica("b"), policy=drained("a", "b")).cause.code
+        is RefusalCode.BACKLOG_UNAVAILABLE
+    )
 
 
 def test_rule_3_and_11_hold_without_gtid() -> None:
     gone = replica("b", semi_sync_replica_enabled=True)
     lossless = master(**LOSSLESS)
-    assert refusal_of(lossless, replica("a"), gone=[gone], policy=drained("a")).rule == "rule 3"
+    assert (
+        refusal_of(lossless, replica("a"), gone=[gone], policy=drained("a")).cause.code
+        is RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES
+    )
     assert steps(plan_of(lossless, replica("a"), policy=drained("a")), StepKind.SEMI_SYNC_SOURCE)
 
 

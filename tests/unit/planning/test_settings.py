@@ -7,6 +7,7 @@ import pytest
 from services.planning.eligibility import PromotionPolicy
 from services.planning.plan import point_of_no_return
 from services.planning.step_kinds import StepKind
+from tests.support.messages import mentions
 from tests.unit.planning.stories import (
     LOSSLESS,
     acknowledging,
@@ -31,7 +32,7 @@ def test_a_replica_that_lags_by_the_limit_is_not_promoted() -> None:
     late, early = replica("a", replication_lag_seconds=120), replica("b", replication_lag_seconds=119)
     plan = plan_of(master(), late, early, policy=LIMIT)
     assert promotable(plan) == ["b"]
-    assert "FailMasterPromotionOnLagMinutes: lagged by 120 s" in reasons(plan, "a")
+    assert mentions(reasons(plan, "a"), "FailMasterPromotionOnLagMinutes", "120 s")
     assert promotable(plan_of(master(), late, early)) == ["a", "b"], "no limit is set"
 
 

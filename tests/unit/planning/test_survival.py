@@ -9,6 +9,7 @@ from services.model.instance import ThreadState
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.rehearsal import rehearse
 from services.planning.failover.survival import predict_outages
+from tests.support.messages import mentions
 from tests.unit.planning.stories import LOSSLESS, master, replica
 
 
@@ -41,22 +42,28 @@ def test_three_zones_survive_any_single_loss():
 
 
 def test_a_local_semi_sync_replica_makes_the_loss_of_the_masters_zone_need_a_human():
-    assert outcomes("XXYZ", "abc")["X"] == ("needs-human", "set DurabilityPolicy to cross-zone")
+    outcome, fix = outcomes("XXYZ", "abc")["X"]
+    assert outcome == "needs-human"
+    assert mentions(fix, "DurabilityPolicy", "cross-zone") and "OnLastReplicaLost" not in fix
     assert outcomes("XXYZ", "bc", name="cross-zone")["X"] == ("automatic-failover", "")
 
 
 def test_one_zone_needs_another():
-    assert outcomes("XXX", "ab")["X"] == ("needs-human", "add a replica in another data centre")
+    outcome, fix = outcomes("XXX", "ab")["X"]
+    assert outcome == "needs-human"
+    assert "another data centre" in fix
 
 
 @pytest.mark.parametrize("lost", ["m", "a"])
 def test_the_fix_for_a_pair_works(lost):
     outcome, fix = outcomes("XY", "a")[lost]
     assert outcome == "needs-human"
-    assert "DurabilityPolicy to lossless and OnLastReplicaLost to continue" in fix
+    assert mentions(fix, "DurabilityPolicy", "lossless", "OnLastReplicaLost", "continue")
     assert outcomes("XY", "a", name="lossless", may_continue=True)[lost][0] != "needs-human"
 
 
 def test_only_a_policy_replaces_the_last_semi_sync_replica():
-    assert outcomes("XYZ", "a")["a"] == ("needs-human", "set DurabilityPolicy to lossless")
+    outcome, fix = outcomes("XYZ", "a")["a"]
+    assert outcome == "needs-human"
+    assert mentions(fix, "DurabilityPolicy", "lossless") and "OnLastReplicaLost" not in fix
     assert outcomes("XYZ", "a", name="lossless")["a"] == ("writes-continue", "")

@@ -12,6 +12,7 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.topology.merging import as_promoted
 from services.planning.operations.takeover import END_TRANSACTIONS, TakeoverPolicy, plan_takeover
 from services.planning.plan import Plan, Refusal
+from tests.support.messages import mentions
 from tests.unit.planning.stories import LOSSLESS, UUIDS, key, master, plan_of, replica
 
 ACKS = {"semi_sync_replica_enabled": True, "semi_sync_replica_status": True}
@@ -77,7 +78,7 @@ def test_without_gtid_only_one_replica_can_be_moved_during_the_switch() -> None:
         master(gtid_mode="OFF", **LOSSLESS | {"semi_sync_master_wait_count": count}) for count in (2, 3)
     )
     assert told(plan(two, *servers))[4:6] == ["5 switch a", "5 move-below b"]
-    assert "its semi-sync wait count is 3, and 2 would be left" in refusal(three, *servers)
+    assert mentions(refusal(three, *servers), "wait count", "3", "2")
 
 
 def test_an_old_master_that_cannot_follow_is_left_out_unless_it_has_to_acknowledge() -> None:
@@ -85,7 +86,7 @@ def test_an_old_master_that_cannot_follow_is_left_out_unless_it_has_to_acknowled
     assert "LowerReplicaVersionAllowed" in dict(made.left_out)[key("m")]
     assert not any("follow" in step for step in told(made))
     said = refusal(master(version="8.4.0", **LOSSLESS), working("a", **ACKS))
-    assert said.startswith("a:3306 would have too few") and "LowerReplicaVersionAllowed" in said
+    assert mentions(said, "a:3306", "too few") and "LowerReplicaVersionAllowed" in said
 
 
 def test_of_several_the_one_with_the_best_promotion_rule_and_place_is_chosen() -> None:
@@ -99,7 +100,7 @@ def test_of_several_the_one_with_the_best_promotion_rule_and_place_is_chosen() -
 def test_only_the_automatic_form_chooses() -> None:
     said = refusal(master(), working("a"), working("b"), policy=TakeoverPolicy())
     assert said.startswith("GracefulMasterTakeover: target instance not indicated")
-    assert "name the one to promote (a:3306, b:3306)" in said
+    assert mentions(said, "a:3306", "b:3306")
     assert plan(master(), working("a"), policy=TakeoverPolicy()).successor == key("a")
 
 
