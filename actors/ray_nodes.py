@@ -20,7 +20,6 @@ from services.host.signals import signal_if
 
 __all__ = [
     "RayNode",
-    "addresses",
     "host_probe_capacity",
     "kill_abandoned_raylet",
     "least_loaded_node",
@@ -76,7 +75,9 @@ def kill_abandoned_raylet(listed: Iterable[Listed]) -> bool:
     own = own_node_id()
     if not any(entry["NodeID"] == own and not entry["Alive"] for entry in listed):
         return False
-    _kill_own_raylet()
+    pid = int(os.environ.get(RAYLET_VARIABLE) or os.getppid())
+    with contextlib.suppress(OSError):
+        signal_if(pid, signal.SIGKILL, lambda: Path(f"/proc/{pid}/comm").read_text().strip() == "raylet")
     return True
 
 
@@ -86,22 +87,12 @@ def host_probe_capacity() -> ProbeCapacity:
         from ray._common.utils import get_system_memory
         from ray._private.utils import get_num_cpus
 
-        processors, memory = (
-            get_num_cpus(override_docker_cpu_warning=True, truncate=False),
-            get_system_memory(),
-        )
+        processors = get_num_cpus(override_docker_cpu_warning=True, truncate=False)
+        memory = get_system_memory()
     except (ImportError, TypeError):  # these functions are private to Ray and may change
-        processors, memory = (
-            len(os.sched_getaffinity(0)),
-            os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"),
-        )
+        processors = len(os.sched_getaffinity(0))
+        memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     return ProbeCapacity.of_host(processors, memory / 2**20)
-
-
-def _kill_own_raylet() -> None:
-    pid = int(os.environ.get(RAYLET_VARIABLE) or os.getppid())
-    with contextlib.suppress(OSError):
-        signal_if(pid, signal.SIGKILL, lambda: Path(f"/proc/{pid}/comm").read_text().strip() == "raylet")
 
 
 def least_loaded_node(nodes: Sequence[RayNode], placed: Mapping[str, str]) -> RayNode | None:
@@ -121,11 +112,9 @@ def probes_to_move(nodes: Sequence[RayNode], placed: Mapping[str, str], most: in
     ids = {node.id for node in nodes}
     placement = {name: place for name, place in placed.items() if place in ids}
     moved: list[str] = []
-    while len(moved) < most:
+    while nodes and len(moved) < most:
         load = Counter({node.id: 0 for node in nodes})
         load.update(placement.values())
-        if not load:
-            break
         fullest, emptiest = max(load, key=load.__getitem__), min(load, key=load.__getitem__)
         if load[fullest] - load[emptiest] < 2:
             break
@@ -133,7 +122,3 @@ def probes_to_move(nodes: Sequence[RayNode], placed: Mapping[str, str], most: in
         placement[name] = emptiest
         moved.append(name)
     return tuple(moved)
-
-
-def addresses(nodes: Iterable[RayNode]) -> frozenset[str]:
-    return frozenset(node.address for node in nodes)

@@ -79,7 +79,7 @@ class Configuration:
         self._strict = spec.strict
         first = self._read(0)
         self._started, self._derived_secret = first.settings, "RaftSecret" in first.raft_defaults
-        self.loaded = self._with_startup_values(self._read(self._newest()))
+        self.adopt()
 
     @classmethod
     def begin(cls, spec: NodeSpec, files: tuple[Path, ...]) -> Configuration:
@@ -94,7 +94,13 @@ class Configuration:
 
     def adopt(self) -> None:
         """Load the latest configuration, which another actor may have installed."""
-        self.loaded = self._with_startup_values(self._read(self._newest()))
+        loaded = self._read(self._newest())
+        kept = needs_restart(changed_keys(self._started, loaded.settings))
+        # A new MySQL password must not change a RaftSecret that was derived from the old password.
+        if self._derived_secret and "RaftSecret" in loaded.raft_defaults:
+            kept += ("RaftSecret",)
+        settings = replace(loaded.settings, **{name: getattr(self._started, name) for name in kept})
+        self.loaded = replace(loaded, settings=settings)
 
     def reload(
         self, extra: str = "", check: Callable[[Settings], None] = lambda settings: None
@@ -126,14 +132,6 @@ class Configuration:
 
     def _read(self, number: int) -> LoadedConfiguration:
         return _read(self._folder / str(number), self._strict)
-
-    def _with_startup_values(self, loaded: LoadedConfiguration) -> LoadedConfiguration:
-        kept = needs_restart(changed_keys(self._started, loaded.settings))
-        # A new MySQL password must not change a RaftSecret that was derived from the old password.
-        if self._derived_secret and "RaftSecret" in loaded.raft_defaults:
-            kept += ("RaftSecret",)
-        settings = replace(loaded.settings, **{name: getattr(self._started, name) for name in kept})
-        return replace(loaded, settings=settings)
 
 
 def _copy(files: list[Path], target: Path, strict: bool) -> None:

@@ -51,17 +51,13 @@ class ActivityTracker:
         return self._last_until - time.monotonic()
 
 
-async def _assume_hung() -> bool:
-    return True
-
-
 async def supervise_actor(
     actor: ActorClient[Any],
     *,
     patience: float,
     start: Callable[[], Awaitable[None]],
     replace: Callable[[], Awaitable[None]],
-    is_hanging: Callable[[], Awaitable[bool]] = _assume_hung,
+    is_hanging: Callable[[], Awaitable[bool]],
     call: Callable[[float], Awaitable[object]] | None = None,
 ) -> bool:
     """Check an actor's liveness, start or replace it if necessary, and return whether it responded.

@@ -97,7 +97,7 @@ class Gateway:
             snapshot = await self._first_snapshot()
             self._node = node = await self._create_api_node(snapshot, settings)
             module, _, factory = APPLICATION.partition(":")
-            application = getattr(importlib.import_module(module), factory)(_as_node(node))
+            application = getattr(importlib.import_module(module), factory)(node)
             config = uvicorn.Config(
                 application,
                 loop="none",
@@ -149,12 +149,10 @@ class Gateway:
         topology = TopologyClient()
         while True:
             try:
-                snapshot = await topology.snapshot(self._name)
+                return await topology.snapshot(self._name)
             except NodeError as error:
                 self._state = f"is waiting for the topology: {error}"
                 await asyncio.sleep(_BIND_RETRY_SECONDS)
-            else:
-                return snapshot
 
     async def _bind_api(self, settings: Settings, host: str, port: int) -> socket.socket:
         while settings.ListenSocket:
@@ -222,10 +220,6 @@ async def _wait_until_stopped(server: Any, stopping: asyncio.Event) -> None:
     while not await server.on_tick(0):
         with contextlib.suppress(asyncio.TimeoutError):
             await wait_for(stopping.wait(), _TICK_SECONDS)
-
-
-def _as_node(node: ApiNode) -> Node:
-    return node  # makes the type checker verify that ApiNode implements Node
 
 
 def listen(host: str, port: int) -> socket.socket:

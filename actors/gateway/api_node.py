@@ -27,7 +27,12 @@ from services.host.times import utc_now
 from services.integrations.publish.masters import masters_to_publish
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.model.request_errors import NodeError, NotLeaderError, RequestUnconfirmedError, UnavailableError
+from services.model.request_errors import (
+    NodeError,
+    NotLeaderError,
+    OperationRunningError,
+    UnavailableError,
+)
 from services.model.topology.tree import Cluster, Topology
 from services.monitoring.measuring.past import ReplicationHistory
 from services.monitoring.measuring.samples import Samples
@@ -36,7 +41,7 @@ from services.node.events import EventLog
 from services.node.status import LeaderInfo, NodeStatus
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
-from services.registrations import Request
+from services.registrations.request import Request
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
@@ -59,23 +64,22 @@ class ApiNode:
         shown = apply_push(snapshot, None)
         assert shown is not None, "the first push has no base"
         self._shown, self._pushed_at = shown, boottime()
-        self._spec = spec
         self._name = name
-        self._store = store
+        self.store = store
         self._topology = TopologyClient()
         self._leader = LeaderClient()
         # Starting at the Unix time in milliseconds keeps event numbers above those of an earlier gateway.
-        self._events = EventLog(start=int(time.time() * 1000))
+        self.events = EventLog(start=int(time.time() * 1000))
         self._received: deque[EventRecord] = deque(maxlen=EVENTS_KEPT)
-        self._changelog = AnalysisChangelog()
-        self._measured = Samples()
-        self._past = ReplicationHistory()
-        self._past.note(shown.topology.instances.values(), time.time(), utc_now())
+        self.changelog = AnalysisChangelog()
+        self.measured = Samples()
+        self.past = ReplicationHistory()
+        self.past.note(shown.topology.instances.values(), time.time(), utc_now())
         if isinstance(store, Store):  # on a worker node, the store is a proxy for the head's
-            store.database.on_transaction = self._measured.query
+            store.database.on_transaction = self.measured.query
         self._status = StatusTracker(spec, lambda: self._shown.configuration, clock)
         self._secret: tuple[float, Secret] = (-math.inf, Secret())
-        self._changelog.note(shown.analysis, utc_now())
+        self.changelog.note(shown.analysis, utc_now())
 
     # updates from Topology and the Leader
 
@@ -88,17 +92,17 @@ class ApiNode:
                 self._shown, self._pushed_at = shown, boottime()
                 self._record_history(push.topology)
                 if shown.analysis is not before.analysis:
-                    self._changelog.note(shown.analysis, utc_now())
+                    self.changelog.note(shown.analysis, utc_now())
         if push.measured is not None:
-            self._past.polls.add(push.measured.checks)
-            self._measured.extend(push.measured)
-            self._measured.forget_before(time.time() - self.settings.DiscoveryCollectionRetentionSeconds)
+            self.past.polls.add(push.measured.checks)
+            self.measured.extend(push.measured)
+            self.measured.forget_before(time.time() - self.settings.DiscoveryCollectionRetentionSeconds)
         for event in push.events:
             if event in self._received:  # resent because a reply was lost
                 continue
             self._received.append(event)
             at, kind, message, instance, cluster, recovery = event
-            self._events.append(kind, message, at=at, instance=instance, cluster=cluster, recovery=recovery)
+            self.events.append(kind, message, at=at, instance=instance, cluster=cluster, recovery=recovery)
         return self._shown.number if self._shown.run == push.run else 0
 
     def _record_history(self, update: Topology | TopologyDifference) -> None:
@@ -106,9 +110,9 @@ class ApiNode:
         if isinstance(update, Topology):
             changed = tuple(instances.values())
         else:
-            self._past.forget(update.gone)
+            self.past.forget(update.gone)
             changed = (*update.new, *(instances[key] for key, _ in update.changed))
-        self._past.note(changed, time.time(), utc_now())
+        self.past.note(changed, time.time(), utc_now())
 
     def lead(self, lead: Lead) -> None:
         self._status.update(lead)
@@ -135,25 +139,9 @@ class ApiNode:
     def global_recoveries_enabled(self) -> bool:
         return self._shown.recoveries_enabled
 
-    @property
-    def events(self) -> EventLog:
-        return self._events
-
     async def close(self) -> None:
-        if isinstance(self._store, Store):
-            await self._store.close()
-
-    @property
-    def store(self) -> Store:
-        return self._store
-
-    @property
-    def changelog(self) -> AnalysisChangelog:
-        return self._changelog
-
-    @property
-    def measured(self) -> Samples:
-        return self._measured
+        if isinstance(self.store, Store):
+            await self.store.close()
 
     def status(self) -> NodeStatus:
         problems = []
@@ -167,10 +155,6 @@ class ApiNode:
     def acting(self) -> LeaderInfo:
         return self._status.acting()
 
-    @property
-    def past(self) -> ReplicationHistory:
-        return self._past
-
     # request forwarding
 
     async def forwarding_secret(self) -> Secret:
@@ -183,7 +167,7 @@ class ApiNode:
         read_at, secret = self._secret
         if not secret or boottime() - read_at > _SECRET_SECONDS:
             try:
-                secret = Secret(await self._store.nodes.secret())
+                secret = Secret(await self.store.nodes.secret())
             except StoreError as error:
                 raise UnavailableError(f"cannot read the nodes' shared secret: {error}") from None
             self._secret = boottime(), secret
@@ -259,7 +243,7 @@ class ApiNode:
         try:
             result = await self._leader.operate(request, dry_run)
         except ActorTimeoutError:
-            raise RequestUnconfirmedError(f"{request} is still running: see /api/operations") from None
+            raise OperationRunningError(f"{request} is still running: see /api/operations") from None
         if not dry_run:
             await self._catch_up()
         return result

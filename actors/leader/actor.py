@@ -46,7 +46,7 @@ from services.planning.operations.kinds import Driver, kind_of
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
 from services.recovery.reason_events import NotRecovered
-from services.registrations import Request, RequestContext
+from services.registrations.request import Request, RequestContext
 from services.store.errors import StoreError, StoreTimeoutError
 from services.store.recoveries import RecoveryFilter
 
@@ -184,9 +184,8 @@ class LeaderActor:
             operation = running.healing.returning.rejoin(request, mandate, dry_run=dry_run)
         else:
             operation = running.operations.run(request, mandate, view_of, dry_run=dry_run)
-        work = self._operations.start(
-            translate_store_errors(operation)
-        )  # continues even if the caller disconnects
+        # The operation continues even if the caller disconnects.
+        work = self._operations.start(translate_store_errors(operation))
         try:
             result = await asyncio.shield(work)
         except ChangeRefusedError as error:

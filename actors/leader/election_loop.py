@@ -6,18 +6,18 @@ import asyncio
 import contextlib
 import secrets
 from collections.abc import Callable
-from dataclasses import replace
 
 from actors.leader.election_events import ElectionEvents
 from actors.leader.links import LeaderLinks
-from actors.leadership import ElectionMandate, build_election_state
+from actors.leadership import Lead
 from services.config import Settings
+from services.host.clock import boot_id, boottime
 from services.host.timeouts import wait_for
 from services.leadership.election.election import Election, Leadership
 from services.leadership.election.lease_election import LeaseElection
 from services.leadership.election.node_heartbeat import NodeHeartbeat
 from services.leadership.election.raft_election import RaftElection
-from services.model.keys import NO_KEY
+from services.model.keys import NO_KEY, InstanceKey
 from services.model.request_errors import UnavailableError
 from services.mysql.session import Mandate
 from services.node.other_leaders import SecondLeaderDetector
@@ -26,6 +26,26 @@ __all__ = ["ElectionLoop"]
 
 _REPORT_SECONDS = 2.0
 _ACQUIRE_SECONDS = 1.5
+
+
+class _ElectionMandate:
+    """This node's authority to change servers during one election term."""
+
+    def __init__(self, election: Election, setup: str, term: int, holder: str) -> None:
+        self.setup = setup
+        self.term = term
+        self.holder = holder
+        self._election = election
+
+    def remaining_seconds(self) -> float:
+        held = self._election.leadership()
+        return held.deadline - boottime() if held is not None and held.term == self.term else 0.0
+
+    def superseded(self, where: InstanceKey) -> None:
+        self._election.superseded(self.term, str(where))
+
+    def rivalled(self, where: InstanceKey) -> None:
+        self._election.rivalled(self.term, str(where))
 
 
 class ElectionLoop:
@@ -56,11 +76,9 @@ class ElectionLoop:
     def mandate(self) -> Mandate | None:
         """Return the mandate for the current term, or None if this node is not the leader."""
         held = self.election.leadership()
-        return (
-            None
-            if held is None
-            else ElectionMandate(self.election, self._settings().SetupName, held.term, self._holder)
-        )
+        if held is None:
+            return None
+        return _ElectionMandate(self.election, self._settings().SetupName, held.term, self._holder)
 
     async def run(self) -> None:
         while True:
@@ -79,14 +97,31 @@ class ElectionLoop:
             self._links.send(self.report())
 
     def notify_gateways(self, *, error: str) -> None:
-        held = self.election.leadership() if self._term else None
-        raft = self.election.status() if isinstance(self.election, RaftElection) else None
-        lead = build_election_state(held, self.election.current_holder(), raft, self._heartbeat, error)
-        lead = replace(lead, warnings=self.other_leaders.warnings)
+        lead = self._election_state(error)
         for kind, message in self._election_events.of(lead):
             self._links.events.report(kind, message, NO_KEY, "")
         for gateway in self._links.gateways():
             self._links.send(gateway.lead(lead))
+
+    def _election_state(self, error: str) -> Lead:
+        held = self.election.leadership() if self._term else None
+        raft = self.election.status() if isinstance(self.election, RaftElection) else None
+        holder, heartbeat = self.election.current_holder(), self._heartbeat
+        node_id = holder.node_id if holder else ""
+        row = heartbeat.row_of(node_id) if heartbeat else None
+        return Lead(
+            term=held.term if held else 0,
+            deadline=held.deadline if held else 0.0,
+            boot=boot_id(),
+            holder=node_id,
+            holder_term=holder.term if holder else 0,
+            error=error or (heartbeat.last_error if heartbeat else ""),
+            warnings=self.other_leaders.warnings,
+            uri=raft.leader_uri if raft else row.uri if row else "",
+            raft=raft,
+            holder_row=row,
+            others=heartbeat.others() if heartbeat else (),
+        )
 
     async def report(self, seconds: float = _REPORT_SECONDS) -> None:
         """Send this node's leader status to Topology. Repeated every second in case Topology restarted."""

@@ -251,10 +251,8 @@ def _healing_needs(
     """Yield the servers and conditions that `services.healing.self_healing` must handle."""
     if policy.returns_replicas:
         yield from ((lost.key, "lost") for lost in stranded_replicas(cluster, topology.instances_of(cluster)))
-    master, durability = (
-        topology.instances.get(cluster.master_key),
-        policy.durability(cluster.name, cluster.alias),
-    )
+    master = topology.instances.get(cluster.master_key)
+    durability = policy.durability(cluster.name, cluster.alias)
     if master is None or cluster.is_fragment:
         return
     if master.is_downtimed and is_master_again(master, topology.instances_of(cluster)):

@@ -159,19 +159,13 @@ class GatewaySet:
         """Wait until a gateway stops accepting its regular pushes, then start it or replace it if hung."""
         while (left := min(feed.signs.left_seconds for feed in self._feeds())) > 0:  # noqa: ASYNC110
             await asyncio.sleep(min(left, _NEW_WORKER_SECONDS))
-        await asyncio.gather(
-            self._watch(self._head, "", head_process.patience, head_process.end, head_process.hangs),
-            *(
-                self._watch(
-                    feed,
-                    node.id,
-                    head_process.patience,
-                    partial(_restart_unless_starting, feed),
-                    partial(_is_silent_for, feed.gateway, _REMOTE_TIMEOUT_FACTOR * head_process.patience),
-                )
-                for node, feed, _ in tuple(self._workers.values())
-            ),
-        )
+        patience = head_process.patience
+        checks = [self._watch(self._head, "", patience, head_process.end, head_process.hangs)]
+        for node, feed, _ in self._workers.values():
+            restart = partial(_restart_unless_starting, feed)
+            is_hanging = partial(_is_silent_for, feed.gateway, _REMOTE_TIMEOUT_FACTOR * patience)
+            checks.append(self._watch(feed, node.id, patience, restart, is_hanging))
+        await asyncio.gather(*checks)
 
     async def _watch(
         self,

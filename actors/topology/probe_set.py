@@ -74,9 +74,6 @@ class ProbeSet:
         self._processes: dict[str, Place] = {}
         self._arranging = asyncio.Lock()
 
-    def __len__(self) -> int:
-        return len(self._watched)
-
     def assignment_of(self, name: str, place: Place) -> Assignment | None:
         """Record a newly started probe's location and return its assignment, or None if it is not needed."""
         if name not in self._watched:
@@ -265,13 +262,8 @@ class ProbeSet:
 
     async def resend_outdated(self) -> None:
         """Send the current assignment to every probe that is using an outdated one."""
-        await self._assign(
-            [
-                name
-                for name, used in tuple(self._numbers_in_use.items())
-                if used != self._current_assignment(name).number
-            ]
-        )
+        in_use = self._numbers_in_use.items()
+        await self._assign([name for name, used in in_use if used != self._current_assignment(name).number])
 
     async def watch(self, silence_seconds: float, patience: float) -> None:
         """Check probes that have been silent for ``silence_seconds``, then rebalance across the Ray nodes.
@@ -345,8 +337,5 @@ class ProbeSet:
         except NodeError as error:
             _log.warning("failed to move a probe", probe=name, reason=str(error))
             return
-        if name in self._watched:
-            self._places.pop(name, None)
-            await self._start(name)
-        else:  # the probe is being retired anyway
-            self._places.pop(name, None)
+        self._places.pop(name, None)
+        await self._start(name)  # does nothing if the probe is being retired

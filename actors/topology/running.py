@@ -33,7 +33,7 @@ from services.node.log_copies import LogForwarder
 from services.node.recovery_totals import RecoveryTotals
 from services.node.startup_checks import refuse_unusable_raft_files
 from services.policies.polling import inventory_policy
-from services.registrations import PeriodicSnapshots
+from services.registrations.topology_snapshots import PeriodicSnapshots
 from services.store.backend import backend_of
 from services.store.errors import StoreError, StoreTimeoutError, StoreUnavailableError
 from services.store.store import Store
@@ -139,7 +139,7 @@ class RunningTopology:
         self._periodic.spawn(servers.store_sync.save_memberships())
 
     async def _report_masters(self) -> None:
-        await self._masters.send(self.servers.inventory.topology(time.monotonic()), self.settings)
+        await self._masters.send(self.servers.now(), self.settings)
 
     async def _poll_undecided(self) -> None:
         undecided = self._undecided.at(self.servers.inventory, time.monotonic())
