@@ -28,7 +28,7 @@ class ProcessLock:
         self._path = path
         self._fd = -1
 
-    async def acquire(self, *, patience: float | None = None) -> None:
+    async def acquire(self, *, patience: float) -> None:
         """Wait for the lock and acquire it. Raises OSError if the lock file cannot be created.
 
         A process that still holds the lock after ``patience`` seconds is killed, because it may be stopped
@@ -39,13 +39,13 @@ class ProcessLock:
             return
         self._path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         fd = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        deadline = None if patience is None else time.monotonic() + patience
+        deadline = time.monotonic() + patience
         while True:
             try:
                 fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 break
             except BlockingIOError:
-                if deadline is not None and time.monotonic() > deadline:
+                if time.monotonic() > deadline:
                     kill_lock_holder(self._path)
                 await asyncio.sleep(_RETRY_SECONDS)
         self._fd = fd

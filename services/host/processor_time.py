@@ -50,13 +50,17 @@ def _is_stopped(pid: int) -> bool:
     return _state(Path(f"/proc/{pid}")) in _STOPPED
 
 
+def _threads(pid: int) -> list[Path]:
+    """Return the ``/proc`` directories of the process's threads, or nothing if it has exited."""
+    try:
+        return list(Path(f"/proc/{pid}/task").iterdir())
+    except OSError:
+        return []
+
+
 def _runnable_threads(pid: int) -> set[str]:
     """Return the IDs of the process's threads that are running or waiting for a CPU."""
-    try:
-        threads = list(Path(f"/proc/{pid}/task").iterdir())
-    except OSError:
-        return set()
-    return {thread.name for thread in threads if _state(thread) == "R"}
+    return {thread.name for thread in _threads(pid) if _state(thread) == "R"}
 
 
 def _state(process: Path) -> str:
@@ -70,11 +74,7 @@ def _state(process: Path) -> str:
 def _cpu_times(pid: int) -> dict[str, tuple[int, int]]:
     """Return the nanoseconds that each thread has spent running and waiting for a CPU."""
     times: dict[str, tuple[int, int]] = {}
-    try:
-        threads = list(Path(f"/proc/{pid}/task").iterdir())
-    except OSError:
-        return times
-    for thread in threads:
+    for thread in _threads(pid):
         try:
             ran, waited, _ = (thread / "schedstat").read_text().split()
         except (OSError, ValueError):  # the thread has exited, or the kernel keeps no statistics

@@ -38,18 +38,14 @@ class EventLog:
 
     def __init__(self, kept: int = _EVENTS_KEPT, *, start: int = 0) -> None:
         self._events: deque[Event] = deque(maxlen=kept)
-        self._last_seq = start
-        self._arrived = asyncio.Event()
-
-    @property
-    def last_seq(self) -> int:
+        self.last_seq = start
         """The sequence number of the newest event."""
-        return self._last_seq
+        self._arrived = asyncio.Event()
 
     @property
     def first_seq(self) -> int:
         """The sequence number of the oldest retained event, or of the next event if the log is empty."""
-        return self._events[0].seq if self._events else self._last_seq + 1
+        return self._events[0].seq if self._events else self.last_seq + 1
 
     def append(
         self,
@@ -62,9 +58,9 @@ class EventLog:
         recovery: str = "",
     ) -> Event:
         """Add an event and wake the waiting readers."""
-        self._last_seq += 1
+        self.last_seq += 1
         event = Event(
-            seq=self._last_seq,
+            seq=self.last_seq,
             at=at,
             kind=kind,
             message=message,
@@ -79,7 +75,7 @@ class EventLog:
 
     def since(self, seq: int) -> tuple[Event, ...]:
         """Return the retained events with a sequence number above ``seq``, oldest first."""
-        after = 0 if seq > self._last_seq else seq
+        after = 0 if seq > self.last_seq else seq
         return tuple(event for event in self._events if event.seq > after)
 
     async def wait(self, seq: int, timeout_seconds: float) -> tuple[Event, ...]:

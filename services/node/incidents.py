@@ -100,16 +100,10 @@ class IncidentReporter:
                 continue
             key = detection.entry.analyzed_instance_key
             if await _is_still_failing(key, self._view_of) is has_ended:
-                kind, word = (
-                    (FAILURE_RETURNED, "has recurred")
-                    if has_ended
-                    else (FAILURE_ENDED, "ended without a recovery")
-                )
-                await self._store.audit.add(
-                    AuditEntry(
-                        at=now, type=kind, instance=key, message=f"{detection.entry.analysis} of {key} {word}"
-                    )
-                )
+                kind = FAILURE_RETURNED if has_ended else FAILURE_ENDED
+                word = "has recurred" if has_ended else "ended without a recovery"
+                message = f"{detection.entry.analysis} of {key} {word}"
+                await self._store.audit.add(AuditEntry(at=now, type=kind, instance=key, message=message))
         return changed
 
     async def stop(self) -> None:

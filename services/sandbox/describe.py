@@ -20,7 +20,6 @@ class ServerView:
     ``source`` is its replication source, and ``replicating`` is True if its IO and SQL threads both run.
     """
 
-    name: str
     key: InstanceKey
     pid: int | None
     answers: bool = False

@@ -18,10 +18,10 @@ from services.model.keys import InstanceKey
 from services.mysql.column_values import flag
 from services.mysql.dialect import dialect_for, modern_columns
 from services.sandbox.accounts import Account
-from services.sandbox.containers import DEFAULT_IMAGE, kill_containers
+from services.sandbox.containers import kill_containers
 from services.sandbox.describe import ServerView
 from services.sandbox.errors import SandboxError, SandboxStateError
-from services.sandbox.kinds import DEFAULT_KIND, find_server_binary
+from services.sandbox.kinds import find_server_binary
 from services.sandbox.server import START_SECONDS, disown, launch
 from services.sandbox.state import Sandbox, forget, load, save, state_directory
 from services.sandbox.topology import MySQLTopology, TopologySpec, new_folder
@@ -32,9 +32,7 @@ _KILL_SECONDS = 30.0
 _QUERY_SECONDS = 3
 
 
-def bring_up(
-    spec: TopologySpec, kind: str = DEFAULT_KIND, image: str = DEFAULT_IMAGE, version: str = ""
-) -> Sandbox:
+def bring_up(spec: TopologySpec, kind: str, image: str, version: str) -> None:
     """Start a sandbox that keeps running after this process exits.
 
     Raises SandboxStateError if one is already running. A failed start cleans up and raises a SandboxError.
@@ -65,7 +63,6 @@ def bring_up(
             forget(state, directory)
             raise
         topology.abandon()
-        return state
 
 
 def restart_dead() -> list[InstanceKey]:
@@ -117,12 +114,12 @@ def inspect() -> tuple[Sandbox, list[ServerView]]:
 def _inspect_server(state: Sandbox, name: str, key: InstanceKey) -> ServerView:
     process = state.process(name)
     if process is None:
-        return ServerView(name, key, None)
+        return ServerView(key, None)
     try:
         writable, channel = _query_state(key, state.accounts.orchestray)
     except (pymysql.MySQLError, OSError):
-        return ServerView(name, key, process.pid)
-    view = ServerView(name, key, process.pid, answers=True, writable=writable)
+        return ServerView(key, process.pid)
+    view = ServerView(key, process.pid, answers=True, writable=writable)
     if not channel:
         return view
     return replace(

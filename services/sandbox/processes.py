@@ -129,26 +129,23 @@ def spawn(
     Output is appended to ``log``. With ``die_with_parent``, the kernel kills the program when this process
     exits for any reason. Without ``environment``, the program inherits the current environment.
     """
+
+    def start(command: Sequence[str]) -> subprocess.Popen[bytes]:
+        with log.open("ab") as output:
+            return subprocess.Popen(
+                list(command),
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                cwd=directory,
+                env=environment,
+                start_new_session=True,
+            )
+
     if die_with_parent:
         # The kernel sends the signal when the parent *thread* exits, so use a thread that never does.
-        command = with_parent_death_signal(signal.SIGKILL, *map(str, arguments))
-        return _SPAWNER.run(lambda: _popen(command, log, directory, environment))
-    return _popen(arguments, log, directory, environment)
-
-
-def _popen(
-    arguments: Sequence[str], log: Path, directory: Path, environment: Mapping[str, str] | None
-) -> subprocess.Popen[bytes]:
-    with log.open("ab") as output:
-        return subprocess.Popen(
-            list(arguments),
-            stdin=subprocess.DEVNULL,
-            stdout=output,
-            stderr=output,
-            cwd=directory,
-            env=environment,
-            start_new_session=True,
-        )
+        return _SPAWNER.run(lambda: start(with_parent_death_signal(signal.SIGKILL, *map(str, arguments))))
+    return start(arguments)
 
 
 class _Spawner:

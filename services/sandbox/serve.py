@@ -60,10 +60,8 @@ class ServeSandbox:
         self._client_options.unlink(missing_ok=True)
 
 
-def start_for_serve(
-    directory: Path, spec: TopologySpec | None = None, mysqld: Mysqld | None = None
-) -> ServeSandbox:
-    """Start a sandbox, by default one MySQL master and three replicas with lossless semi-sync.
+def start_for_serve(directory: Path, spec: TopologySpec, mysqld: Mysqld | None = None) -> ServeSandbox:
+    """Start a sandbox, by default with MySQL servers.
 
     The servers are created under ``directory``, or in a temporary directory if that path is too long for
     sockets. Leftovers of a killed run are removed first. On failure, it cleans up and raises SandboxError.
@@ -74,9 +72,7 @@ def start_for_serve(
     if len(os.fsencode(folder)) > LONGEST_TOPOLOGY_FOLDER:
         folder = new_folder("orchestray-")
     program = mysqld or find_server_binary(DEFAULT_KIND)
-    topology = MySQLTopology(
-        program, folder, spec or TopologySpec(semi_sync="lossless"), die_with_parent=True
-    )
+    topology = MySQLTopology(program, folder, spec, die_with_parent=True)
     topology.start()
     return ServeSandbox(topology, write_client_options(topology.accounts.application, directory))
 
@@ -84,5 +80,5 @@ def start_for_serve(
 def _initial_view(server: MySQLServer, source: MySQLServer | None) -> ServerView:
     """Describe a newly set up server, without querying it."""
     if source is None:
-        return ServerView(server.name, server.key, server.pid, answers=True, writable=True)
-    return ServerView(server.name, server.key, server.pid, answers=True, source=source.key, replicating=True)
+        return ServerView(server.key, server.pid, answers=True, writable=True)
+    return ServerView(server.key, server.pid, answers=True, source=source.key, replicating=True)

@@ -244,10 +244,8 @@ class MySQLServer:
 
     def variable(self, name: str) -> str:
         """Return a global variable as a string, such as ``"0"`` for ``read_only``."""
-        with self.root() as connection, connection.cursor() as cursor:
-            cursor.execute(f"SELECT @@GLOBAL.{name} AS value")
-            row = cursor.fetchone()
-        return str(row["value"] if row else "")
+        rows = self.query(f"SELECT @@GLOBAL.{name} AS value")
+        return str(rows[0]["value"]) if rows else ""
 
     def status(self, name: str) -> str:
         """Return a global status variable as a string, or "" if it does not exist."""

@@ -16,7 +16,7 @@ import os
 import shutil
 import tempfile
 import time
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
@@ -118,7 +118,7 @@ def save(state: Sandbox, directory: Path) -> None:
         "self_healing": state.self_healing,
         "version": state.version,
         "semi_sync": state.semi_sync,
-        "accounts": {name: _account_to_dict(getattr(state.accounts, name)) for name in Accounts.__slots__},
+        "accounts": asdict(state.accounts),
         "servers": [{"name": name, "host": key.hostname, "port": key.port} for name, key in state.servers],
     }
     _write_private(directory / _STATE_FILE, _json(content))
@@ -171,10 +171,6 @@ def forget(state: Sandbox, directory: Path) -> None:
         shutil.rmtree(state.folder, ignore_errors=True)  # an interrupted start may still be copying data
     for file in (_STATE_FILE, CONFIGURATION_FILE, CLIENT_FILE):
         (directory / file).unlink(missing_ok=True)
-
-
-def _account_to_dict(account: Account) -> dict[str, str]:
-    return {"user": account.user, "password": account.password}
 
 
 def _json(content: object) -> str:

@@ -109,10 +109,7 @@ class MySQLTopology:
         Raises ServerFailedError or ReplicationFailedError. A failed or interrupted start is cleaned up.
         """
         try:
-            names = [
-                "master",
-                *(f"replica{n}" for n in range(1, self.spec.replicas + self.spec.below_last + 1)),
-            ]
+            names = ["master", *(f"replica{n}" for n in range(1, self.spec.servers))]
             servers = _map_in_parallel(self._make, names)
             self.master, direct = servers[0], 1 + self.spec.replicas
             self.replicas, self.below = tuple(servers[1:direct]), tuple(servers[direct:])
@@ -194,22 +191,25 @@ class MySQLTopology:
         deadline = time.monotonic() + REPLICATION_SECONDS
         if self.spec.semi_sync:
             wanted = str(len(self.replicas))
-            _wait_until(
+            self._wait_until(
                 lambda: self.master.status(self.flavour.semi_sync_clients) == wanted,
                 deadline,
-                lambda: self._timeout_error(f"the master does not have all {wanted} semi-sync replicas"),
+                f"the master does not have all {wanted} semi-sync replicas",
             )
         self.master.execute(f"CREATE DATABASE {SCHEMA}")
         variable = self.flavour.executed
         executed = self.master.variable(variable)
-        _wait_until(
+        self._wait_until(
             lambda: all(server.variable(variable) == executed for server in self.servers),
             deadline,
-            lambda: self._timeout_error(f"not every replica has executed {executed}"),
+            f"not every replica has executed {executed}",
         )
 
-    def _timeout_error(self, what: str) -> ReplicationFailedError:
-        return ReplicationFailedError(f"{what} after {REPLICATION_SECONDS} s\n{self.error_logs()}")
+    def _wait_until(self, condition: Callable[[], bool], deadline: float, failure: str) -> None:
+        while not condition():
+            if time.monotonic() > deadline:
+                raise ReplicationFailedError(f"{failure} after {REPLICATION_SECONDS} s\n{self.error_logs()}")
+            time.sleep(0.02)
 
 
 def new_folder(prefix: str) -> Path:
@@ -222,10 +222,3 @@ def new_folder(prefix: str) -> Path:
 def _map_in_parallel(work: Callable[[T], R], items: Iterable[T]) -> list[R]:
     with ThreadPoolExecutor(max_workers=_MAX_SERVERS, thread_name_prefix="sandbox") as pool:
         return list(pool.map(work, items))
-
-
-def _wait_until(condition: Callable[[], bool], deadline: float, failure: Callable[[], Exception]) -> None:
-    while not condition():
-        if time.monotonic() > deadline:
-            raise failure()
-        time.sleep(0.02)
