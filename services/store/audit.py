@@ -5,27 +5,24 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from sqlalchemy import ColumnElement, Connection, Table, delete, insert, select
+from sqlalchemy import Connection, Delete, Table, Update, delete, insert, select
 
 from services.host.times import add_seconds
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AuditEntry
-from services.store.database import Database
-from services.store.history import HistoryFilter, HistoryRow, read_history
+from services.store.database import StorePart
+from services.store.history import HistoryFilter, HistoryRow, audit_entry_of, read_history
 from services.store.recovery_rows import delete_recoveries
-from services.store.rows import execute_counted, is_server, key_columns, key_of, paged, upsert
+from services.store.rows import execute_counted, is_server, key_columns, paged, upsert
 from services.store.schema import AUDIT_LOG, FAILURE_DETECTIONS, RECOVERIES
 
-__all__ = ["AuditStore", "upsert_with_audit", "write_audit_entries"]
+__all__ = ["AuditStore", "change_with_audit", "upsert_with_audit", "write_audit_entries"]
 
 _DAY_SECONDS = 86_400
 _BATCH_SIZE = 500
 
 
-class AuditStore:
-    def __init__(self, database: Database) -> None:
-        self._database = database
-
+class AuditStore(StorePart):
     async def add(self, entry: AuditEntry) -> None:
         await self._database.write(lambda connection: write_audit_entries(connection, [entry]))
 
@@ -35,12 +32,12 @@ class AuditStore:
         statement = paged(table, page)
         if instance is not None:
             statement = statement.where(is_server(table, instance))
-        return await self._database.read(lambda connection: tuple(map(_entry, connection.execute(statement))))
+        return await self._read_rows(statement, audit_entry_of)
 
     async def after(self, last: int) -> tuple[AuditEntry, ...]:
         """Return the next batch of audit entries with an id greater than ``last``, oldest first."""
         statement = select(AUDIT_LOG).where(AUDIT_LOG.c.id > last).order_by(AUDIT_LOG.c.id).limit(_BATCH_SIZE)
-        return await self._database.read(lambda connection: tuple(map(_entry, connection.execute(statement))))
+        return await self._read_rows(statement, audit_entry_of)
 
     async def history(self, which: HistoryFilter) -> tuple[HistoryRow, ...]:
         """Return the matching audit entries, detections and recoveries as one list, newest first."""
@@ -53,14 +50,10 @@ class AuditStore:
         Returns the number of deleted rows, not counting steps and journal entries.
         """
         before = add_seconds(now, -days * _DAY_SECONDS)
-        expired: tuple[tuple[Table, tuple[ColumnElement[bool], ...]], ...] = (
-            (AUDIT_LOG, (AUDIT_LOG.c.at < before,)),
-            (
-                FAILURE_DETECTIONS,
-                (FAILURE_DETECTIONS.c.detected_at < before, FAILURE_DETECTIONS.c.active_until <= now),
-            ),
+        entries = delete(AUDIT_LOG).where(AUDIT_LOG.c.at < before)
+        detections = delete(FAILURE_DETECTIONS).where(
+            FAILURE_DETECTIONS.c.detected_at < before, FAILURE_DETECTIONS.c.active_until <= now
         )
-
         recoveries = (
             RECOVERIES.c.active_slot.is_(None),
             RECOVERIES.c.ended_at < before,
@@ -68,14 +61,10 @@ class AuditStore:
         )
 
         def work(connection: Connection) -> int:
-            removed = sum(execute_counted(connection, delete(table).where(*past)) for table, past in expired)
+            removed = execute_counted(connection, entries) + execute_counted(connection, detections)
             return removed + delete_recoveries(connection, *recoveries)
 
         return await self._database.write(work)
-
-
-def _entry(row: Any) -> AuditEntry:
-    return AuditEntry(id=row.id, at=row.at, type=row.type, instance=key_of(row), message=row.message)
 
 
 def write_audit_entries(connection: Connection, entries: Iterable[AuditEntry | None]) -> None:
@@ -97,5 +86,17 @@ def upsert_with_audit(
     def work(connection: Connection) -> None:
         upsert(connection, table, [row])
         write_audit_entries(connection, [audit])
+
+    return work
+
+
+def change_with_audit(statement: Update | Delete, audit: AuditEntry | None) -> Callable[[Connection], bool]:
+    """Build a transaction that runs a statement, audits it if a row matched, and returns whether one did."""
+
+    def work(connection: Connection) -> bool:
+        matched = execute_counted(connection, statement) > 0
+        if matched:
+            write_audit_entries(connection, [audit])
+        return matched
 
     return work

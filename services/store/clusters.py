@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
-from sqlalchemy import Connection, Delete, and_, delete, select, update
+from sqlalchemy import Connection, Delete, delete, select, update
 
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import AuditEntry, DeposedMaster
-from services.store.audit import write_audit_entries
-from services.store.database import Database
+from services.store.audit import change_with_audit
+from services.store.database import StorePart
 from services.store.durability_records import row_name
 from services.store.errors import MasterChangedError
 from services.store.memberships import delete_membership
@@ -37,21 +37,14 @@ class ClusterRecord:
     promoted_at: str = ""  # UTC; empty until the originally discovered master is replaced
 
 
-class ClusterStore:
-    def __init__(self, database: Database) -> None:
-        self._database = database
-
+class ClusterStore(StorePart):
     async def load(self) -> tuple[ClusterRecord, ...]:
         """Return all clusters, sorted by id."""
-        return await self._database.read(
-            lambda connection: tuple(_cluster_from_row(row) for row in connection.execute(_CLUSTERS))
-        )
+        return await self._read_rows(_CLUSTERS, _cluster_from_row)
 
     async def deposed_masters(self) -> tuple[DeposedMaster, ...]:
         """Return the deposed masters of all clusters, in the order in which they were deposed."""
-        return await self._database.read(
-            lambda connection: tuple(_deposed_from_row(row) for row in connection.execute(_DEPOSED))
-        )
+        return await self._read_rows(_DEPOSED, _deposed_from_row)
 
     async def create(self, record: ClusterRecord) -> ClusterRecord:
         """Add a cluster and return its record. If the id already exists, return the stored record instead."""
@@ -67,13 +60,7 @@ class ClusterStore:
     async def set_alias(self, cluster_id: str, alias: str, audit: AuditEntry | None = None) -> bool:
         """Set a cluster's alias; "" reverts to the suggested alias. Returns False for an unknown cluster."""
         statement = update(CLUSTERS).where(CLUSTERS.c.id == cluster_id).values(alias=alias)
-
-        def work(connection: Connection) -> bool:
-            is_known = execute_counted(connection, statement) > 0
-            write_audit_entries(connection, [audit] if is_known else [])
-            return is_known
-
-        return await self._database.write(work)
+        return await self._database.write(change_with_audit(statement, audit))
 
     async def forget(self, cluster_id: str) -> None:
         """Delete a cluster and its deposed masters. Its recoveries remain in the history."""
@@ -120,15 +107,9 @@ class ClusterStore:
 
         Returns False if ``expected`` is not the stored master: an earlier promotion takes precedence.
         """
-
-        def work(connection: Connection) -> bool:
-            stored = _read_for_update(connection, cluster_id)
-            if stored is None or stored.master_key != expected:
-                return False
-            _set_master(connection, stored, master, at)
-            return True
-
-        return await self._database.write(work)
+        return await self._database.write(
+            lambda connection: _replace_master(connection, cluster_id, expected, master, at)
+        )
 
     async def follow_failover(
         self, deposed: DeposedMaster, *, master: InstanceKey, expected: InstanceKey
@@ -136,10 +117,8 @@ class ClusterStore:
         """Record a failover made by another tool. Returns False if ``expected`` is not the stored master."""
 
         def work(connection: Connection) -> bool:
-            stored = _read_for_update(connection, deposed.cluster_id)
-            if stored is None or stored.master_key != expected:
+            if not _replace_master(connection, deposed.cluster_id, expected, master, deposed.deposed_at):
                 return False
-            _set_master(connection, stored, master, deposed.deposed_at)
             upsert(connection, DEPOSED_MASTERS, [_deposed_columns(deposed)])
             return True
 
@@ -192,12 +171,20 @@ def _read_for_update(connection: Connection, cluster_id: str) -> ClusterRecord |
     return None if row is None else _cluster_from_row(row)
 
 
+def _replace_master(
+    connection: Connection, cluster_id: str, expected: InstanceKey, master: InstanceKey, at: str
+) -> bool:
+    stored = _read_for_update(connection, cluster_id)
+    if stored is None or stored.master_key != expected:
+        return False
+    _set_master(connection, stored, master, at)
+    return True
+
+
 def _set_master(connection: Connection, stored: ClusterRecord, master: InstanceKey, at: str) -> ClusterRecord:
     if stored.master_key == master and stored.promoted_at:
         return stored  # a repeated call
-    updated = ClusterRecord(
-        id=stored.id, master_key=master, alias=stored.alias, domain=stored.domain, promoted_at=at
-    )
+    updated = replace(stored, master_key=master, promoted_at=at)
     upsert(connection, CLUSTERS, [_cluster_columns(updated)])
     connection.execute(_delete_deposed(stored.id, master))
     return updated
@@ -205,7 +192,7 @@ def _set_master(connection: Connection, stored: ClusterRecord, master: InstanceK
 
 def _delete_deposed(cluster_id: str, key: InstanceKey) -> Delete:
     table = DEPOSED_MASTERS
-    return delete(table).where(and_(table.c.cluster_id == cluster_id, is_server(table, key)))
+    return delete(table).where(table.c.cluster_id == cluster_id, is_server(table, key))
 
 
 def _cluster_from_row(row: Any) -> ClusterRecord:

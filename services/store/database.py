@@ -14,16 +14,16 @@ from __future__ import annotations
 import asyncio
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from typing import Any, Generic, Protocol, TypeVar
 
-from sqlalchemy import Connection
+from sqlalchemy import Connection, Select
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.store.errors import StorePathError, StoreUnavailableError
 
-__all__ = ["CALL_LIMIT_SECONDS", "Database", "DeadlineExceededError", "Limit", "PooledDatabase"]
+__all__ = ["CALL_LIMIT_SECONDS", "Database", "DeadlineExceededError", "Limit", "PooledDatabase", "StorePart"]
 
 T = TypeVar("T")
 
@@ -81,6 +81,21 @@ class Database(ABC):
     @abstractmethod
     async def close(self) -> None:
         """Wait a limited time for running transactions, then close all connections, abandoning hung ones."""
+
+
+class StorePart:
+    """Base class of the parts of a ``Store``. Each part holds the methods for one subject."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+
+    async def _read_rows(
+        self, statement: Select[Any], convert: Callable[[Any], T], values: Mapping[str, Any] | None = None
+    ) -> tuple[T, ...]:
+        """Run one query with the bind parameters in ``values``, and convert each of its rows."""
+        return await self._database.read(
+            lambda connection: tuple(map(convert, connection.execute(statement, values)))
+        )
 
 
 class _Pool(Protocol):

@@ -15,7 +15,7 @@ from sqlalchemy import ColumnElement, Connection, select, update
 from services.host.times import add_seconds
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import FailureDetection
-from services.store.database import Database
+from services.store.database import StorePart
 from services.store.recovery_rows import entry_columns, entry_of, find, insert_in_slot, release_detections
 from services.store.rows import has_id, is_server, paged
 from services.store.schema import FAILURE_DETECTIONS, RECOVERIES
@@ -34,17 +34,12 @@ class ActiveDetection:
     is_new: bool
 
 
-class DetectionStore:
-    def __init__(self, database: Database) -> None:
-        self._database = database
-
+class DetectionStore(StorePart):
     async def add(self, detection: FailureDetection, *, active_seconds: float) -> ActiveDetection:
         """Add a detection that stays active for ``active_seconds``, unless a matching one is still active."""
-
-        def work(connection: Connection) -> ActiveDetection:
-            return add_detection(connection, detection, active_seconds)
-
-        return await self._database.write(work)
+        return await self._database.write(
+            lambda connection: add_detection(connection, detection, active_seconds)
+        )
 
     async def page(
         self, *, page: int = 0, now: str, detection_id: int | None = None, cluster_alias: str | None = None
@@ -56,9 +51,7 @@ class DetectionStore:
             statement = statement.where(has_id(table, detection_id))
         if cluster_alias is not None:
             statement = statement.where(table.c.cluster_alias == cluster_alias)
-        return await self._database.read(
-            lambda connection: tuple(_detection_from_row(row, now) for row in connection.execute(statement))
-        )
+        return await self._read_rows(statement, lambda row: _detection_from_row(row, now))
 
 
 def add_detection(

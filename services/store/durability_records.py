@@ -8,7 +8,7 @@ from sqlalchemy import Connection, select
 
 from services.model.keys import InstanceKey
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord
-from services.store.database import Database
+from services.store.database import StorePart
 from services.store.rows import refuse_stale_term, upsert
 from services.store.schema import CLUSTERS, SETTINGS
 
@@ -19,10 +19,7 @@ _PREFIX = "durability:"
 _ALL = select(SETTINGS).where(SETTINGS.c.name.like(_PREFIX + "%"))
 
 
-class DurabilityStore:
-    def __init__(self, database: Database) -> None:
-        self._database = database
-
+class DurabilityStore(StorePart):
     async def put(self, cluster_id: str, master: InstanceKey, record: DurabilityRecord, *, term: int) -> None:
         """Store a master's durability record, or delete it if given NO_RECORD. Raises StaleTermError."""
 

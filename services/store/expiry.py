@@ -12,15 +12,9 @@ from sqlalchemy import Connection, Table, bindparam, delete, exists, or_, select
 from services.model.keys import NO_KEY
 from services.model.records.recoveries import AuditEntry
 from services.store.audit import write_audit_entries
-from services.store.recovery_switches import any_switch_expired, expire_switches
+from services.store.recovery_switches import expired_switches, switch_deletion
 from services.store.rows import key_of
-from services.store.schema import (
-    DOWNTIMES,
-    HOSTNAME_UNRESOLVES,
-    MAINTENANCES,
-    POOL_MEMBERS,
-    PROMOTION_RULES,
-)
+from services.store.schema import DOWNTIMES, HOSTNAME_UNRESOLVES, MAINTENANCES, POOL_MEMBERS, PROMOTION_RULES
 
 __all__ = ["delete_expired", "is_any_over"]
 
@@ -63,9 +57,8 @@ _EXPIRED = select(1).where(
 
 
 def is_any_over(connection: Connection, now: str) -> bool:
-    return connection.execute(_EXPIRED, {"now": now}).scalar() is not None or any_switch_expired(
-        connection, now
-    )
+    has_expired_row = connection.execute(_EXPIRED, {"now": now}).scalar() is not None
+    return has_expired_row or bool(expired_switches(connection, now))
 
 
 def delete_expired(connection: Connection, now: str) -> int:
@@ -77,7 +70,8 @@ def delete_expired(connection: Connection, now: str) -> int:
             key = key_of(row) if rule.of_server else NO_KEY
             entries[AuditEntry(at=now, type=rule.audit_type, instance=key, message=rule.message(row))] += 1
         connection.execute(delete(rule.table).where(is_expired))
-    for off in expire_switches(connection, now):
+    for off in expired_switches(connection, now):
+        connection.execute(switch_deletion(off.cluster_id))
         message = f"automatic recoveries are switched on again; they were off{off.details}"
         entries[AuditEntry(at=now, type="enable-recoveries", message=message)] += 1
     write_audit_entries(connection, list(entries))

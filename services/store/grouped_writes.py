@@ -60,7 +60,7 @@ class GroupedWrites:
         self._waiting: list[_Write] = []
 
     async def run(self, work: Callable[[Connection], T], limit: Limit) -> T:
-        """Queue a write and return its result. Propagates its errors, and raises TooLateError on timeout."""
+        """Queue a write and return its result. Raises its errors, or DeadlineExceededError on timeout."""
         write = _Write(work, limit)
         self._waiting.append(write)
         async with self._lock:  # the lock holder runs the queued writes, starting with its own

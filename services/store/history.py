@@ -14,7 +14,7 @@ from services.store.recovery_rows import entry_of, recovery_of
 from services.store.rows import key_of
 from services.store.schema import AUDIT_LOG, FAILURE_DETECTIONS, RECOVERIES
 
-__all__ = ["HISTORY_PAGE", "HistoryFilter", "HistoryRow", "read_history"]
+__all__ = ["HISTORY_PAGE", "HistoryFilter", "HistoryRow", "audit_entry_of", "read_history"]
 
 HISTORY_PAGE = 50
 _MAX_SEARCH_LENGTH = 200
@@ -53,8 +53,7 @@ def read_history(connection: Connection, which: HistoryFilter) -> tuple[HistoryR
         chosen = table.c.type.not_in(which.types) if which.without_types else table.c.type.in_(which.types)
         more: tuple[ColumnElement[bool], ...] = (chosen,) if which.types else ()
         for row in _select_matching(connection, table, table.c.at, which, texts=texts, more=more):
-            entry = AuditEntry(id=row.id, at=row.at, type=row.type, instance=key_of(row), message=row.message)
-            merged.append((row.at, 0, row.id, entry))
+            merged.append((row.at, 0, row.id, audit_entry_of(row)))
     if which.detections:
         table = FAILURE_DETECTIONS
         texts = (table.c.cluster_alias, table.c.analysis, table.c.host)
@@ -75,6 +74,10 @@ def read_history(connection: Connection, which: HistoryFilter) -> tuple[HistoryR
             merged.append((row.started_at, 2, row.id, recovery_of(row, row.started_at)))
     merged.sort(key=lambda item: item[:3], reverse=True)
     return tuple(row for *_, row in merged[which.skip : which.skip + HISTORY_PAGE])
+
+
+def audit_entry_of(row: Any) -> AuditEntry:
+    return AuditEntry(id=row.id, at=row.at, type=row.type, instance=key_of(row), message=row.message)
 
 
 def _select_matching(

@@ -11,16 +11,16 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from sqlalchemy import Connection, Table, bindparam, insert, select
+from sqlalchemy import Connection, Select, Table, bindparam, insert, select
 
 from services.model.records.recoveries import JournalEntry, JournalPhase, Recovery, RecoveryStep
-from services.store.database import Database
+from services.store.database import StorePart
 from services.store.errors import UnknownRecoveryError
 from services.store.recovery_rows import recovery_of
 from services.store.rows import NEWEST_TERM, check_term, key_columns, key_of
 from services.store.schema import RECOVERIES, RECOVERY_JOURNAL, RECOVERY_STEPS
 
-__all__ = ["JournalStore", "OpenRecovery", "append_rows", "journal_entry_of", "read_open_recoveries"]
+__all__ = ["JournalStore", "OpenRecovery", "append_rows", "read_journals", "read_open_recoveries"]
 
 _TERM_IF_EXISTS = (
     select(NEWEST_TERM.scalar_subquery()).select_from(RECOVERIES).where(RECOVERIES.c.uid == bindparam("uid"))
@@ -43,10 +43,7 @@ class OpenRecovery:
     journal: tuple[JournalEntry, ...]
 
 
-class JournalStore:
-    def __init__(self, database: Database) -> None:
-        self._database = database
-
+class JournalStore(StorePart):
     async def add_step(self, uid: str, message: str, *, at: str) -> None:
         """Append a human-readable step to a recovery. Raises UnknownRecoveryError."""
         await self.add_steps(uid, [(at, message)])
@@ -61,11 +58,11 @@ class JournalStore:
         """Return the steps of a recovery, oldest first."""
         table = RECOVERY_STEPS
         statement = select(table).where(table.c.recovery_uid == uid).order_by(table.c.id)
-        return await self._database.read(
-            lambda connection: tuple(
-                RecoveryStep(id=row.id, recovery_uid=row.recovery_uid, audit_at=row.at, message=row.message)
-                for row in connection.execute(statement)
-            )
+        return await self._read_rows(
+            statement,
+            lambda row: RecoveryStep(
+                id=row.id, recovery_uid=row.recovery_uid, audit_at=row.at, message=row.message
+            ),
         )
 
     async def write(self, *entries: JournalEntry) -> None:
@@ -91,9 +88,7 @@ class JournalStore:
         """Return the journal of a recovery, oldest entry first."""
         table = RECOVERY_JOURNAL
         statement = select(table).where(table.c.recovery_uid == uid).order_by(table.c.id)
-        return await self._database.read(
-            lambda connection: tuple(journal_entry_of(row) for row in connection.execute(statement))
-        )
+        return await self._read_rows(statement, _entry_from_row)
 
     async def open_recoveries(self) -> tuple[OpenRecovery, ...]:
         """Return all unfinished recoveries with their journals, oldest first, from one snapshot."""
@@ -109,9 +104,7 @@ class JournalStore:
 
         def work(connection: Connection) -> tuple[OpenRecovery, ...]:
             of_kind = select(journal).where(journal.c.kind == kind).order_by(journal.c.id)
-            entries: defaultdict[str, list[JournalEntry]] = defaultdict(list)
-            for row in connection.execute(of_kind):
-                entries[row.recovery_uid].append(journal_entry_of(row))
+            entries = read_journals(connection, of_kind)
             uids = [uid for uid, written in entries.items() if written[-1].phase is JournalPhase.INTENT]
             recoveries = select(RECOVERIES).where(ended, RECOVERIES.c.uid.in_(uids)).order_by(RECOVERIES.c.id)
             return tuple(
@@ -122,11 +115,19 @@ class JournalStore:
         return await self._database.read(work)
 
 
-def read_open_recoveries(connection: Connection) -> tuple[OpenRecovery, ...]:
+def read_journals(connection: Connection, statement: Select[Any]) -> defaultdict[str, list[JournalEntry]]:
+    """Return the journal entries that a query selects, grouped by the uid of their recovery."""
     entries: defaultdict[str, list[JournalEntry]] = defaultdict(list)
+    for row in connection.execute(statement):
+        entries[row.recovery_uid].append(_entry_from_row(row))
+    return entries
+
+
+def read_open_recoveries(connection: Connection) -> tuple[OpenRecovery, ...]:
     recoveries = connection.execute(_OPEN).all()
-    for row in connection.execute(_JOURNAL_OF_OPEN) if recoveries else ():
-        entries[row.recovery_uid].append(journal_entry_of(row))
+    if not recoveries:
+        return ()
+    entries = read_journals(connection, _JOURNAL_OF_OPEN)
     return tuple(
         OpenRecovery(recovery_of(row, row.started_at), tuple(entries[row.uid])) for row in recoveries
     )
@@ -142,7 +143,7 @@ def append_rows(connection: Connection, table: Table, rows: Sequence[Mapping[str
     connection.execute(_INSERTS[table], rows)
 
 
-def journal_entry_of(row: Any) -> JournalEntry:
+def _entry_from_row(row: Any) -> JournalEntry:
     return JournalEntry(
         id=row.id,
         recovery_uid=row.recovery_uid,

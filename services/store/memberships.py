@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from sqlalchemy import Connection, delete, select
 
-from services.store.database import Database
+from services.store.database import StorePart
 from services.store.rows import upsert
 from services.store.schema import CLUSTERS, SETTINGS
 
@@ -19,10 +19,7 @@ _PART_CHARACTERS = 60_000
 _ALL = select(SETTINGS).where(SETTINGS.c.name.like(_PREFIX + "%")).order_by(SETTINGS.c.name)
 
 
-class MembershipStore:
-    def __init__(self, database: Database) -> None:
-        self._database = database
-
+class MembershipStore(StorePart):
     async def put(self, records: Sequence[tuple[str, str]]) -> None:
         """Store cluster records, given as (cluster id, JSON) pairs. Forgotten clusters are skipped."""
 

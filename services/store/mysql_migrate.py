@@ -80,7 +80,7 @@ class _StallTimer:
 
 def prepare_mysql(backend: MySQLBackend) -> None:
     """Create the store, or upgrade its schema. Raises StoreError."""
-    _run_with_retries(backend, _upgrade, may_create=True)
+    _run_with_retries(backend, _upgrade if backend.deploys_schema else _check_version, may_create=True)
 
 
 def verify_mysql(backend: MySQLBackend) -> None:
@@ -123,11 +123,8 @@ def _connection(backend: MySQLBackend) -> Iterator[Connection]:
     engine = create_engine(
         "mysql+pymysql://", creator=lambda: session.driver, poolclass=NullPool, hide_parameters=True
     )
-    try:
-        with engine.connect() as connection:
-            yield connection
-    finally:
-        session.driver.close()
+    with contextlib.closing(session.driver), engine.connect() as connection:
+        yield connection
 
 
 def _create_database(backend: MySQLBackend, refused: StoreError) -> None:
@@ -136,29 +133,23 @@ def _create_database(backend: MySQLBackend, refused: StoreError) -> None:
     try:
         session = Session(backend, idle_seconds=_IDLE_SECONDS, database=None)
         session.connect()
-        try:
-            with session.driver.cursor() as cursor:
-                cursor.execute(
-                    f"CREATE DATABASE IF NOT EXISTS `{name}` CHARACTER SET utf8mb4 COLLATE utf8mb4_bin"
-                )
-        finally:
-            session.driver.close()
+        with contextlib.closing(session.driver), session.driver.cursor() as cursor:
+            cursor.execute(
+                f"CREATE DATABASE IF NOT EXISTS `{name}` CHARACTER SET utf8mb4 COLLATE utf8mb4_bin"
+            )
     except pymysql.err.MySQLError as error:
         failure = from_mysql(error, backend.name)
         raise (refused if isinstance(failure, StoreUnusableError) else failure) from error
 
 
 def _upgrade(connection: Connection, backend: MySQLBackend, timer: _StallTimer) -> None:
-    if not backend.deploys_schema:
-        return _check_version(connection, backend, timer)
     if _read_version(connection, backend.name) == SCHEMA_VERSION:
-        return None
+        return
     with _schema_lock(connection, backend, timer):
         if (version := _read_version(connection, backend.name)) != SCHEMA_VERSION:  # recheck under lock
             connection.exec_driver_sql(_GUARD_DDL)
             run_migrations(connection) if version else create_schema(connection, timer.renew)
             connection.commit()
-    return None
 
 
 def _check_version(connection: Connection, backend: MySQLBackend, _timer: _StallTimer) -> None:

@@ -1,7 +1,7 @@
 """Saves round trips to a distant backend by sending writes with unused results along with the next statement.
 
 The server runs the statements of a packet in order and stops at the first error. That error is raised by the
-statement that sent the packet. `rows.affected` marks the writes whose row count is needed.
+statement that sent the packet. `rows.execute_counted` marks the writes whose row count is needed.
 """
 
 from __future__ import annotations

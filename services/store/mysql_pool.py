@@ -68,7 +68,7 @@ class Call:
         self._lock = threading.Lock()
 
     def use(self, session: Session | None) -> None:
-        """Record the session in use. Call this from the transaction's thread. Raises TooLateError."""
+        """Record the session in use, from the transaction's thread. Raises DeadlineExceededError."""
         with self._lock:
             self._session = session
         if session is not None:

@@ -16,13 +16,13 @@ from sqlalchemy.dialects.mysql import insert as mysql_insert
 from sqlalchemy.dialects.sqlite import insert as sqlite_insert
 from sqlalchemy.sql.dml import Insert
 
-from services.store.database import Database
+from services.store.database import StorePart
 from services.store.rows import upsert
 from services.store.schema import NODES, SHARED_SECRETS
 
 __all__ = ["NodeRow", "NodeStore"]
 
-_FORWARDING = SHARED_SECRETS.c.name == "forwarding"
+_SECRET = select(SHARED_SECRETS.c.secret).where(SHARED_SECRETS.c.name == "forwarding")
 _ALL = select(NODES).order_by(NODES.c.node_id)
 _LIMIT_SECONDS = 2.0
 """The timeout for node queries. A later result would be too stale to use."""
@@ -42,29 +42,15 @@ class NodeRow:
     counter: int = 0
 
 
-class NodeStore:
+class NodeStore(StorePart):
     """Stores node heartbeats and the forwarding secret. Every method has a timeout and raises StoreError."""
-
-    def __init__(self, database: Database) -> None:
-        self._database = database
 
     async def report(self, me: NodeRow) -> tuple[NodeRow, ...]:
         """Write this node's heartbeat, and return the rows of all nodes, sorted by node id."""
 
         def work(connection: Connection) -> tuple[NodeRow, ...]:
             connection.execute(_heartbeat(me, connection.dialect.name))
-            return tuple(
-                NodeRow(
-                    node_id=row.node_id,
-                    host=row.host,
-                    token=row.token,
-                    uri=row.uri,
-                    version=row.version,
-                    backend=row.backend,
-                    counter=row.counter,
-                )
-                for row in connection.execute(_ALL)
-            )
+            return tuple(NodeRow(**row) for row in connection.execute(_ALL).mappings())
 
         return await self._database.write_own(work, limit_seconds=_LIMIT_SECONDS)
 
@@ -75,9 +61,8 @@ class NodeStore:
 
     async def secret(self) -> str:
         """Return the secret for requests forwarded between nodes, or "" if it does not exist yet."""
-        statement = select(SHARED_SECRETS.c.secret).where(_FORWARDING)
         return await self._database.read(
-            lambda connection: connection.execute(statement).scalar() or "", limit_seconds=_LIMIT_SECONDS
+            lambda connection: connection.execute(_SECRET).scalar() or "", limit_seconds=_LIMIT_SECONDS
         )
 
     async def make_secret(self) -> None:
@@ -85,7 +70,7 @@ class NodeStore:
         new = secrets.token_hex(32)
 
         def work(connection: Connection) -> None:
-            if not connection.execute(select(SHARED_SECRETS.c.secret).where(_FORWARDING)).scalar():
+            if not connection.execute(_SECRET).scalar():
                 upsert(connection, SHARED_SECRETS, [{"name": "forwarding", "secret": new}])
 
         if not await self.secret():

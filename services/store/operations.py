@@ -2,29 +2,31 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-
 from sqlalchemy import Connection, or_, select
 
 from services.host.times import utc_now
 from services.model.keys import InstanceKey
-from services.model.records.recoveries import OPERATION, JournalEntry, Recovery
+from services.model.records.recoveries import OPERATION, Recovery
 from services.planning.operations.kinds import TAKEOVERS
-from services.store.database import Database
+from services.store.database import StorePart
 from services.store.errors import ClusterBusyError
-from services.store.journal import OpenRecovery, journal_entry_of
-from services.store.recovery_rows import find, find_running, insert_in_slot, recovery_columns, recovery_of
+from services.store.journal import OpenRecovery, read_journals
+from services.store.recovery_rows import (
+    find,
+    find_by_uid,
+    find_running,
+    insert_in_slot,
+    recovery_columns,
+    recovery_of,
+)
 from services.store.rows import is_server, paged, refuse_stale_term
 from services.store.schema import RECOVERIES, RECOVERY_JOURNAL
 
 __all__ = ["OperationStore"]
 
 
-class OperationStore:
+class OperationStore(StorePart):
     """Operations share the table, journal and lock of recoveries. ``RecoveryStore.resolve`` finishes them."""
-
-    def __init__(self, database: Database) -> None:
-        self._database = database
 
     async def begin(self, operation: Recovery) -> Recovery:
         """Register an operation and return it with its id. A repeated call returns the stored operation.
@@ -37,15 +39,14 @@ class OperationStore:
 
         def work(connection: Connection) -> Recovery | ClusterBusyError:
             refuse_stale_term(connection, operation.term)
-            is_same = RECOVERIES.c.uid == operation.uid
-            same = find(connection, now, is_same)
+            same = find_by_uid(connection, now, operation.uid)
             if same is not None:
                 return same
             running = find_running(connection, now, slot)
             if running is not None:
                 return ClusterBusyError(running)
             insert_in_slot(connection, RECOVERIES, {**recovery_columns(operation), "active_slot": slot})
-            registered = find(connection, now, is_same)
+            registered = find_by_uid(connection, now, operation.uid)
             assert registered is not None
             return registered
 
@@ -56,12 +57,8 @@ class OperationStore:
 
     async def latest(self, name: str, key: InstanceKey) -> Recovery | None:
         """Return the most recent operation with the given name on the given server."""
-        statement = paged(RECOVERIES, 0).where(RECOVERIES.c.type == name, is_server(RECOVERIES, key)).limit(1)
-        return await self._database.read(
-            lambda connection: next(
-                (recovery_of(row, utc_now()) for row in connection.execute(statement).all()), None
-            )
-        )
+        conditions = (RECOVERIES.c.type == name, is_server(RECOVERIES, key))
+        return await self._database.read(lambda connection: find(connection, utc_now(), *conditions))
 
     async def page(self, *, uid: str = "", page: int = 0, now: str) -> tuple[OpenRecovery, ...]:
         """Return one page of running and finished operations with their journals, newest first.
@@ -75,10 +72,9 @@ class OperationStore:
 
         def work(connection: Connection) -> tuple[OpenRecovery, ...]:
             operations = [recovery_of(row, now) for row in connection.execute(statement)]
-            table, entries = RECOVERY_JOURNAL, defaultdict[str, list[JournalEntry]](list)
+            table = RECOVERY_JOURNAL
             on_page = table.c.recovery_uid.in_([record.uid for record in operations])
-            for row in connection.execute(select(table).where(on_page).order_by(table.c.id)):
-                entries[row.recovery_uid].append(journal_entry_of(row))
+            entries = read_journals(connection, select(table).where(on_page).order_by(table.c.id))
             return tuple(OpenRecovery(record, tuple(entries[record.uid])) for record in operations)
 
         return await self._database.read(work)

@@ -18,7 +18,7 @@ from services.config import Settings
 from services.host.times import utc_now
 from services.model.records.recoveries import AuditEntry
 from services.store.audit import write_audit_entries
-from services.store.database import Database
+from services.store.database import StorePart
 from services.store.orchestrator_rows import KINDS, Ours, convert_tables
 from services.store.orchestrator_tables import LIMIT_SECONDS, read_tables
 from services.store.rows import execute_counted
@@ -31,11 +31,8 @@ _FIRST_START = "take-over"
 _BATCH_SIZE = 500
 
 
-class ImportStore:
+class ImportStore(StorePart):
     """Imports orchestrator's data into the store. Its methods raise StoreError."""
-
-    def __init__(self, database: Database) -> None:
-        self._database = database
 
     async def add(self, rows: str, audit: AuditEntry) -> dict[str, int]:
         """Import the rows from `convert_tables`, given as JSON. Returns the number of new rows per table."""

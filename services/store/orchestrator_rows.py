@@ -19,6 +19,7 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import MASTER_RECOVERY, NOT_MASTER_RECOVERY, AnalysisEntry, Recovery
 from services.model.records.registrations import RecoveriesDisabled
 from services.store import schema
+from services.store.instances import unobserved_row
 from services.store.recovery_rows import recovery_columns
 from services.store.recovery_switches import switch_row
 from services.store.rows import key_columns
@@ -82,7 +83,7 @@ def _convert_alias(row: OrchestratorRow, _settings: Settings, _now: str) -> Ours
 
 
 def _convert_server(row: OrchestratorRow, _settings: Settings, _now: str) -> Ours:
-    return {**key_columns(_key(row)), "facts": "", "cluster_id": "", "last_seen": ""}
+    return unobserved_row(_key(row))
 
 
 def _convert_rule(row: OrchestratorRow, settings: Settings, now: str) -> Ours:
@@ -115,10 +116,8 @@ def _convert_tag(row: OrchestratorRow, _settings: Settings, _now: str) -> Ours:
 
 
 def _convert_pool_member(row: OrchestratorRow, settings: Settings, now: str) -> Ours:
-    pool, until = (
-        row["pool"][:LONGEST_WORD].strip(),
-        add_seconds(now, 60.0 * settings.InstancePoolExpiryMinutes),
-    )
+    pool = row["pool"][:LONGEST_WORD].strip()
+    until = add_seconds(now, 60.0 * settings.InstancePoolExpiryMinutes)
     return {**key_columns(_key(row)), "pool": pool, "registered_at": now, "expires_at": until}
 
 

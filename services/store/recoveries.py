@@ -20,7 +20,7 @@ from services.host.times import add_seconds
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import OPERATION, BlockedRecovery, Recovery
 from services.planning.operations.kinds import TAKEOVERS
-from services.store.database import Database
+from services.store.database import StorePart
 from services.store.errors import (
     ClusterBlockedError,
     ClusterBusyError,
@@ -136,10 +136,7 @@ class RecoveryFilter:
 _ALL = RecoveryFilter()
 
 
-class RecoveryStore:
-    def __init__(self, database: Database) -> None:
-        self._database = database
-
+class RecoveryStore(StorePart):
     async def begin(self, recovery: Recovery, *, automatic: bool = True) -> Recovery:
         """Register a recovery and return it with its id. No server may be changed before this succeeds.
 
@@ -149,11 +146,9 @@ class RecoveryStore:
         """
         if not recovery.analysis_entry.cluster_id:
             raise ValueError(f"recovery {recovery.uid} has no cluster id, so its cluster cannot be locked")
-
-        def work(connection: Connection) -> Recovery | StoreRefusedError:
-            return begin_recovery(connection, recovery, automatic)
-
-        registered = await self._database.write(work)
+        registered = await self._database.write(
+            lambda connection: begin_recovery(connection, recovery, automatic)
+        )
         if isinstance(registered, StoreRefusedError):
             raise registered
         return registered
@@ -196,18 +191,12 @@ class RecoveryStore:
     async def page(self, which: RecoveryFilter = _ALL, *, page: int = 0, now: str) -> tuple[Recovery, ...]:
         """Return PAGE_SIZE recoveries, newest first. Pages start at 0, and ``is_active`` is as of ``now``."""
         statement = paged(RECOVERIES, page).where(*which.conditions())
-        return await self._database.read(
-            lambda connection: tuple(recovery_of(row, now) for row in connection.execute(statement))
-        )
+        return await self._read_rows(statement, lambda row: recovery_of(row, now))
 
     async def holding(self, now: str) -> tuple[Recovery, ...]:
         """Return the recoveries and operations that prevent automatic recovery: running or still blocking."""
-        table = RECOVERIES
-        blocks = and_(table.c.blocked_until > now, table.c.acknowledged.is_(False))
-        statement = select(table).where(or_(table.c.active_slot.is_not(None), blocks)).order_by(table.c.id)
-        return await self._database.read(
-            lambda connection: tuple(recovery_of(row, now) for row in connection.execute(statement))
-        )
+        statement = select(RECOVERIES).where(_holds_cluster(now)).order_by(RECOVERIES.c.id)
+        return await self._read_rows(statement, lambda row: recovery_of(row, now))
 
     async def acknowledge(self, which: RecoveryFilter, *, owner: str, comment: str, at: str) -> int:
         """Acknowledge finished recoveries and lift their blocks. Returns the number newly acknowledged.
@@ -233,36 +222,30 @@ class RecoveryStore:
 
     async def blocked(self, now: str, cluster_name: str | None = None) -> tuple[BlockedRecovery, ...]:
         """Return the recoveries that are still blocked and still being retried, newest first."""
+        table = BLOCKED_RECOVERIES
         statement = (
-            select(BLOCKED_RECOVERIES)
-            .join(RECOVERIES, RECOVERIES.c.id == BLOCKED_RECOVERIES.c.blocking_recovery_id)
-            .where(
-                BLOCKED_RECOVERIES.c.last_blocked_at >= add_seconds(now, -BLOCKED_SHOWN_SECONDS),
-                or_(
-                    RECOVERIES.c.active_slot.is_not(None),
-                    and_(RECOVERIES.c.blocked_until > now, RECOVERIES.c.acknowledged.is_(False)),
-                ),
-            )
-            .order_by(
-                BLOCKED_RECOVERIES.c.last_blocked_at.desc(),
-                BLOCKED_RECOVERIES.c.host,
-                BLOCKED_RECOVERIES.c.port,
-            )
+            select(table)
+            .join(RECOVERIES, RECOVERIES.c.id == table.c.blocking_recovery_id)
+            .where(table.c.last_blocked_at >= add_seconds(now, -BLOCKED_SHOWN_SECONDS), _holds_cluster(now))
+            .order_by(table.c.last_blocked_at.desc(), table.c.host, table.c.port)
         )
         if cluster_name is not None:
-            statement = statement.where(BLOCKED_RECOVERIES.c.cluster_name == cluster_name)
-        return await self._database.read(
-            lambda connection: tuple(
-                BlockedRecovery(
-                    failed_instance_key=key_of(row),
-                    cluster_name=row.cluster_name,
-                    analysis=row.analysis,
-                    last_blocked_timestamp=row.last_blocked_at,
-                    blocking_recovery_id=row.blocking_recovery_id,
-                )
-                for row in connection.execute(statement)
-            )
+            statement = statement.where(table.c.cluster_name == cluster_name)
+        return await self._read_rows(
+            statement,
+            lambda row: BlockedRecovery(
+                failed_instance_key=key_of(row),
+                cluster_name=row.cluster_name,
+                analysis=row.analysis,
+                last_blocked_timestamp=row.last_blocked_at,
+                blocking_recovery_id=row.blocking_recovery_id,
+            ),
         )
+
+
+def _holds_cluster(now: str) -> ColumnElement[bool]:
+    blocks = and_(RECOVERIES.c.blocked_until > now, RECOVERIES.c.acknowledged.is_(False))
+    return or_(RECOVERIES.c.active_slot.is_not(None), blocks)
 
 
 def begin_recovery(

@@ -5,9 +5,9 @@ It also stores the switches that disable automatic recoveries. ``expiry`` delete
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from typing import Any
 
-from sqlalchemy import Connection, Delete, bindparam, delete, select
+from sqlalchemy import Connection, bindparam, delete, select
 
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AuditEntry
@@ -18,12 +18,12 @@ from services.model.records.registrations import (
     Maintenance,
     RecoveriesDisabled,
 )
-from services.store.audit import upsert_with_audit, write_audit_entries
-from services.store.database import Database
+from services.store.audit import change_with_audit, upsert_with_audit, write_audit_entries
+from services.store.database import StorePart
 from services.store.expiry import delete_expired, is_any_over
-from services.store.recovery_switches import active_switches, delete_switch, write_switch
-from services.store.rows import execute_counted, has_id, is_server, key_columns, key_of
-from services.store.schema import DOWNTIMES, HOSTNAME_UNRESOLVES, MAINTENANCES, PROMOTION_RULES
+from services.store.recovery_switches import active_switches, switch_deletion, switch_row
+from services.store.rows import has_id, is_server, key_columns, key_of
+from services.store.schema import DOWNTIMES, HOSTNAME_UNRESOLVES, MAINTENANCES, PROMOTION_RULES, SETTINGS
 
 __all__ = ["RegistrationStore"]
 
@@ -50,14 +50,11 @@ _UNRESOLVES = (
 )
 
 
-class RegistrationStore:
+class RegistrationStore(StorePart):
     """Stores registrations per server. Those expired by ``now`` are not listed, and ``expire`` deletes them.
 
     A method that takes ``audit`` writes that entry in the same transaction, if it changed anything.
     """
-
-    def __init__(self, database: Database) -> None:
-        self._database = database
 
     # promotion rules
 
@@ -73,18 +70,7 @@ class RegistrationStore:
         await self._database.write(upsert_with_audit(PROMOTION_RULES, row, audit))
 
     async def candidates(self, now: str) -> tuple[CandidateRule, ...]:
-        def work(connection: Connection) -> tuple[CandidateRule, ...]:
-            return tuple(
-                CandidateRule(
-                    key=key_of(row),
-                    promotion_rule=row.promotion_rule,
-                    last_suggested=row.last_suggested,
-                    expires_at=row.expires_at,
-                )
-                for row in connection.execute(_RULES, {"now": now})
-            )
-
-        return await self._database.read(work)
+        return await self._read_rows(_RULES, _rule_from_row, {"now": now})
 
     # downtime
 
@@ -103,24 +89,11 @@ class RegistrationStore:
     async def end_downtime(self, key: InstanceKey, audit: AuditEntry | None = None) -> bool:
         """End a server's downtime. Returns whether the server had one."""
         statement = delete(DOWNTIMES).where(is_server(DOWNTIMES, key))
-        return await self._database.write(_delete_with_audit(statement, audit))
+        return await self._database.write(change_with_audit(statement, audit))
 
     async def downtimes(self, now: str) -> tuple[Downtime, ...]:
         """Return the downtimes in effect at ``now``, sorted by server."""
-
-        def work(connection: Connection) -> tuple[Downtime, ...]:
-            return tuple(
-                Downtime(
-                    key=key_of(row),
-                    owner=row.owner,
-                    reason=row.reason,
-                    begins_at=row.begins_at,
-                    ends_at=row.ends_at,
-                )
-                for row in connection.execute(_DOWNTIMES, {"now": now})
-            )
-
-        return await self._database.read(work)
+        return await self._read_rows(_DOWNTIMES, _downtime_from_row, {"now": now})
 
     # maintenance
 
@@ -155,25 +128,11 @@ class RegistrationStore:
         statement = delete(table).where(is_server(table, key))
         if number is not None:
             statement = statement.where(has_id(table, number))
-        return await self._database.write(_delete_with_audit(statement, audit))
+        return await self._database.write(change_with_audit(statement, audit))
 
     async def maintenances(self, now: str) -> tuple[Maintenance, ...]:
         """Return the maintenance periods in effect at ``now``, oldest first."""
-
-        def work(connection: Connection) -> tuple[Maintenance, ...]:
-            return tuple(
-                Maintenance(
-                    id=row.id,
-                    key=key_of(row),
-                    owner=row.owner,
-                    reason=row.reason,
-                    begins_at=row.begins_at,
-                    ends_at=row.ends_at,
-                )
-                for row in connection.execute(_MAINTENANCES, {"now": now})
-            )
-
-        return await self._database.read(work)
+        return await self._read_rows(_MAINTENANCES, _maintenance_from_row, {"now": now})
 
     # unresolved hostnames
 
@@ -190,24 +149,11 @@ class RegistrationStore:
 
     async def deregister_unresolve(self, hostname: str, audit: AuditEntry | None = None) -> bool:
         """Delete a host's unresolved hostname. Returns whether one was registered."""
-        table = HOSTNAME_UNRESOLVES
-        return await self._database.write(
-            _delete_with_audit(delete(table).where(table.c.host == hostname), audit)
-        )
+        statement = delete(HOSTNAME_UNRESOLVES).where(HOSTNAME_UNRESOLVES.c.host == hostname)
+        return await self._database.write(change_with_audit(statement, audit))
 
     async def unresolves(self, now: str) -> tuple[HostnameUnresolve, ...]:
-        def work(connection: Connection) -> tuple[HostnameUnresolve, ...]:
-            return tuple(
-                HostnameUnresolve(
-                    hostname=row.host,
-                    unresolved_hostname=row.unresolved_host,
-                    registered_at=row.registered_at,
-                    expires_at=row.expires_at,
-                )
-                for row in connection.execute(_UNRESOLVES, {"now": now})
-            )
-
-        return await self._database.read(work)
+        return await self._read_rows(_UNRESOLVES, _unresolve_from_row, {"now": now})
 
     # expiry of registrations and pool members
 
@@ -223,24 +169,13 @@ class RegistrationStore:
 
     async def enable_recoveries(self, cluster_id: str = "", audit: AuditEntry | None = None) -> bool:
         """Enable automatic recoveries globally or for one cluster. Returns True if they were disabled."""
-
-        def work(connection: Connection) -> bool:
-            was_off = delete_switch(connection, cluster_id)
-            write_audit_entries(connection, [audit] if was_off else [])
-            return was_off
-
-        return await self._database.write(work)
+        return await self._database.write(change_with_audit(switch_deletion(cluster_id), audit))
 
     async def disable_recoveries(
         self, off: RecoveriesDisabled = _GLOBAL, audit: AuditEntry | None = None
     ) -> None:
         """Disable automatic recoveries. By default this applies to all clusters and does not expire."""
-
-        def work(connection: Connection) -> None:
-            write_switch(connection, off)
-            write_audit_entries(connection, [audit])
-
-        await self._database.write(work)
+        await self._database.write(upsert_with_audit(SETTINGS, switch_row(off), audit))
 
     async def recoveries_off(self, now: str) -> tuple[RecoveriesDisabled, ...]:
         """Return the switches that disable automatic recoveries, with the global switch first."""
@@ -248,16 +183,39 @@ class RegistrationStore:
 
     async def recoveries_enabled(self, now: str = "") -> bool:
         """Return whether recoveries are enabled globally. Without ``now``, expiry times are ignored."""
-        return not any(not switch.cluster_id for switch in await self.recoveries_off(now))
+        return all(switch.cluster_id for switch in await self.recoveries_off(now))
 
 
-def _delete_with_audit(statement: Delete, audit: AuditEntry | None) -> Callable[[Connection], bool]:
-    """Build a transaction that runs a DELETE, audits it if a row matched, and returns whether one did."""
+def _rule_from_row(row: Any) -> CandidateRule:
+    return CandidateRule(
+        key=key_of(row),
+        promotion_rule=row.promotion_rule,
+        last_suggested=row.last_suggested,
+        expires_at=row.expires_at,
+    )
 
-    def work(connection: Connection) -> bool:
-        removed = execute_counted(connection, statement) > 0
-        if removed:
-            write_audit_entries(connection, [audit])
-        return removed
 
-    return work
+def _downtime_from_row(row: Any) -> Downtime:
+    return Downtime(
+        key=key_of(row), owner=row.owner, reason=row.reason, begins_at=row.begins_at, ends_at=row.ends_at
+    )
+
+
+def _maintenance_from_row(row: Any) -> Maintenance:
+    return Maintenance(
+        id=row.id,
+        key=key_of(row),
+        owner=row.owner,
+        reason=row.reason,
+        begins_at=row.begins_at,
+        ends_at=row.ends_at,
+    )
+
+
+def _unresolve_from_row(row: Any) -> HostnameUnresolve:
+    return HostnameUnresolve(
+        hostname=row.host,
+        unresolved_hostname=row.unresolved_host,
+        registered_at=row.registered_at,
+        expires_at=row.expires_at,
+    )

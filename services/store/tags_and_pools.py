@@ -12,18 +12,15 @@ from services.model.records.recoveries import AuditEntry
 from services.model.records.registrations import HostAttribute, InstanceTag, PoolMember
 from services.model.tags import TagTerm
 from services.store.audit import upsert_with_audit, write_audit_entries
-from services.store.database import Database
+from services.store.database import StorePart
 from services.store.rows import is_server, key_columns, key_of, upsert
 from services.store.schema import ATTRIBUTES, INSTANCE_TAGS, POOL_MEMBERS
 
 __all__ = ["AttributeStore", "PoolStore", "TagStore"]
 
 
-class TagStore:
+class TagStore(StorePart):
     """Stores server tags. A tag persists until it is removed, even if its server is forgotten."""
-
-    def __init__(self, database: Database) -> None:
-        self._database = database
 
     async def put(self, tag: InstanceTag, audit: AuditEntry | None = None) -> None:
         """Set a tag, replacing the server's existing tag of the same name."""
@@ -59,9 +56,7 @@ class TagStore:
     async def keys_with(self, name: str) -> frozenset[InstanceKey]:
         """Return the servers that have a tag of this name."""
         statement = select(INSTANCE_TAGS).where(INSTANCE_TAGS.c.name == name)
-        return await self._database.read(
-            lambda connection: frozenset(map(key_of, connection.execute(statement)))
-        )
+        return frozenset(await self._read_rows(statement, key_of))
 
 
 def _read_tags(connection: Connection, key: InstanceKey) -> tuple[InstanceTag, ...]:
@@ -74,11 +69,8 @@ def _read_tags(connection: Connection, key: InstanceKey) -> tuple[InstanceTag, .
     )
 
 
-class PoolStore:
+class PoolStore(StorePart):
     """Stores server pools. A pool is submitted as a whole, and its members expire unless resubmitted."""
-
-    def __init__(self, database: Database) -> None:
-        self._database = database
 
     async def submit(
         self,
@@ -108,23 +100,15 @@ class PoolStore:
         statement = statement.order_by(table.c.pool, table.c.host, table.c.port)
         if pool:
             statement = statement.where(table.c.pool == pool)
-        return await self._database.read(
-            lambda connection: tuple(
-                PoolMember(
-                    pool=row.pool,
-                    key=key_of(row),
-                    registered_at=row.registered_at,
-                    expires_at=row.expires_at,
-                )
-                for row in connection.execute(statement)
-            )
+        return await self._read_rows(
+            statement,
+            lambda row: PoolMember(
+                pool=row.pool, key=key_of(row), registered_at=row.registered_at, expires_at=row.expires_at
+            ),
         )
 
 
-class AttributeStore:
-    def __init__(self, database: Database) -> None:
-        self._database = database
-
+class AttributeStore(StorePart):
     async def put(self, attribute: HostAttribute, audit: AuditEntry | None = None) -> None:
         """Set a host attribute, replacing the host's existing attribute of the same name."""
         row = {
@@ -140,11 +124,9 @@ class AttributeStore:
         """Return the attribute with the given name for every host that has it, sorted by host."""
         table = ATTRIBUTES
         statement = select(table).where(table.c.name == name).order_by(table.c.host)
-        return await self._database.read(
-            lambda connection: tuple(
-                HostAttribute(
-                    hostname=row.host, name=row.name, value=row.value, submitted_at=row.submitted_at
-                )
-                for row in connection.execute(statement)
-            )
+        return await self._read_rows(
+            statement,
+            lambda row: HostAttribute(
+                hostname=row.host, name=row.name, value=row.value, submitted_at=row.submitted_at
+            ),
         )

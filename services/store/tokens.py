@@ -6,7 +6,7 @@ from sqlalchemy import Connection, delete, select
 
 from services.model.records.recoveries import AuditEntry
 from services.store.audit import write_audit_entries
-from services.store.database import Database
+from services.store.database import StorePart
 from services.store.rows import upsert
 from services.store.schema import SETTINGS
 
@@ -15,10 +15,7 @@ __all__ = ["TokenStore"]
 _USED = "used-token:"
 
 
-class TokenStore:
-    def __init__(self, database: Database) -> None:
-        self._database = database
-
+class TokenStore(StorePart):
     async def use(self, token_id: str, until: str, audit: AuditEntry) -> bool:
         """Mark a token as used until ``until``. Returns True only on its first use."""
         name = _USED + token_id

@@ -10,7 +10,7 @@ import json
 from sqlalchemy import Connection, delete, select
 
 from services.model.keys import InstanceKey
-from services.store.database import Database
+from services.store.database import StorePart
 from services.store.rows import refuse_stale_term, upsert
 from services.store.schema import SETTINGS
 
@@ -20,11 +20,8 @@ _PREFIX = "witness:"
 _OPEN = select(SETTINGS).where(SETTINGS.c.name.like(_PREFIX + "%"))
 
 
-class WitnessStore:
+class WitnessStore(StorePart):
     """Stores witnesses by cluster. ``cluster_id`` may end in ``/suffix`` if a cluster has several."""
-
-    def __init__(self, database: Database) -> None:
-        self._database = database
 
     async def begin(self, cluster_id: str, witness: InstanceKey, net_timeout: int, *, term: int) -> None:
         """Record a witness before its IO thread is stopped and its ``replica_net_timeout`` is lowered.
