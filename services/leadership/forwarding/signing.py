@@ -48,7 +48,7 @@ class UnknownSecretError(InvalidSignatureError):
 class Claims:
     """The signed fields of a forwarded request. They are not secret and may appear in logs."""
 
-    request: str  # see digest_of
+    request: str  # see request_digest
     user: str  # empty if the authentication method has no user names
     peer: str  # the caller's address
     front: str  # the node that received the request and forwards it

@@ -42,8 +42,8 @@ _STUCK_SECONDS = 2.0
 class StateMachine(Protocol):
     """A deterministic state machine: the same sequence of commands gives the same state on every member.
 
-    On a recoverable problem, any method may raise MachineUnavailableError, provided that it has not changed
-    anything yet. The call is then retried.
+    On a recoverable problem, any method may raise StateMachineUnavailableError, provided that it has not
+    changed anything yet. The call is then retried.
     """
 
     log_id: str

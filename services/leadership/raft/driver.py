@@ -26,9 +26,7 @@ from services.leadership.consensus.state import ConsensusError, Leadership, Read
 from services.leadership.raft.admission import PROTOCOL, AnnouncedStatus, original_cluster_id
 from services.leadership.raft.applier import Applier, StateMachine
 from services.leadership.raft.config import RaftConfig
-from services.leadership.raft.errors import (
-    StorageError,
-)
+from services.leadership.raft.errors import StorageError
 from services.leadership.raft.member_changes import MemberChanges
 from services.leadership.raft.member_queries import QueryHandler
 from services.leadership.raft.own_end import LocalEndpoint
@@ -153,7 +151,6 @@ class Driver:
             commit_index=0 if core is None else core.commit_index,
             applied_index=self._applier.at,
             last_index=0 if core is None else core.log.last_index,
-            snapshot_index=0 if core is None else core.log.snapshot.index,
             failed_commands=self._applier.failed,
             last_failures=tuple(self._applier.errors),
             takes_part=core is not None and not self._stall_reason,

@@ -3,7 +3,7 @@
 RaftError
 |-- RaftConfigurationError   the configuration is invalid
 |-- StorageError             the log file is missing, corrupt or another member's, or the disk is full
-|-- MachineUnavailableError  the state machine is temporarily unavailable; nothing changed, and raft retries
+|-- StateMachineUnavailableError  a local problem blocks the state machine; nothing changed, and raft retries
 |-- PeerError                a connection was refused or lost; raft reconnects automatically
 |-- NotLeadingError          this member is not the leader; nothing changed
 |-- BusyError                too many commands are pending; nothing changed

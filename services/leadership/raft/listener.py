@@ -70,7 +70,7 @@ class Listener:
         except OSError as error:
             raise RaftConfigurationError(f"raft cannot listen on {bind}: {error}") from error
         for sock in self._sockets:
-            self._spawn(self._accept_loop(sock))
+            self._tasks.start(self._accept_loop(sock))
 
     async def stop(self) -> None:
         await cancel_and_wait(self._tasks)
@@ -93,9 +93,6 @@ class Listener:
             for host, refusal in sorted(self._refused.items())
         )
 
-    def _spawn(self, work: Awaitable[None]) -> asyncio.Task[None]:
-        return self._tasks.start(work)
-
     async def _accept_loop(self, listening: socket.socket) -> None:
         await self._own.is_ready.wait()
         while True:
@@ -113,7 +110,7 @@ class Listener:
                 continue
             self._unauthenticated += 1
             connection.setblocking(False)
-            self._spawn(self._serve(connection, str(address[0]))).add_done_callback(
+            self._tasks.start(self._serve(connection, str(address[0]))).add_done_callback(
                 partial(_close_if_cancelled, connection)
             )
 

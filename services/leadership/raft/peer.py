@@ -54,7 +54,6 @@ class Peer:
         self.connected = False
         self.error = "not connected yet"
         self.has_other_secret = False
-        self.dropped = 0
         self._reached_at = -math.inf
         self._own = own
         self._channel: Channel | None = None
@@ -93,9 +92,9 @@ class Peer:
         if not self.connected:
             return False
         if len(self._queue) >= _QUEUE_MAX:
-            if self._queue.popleft().startswith(STANDING):
+            dropped = self._queue.popleft()
+            if dropped.startswith(STANDING):
                 self.reconnect()  # only a new handshake resends a dropped status announcement
-            self.dropped += 1
         self._queue.append(frame)
         self._arrived.set()
         return True

@@ -30,7 +30,6 @@ class RaftState:
     commit_index: int
     applied_index: int
     last_index: int
-    snapshot_index: int
     failed_commands: int
     last_failures: tuple[str, ...]
     takes_part: bool  # whether the member votes and stores the log

@@ -93,8 +93,7 @@ def restore_backup(connection: Connection, backup: Backup, term: int) -> None:
     connection.execute(delete(RAFT_STATE))
     replace_all(connection, backup.state)
     upsert(connection, LEASE, [{"name": NAME, "node_id": "", "term": term, "counter": 1, "length_ms": 0}])
-    if backup.nodes:
-        upsert(connection, NODES, backup.nodes)
+    upsert(connection, NODES, backup.nodes)
     ended = {"active_slot": None, "ended_at": backup.made_at, "errors": json.dumps([_INTERRUPTED])}
     connection.execute(update(RECOVERIES).where(RECOVERIES.c.active_slot.is_not(None)).values(ended))
 

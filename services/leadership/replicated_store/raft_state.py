@@ -7,16 +7,16 @@ older terms (``rows.refuse_stale_term``).
 
 from __future__ import annotations
 
+import base64
 from dataclasses import dataclass
 
 import structlog
 from sqlalchemy import Connection, select, update
 
-from services.leadership.replicated_store.snapshot import dump, from_text, pack, replace_all, to_text, unpack
-from services.store.database import Database
-from services.store.errors import StaleTermError
+from services.leadership.replicated_store.snapshot import dump, pack, replace_all, unpack
+from services.store.database import StorePart
 from services.store.lease import NAME, read
-from services.store.rows import upsert
+from services.store.rows import refuse_stale_term, upsert
 from services.store.schema import LEASE, RAFT_STATE, SETTINGS
 
 __all__ = ["RaftStateStore", "RecordedLeader"]
@@ -35,10 +35,7 @@ class RecordedLeader:
     uri: str = ""
 
 
-class RaftStateStore:
-    def __init__(self, database: Database) -> None:
-        self._database = database
-
+class RaftStateStore(StorePart):
     async def log_id(self) -> str:
         """Return the id of the raft log, or an empty string if the log is not initialized."""
         statement = select(RAFT_STATE.c.log_id)
@@ -49,7 +46,7 @@ class RaftStateStore:
 
         def work(connection: Connection) -> str:
             for history in (True, False):
-                text = to_text(pack(dump(connection, history=history, lease=False)))
+                text = base64.b85encode(pack(dump(connection, history=history, lease=False))).decode()
                 if len(text) <= _STATE_CHARACTERS_MAX:
                     return text
                 left_out = "recoveries and audit" if history else "registrations and cluster identities"
@@ -65,7 +62,7 @@ class RaftStateStore:
             if connection.execute(select(RAFT_STATE.c.log_id)).scalar():
                 return
             if state:
-                replace_all(connection, unpack(from_text(state)))
+                replace_all(connection, unpack(base64.b85decode(state)))
             connection.execute(update(RAFT_STATE).values(log_id=log_id))
 
         await self._database.write(work)
@@ -74,9 +71,7 @@ class RaftStateStore:
         """Record ``member`` as the leader of ``term``. Raises StaleTermError."""
 
         def work(connection: Connection) -> None:
-            newest = read(connection)
-            if newest is not None and newest.term > term:
-                raise StaleTermError(term, newest.term)
+            refuse_stale_term(connection, term)
             row = {"name": NAME, "node_id": member, "term": term, "counter": 0, "length_ms": 0}
             upsert(connection, LEASE, [row])
             upsert(connection, SETTINGS, [{"name": _URI, "value": uri}])

@@ -6,7 +6,6 @@ because each member polls the servers itself.
 
 from __future__ import annotations
 
-import base64
 import json
 import zlib
 from collections.abc import Iterable, Mapping
@@ -32,7 +31,7 @@ from services.store.schema import (
     SHARED_SECRETS,
 )
 
-__all__ = ["LOCAL", "NUMBERED", "dump", "from_text", "pack", "replace_all", "to_text", "unpack"]
+__all__ = ["LOCAL", "NUMBERED", "dump", "pack", "replace_all", "unpack"]
 
 LOCAL = frozenset({KNOWN_INSTANCES.name, NODES.name, RAFT_STATE.name, SHARED_SECRETS.name})
 """Tables that are not replicated: this node's poll results and log position, and shared-store tables."""
@@ -55,17 +54,14 @@ NUMBERED: dict[str, Table] = {
 """Auto-increment tables. With raft, their ids come from RAFT_NUMBERS so that they match on all members."""
 _FORMAT = 1
 _ROWS_PER_LINE = 200
-
-
-def _replicated_tables() -> list[Table]:
-    """Return the replicated tables in foreign key order, referenced tables first."""
-    return [table for table in METADATA.sorted_tables if table.name not in LOCAL]
+_REPLICATED = [table for table in METADATA.sorted_tables if table.name not in LOCAL]
+"""The replicated tables in foreign key order, referenced tables first."""
 
 
 def dump(connection: Connection, *, history: bool = True, lease: bool = True) -> dict[str, Any]:
     """Return the replicated state. If ``history`` is false, omit the recovery and audit history."""
     tables = {}
-    for table in _replicated_tables():
+    for table in _REPLICATED:
         left_out = (not history and table.name in _HISTORY) or (not lease and table is LEASE)
         if table is not RAFT_NUMBERS and not left_out:
             names = [column.name for column in table.columns]
@@ -94,9 +90,9 @@ def replace_all(connection: Connection, dumped: Mapping[str, Any]) -> None:
     if dumped["format"] != _FORMAT:
         raise ValueError(f"snapshot format {dumped['format']} is not supported by this version")
     tables = dumped["tables"]
-    for table in reversed(_replicated_tables()):
+    for table in reversed(_REPLICATED):
         connection.execute(delete(table))
-    for table in _replicated_tables():
+    for table in _REPLICATED:
         table_dump = tables.get(table.name)
         if table_dump is not None and table_dump["rows"]:
             rows = [dict(zip(table_dump["columns"], row, strict=True)) for row in table_dump["rows"]]
@@ -136,11 +132,3 @@ def unpack(data: bytes) -> dict[str, Any]:
         name, columns, rows = json.loads(line)
         tables.setdefault(name, {"columns": columns, "rows": []})["rows"] += rows
     return {**json.loads(head), "tables": tables}
-
-
-def to_text(data: bytes) -> str:
-    return base64.b85encode(data).decode()
-
-
-def from_text(text: str) -> bytes:
-    return base64.b85decode(text)

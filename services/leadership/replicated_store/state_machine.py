@@ -12,6 +12,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import secrets
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -93,8 +94,8 @@ class StoreStateMachine:
             connection.execute(update(RAFT_STATE).values(applied_index=0, log_id=""))
             return 0
 
-        applied = await self._call_store(lambda: self._database.write(work))
-        await self._call_store(self._read_leader)
+        applied = await _call_store(self._database.write(work))
+        await _call_store(self._read_leader())
         return applied
 
     async def apply(self, index: int, command: bytes) -> CommandResult:
@@ -110,7 +111,7 @@ class StoreStateMachine:
         if not self._applying.is_written:
             await self._mark_applied()
         if operation.part == "raft":
-            await self._call_store(self._read_leader)
+            await _call_store(self._read_leader())
         if outcome.error is None:
             self._changed(operation.part)
         return outcome
@@ -130,23 +131,19 @@ class StoreStateMachine:
 
     async def _mark_applied(self) -> None:
         """Advance the applied index for a command that wrote nothing."""
-        try:
-            await self._applying.write(lambda connection: None)
-        except AlreadyAppliedError:
-            return
-        except StoreError as error:
-            raise StateMachineUnavailableError(str(error)) from error
+        with contextlib.suppress(AlreadyAppliedError):
+            await _call_store(self._applying.write(lambda connection: None))
 
     async def check(self) -> None:
         same = update(RAFT_STATE).values(applied_index=RAFT_STATE.c.applied_index)
-        await self._call_store(lambda: self._database.write(lambda connection: connection.execute(same)))
+        await _call_store(self._database.write(lambda connection: connection.execute(same)))
 
     async def snapshot(self) -> bytes:
         def work(connection: Connection) -> dict[str, Any]:
             applied, log_id = log_position(connection, self._database.path, self._member)
             return {**dump(connection), "log_id": log_id, "applied_index": applied}
 
-        dumped = await self._call_store(lambda: self._database.read(work, limit_seconds=_SNAPSHOT_SECONDS))
+        dumped = await _call_store(self._database.read(work, limit_seconds=_SNAPSHOT_SECONDS))
         return await asyncio.to_thread(pack, dumped)
 
     async def restore(self, index: int, data: bytes) -> None:
@@ -157,18 +154,18 @@ class StoreStateMachine:
             replace_all(connection, dumped)
             connection.execute(update(RAFT_STATE).values(applied_index=index, log_id=dumped["log_id"]))
 
-        await self._call_store(lambda: self._database.write(work, limit_seconds=_SNAPSHOT_SECONDS))
+        await _call_store(self._database.write(work, limit_seconds=_SNAPSHOT_SECONDS))
         _log.info("installed a snapshot from another member", index=index)
-        await self._call_store(self._read_leader)
+        await _call_store(self._read_leader())
         for part in PARTS:
             self._changed(part)
 
     async def _read_leader(self) -> None:
         self.leader, self.log_id = await self._raft_state.leader(), await self._raft_state.log_id()
 
-    @staticmethod
-    async def _call_store(work: Callable[[], Awaitable[T]]) -> T:
-        try:
-            return await work()
-        except StoreError as error:
-            raise StateMachineUnavailableError(str(error)) from error
+
+async def _call_store(call: Awaitable[T]) -> T:
+    try:
+        return await call
+    except StoreError as error:
+        raise StateMachineUnavailableError(str(error)) from error
