@@ -72,11 +72,8 @@ async def _locate(server: PolledServer, wanted: TransactionSet) -> tuple[str, ..
 
 async def read_binlog_start_gtids(server: Instance, login: Login) -> list[TransactionSet]:
     """Return the transactions that precede each binary log, oldest first. Raises MySQLError."""
-    connection = await Connection.open(server.key, login, timeout=_STATEMENT_SECONDS)
-    try:
+    async with await Connection.open(server.key, login, timeout=_STATEMENT_SECONDS) as connection:
         return [start for _, start in await binlog_start_gtids(connection, mariadb=server.is_mariadb)]
-    finally:
-        await connection.close()
 
 
 async def binlog_start_gtids(connection: Connection, *, mariadb: bool) -> list[tuple[str, TransactionSet]]:

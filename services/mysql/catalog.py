@@ -78,8 +78,7 @@ _ENABLED_EVENTS = "SELECT 1 FROM information_schema.EVENTS WHERE STATUS = 'ENABL
 
 async def read_catalog(key: InstanceKey, login: Login, *, for_clone: bool) -> Catalog:
     """Read a server's catalog over a new connection. Raises MySQLError."""
-    connection = await Connection.open(key, login, timeout=_CONNECT_SECONDS)
-    try:
+    async with await Connection.open(key, login, timeout=_CONNECT_SECONDS) as connection:
         (settings,), grants, plugins = await connection.query(
             f"{_SETTINGS}; {SHOW_GRANTS}; {_PLUGINS}", timeout=_READ_SECONDS
         )
@@ -96,17 +95,12 @@ async def read_catalog(key: InstanceKey, login: Login, *, for_clone: bool) -> Ca
         else:
             catalog = await _with_visible_tables(connection, catalog, settings, for_clone=for_clone)
         return await _with_clone_details(connection, catalog, settings, grants) if for_clone else catalog
-    finally:
-        await connection.close()
 
 
 async def read_emptied_tables(key: InstanceKey, login: Login) -> tuple[str, ...] | None:
     """Return the tables that the server's last clone left empty, or None if they cannot be determined."""
-    connection = await Connection.open(key, login, timeout=_CONNECT_SECONDS)
-    try:
+    async with await Connection.open(key, login, timeout=_CONNECT_SECONDS) as connection:
         return await _emptied_tables(connection)
-    finally:
-        await connection.close()
 
 
 async def _fetch(connection: Connection, query: str) -> list[Row]:

@@ -378,6 +378,12 @@ class Connection:
                 await self._run_in_thread(self._driver.close, 0.2)
             self.abort()
 
+    async def __aenter__(self) -> Connection:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
 
 def _fetch_all(driver: Any, sql: str) -> list[list[Row]]:
     with driver.cursor() as cursor:

@@ -33,7 +33,6 @@ class Dialect:
     registered_replicas: str
     variables: Mapping[str, str]  # column alias -> expression, for values that can change at any time
     settings: Mapping[str, str]  # likewise, for values that change rarely or only on restart
-    oracle_gtid: bool
     super_read_only: bool  # whether the server has this variable
     read_only_levels: bool = False
     """Whether ``read_only`` is an enum: OFF, ON, NO_LOCK, or NO_LOCK_NO_ADMIN (blocks privileged users)."""
@@ -351,75 +350,73 @@ _MARIADB_EXEMPT = (
     "SELECT DISTINCT GRANTEE AS account, CURRENT_USER() AS ours FROM information_schema.USER_PRIVILEGES "
     "WHERE PRIVILEGE_TYPE IN ('READ_ONLY ADMIN') ORDER BY GRANTEE"
 )
-_MARIADB_EXEMPT_OLD = _MARIADB_EXEMPT.replace("IN (", "IN ('SUPER', ")  # SUPER is exempt before 10.11
 _OLD_UPDATES = {"log_replica_updates": "@@global.log_slave_updates"}
 _NEW_UPDATES = {"log_replica_updates": "@@global.log_replica_updates"}
 
-
-def _legacy_dialect(name: str, *, mariadb: bool, since: tuple[int, ...], replica: str = "SLAVE") -> Dialect:
-    exempt = _MARIADB_EXEMPT if since >= (10, 11) else _MARIADB_EXEMPT_OLD
-    return Dialect(
-        name=name,
-        mariadb=mariadb,
-        since=since,
-        replica=replica,
-        change_source="CHANGE MASTER TO",
-        source_option="MASTER_",
-        binary_log_status="SHOW MASTER STATUS",
-        registered_replicas="SHOW SLAVE HOSTS",
-        variables=_MARIADB if mariadb else _ORACLE,
-        settings={**(_SETTINGS if mariadb else _ORACLE_SETTINGS), **_OLD_UPDATES},
-        oracle_gtid=not mariadb,
-        super_read_only=not mariadb,
-        executed=_MARIADB_EXECUTED if mariadb else "@@global.gtid_executed",
-        accounts_ignoring_read_only=exempt if mariadb else "",
-        guard="SET @orchestray_guard =" if mariadb else "DO",
-    )
-
+_MYSQL_57 = Dialect(
+    name="MySQL 5.7",
+    mariadb=False,
+    since=(5, 7),
+    replica="SLAVE",
+    change_source="CHANGE MASTER TO",
+    source_option="MASTER_",
+    binary_log_status="SHOW MASTER STATUS",
+    registered_replicas="SHOW SLAVE HOSTS",
+    variables=_ORACLE,
+    settings={**_ORACLE_SETTINGS, **_OLD_UPDATES},
+    super_read_only=True,
+)
+# 8.0.23 has all the new syntax except for two statements that were renamed in 8.2.
+_MYSQL_8023 = replace(
+    _MYSQL_57,
+    name="MySQL 8.0.23",
+    since=(8, 0, 23),
+    replica="REPLICA",
+    change_source="CHANGE REPLICATION SOURCE TO",
+    source_option="SOURCE_",
+    registered_replicas="SHOW REPLICAS",
+)
+_MARIADB_104 = replace(
+    _MYSQL_57,
+    name="MariaDB 10.4",
+    mariadb=True,
+    since=(10, 4),
+    variables=_MARIADB,
+    settings={**_SETTINGS, **_OLD_UPDATES},
+    super_read_only=False,
+    executed=_MARIADB_EXECUTED,
+    accounts_ignoring_read_only=_MARIADB_EXEMPT.replace("IN (", "IN ('SUPER', "),  # exempt before 10.11
+    guard="SET @orchestray_guard =",
+)
+_MARIADB_105 = replace(_MARIADB_104, name="MariaDB 10.5", since=(10, 5), replica="REPLICA")
+_MARIADB_1011 = replace(
+    _MARIADB_105, name="MariaDB 10.11", since=(10, 11), accounts_ignoring_read_only=_MARIADB_EXEMPT
+)
 
 DIALECTS: tuple[Dialect, ...] = (
-    Dialect(
-        name="MySQL 8.4",
-        mariadb=False,
-        since=(8, 4),
-        replica="REPLICA",
-        change_source="CHANGE REPLICATION SOURCE TO",
-        source_option="SOURCE_",
-        binary_log_status="SHOW BINARY LOG STATUS",
-        registered_replicas="SHOW REPLICAS",
-        variables=_ORACLE,
-        settings={**_ORACLE_SETTINGS, **_NEW_UPDATES},
-        oracle_gtid=True,
-        super_read_only=True,
-    ),
-    Dialect(
-        # 8.0.23 has all the new syntax except for two statements that were renamed in 8.2.
-        name="MySQL 8.0.23",
-        mariadb=False,
-        since=(8, 0, 23),
-        replica="REPLICA",
-        change_source="CHANGE REPLICATION SOURCE TO",
-        source_option="SOURCE_",
-        binary_log_status="SHOW MASTER STATUS",
-        registered_replicas="SHOW REPLICAS",
-        variables=_ORACLE,
-        settings={**_ORACLE_SETTINGS, **_OLD_UPDATES},
-        oracle_gtid=True,
-        super_read_only=True,
-    ),
-    _legacy_dialect("MySQL 8.0.19", mariadb=False, since=(8, 0, 19)),
-    _legacy_dialect("MySQL 8.0", mariadb=False, since=_MEMBER_ROLES_SINCE),
-    _legacy_dialect("MySQL 5.7", mariadb=False, since=(5, 7)),
     replace(
-        _legacy_dialect("MariaDB 12.0.1", mariadb=True, since=(12, 0, 1), replica="REPLICA"),
+        _MYSQL_8023,
+        name="MySQL 8.4",
+        since=(8, 4),
+        binary_log_status="SHOW BINARY LOG STATUS",
+        settings={**_ORACLE_SETTINGS, **_NEW_UPDATES},
+    ),
+    _MYSQL_8023,
+    replace(_MYSQL_57, name="MySQL 8.0.19", since=(8, 0, 19)),
+    replace(_MYSQL_57, name="MySQL 8.0", since=_MEMBER_ROLES_SINCE),
+    _MYSQL_57,
+    replace(
+        _MARIADB_1011,
+        name="MariaDB 12.0.1",
+        since=(12, 0, 1),
         variables=_MARIADB_LEVELS,
         read_only_levels=True,
         accounts_ignoring_read_only="",
     ),
-    _legacy_dialect("MariaDB 11.0", mariadb=True, since=(11,), replica="REPLICA"),
-    _legacy_dialect("MariaDB 10.11", mariadb=True, since=(10, 11), replica="REPLICA"),
-    _legacy_dialect("MariaDB 10.5", mariadb=True, since=(10, 5), replica="REPLICA"),
-    _legacy_dialect("MariaDB 10.4", mariadb=True, since=(10, 4)),
+    replace(_MARIADB_1011, name="MariaDB 11.0", since=(11,)),
+    _MARIADB_1011,
+    _MARIADB_105,
+    _MARIADB_104,
 )
 """All dialects, newest first within each flavour. A server uses the first one that its version supports."""
 

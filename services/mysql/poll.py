@@ -12,7 +12,7 @@ from services.model.keys import InstanceKey
 from services.mysql.channels_from_rows import apply_gtid_assignment, apply_replica_status
 from services.mysql.column_values import named_values
 from services.mysql.connection import Connection, Login, Row
-from services.mysql.dialect import Dialect, dialect_for
+from services.mysql.dialect import dialect_for
 from services.mysql.errors import StatementError
 from services.mysql.instance_from_answers import DiscoveryPolicy, apply_binlog_status, instance_from_poll
 from services.mysql.instance_from_rows import apply_semi_sync, apply_settings, apply_variables
@@ -46,19 +46,14 @@ class PartialPollError(Exception):
 class PolledServer:
     """An open connection to one server, together with the poll queries for its version."""
 
-    def __init__(
-        self,
-        connection: Connection,
-        dialect: Dialect,
-        queries: tuple[PollQuery, ...],
-        policy: DiscoveryPolicy,
-    ) -> None:
+    def __init__(self, connection: Connection, hello: Row, policy: DiscoveryPolicy = _DEFAULT) -> None:
+        """Wrap an open connection. ``hello`` is the row returned by the ``HELLO`` statement."""
         self.connection = connection
-        self.dialect = dialect
+        self.dialect = dialect_for(str(hello["version"]))
         self.complaint = ""
         """The non-fatal query errors of the last poll, or "" if there were none."""
         self._policy = policy
-        self._queries = queries
+        self._queries = poll_queries(self.dialect, performance_schema=str(hello["performance_schema"]) == "1")
         self._results: dict[Topic, list[Result]] = {}
         self._answers: dict[Topic, list[Row]] = {}
         self._last: tuple[dict[Topic, list[Row]], Instance] | None = None
@@ -85,14 +80,7 @@ class PolledServer:
         except BaseException:
             connection.abort()
             raise
-        return cls.on(connection, rows[0][0], policy)
-
-    @classmethod
-    def on(cls, connection: Connection, hello: Row, policy: DiscoveryPolicy = _DEFAULT) -> PolledServer:
-        """Wrap an open connection. ``hello`` is the row returned by the ``HELLO`` statement."""
-        dialect = dialect_for(str(hello["version"]))
-        queries = poll_queries(dialect, performance_schema=str(hello["performance_schema"]) == "1")
-        return cls(connection, dialect, queries, policy)
+        return cls(connection, rows[0][0], policy)
 
     async def poll(self, *, timeout: float) -> Instance:
         """Poll the server in one batch of queries, including the infrequent queries once a minute.

@@ -115,17 +115,19 @@ _ON_DEMAND = (
 
 
 def is_granted(name: str, grants: Iterable[Mapping[str, Any]]) -> bool:
-    return not _parse_grants([str(value) for row in grants for value in row.values()]).isdisjoint(
-        {name, _ALL}
-    )
+    return not _parse_grants(_grant_texts(grants)).isdisjoint({name, _ALL})
 
 
 def sees_all_tables(grants: Sequence[Mapping[str, Any]]) -> bool:
     """Return whether the account can see every table in information_schema.TABLES."""
-    has_exceptions = any(str(value).startswith("REVOKE") for row in grants for value in row.values())
+    has_exceptions = any(text.startswith("REVOKE") for text in _grant_texts(grants))
     return not has_exceptions and any(
         is_granted(name, grants) for name in ("SHOW VIEW", "SELECT", "REFERENCES")
     )
+
+
+def _grant_texts(grants: Iterable[Mapping[str, Any]]) -> list[str]:
+    return [str(value) for row in grants for value in row.values()]
 
 
 def _parse_grants(texts: Iterable[str]) -> set[str]:
@@ -155,7 +157,7 @@ def missing_privileges(
     account name is copied from them.
     """
     needed = _recovery_grants(version_text) if abilities is None else _grants_for(version_text, abilities)
-    texts = [str(value) for row in grants for value in row.values()]
+    texts = _grant_texts(grants)
     account = next((match[1] for text in texts if (match := _ACCOUNT.search(text))), "")
     if not needed or not account:
         return None
@@ -195,9 +197,7 @@ def _recovery_grants(version_text: str) -> tuple[Privilege, ...]:
 
 def _grants_for(version_text: str, abilities: Iterable[Ability]) -> tuple[Privilege, ...]:
     every = (*MYSQL_57_PRIVILEGES, *MYSQL_PRIVILEGES, *MARIADB_PRIVILEGES, *_ON_DEMAND)
-    known, is_split = (
-        {privilege.name: privilege for privilege in every},
-        _recovery_grants(version_text) not in ((), MYSQL_57_PRIVILEGES),
-    )
+    known = {privilege.name: privilege for privilege in every}
+    is_split = _recovery_grants(version_text) not in ((), MYSQL_57_PRIVILEGES)
     column = int("mariadb" in version_text.lower()) if is_split else 2
     return tuple(known[name] for name in sorted({ability.value[column] for ability in abilities}))

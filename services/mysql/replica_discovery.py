@@ -11,17 +11,13 @@ from services.mysql.connection import Row
 __all__ = ["discovered_replicas", "registered_replicas"]
 
 
-def _never_ignore(_user: str) -> bool:
-    return False
-
-
 def discovered_replicas(
     registered: Iterable[Row],
     dump_threads: Sequence[Row],
     own_port: int,
     *,
     is_listed: bool = True,
-    ignores_user: Callable[[str], bool] = _never_ignore,
+    ignores_user: Callable[[str], bool] = lambda _user: False,
 ) -> tuple[InstanceKey, ...]:
     """Return the replica addresses, based on SHOW REPLICAS (``registered``) and the dump threads.
 

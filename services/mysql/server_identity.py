@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import secrets
 import socket
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable
 
 import structlog
 
@@ -71,7 +70,10 @@ async def is_same_server(
     through the other.
     """
     try:
-        async with _connect(key, login, timeout) as first, _connect(other, login, timeout) as second:
+        async with (
+            await Connection.open(key, login, timeout=timeout) as first,
+            await Connection.open(other, login, timeout=timeout) as second,
+        ):
             ids = await asyncio.gather(_read_identity(first, timeout), _read_identity(second, timeout))
             if ids[0][0] != ids[1][0] or abs(ids[0][1] - ids[1][1]) > _UPTIME_SECONDS:
                 return False
@@ -93,21 +95,11 @@ async def why_not_same_server(server: InstanceKey, name: InstanceKey, login: Log
 async def is_other_server(endpoint: InstanceKey, server_uuid: str, login: Login, *, timeout: float) -> bool:
     """Return whether the endpoint reports a different UUID. Returns False if it is down or has no UUID."""
     try:
-        async with _connect(endpoint, login, timeout) as connection:
+        async with await Connection.open(endpoint, login, timeout=timeout) as connection:
             ((row,),) = await connection.query("SELECT @@global.server_uuid AS uuid", timeout=timeout)
             return bool(server_uuid) and str(row["uuid"]) != server_uuid
     except (MySQLError, ValueError, KeyError):
         return False
-
-
-@contextlib.asynccontextmanager
-async def _connect(key: InstanceKey, login: Login, timeout: float) -> AsyncIterator[Connection]:
-    connection = await Connection.open(key, login, timeout=timeout)
-    try:
-        yield connection
-    finally:
-        with contextlib.suppress(MySQLError):
-            await connection.close()
 
 
 async def _read_identity(connection: Connection, timeout: float) -> tuple[str, int]:

@@ -115,10 +115,8 @@ def _lock_query(mandate: Mandate) -> str:
     Its single row shows whether a newer term is active, how far it got (``taken``), and the lock holders.
     """
     lock, term = _lock_name(mandate), mandate.term
-    own, newer = (
-        f"{lock}#{mandate.holder}",
-        ", ".join(f"IS_USED_LOCK('{lock}:{term + ahead}')" for ahead in range(1, _NEWER_TERMS_CHECKED + 1)),
-    )
+    own = f"{lock}#{mandate.holder}"
+    newer = ", ".join(f"IS_USED_LOCK('{lock}:{term + n}')" for n in range(1, _NEWER_TERMS_CHECKED + 1))
     taken = f"IF(GET_LOCK('{lock}:{term}', 0), GET_LOCK('{lock}', 0), {_HELD_BY_RIVAL})"
     return (
         f"SELECT COALESCE({newer}) AS newer, IF(GET_LOCK('{own}', 0), {taken}, {_HELD_BY_US}) AS taken, "
@@ -131,21 +129,15 @@ class FencedSession:
     """The fenced session of one leadership term on one server. ``close`` releases its locks."""
 
     def __init__(
-        self,
-        connection: Connection,
-        server: PolledServer,
-        mandate: Mandate,
-        login: Login,
-        *,
-        lock_holder: int | None = None,
+        self, server: PolledServer, mandate: Mandate, login: Login, *, lock_holder: int | None = None
     ) -> None:
-        self.key = connection.key
+        self.key = server.connection.key
         self.dialect: Dialect = server.dialect
         self.several_sources = self.several_channels = False
         self.semi_sync_names = NEW_NAMES
         """The semi-sync source plugin's variable names that last worked, or are expected to work."""
         self._server = server
-        self._connection = connection
+        self._connection = server.connection
         self._mandate = mandate
         self._login = login
         self._lock = _lock_name(mandate)
@@ -178,7 +170,7 @@ class FencedSession:
             _check_not_observe_only(login, connection.key)
             sql = f"{_FENCES}; {HELLO}; {_lock_query(mandate)}"
             rows = await connection.query(sql, timeout=timeout)
-            session = cls(connection, PolledServer.on(connection, rows[1][0]), mandate, login)
+            session = cls(PolledServer(connection, rows[1][0]), mandate, login)
             await session._acquire_locks(rows[2][0], timeout)
         except BaseException:
             connection.abort()
@@ -191,13 +183,7 @@ class FencedSession:
         cls, key: InstanceKey, login: Login, mandate: Mandate, *, timeout: float = 1.0
     ) -> FencedSession:
         """Open a session without locks. It disturbs no running change, and its guard blocks all writes."""
-        connection = await Connection.open(key, login, timeout=timeout)
-        try:
-            rows = await connection.query(HELLO, timeout=timeout)
-            return cls(connection, PolledServer.on(connection, rows[0][0]), mandate, login)
-        except BaseException:
-            connection.abort()
-            raise
+        return cls(await PolledServer.connect(key, login, timeout=timeout), mandate, login)
 
     async def second_session(self, *, timeout: float = 1.0) -> FencedSession:
         """Open a second session for a statement that may block. It works while this session holds the locks.
@@ -208,7 +194,7 @@ class FencedSession:
         try:
             lock = f"SELECT GET_LOCK('{self._lock}:beside', 0) AS taken"
             rows = await connection.query(f"{_FENCES}; {HELLO}; {lock}", timeout=timeout)
-            server = PolledServer.on(connection, rows[1][0])
+            server = PolledServer(connection, rows[1][0])
         except BaseException:
             connection.abort()
             raise
@@ -216,7 +202,7 @@ class FencedSession:
             connection.abort()
             raise StatementError(self.key, "an earlier orchestray statement is still waiting on this server")
         holder = self._connection.thread_id
-        session = FencedSession(connection, server, self._mandate, self._login, lock_holder=holder)
+        session = FencedSession(server, self._mandate, self._login, lock_holder=holder)
         session._ping_task = asyncio.ensure_future(session._keep_alive())
         return session
 
@@ -337,11 +323,8 @@ class FencedSession:
         """Read the binary log status, on a new connection if this one is busy: a STOP can take a minute."""
         if not self._mutex.locked():
             return await self.read(self.dialect.binary_log_status, timeout=timeout)
-        connection = await Connection.open(self.key, self._login, timeout=timeout)
-        try:
+        async with await Connection.open(self.key, self._login, timeout=timeout) as connection:
             return (await connection.query(self.dialect.binary_log_status, timeout=timeout))[0]
-        finally:
-            await connection.close()
 
     async def is_read_only(self) -> bool:
         return flag((await self.read(f"SELECT {self.dialect.is_read_only} AS read_only"))[0]["read_only"])

@@ -309,10 +309,7 @@ class Watcher:
             instance = with_fields(instance, {"is_distant": True})
         # Skip the name check while a suspected failure is being verified.
         own_key = None if self._burst else await self._own_name.of(instance)
-        errors = (
-            self._server.complaint if self._server is not None else "",
-            self._classifier.complaint,
-        )
+        errors = (self._server.complaint if self._server is not None else "", self._classifier.complaint)
         return Observation(
             key=self.key,
             outcome=CheckOutcome.OK,
