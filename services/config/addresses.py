@@ -27,7 +27,7 @@ def parse_listen_address(text: str) -> tuple[str, int]:
     """Parse ``:3000``, ``host:port`` or ``[v6]:port`` into host and port.
 
     The host is returned without brackets. An empty host means all interfaces.
-    Raises UnfitValueError (a ValueError) for any other format, or for a port outside 1..65535.
+    Raises InvalidValueError (a ValueError) for any other format, or for a port outside 1..65535.
     """
     host, colon, port = text.rpartition(":")
     if not colon:
@@ -48,7 +48,7 @@ def check_listen_address(text: str) -> None:
 
 
 def check_endpoint(text: str) -> None:
-    """Raise UnfitValueError unless the text has the form ``host``, ``host:port`` or ``[v6]:port``."""
+    """Raise InvalidValueError unless the text has the form ``host``, ``host:port`` or ``[v6]:port``."""
     try:
         key = InstanceKey.parse(text)
     except InvalidInstanceKeyError:
@@ -58,7 +58,7 @@ def check_endpoint(text: str) -> None:
 
 
 def check_network(text: str) -> None:
-    """Raise UnfitValueError unless the text is an IP address or a network such as ``10.0.0.0/8``."""
+    """Raise InvalidValueError unless the text is an IP address or a network such as ``10.0.0.0/8``."""
     try:
         ipaddress.ip_network(text, strict=False)
     except ValueError:
@@ -68,7 +68,7 @@ def check_network(text: str) -> None:
 
 
 def check_advertised_url(text: str) -> None:
-    """Raise UnfitValueError unless the text is ``http(s)://host:port``, with nothing after the port."""
+    """Raise InvalidValueError unless the text is ``http(s)://host:port``, with nothing after the port."""
     scheme, separator, address = text.partition("://")
     fix = 'write "http://host:port" or "https://host:port"'
     if not separator or scheme.lower() not in ("http", "https"):
@@ -83,12 +83,12 @@ def check_advertised_url(text: str) -> None:
 
 
 def check_url_prefix(text: str) -> None:
-    """Raise UnfitValueError unless the text is a URL path. Leading and trailing slashes are optional."""
+    """Raise InvalidValueError unless the text is a URL path. Leading and trailing slashes are optional."""
     if not _PATH.fullmatch(text):
         raise InvalidValueError('is not a valid URL path; write it as "/prefix"')
 
 
 def check_url_path(text: str) -> None:
-    """Raise UnfitValueError unless the text is an absolute URL path."""
+    """Raise InvalidValueError unless the text is an absolute URL path."""
     if not text.startswith("/") or not _PATH.fullmatch(text):
         raise InvalidValueError('is not an absolute URL path; write it as "/path"')

@@ -61,12 +61,9 @@ class SettingsBuilder:
     def settings(self, *, with_remarks: bool = True) -> Settings:
         """Return the final settings. Call this only if there are no problems."""
         raw = Settings(**self._values)
-        for name, text in (
-            (*raft_default_warnings(raw, self.raft_defaults), *settings_warnings(raw, self._values.keys()))
-            if with_remarks
-            else ()
-        ):
-            self.warnings.append(f"{self._origin(name)}: {name}: {text}")
+        if with_remarks:
+            remarks = (*raft_default_warnings(raw, self.raft_defaults), *settings_warnings(raw, self._values))
+            self.warnings += (f"{self._origin(name)}: {name}: {text}" for name, text in remarks)
         return with_derived_values(raw, self._values.keys())
 
     def all_problems(self) -> list[str]:
@@ -239,12 +236,12 @@ class SettingsBuilder:
         if self._incomplete:
             return
         raw = Settings(**self._values)
-        for rule in RULES:
-            text = rule.broken(raw) if self._faulty.isdisjoint(rule.keys) else None
-            if text and self._misspelt.keys().isdisjoint(rule.keys):
-                self.problems.append(f"{self._origin(*rule.keys)}: {text}")
+        for keys, check in RULES:
+            text = check(raw) if self._faulty.isdisjoint(keys) else None
+            if text and self._misspelt.keys().isdisjoint(keys):
+                self.problems.append(f"{self._origin(*keys)}: {text}")
             elif text:  # the misspelt key probably explains the violation
-                self.problems += [self._did_you_mean(key) for key in rule.keys if key in self._misspelt]
+                self.problems += [self._did_you_mean(key) for key in keys if key in self._misspelt]
 
     def _origin(self, *names: str) -> str:
         """Return the sources that set these keys, or "defaults" if none did."""

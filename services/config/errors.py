@@ -3,9 +3,9 @@
 ::
 
     ConfigurationError        shown to the operator: every problem found, one per line
-    UnfitValueError           internal: a value is invalid for its key
-    ├── PassedOverError       a string or list entry that orchestrator ignores
-    └── DoubtfulValueError    a value that orchestrator accepts; causes a warning and uses a fallback
+    InvalidValueError         internal: a value is invalid for its key
+    ├── IgnoredValueError     a string or list entry that orchestrator ignores
+    └── SuspiciousValueError  a value that orchestrator accepts; causes a warning and uses a fallback
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from collections.abc import Iterable
 __all__ = ["DEFAULT", "ConfigurationError", "IgnoredValueError", "InvalidValueError", "SuspiciousValueError"]
 
 DEFAULT = object()
-"""A marker for ``DoubtfulValueError.taken``: fall back to the key's default."""
+"""A marker for ``SuspiciousValueError.taken``: fall back to the key's default."""
 
 
 class ConfigurationError(Exception):

@@ -58,14 +58,15 @@ def read_json_object(path: Path) -> tuple[JsonObject, list[str]]:
     begin = len(text) - len(text.lstrip())
     if begin == len(text):
         raise ConfigurationError([f"{path}: is empty; write a JSON object, at least {{}}"])
-    problem = ""
-    value: object = None
     try:
         # A decoder error contains the whole text, including secrets, so it must not be chained.
         value, end = _DECODER.raw_decode(text, begin)
         if rest := text[end:].lstrip():
             warning = "the text after the closing brace is ignored: a file is one JSON object; remove it"
             warnings.append(_location(path, text, len(text) - len(rest)) + warning)
+        if isinstance(value, JsonObject):
+            return value, warnings
+        problem = f"{path}: is not a JSON object; it must begin with {{ and end with }}"
     except json.JSONDecodeError as error:
         comma = _find_trailing_comma(text, error.pos)
         if comma is None:
@@ -77,11 +78,7 @@ def read_json_object(path: Path) -> tuple[JsonObject, list[str]]:
         problem = _location(path, text, at) + "NaN and Infinity are not valid JSON; write a number"
     except RecursionError:
         problem = f"{path}: is nested too deeply; the configuration is one flat JSON object"
-    if not problem and not isinstance(value, JsonObject):
-        problem = f"{path}: is not a JSON object; it must begin with {{ and end with }}"
-    if problem or not isinstance(value, JsonObject):
-        raise ConfigurationError([problem])
-    return value, warnings
+    raise ConfigurationError([problem])
 
 
 def _read_file(path: Path) -> bytes:

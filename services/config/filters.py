@@ -16,6 +16,7 @@ from __future__ import annotations
 import re
 import warnings
 from collections.abc import Iterable, Mapping
+from typing import Any
 
 from services.config.errors import IgnoredValueError
 from services.model.addresses import is_address
@@ -26,10 +27,10 @@ __all__ = [
     "check_host_filter",
     "check_pattern",
     "cluster_matches",
+    "cluster_overrides",
     "endpoint_matches",
     "hold_down_milliseconds",
     "hostname_matches",
-    "matching_filters",
 ]
 
 _EXACT_ALIAS = "alias="
@@ -82,10 +83,13 @@ def hold_down_milliseconds(default: int, by_cluster: Mapping[str, int], name: st
     return max(matching)[1] if matching else default
 
 
-def matching_filters(filters: Iterable[str], name: str, alias: str) -> list[str]:
-    """Return the filters that match the cluster, from least to most specific."""
-    ranked = ((_match_specificity(entry, name, alias), entry) for entry in filters)
-    return [entry for rank, entry in sorted(ranked) if rank]
+def cluster_overrides(by_cluster: Mapping[str, Mapping[str, Any]], name: str, alias: str) -> dict[str, Any]:
+    """Merge the ``ClusterSettings`` entries that match the cluster, from least to most specific."""
+    values: dict[str, Any] = {}
+    for rank, entry in sorted((_match_specificity(entry, name, alias), entry) for entry in by_cluster):
+        if rank:
+            values.update(by_cluster[entry])
+    return values
 
 
 def check_pattern(text: str, groups: int = 0) -> str:

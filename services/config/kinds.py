@@ -1,7 +1,7 @@
 """The value types ("kinds") of configuration keys, which validate and convert JSON values.
 
-``read`` raises UnfitValueError with the value (unless it is a secret) and the fix, or DoubtfulValueError if
-orchestrator would accept the value. ``label`` is the name of the type in the documentation.
+``read`` raises InvalidValueError with the value (unless it is a secret) and the fix, or SuspiciousValueError
+if orchestrator would accept the value. ``label`` is the name of the type in the documentation.
 Kinds are plain classes, because a dozen dataclasses would slow down the start of the command line client.
 """
 
@@ -42,7 +42,6 @@ __all__ = [
     "Number",
     "PathText",
     "SecretText",
-    "Text",
     "TextList",
     "WholeNumber",
     "display_value",
@@ -59,7 +58,7 @@ _USER_INFO = re.compile(r"//[^/@\"]*@")
 _IGNORED_NOTE = "ignored for now"
 
 Check = Callable[[str], str | None]
-"""A validator that raises UnfitValueError for an invalid string, and may return a normalised string."""
+"""A validator that raises InvalidValueError for an invalid string, and may return a normalised string."""
 
 
 class Kind(ABC, Generic[T]):
@@ -70,7 +69,7 @@ class Kind(ABC, Generic[T]):
 
     @abstractmethod
     def read(self, value: object) -> T:
-        """Convert a JSON value to its typed, read-only form. Raises UnfitValueError."""
+        """Convert a JSON value to its typed, read-only form. Raises InvalidValueError."""
 
 
 def no_check(text: str) -> None:
@@ -184,13 +183,6 @@ class Number(Kind[float]):
         if not math.isfinite(value) or not self.minimum <= value <= self.maximum:
             raise InvalidValueError(f"{display_value(value)} is out of range; use {fix}")
         return float(value)
-
-
-class Text(Kind[str]):
-    label: ClassVar[str] = "string"
-
-    def read(self, value: object) -> str:
-        return _read_string(value, no_check)
 
 
 class CheckedText(Kind[str]):
@@ -366,7 +358,7 @@ SIGNED = WholeNumber(0, signed=True)
 POSITIVE = WholeNumber(1)
 SIGNED_POSITIVE = WholeNumber(1, signed=True)
 PORT = WholeNumber(1, 65535)
-TEXT = Text()
+TEXT = CheckedText(no_check)
 TEXTS = TextList()
 PATH = PathText()
 SECRET = SecretText()

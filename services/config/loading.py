@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from services.config.draft import Layer, SettingsBuilder
@@ -126,9 +126,7 @@ def reload(
 
 def changed_keys(old: Settings, new: Settings) -> tuple[str, ...]:
     """Return the names of the keys whose values differ, in the order of declaration."""
-    return tuple(
-        entry.name for entry in fields(Settings) if getattr(old, entry.name) != getattr(new, entry.name)
-    )
+    return tuple(name for name in KEYS if getattr(old, name) != getattr(new, name))
 
 
 def needs_restart(keys: Iterable[str]) -> tuple[str, ...]:

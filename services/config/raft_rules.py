@@ -16,11 +16,15 @@ if TYPE_CHECKING:
 __all__ = [
     "RAFT_RULES",
     "SECRET_CHARACTERS_MIN",
+    "Rule",
     "is_unprotected",
     "own_raft_address",
     "raft_members",
     "raft_warnings",
 ]
+
+Rule = tuple[tuple[str, ...], Callable[["Settings"], str | None]]
+"""Key names and their check, which returns None, or an error that starts with the offending key."""
 
 SECRET_CHARACTERS_MIN = 16
 _TLS_KEYS = ("RaftSSLCertFile", "RaftSSLPrivateKeyFile", "RaftSSLCAFile")
@@ -86,14 +90,13 @@ def _check_tls_files(s: Settings) -> str | None:
 
 _MEMBERSHIP_KEYS = ("RaftEnabled", "RaftBind", "RaftAdvertise", "RaftNodes", "DefaultRaftPort")
 
-RAFT_RULES: tuple[tuple[tuple[str, ...], Callable[[Settings], str | None]], ...] = (
+RAFT_RULES: tuple[Rule, ...] = (
     (("RaftDataDir", "RaftEnabled"), _check_data_dir),
     (("RaftBind", "RaftEnabled"), _check_bind_address),
     (_MEMBERSHIP_KEYS, _check_node_is_member),
     (("RaftSecret", "RaftSecondSecret", "RaftEnabled"), _check_secret_length),
     ((*_TLS_KEYS, "RaftEnabled"), _check_tls_files),
 )
-"""Pairs of key names and the function that checks them; see ``rules.Rule``."""
 
 
 def raft_warnings(s: Settings) -> Iterator[tuple[str, str]]:

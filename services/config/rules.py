@@ -6,16 +6,16 @@ values. ``settings_warnings`` warns about settings that do not have the effect t
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import replace
 from typing import Any
 
 from services.config.hook_commands import HOOK_KEYS, hook_command_warnings
 from services.config.kinds import display_value
-from services.config.raft_rules import RAFT_RULES, raft_warnings
-from services.config.settings import KEYS, Settings
+from services.config.raft_rules import RAFT_RULES, Rule, raft_warnings
+from services.config.settings import KEYS, Settings, values_in_use
 
-__all__ = ["RULES", "Rule", "check_multi_auth_user", "settings_warnings", "with_derived_values"]
+__all__ = ["RULES", "check_multi_auth_user", "settings_warnings", "with_derived_values"]
 
 _PSEUDO_GTID_PATTERN = "drop view if exists `_pseudo_gtid_`"
 _CONSUL_BATCH = (5, 64)
@@ -24,6 +24,7 @@ _BACKEND_KEY_DESCRIPTIONS = {
     "MySQLOrchestratorDatabase": "name of a database dedicated to orchestray",
     "MySQLOrchestratorUser": "account that has all privileges on the backend database",
 }
+_BACKEND_CERTIFICATE_KEYS = ("MySQLOrchestratorSSLCertFile", "MySQLOrchestratorSSLPrivateKeyFile")
 _UNSUPPORTED_FEATURE_KEYS = (
     "ServeAgentsHttp",
     "AutoPseudoGTID",
@@ -32,16 +33,6 @@ _UNSUPPORTED_FEATURE_KEYS = (
     "SkipMaxScaleCheck",
 )
 """Unsupported keys whose effect users would miss. Any value other than the default causes a warning."""
-
-
-class Rule:
-    """A constraint on ``keys``. ``broken`` returns None, or an error that starts with the offending key."""
-
-    __slots__ = ("broken", "keys")
-
-    def __init__(self, keys: tuple[str, ...], broken: Callable[[Settings], str | None]) -> None:
-        self.keys = keys
-        self.broken = broken
 
 
 def _check_lag_query_synonyms(s: Settings) -> str | None:
@@ -87,8 +78,7 @@ def _check_sqlite_file(s: Settings) -> str | None:
 
 
 def _check_mysql_backend(s: Settings) -> str | None:
-    needed = ("MySQLOrchestratorHost", "MySQLOrchestratorDatabase", "MySQLOrchestratorUser")
-    missing = [name for name in needed if not getattr(s, name)]
+    missing = [name for name in _BACKEND_KEY_DESCRIPTIONS if not getattr(s, name)]
     if s.uses_sqlite or not missing or not (s.MySQLOrchestratorHost or s.MySQLOrchestratorDatabase):
         return None  # no host and no database means no backend, which is reported where one is needed
     what = _BACKEND_KEY_DESCRIPTIONS[missing[0]]
@@ -96,11 +86,10 @@ def _check_mysql_backend(s: Settings) -> str | None:
 
 
 def _check_backend_certificate(s: Settings) -> str | None:
-    pair = ("MySQLOrchestratorSSLCertFile", "MySQLOrchestratorSSLPrivateKeyFile")
-    given = [name for name in pair if getattr(s, name)]
+    given = [name for name in _BACKEND_CERTIFICATE_KEYS if getattr(s, name)]
     if s.uses_sqlite or not s.MySQLOrchestratorUseMutualTLS or len(given) != 1:
         return None
-    (missing,) = set(pair) - set(given)
+    (missing,) = set(_BACKEND_CERTIFICATE_KEYS) - set(given)
     return f"{missing}: is empty, but {given[0]} is set; set both the certificate and its private key"
 
 
@@ -119,33 +108,20 @@ def check_multi_auth_user(s: Settings) -> str | None:
     return None
 
 
-RULES = (
-    Rule(("ReplicationLagQuery", "SlaveLagQuery"), _check_lag_query_synonyms),
-    Rule(
-        ("PostponeReplicaRecoveryOnLagMinutes", "PostponeSlaveRecoveryOnLagMinutes"), _check_postpone_synonyms
-    ),
-    Rule(
+RULES: tuple[Rule, ...] = (
+    (("ReplicationLagQuery", "SlaveLagQuery"), _check_lag_query_synonyms),
+    (("PostponeReplicaRecoveryOnLagMinutes", "PostponeSlaveRecoveryOnLagMinutes"), _check_postpone_synonyms),
+    (
         ("FailMasterPromotionIfSQLThreadNotUpToDate", "DelayMasterPromotionIfSQLThreadNotUpToDate"),
         _check_sql_thread_options,
     ),
-    Rule(("FailMasterPromotionOnLagMinutes", "ReplicationLagQuery", "SlaveLagQuery"), _check_lag_limit),
-    Rule(("SQLite3DataFile", "BackendDB"), _check_sqlite_file),
-    Rule(
-        ("MySQLOrchestratorHost", "MySQLOrchestratorDatabase", "MySQLOrchestratorUser", "BackendDB"),
-        _check_mysql_backend,
-    ),
-    Rule(
-        (
-            "MySQLOrchestratorSSLCertFile",
-            "MySQLOrchestratorSSLPrivateKeyFile",
-            "MySQLOrchestratorUseMutualTLS",
-            "BackendDB",
-        ),
-        _check_backend_certificate,
-    ),
-    *(Rule(keys, broken) for keys, broken in RAFT_RULES),
-    Rule(("LeaseMilliseconds", "LeaseRenewMilliseconds"), _check_lease),
-    Rule(("HTTPAuthUser", "AuthenticationMethod"), check_multi_auth_user),
+    (("FailMasterPromotionOnLagMinutes", "ReplicationLagQuery", "SlaveLagQuery"), _check_lag_limit),
+    (("SQLite3DataFile", "BackendDB"), _check_sqlite_file),
+    ((*_BACKEND_KEY_DESCRIPTIONS, "BackendDB"), _check_mysql_backend),
+    ((*_BACKEND_CERTIFICATE_KEYS, "MySQLOrchestratorUseMutualTLS", "BackendDB"), _check_backend_certificate),
+    *RAFT_RULES,
+    (("LeaseMilliseconds", "LeaseRenewMilliseconds"), _check_lease),
+    (("HTTPAuthUser", "AuthenticationMethod"), check_multi_auth_user),
 )
 
 
@@ -194,15 +170,12 @@ def _promotion_warnings(s: Settings) -> Iterator[tuple[str, str]]:
         if getattr(s, key) and not any(getattr(s, source) for source in sources):
             yield key, f"has no effect, because server locations are unknown; set {' or '.join(sources)}"
     for key in ("MasterFailoverDetachReplicaMasterHost", "MasterFailoverDetachSlaveMasterHost"):
-        if not getattr(s, key) or not s.ApplyMySQLPromotionAfterMasterFailover:
-            continue
-        yield (
-            key,
-            (
+        if getattr(s, key) and s.ApplyMySQLPromotionAfterMasterFailover:
+            yield (
+                key,
                 "has no effect while ApplyMySQLPromotionAfterMasterFailover is true, because the promoted "
-                "server's replication source is reset; remove it"
-            ),
-        )
+                "server's replication source is reset; remove it",
+            )
 
 
 def settings_warnings(s: Settings, given: Collection[str]) -> Iterator[tuple[str, str]]:
@@ -265,7 +238,7 @@ def _backend_warnings(s: Settings) -> Iterator[tuple[str, str]]:
 
 def _proxysql_warnings(s: Settings) -> Iterator[tuple[str, str]]:
     def is_set(name: str) -> bool:
-        return bool(getattr(s, name)) or any(values.get(name) for values in s.ClusterSettings.values())
+        return any(values_in_use(s, name))
 
     hostgroups = [name for name in ("ProxySQLWriterHostgroup", "ProxySQLHostgroups") if is_set(name)]
     if is_set("ProxySQLAdminAddress") and not hostgroups:

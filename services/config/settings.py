@@ -17,7 +17,7 @@ from urllib.parse import quote
 
 from services.config.addresses import parse_listen_address
 from services.config.cluster_settings import ClusterValues
-from services.config.filters import check_cluster_filter, matching_filters
+from services.config.filters import check_cluster_filter, cluster_overrides
 from services.config.keys import Key, declared_keys, key
 from services.config.kinds import Map, state_directory
 from services.config.unsupported_keys import UnsupportedKeys
@@ -104,9 +104,7 @@ def settings_for(settings: Settings, name: str, alias: str) -> EffectiveSettings
     """Return a cluster's effective settings. If several filters set a key, the most specific one wins."""
     if not settings.ClusterSettings:
         return cast("EffectiveSettings", settings)
-    values: dict[str, Any] = {}
-    for entry in matching_filters(settings.ClusterSettings, name, alias):
-        values.update(settings.ClusterSettings[entry])
+    values = cluster_overrides(settings.ClusterSettings, name, alias)
     return cast("EffectiveSettings", _with_overrides(settings, FrozenMap(values)) if values else settings)
 
 

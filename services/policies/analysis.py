@@ -11,7 +11,7 @@ from typing import Any, cast
 
 from services.analysis.policy import AnalysisPolicy
 from services.config import EffectiveSettings, Settings, cluster_matches, hostname_matches
-from services.config.filters import matching_filters
+from services.config.filters import cluster_overrides
 from services.config.settings import values_in_use
 from services.config.values import FrozenMap
 from services.model.durability_policy import DurabilityPolicy
@@ -62,20 +62,15 @@ def analysis_policy(settings: Settings, hostname: str = "", token: str = "") -> 
 
 
 _ByCluster = FrozenMap[FrozenMap[Any]]
-
-
-def _overrides(by_cluster: _ByCluster, name: str, alias: str) -> dict[str, Any]:
-    """Return a cluster's overrides. Using `settings_for` instead would put passwords into the policy."""
-    entries = matching_filters(by_cluster, name, alias)
-    return {key: value for entry in entries for key, value in by_cluster[entry].items()}
+"""The value of ``ClusterSettings``. Using `settings_for` instead would put passwords into the policy."""
 
 
 def _reports_deposed(policy: str, by_cluster: _ByCluster, name: str, alias: str) -> bool:
-    return bool(_overrides(by_cluster, name, alias).get("RejoinPolicy", policy) != "none")
+    return bool(cluster_overrides(by_cluster, name, alias).get("RejoinPolicy", policy) != "none")
 
 
 def _durability(default: DurabilityPolicy, by_cluster: _ByCluster, name: str, alias: str) -> DurabilityPolicy:
-    overrides = _overrides(by_cluster, name, alias)
+    overrides = cluster_overrides(by_cluster, name, alias)
     if not overrides:
         return default
     return replace(

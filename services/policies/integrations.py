@@ -28,10 +28,8 @@ def key_value_stores(settings: Settings) -> list[KeyValueStore]:
         return stores
     if settings.ConsulAddress:
         url = _with_scheme(settings.ConsulAddress, settings.ConsulScheme)
-        token, tls = (
-            settings.ConsulAclToken.reveal() or os.environ.get("CONSUL_HTTP_TOKEN", ""),
-            _tls(settings, "Consul"),
-        )
+        token = settings.ConsulAclToken.reveal() or os.environ.get("CONSUL_HTTP_TOKEN", "")
+        tls = _tls(settings, "Consul")
         stores.append(Consul(url, token, tls=tls))
         if settings.ConsulCrossDataCenterDistribution:
             stores.append(MultiDataCenterConsul(url, token, tls))

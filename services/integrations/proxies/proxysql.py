@@ -81,13 +81,11 @@ class ProxySQL:
                         running.pop(address).cancel()
                         del self._keepers[address]
                     for address in self._claims.keys() - running.keys():
-                        admin, claims = (
-                            ProxySQLAdmin(address, self._settings),
-                            partial(self._claims_for, address),
-                        )
+                        admin = ProxySQLAdmin(address, self._settings)
+                        claims = partial(self._claims_for, address)
                         self._keepers[address] = ProxySQLKeeper(admin, claims, self._context)
-                        running[address] = self._spawn(self._keepers[address].run())
-                    awaited = {self._spawn(changed.wait()), *running.values()}
+                        running[address] = self._tasks.start(self._keepers[address].run())
+                    awaited = {self._tasks.start(changed.wait()), *running.values()}
                     for ended in (await asyncio.wait(awaited, return_when=asyncio.FIRST_COMPLETED))[0]:
                         ended.result()  # only a bug stops a keeper; it is logged and all keepers restart
         finally:
@@ -141,7 +139,7 @@ class ProxySQL:
         self, seconds: float, work: dict[ProxySQLKeeper, Coroutine[Any, Any, T]]
     ) -> dict[ProxySQLKeeper, T]:
         """Return the results that are ready in time. Late tasks keep running, to avoid partial changes."""
-        tasks = {keeper: self._spawn(coroutine) for keeper, coroutine in work.items()}
+        tasks = {keeper: self._tasks.start(coroutine) for keeper, coroutine in work.items()}
         if not tasks:
             return {}
         done, _ = await asyncio.wait(tasks.values(), timeout=seconds)
@@ -183,6 +181,3 @@ class ProxySQL:
             return [master for master in map(self._masters.get, ids) if master is not None]
 
         return {groups: masters(ids) for groups, ids in self._claims.get(address, {}).items()}
-
-    def _spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-        return self._tasks.start(work)

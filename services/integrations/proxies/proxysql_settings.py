@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from services.config import Settings
+from services.config.settings import values_in_use
 from services.integrations.proxies.hostgroups import Hostgroups
 from services.model.keys import InstanceKey
 
@@ -10,11 +11,12 @@ __all__ = ["all_proxies", "configured_hostgroups", "configured_proxies", "uses_p
 
 
 def uses_proxysql(settings: Settings) -> bool:
-    return any(_all_addresses(settings))
+    return any(values_in_use(settings, "ProxySQLAdminAddress"))
 
 
 def all_proxies(settings: Settings) -> list[InstanceKey]:
-    return _parse_addresses(",".join(_all_addresses(settings)), settings.ProxySQLAdminPort)
+    addresses = values_in_use(settings, "ProxySQLAdminAddress")
+    return _parse_addresses(",".join(addresses), settings.ProxySQLAdminPort)
 
 
 def configured_proxies(settings: Settings) -> list[InstanceKey]:
@@ -29,11 +31,6 @@ def configured_hostgroups(settings: Settings) -> tuple[Hostgroups, ...]:
         return tuple(Hostgroups(int(writer), int(reader) if reader else None) for writer, _, reader in pairs)
     writer, reader = settings.ProxySQLWriterHostgroup, settings.ProxySQLReaderHostgroup
     return (Hostgroups(writer, None if reader in (0, writer) else reader),) if writer else ()
-
-
-def _all_addresses(settings: Settings) -> tuple[str, ...]:
-    per_cluster = (values.get("ProxySQLAdminAddress", "") for values in settings.ClusterSettings.values())
-    return settings.ProxySQLAdminAddress, *per_cluster
 
 
 def _parse_addresses(addresses: str, port: int) -> list[InstanceKey]:

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 from urllib.parse import quote
 
-from services.integrations.publish.key_values import NO_TLS_FILES, KeyValueError, StoreTls, call_json
+from services.integrations.publish.key_values import NO_TLS_FILES, JsonClient, KeyValueError, StoreTls
 
 __all__ = ["Consul", "MultiDataCenterConsul"]
 
@@ -22,28 +22,14 @@ class Consul:
     def __init__(self, url: str, token: str, data_center: str = "", tls: StoreTls = NO_TLS_FILES) -> None:
         self._tls = tls
         self.name = f"Consul ({data_center})" if data_center else "Consul"
-        self._url, self._token = url.rstrip("/"), token
+        self._url = url.rstrip("/")
         self._where = {"dc": data_center} if data_center else {}
-        self._session: Any = None
+        self._http = JsonClient("consul", {"X-Consul-Token": token} if token else {})
 
-    async def _call(self, method: str, path: str, missing: Any = None, **more: Any) -> Any:
-        import aiohttp
-
-        from services.host.http_connector import http_connector
-
-        if self._session is None:
-            headers = {"X-Consul-Token": self._token} if self._token else {}
-            self._session = aiohttp.ClientSession(connector=http_connector("consul"), headers=headers)
+    async def _call(self, method: str, path: str, **more: Any) -> Any:
         params = {**self._where, **more.pop("params", {})}
-        return await call_json(
-            self._session,
-            method,
-            f"{self._url}/v1/{path}",
-            missing=missing,
-            params=params,
-            ssl=self._tls.context(),
-            **more,
-        )
+        url = f"{self._url}/v1/{path}"
+        return await self._http.call(method, url, params=params, ssl=self._tls.context(), **more)
 
     async def read(self, prefix: str) -> Mapping[str, str]:
         entries = await self._call("GET", f"kv/{quote(prefix)}", missing=[], params={"recurse": "true"})
@@ -66,8 +52,7 @@ class Consul:
         return tuple(map(str, await self._call("GET", "catalog/datacenters")))
 
     async def close(self) -> None:
-        if self._session is not None:
-            await self._session.close()
+        await self._http.close()
 
 
 class MultiDataCenterConsul:

@@ -10,9 +10,9 @@ from typing import Any
 from services.integrations.publish.key_values import (
     CALL_SECONDS,
     NO_TLS_FILES,
+    JsonClient,
     KeyValueError,
     StoreTls,
-    call_json,
 )
 
 __all__ = ["Etcd"]
@@ -40,25 +40,14 @@ class Etcd:
     ) -> None:
         self._urls, self._tls = tuple(url.rstrip("/") for url in urls), tls
         self._login = {"name": user, "password": password} if user else None
-        self._session: Any = None
+        self._http = JsonClient("etcd")
 
     async def _call(self, path: str, body: Mapping[str, Any]) -> Any:
-        import aiohttp
-
-        from services.host.http_connector import http_connector
-
-        if self._session is None:
-            self._session = aiohttp.ClientSession(connector=http_connector("etcd"))
         failures: list[str] = []
         for url in sorted(self._urls, key=lambda url: url != _last_responsive_url.get(self._urls)):
             is_last = len(failures) == len(self._urls) - 1
-            post = partial(
-                call_json,
-                self._session,
-                "POST",
-                ssl=self._tls.context(),
-                seconds=CALL_SECONDS if is_last else _MEMBER_SECONDS,
-            )
+            seconds = CALL_SECONDS if is_last else _MEMBER_SECONDS
+            post = partial(self._http.call, "POST", ssl=self._tls.context(), seconds=seconds)
             try:
                 headers = {}
                 if self._login is not None:
@@ -86,5 +75,4 @@ class Etcd:
         await self._call("kv/txn", {"success": puts})
 
     async def close(self) -> None:
-        if self._session is not None:
-            await self._session.close()
+        await self._http.close()

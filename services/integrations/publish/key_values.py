@@ -14,7 +14,7 @@ from services.host.tls_files import current_context
 if TYPE_CHECKING:
     import aiohttp
 
-__all__ = ["CALL_SECONDS", "NO_TLS_FILES", "KeyValueError", "KeyValueStore", "StoreTls", "call_json"]
+__all__ = ["CALL_SECONDS", "NO_TLS_FILES", "JsonClient", "KeyValueError", "KeyValueStore", "StoreTls"]
 
 CALL_SECONDS = 5.0
 _BYTES_MAX = 16 * 1024 * 1024
@@ -71,36 +71,50 @@ class KeyValueStore(Protocol):
     async def close(self) -> None: ...
 
 
-async def call_json(
-    session: aiohttp.ClientSession,
-    method: str,
-    url: str,
-    *,
-    missing: Any = None,
-    seconds: float = CALL_SECONDS,
-    **more: Any,
-) -> Any:
-    """Send a request and return the parsed JSON, or ``missing`` for a 404. Raise KeyValueError on failure."""
-    import aiohttp
+class JsonClient:
+    """An HTTP client for one store. Its session is opened by the first call, in the caller's event loop."""
 
-    limit = aiohttp.ClientTimeout(total=seconds)
-    try:
-        async with session.request(method, url, timeout=limit, allow_redirects=False, **more) as response:
-            if response.status == 404 and missing is not None:
-                return missing
-            body = bytearray()
-            async for part in response.content.iter_any():
-                body += part
-                if len(body) > _BYTES_MAX:
-                    raise KeyValueError("has more than 16 MiB under KVClusterMasterPrefix: change the prefix")
-            if response.status != 200:
-                excerpt = " ".join(body[:200].decode(errors="replace").split())
-                raise KeyValueError(f"returned HTTP {response.status}: {excerpt}")
-            return json.loads(body)
-    except asyncio.TimeoutError:
-        raise KeyValueError(f"did not respond within {seconds:g} s") from None
-    except aiohttp.ClientConnectorCertificateError as error:
-        text = f"failed certificate verification ({error.certificate_error}): configure its CA (…SSLCAFile)"
-        raise KeyValueError(text) from None
-    except (aiohttp.ClientError, OSError, ValueError) as error:
-        raise KeyValueError(f"is unreachable: {str(error) or type(error).__name__}") from None
+    def __init__(self, name: str, headers: Mapping[str, str] | None = None) -> None:
+        self._name, self._headers = name, headers
+        self._session: aiohttp.ClientSession | None = None
+
+    async def call(
+        self, method: str, url: str, *, missing: Any = None, seconds: float = CALL_SECONDS, **more: Any
+    ) -> Any:
+        """Send a request and return the parsed JSON, or ``missing`` for a 404. Raise KeyValueError."""
+        import aiohttp
+
+        from services.host.http_connector import http_connector
+
+        if self._session is None:
+            self._session = aiohttp.ClientSession(connector=http_connector(self._name), headers=self._headers)
+        limit = aiohttp.ClientTimeout(total=seconds)
+        try:
+            request = self._session.request(method, url, timeout=limit, allow_redirects=False, **more)
+            async with request as response:
+                if response.status == 404 and missing is not None:
+                    return missing
+                body = bytearray()
+                async for part in response.content.iter_any():
+                    body += part
+                    if len(body) > _BYTES_MAX:
+                        raise KeyValueError(
+                            "has more than 16 MiB under KVClusterMasterPrefix: change the prefix"
+                        )
+                if response.status != 200:
+                    excerpt = " ".join(body[:200].decode(errors="replace").split())
+                    raise KeyValueError(f"returned HTTP {response.status}: {excerpt}")
+                return json.loads(body)
+        except asyncio.TimeoutError:
+            raise KeyValueError(f"did not respond within {seconds:g} s") from None
+        except aiohttp.ClientConnectorCertificateError as error:
+            text = (
+                f"failed certificate verification ({error.certificate_error}): configure its CA (…SSLCAFile)"
+            )
+            raise KeyValueError(text) from None
+        except (aiohttp.ClientError, OSError, ValueError) as error:
+            raise KeyValueError(f"is unreachable: {str(error) or type(error).__name__}") from None
+
+    async def close(self) -> None:
+        if self._session is not None:
+            await self._session.close()
