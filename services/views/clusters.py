@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from services.analysis import AnalysisCode, RecoveryKind, ReplicationAnalysis
 from services.analysis.severity import Severity
@@ -11,10 +11,10 @@ from services.host.times import add_seconds
 from services.model.commit_wait import is_waiting_for_ack
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
-from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, Recovery
+from services.model.records.recoveries import NOT_MASTER_RECOVERY, Recovery
 from services.model.topology.tree import Cluster
-from services.planning.operations.kinds import kind_of
 from services.views.headline import Health
+from services.views.outcomes import is_failover, is_planned
 from services.views.refusals import shorten_message
 from services.views.servers import ServerStatus, StatusContext, effective_lag
 from services.views.succession import FailoverPrediction
@@ -47,10 +47,10 @@ class ClusterFacts:
     master: Instance | None
     statuses: Mapping[InstanceKey, ServerStatus]
     succession: FailoverPrediction
-    recoveries: Sequence[Recovery] = ()
+    recoveries: Sequence[Recovery]
     """The cluster's running and unacknowledged recoveries, newest first."""
     about: StatusContext
-    name: ShortNames = field(default_factory=lambda: ShortNames(()))
+    name: ShortNames
 
     @property
     def finding(self) -> ReplicationAnalysis | None:
@@ -113,7 +113,7 @@ def _summarize_problems(problems: Sequence[ServerStatus]) -> str:
 
 def _recovering_states(facts: ClusterFacts) -> Iterator[State]:
     for run in facts.recoveries:
-        if not run.is_running or run.recovery_type == OPERATION or kind_of(run.type).is_takeover:
+        if not run.is_running or is_planned(run):
             continue  # the progress of a requested change is shown where it was requested
         failed, at = facts.name(run.analysis_entry.analyzed_instance_key), run.recovery_start_timestamp
         when = format_time_of_day(at, facts.about.now, seconds=True)
@@ -171,8 +171,7 @@ def _downtime_states(facts: ClusterFacts) -> Iterator[State]:
 
 def _recovered_states(facts: ClusterFacts) -> Iterator[State]:
     for run in facts.recoveries:
-        is_takeover = kind_of(run.type).is_takeover or run.recovery_type in (OPERATION, NOT_MASTER_RECOVERY)
-        if run.is_running or not run.is_successful or run.acknowledged or is_takeover:
+        if run.is_running or not run.is_successful or run.acknowledged or not is_failover(run):
             continue
         failed, new = facts.name(run.analysis_entry.analyzed_instance_key), facts.name(run.successor_key)
         when = format_time_of_day(run.recovery_start_timestamp, facts.about.now)

@@ -97,9 +97,7 @@ def _display_name(node: NodeIdentity, status: NodeStatus) -> str:
 
 def describe_nodes(node: Node, terms: Sequence[Term]) -> Nodes:
     status, acting = node.status(), node.acting()
-    states = tuple(
-        _raft_nodes(status, acting, node) if status.raft is not None else _store_nodes(status, acting, node)
-    )
+    states = tuple(_store_nodes(status, node) if status.raft is None else _raft_nodes(status, acting, node))
     tone, detail = _fault_tolerance(status, states)
     names = _raft_display_names(status.raft.peers) if status.raft is not None else {}
     _, acting_name = node_display_names(status, acting)
@@ -138,7 +136,7 @@ def _raft_nodes(status: NodeStatus, acting: LeaderInfo, node: Node) -> Iterator[
         )
 
 
-def _store_nodes(status: NodeStatus, acting: LeaderInfo, node: Node) -> Iterator[NodeState]:
+def _store_nodes(status: NodeStatus, node: Node) -> Iterator[NodeState]:
     """Yield the state of each node that shares the store. Only nodes that are up are known."""
     for peer in status.available_nodes:
         is_this = peer.token == status.token

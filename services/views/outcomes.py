@@ -13,6 +13,7 @@ __all__ = [
     "Acknowledgement",
     "acknowledgement_of",
     "describe_aftermath",
+    "is_failover",
     "is_outage_over",
     "is_planned",
     "recovery_state",
@@ -35,7 +36,7 @@ def is_planned(recovery: Recovery) -> bool:
 def describe_aftermath(recovery: Recovery, topology: Topology, name: ShortNames) -> str:
     """Describe how the outage ended after a failover that promoted no replica. Otherwise return ""."""
     entry = recovery.analysis_entry
-    if recovery.is_running or recovery.successor_key.is_server_address or not _is_failover(recovery):
+    if recovery.is_running or recovery.successor_key.is_server_address or not is_failover(recovery):
         return ""
     failed = entry.analyzed_instance_key
     same = (c for c in topology.clusters if c.id and c.id == entry.cluster_id and not c.is_fragment)
@@ -57,12 +58,12 @@ def is_outage_over(recovery: Recovery, sequel: str) -> bool:
     return not recovery.is_running and (
         recovery.is_successful
         or bool(sequel)
-        or not _is_failover(recovery)
+        or not is_failover(recovery)
         or recovery.successor_key.is_server_address
     )
 
 
-def _is_failover(recovery: Recovery) -> bool:
+def is_failover(recovery: Recovery) -> bool:
     return not is_planned(recovery) and recovery.recovery_type != NOT_MASTER_RECOVERY
 
 

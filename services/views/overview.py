@@ -12,18 +12,18 @@ from services.analysis import ReplicationAnalysis
 from services.host.times import utc_now
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, Recovery
+from services.model.records.recoveries import Recovery
 from services.model.records.registrations import RecoveriesDisabled
 from services.model.topology.tree import Cluster, Topology
 from services.monitoring.measuring.past import ReplicationHistory
 from services.node.interface import Node
-from services.planning.operations.kinds import kind_of
 from services.recovery.failover.outlook import Outlook, RecoveryBlockers, build_outlook
 from services.recovery.failover.outlooks import OutlookCache
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
 from services.views.clusters import ClusterFacts, State, cluster_state, max_lag
 from services.views.headline import Health
+from services.views.outcomes import is_failover
 from services.views.servers import ServerStatus, StatusContext, server_status
 from services.views.succession import FailoverPrediction, Protection, describe_protection, predict_failover
 from services.views.words import ShortNames
@@ -82,7 +82,6 @@ class Overview:
 
 @dataclass(frozen=True, slots=True)
 class _StoreData:
-    holding: tuple[Recovery, ...] = ()
     unacknowledged: tuple[Recovery, ...] = ()
     found: RecoveryBlockers = field(default_factory=RecoveryBlockers)
 
@@ -126,7 +125,7 @@ class OverviewCache:
         self._reading: asyncio.Task[None] | None = None
         self._inputs: tuple[object, ...] = ()
         self._cached: Overview | None = None
-        self._names: tuple[object, ShortNames] = (None, ShortNames(()))
+        self._names: tuple[tuple[object, ...], ShortNames] = ((), ShortNames(()))
 
     async def of(self, node: Node) -> Overview:
         """Return the current overview. A rebuild regularly yields to other tasks on the event loop."""
@@ -143,7 +142,8 @@ class OverviewCache:
 
     async def _current_store_data(self, node: Node) -> _StoreData:
         """Return the store data (the same object if unchanged). A hung store briefly delays one request."""
-        seconds = _FAST_POLL_SECONDS if any(r.is_running for r in self._stored.holding) else _POLL_SECONDS
+        is_running = any(recovery.is_running for recovery in self._stored.found.recoveries)
+        seconds = _FAST_POLL_SECONDS if is_running else _POLL_SECONDS
         is_fresh = time.monotonic() - self._read_at < seconds and node.events.last_seq == self._read_seq
         if not is_fresh and (self._reading is None or self._reading.done()):
             self._reading = asyncio.ensure_future(self._read_store(node))
@@ -159,14 +159,14 @@ class OverviewCache:
                 unacknowledged = await node.store.recoveries.page(which, now=utc_now())
             except StoreError as error:
                 holding = replace(holding, store_error=str(error))
-        stored = _StoreData(tuple(holding.recoveries), unacknowledged, replace(holding, not_acted_upon={}))
+        stored = _StoreData(unacknowledged, replace(holding, not_acted_upon={}))
         if stored != self._stored:
             self._stored = stored
         self._read_at, self._read_seq = time.monotonic(), seq
 
     def _cached_names(self, node: Node, topology: Topology) -> ShortNames:
         inputs = (topology.clusters, node.settings)
-        if not isinstance(self._names[0], tuple) or not _same_inputs(inputs, self._names[0]):
+        if not _same_inputs(inputs, self._names[0]):
             self._names = inputs, build_short_names(node)
         return self._names[1]
 
@@ -222,7 +222,7 @@ class OverviewCache:
 
 def _recoveries_newest_first(stored: _StoreData) -> list[Recovery]:
     """Return the stored recoveries and takeovers without duplicates, newest first."""
-    by_uid = {recovery.uid: recovery for recovery in (*stored.holding, *stored.unacknowledged)}
+    by_uid = {recovery.uid: recovery for recovery in (*stored.found.recoveries, *stored.unacknowledged)}
     return sorted(by_uid.values(), key=lambda recovery: -recovery.id)
 
 
@@ -239,7 +239,7 @@ def _build_line(
 ) -> ClusterLine:
     """Build a cluster's line. ``fragments`` hold the servers that were detached with its old masters."""
     cluster, master = outlook.supposed.cluster, outlook.supposed.master
-    running = next((recovery for recovery in recoveries if _replaces_master(recovery)), None)
+    running = next((run for run in recoveries if run.is_running and is_failover(run)), None)
     if running is not None:
         about = replace(about, held_by=running.analysis_entry.analyzed_instance_key)
     old_masters = frozenset(fragment.master_key for fragment in fragments)
@@ -283,12 +283,6 @@ def _build_line(
         recoveries_off=off,
         made_at=time.time(),
     )
-
-
-def _replaces_master(recovery: Recovery) -> bool:
-    if not recovery.is_running or kind_of(recovery.type).is_takeover:
-        return False
-    return recovery.recovery_type not in (OPERATION, NOT_MASTER_RECOVERY)
 
 
 def _same_inputs(current: tuple[object, ...], previous: tuple[object, ...]) -> bool:

@@ -53,8 +53,8 @@ _DIALOGS: Mapping[str, _DialogTexts] = {
     "take-siblings": _DialogTexts("Make {one} the source of its siblings", "Move", _MOVE_MANY),
     "take-master": _DialogTexts("Swap {one} with its source", "Swap", _MOVE_ONE),
     "make-local-master": _DialogTexts("Replace the source of {one} with {one}", "Move", _MOVE_MANY),
-    "make-co-master": _DialogTexts("Make {one} a co-master", "Make co-masters", "Writes continue."),
-    "rejoin": _DialogTexts("Rejoin the old master {one} as a replica", "Rejoin", "Writes continue."),
+    "make-co-master": _DialogTexts("Make {one} a co-master", "Make co-masters"),
+    "rejoin": _DialogTexts("Rejoin the old master {one} as a replica", "Rejoin"),
     "rebuild": _DialogTexts(
         "Rebuild {one} from {new}",
         "Delete its data and rebuild",
@@ -109,10 +109,8 @@ _TAKEOVER = _DialogTexts("Make {new} the master", "Switch master", "")
 def describe_for_dialog(
     request: OperationRequest, plan: Plan, servers: Mapping[InstanceKey, Instance], name: ShortNames
 ) -> PlanDescription:
-    words = _DIALOGS.get(_ALIASES.get(plan.name, plan.name))
     is_takeover = kind_of(plan.name).is_takeover
-    if is_takeover:
-        words = _TAKEOVER
+    words = _TAKEOVER if is_takeover else _DIALOGS.get(_ALIASES.get(plan.name, plan.name))
     subject = servers.get(plan.subject)
     target, new = name(plan.subject), name(plan.successor)
     moved = pluralize(len({step.instance for step in plan.steps}), "replica")
@@ -190,9 +188,7 @@ def _rollback_text(plan: Plan, name: str) -> str:
 
 
 def _cli_command(request: OperationRequest, plan: Plan) -> str:
-    other = request.other
-    if kind_of(plan.name).is_takeover:
-        other = plan.successor
+    other = plan.successor if kind_of(plan.name).is_takeover else request.other
     to = f" -d {other}" if other.is_server_address else ""
     flag = ""
     if plan.name == REBUILD:

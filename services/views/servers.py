@@ -51,19 +51,17 @@ class StatusContext:
 
 
 _HEALTHY = ServerStatus("ok")
-_WARNING_LABELS = tuple(
-    {
-        AnalysisCode.COMMITS_BLOCKED: "Cannot commit: too few semi-sync replicas",
-        AnalysisCode.MASTER_LOST_DATA: "Lacks transactions that its replicas have",
-        AnalysisCode.UNPROTECTED_MASTER: "Is unprotected: automatic failover is off",
-        AnalysisCode.APPLIER_BLOCKED: "Cannot apply: source-side semi-sync is on",
-        AnalysisCode.DURABILITY_POLICY_NOT_MET: "Does not meet its durability policy",
-        AnalysisCode.EVENTS_ON_REPLICA: "Runs scheduled events, but is not the master",
-        AnalysisCode.WRITABLE_REPLICA: "Is a writable replica",
-        AnalysisCode.MISSING_PRIVILEGES: "Lacks a privilege that failover needs",
-        AnalysisCode.NO_WRITEABLE_MASTER: "Is a read-only master",
-    }.items()
-)
+_WARNING_LABELS = {
+    AnalysisCode.COMMITS_BLOCKED: "Cannot commit: too few semi-sync replicas",
+    AnalysisCode.MASTER_LOST_DATA: "Lacks transactions that its replicas have",
+    AnalysisCode.UNPROTECTED_MASTER: "Is unprotected: automatic failover is off",
+    AnalysisCode.APPLIER_BLOCKED: "Cannot apply: source-side semi-sync is on",
+    AnalysisCode.DURABILITY_POLICY_NOT_MET: "Does not meet its durability policy",
+    AnalysisCode.EVENTS_ON_REPLICA: "Runs scheduled events, but is not the master",
+    AnalysisCode.WRITABLE_REPLICA: "Is a writable replica",
+    AnalysisCode.MISSING_PRIVILEGES: "Lacks a privilege that failover needs",
+    AnalysisCode.NO_WRITEABLE_MASTER: "Is a read-only master",
+}
 """The labels of the structure findings that have warning severity."""
 
 
@@ -77,14 +75,10 @@ def server_status(server: Instance, about: StatusContext, *, is_old_master: bool
 
 def _downtime_status(server: Instance, status: ServerStatus, about: StatusContext) -> ServerStatus:
     if server.is_downtimed:
-        until = (
-            format_time_of_day(server.downtime_end_timestamp, about.now)
-            if server.downtime_end_timestamp
-            else ""
-        )
+        end = server.downtime_end_timestamp
+        until = f" until {format_time_of_day(end, about.now)}" if end else ""
         why = f": {server.downtime_reason}" if server.downtime_reason else ""
-        brief = f"Downtime{f' until {until}' if until else ''}{why}"
-        state = f"is in downtime{f' until {until}' if until else ''}{why}."
+        brief, state = f"Downtime{until}{why}", f"is in downtime{until}{why}."
     else:
         brief, state = f"Maintenance: {server.maintenance}", f"is in maintenance: {server.maintenance}."
     if status.brief:
@@ -179,7 +173,7 @@ def _finding_statuses(server: Instance, name: str, about: StatusContext) -> Iter
     if finding.severity >= Severity.ERROR:
         text = f"{name}: {finding.description[:1].lower()}{finding.description[1:]}."
         yield ServerStatus("warn", finding.description, text, stops=True, is_consequence=True)
-    for code, brief in _WARNING_LABELS:
+    for code, brief in _WARNING_LABELS.items():
         if code in finding.structure_analysis:
             yield ServerStatus("warn", brief, f"{name} {brief[:1].lower()}{brief[1:]}.", stops=False)
 

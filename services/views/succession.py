@@ -50,7 +50,6 @@ _NO_RECOVERY_TEXTS = {
 """A short text for each kind of `NoRecoveryReason`. The rehearsal shows the full reason and the fix."""
 _EXPEL_SECONDS = 5.0
 """The time after which Group Replication expels an unresponsive member."""
-_MIN_COUNTED_LOSS = 1
 
 
 def predict_failover(outlook: Outlook, topology: Topology, name: ShortNames, now: str) -> FailoverPrediction:
@@ -82,7 +81,7 @@ def predict_failover(outlook: Outlook, topology: Topology, name: ShortNames, now
     is_safe = not loss.unprotected and not loss.at_least
     if is_safe:
         text = "nothing lost"
-    elif loss.at_least >= _MIN_COUNTED_LOSS:
+    elif loss.at_least > 0:
         text = f"{pluralize(loss.at_least, 'transaction')} lost, or more"
     elif master is not None and master.semi_sync_master_enabled:
         text = "writes may be lost"
@@ -125,14 +124,14 @@ def describe_protection(master: Instance | None, replicas: Sequence[Instance]) -
     if not replicas:
         return Protection("async", "None", "", "No other server has its data.")
     acks = master.required_ack_count or 1
-    if not why_not_lossless(master):
+    why = why_not_lossless(master)
+    if not why:
         sentence = (
             f"A commit is confirmed only after {pluralize(acks, 'replica')} "
             f"{'has' if acks == 1 else 'have'} it."
         )
         return Protection("lossless", "Lossless", pluralize(acks, "ack"), sentence)
     if master.semi_sync_master_enabled:
-        why = why_not_lossless(master)
         limit = master.semi_sync_master_timeout_ms / 1000
         detail = f"for {format_duration(limit)}" if limit < 86_400 else "not lossless"
         return Protection("semi-sync", "Semi-sync", detail, f"Commits can be lost: {why}.")

@@ -41,26 +41,15 @@ async def list_move_targets(
     policy = operation_policy(cluster_settings, "graceful-master-takeover")
     servers = policy.servers(line.servers)
     moved = servers.replicas_of(server.key)[:_MAX_REPLICAS_CHECKED] if replicas else (server,)
-    running = (
-        ""
-        if line.state.health is not Health.RECOVERING
-        else "A recovery is running in this cluster: wait for it to finish"
-    )
-
-    def why_no_takeover() -> str:
-        assert line.master is not None
-        plan = plan_takeover(line.master, line.servers, policy.takeover, server.key)
-        return plan.reason if isinstance(plan, Refusal) else ""
-
     targets, began = list[Target](), time.monotonic()
     for other in line.servers:
         if other.key == server.key and not replicas:
             continue
-        is_master = line.master is not None and other.key == line.master.key
-        if running:
-            target = Target(other.key, "no", running)
-        elif is_master and not replicas and server.master_key == other.key:
-            why = why_no_takeover()
+        if line.state.health is Health.RECOVERING:
+            target = Target(other.key, "no", "A recovery is running in this cluster: wait for it to finish")
+        elif not replicas and line.master is not None and line.master.key == other.key == server.master_key:
+            plan = plan_takeover(line.master, line.servers, policy.takeover, server.key)
+            why = plan.reason if isinstance(plan, Refusal) else ""
             target = Target(other.key, "no" if why else "take over", name.within(why))
         else:
             why = _why_cannot_move(moved, other, servers, name)
