@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, replace
 from operator import attrgetter
 
@@ -54,13 +54,24 @@ class StoredClusters:
 
 
 class ClusterIdentities:
-    """Maintains the cluster identities. Records are modified only if ``acts`` is set, i.e. on the leader."""
+    """Maintains the cluster identities. Records are modified only if ``acts`` is set, i.e. on the leader.
 
-    def __init__(self, store: Store, inventory: Inventory, event: ReportEvent) -> None:
+    ``save_polls`` is awaited before a manual promotion is recorded. Otherwise a node that crashed right after
+    it would know the new master, but not its semi-sync settings or its replicas.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        inventory: Inventory,
+        event: ReportEvent,
+        save_polls: Callable[[], Awaitable[None]],
+    ) -> None:
         self.acts = False
         self._store = store
         self._inventory = inventory
         self._event = event
+        self._save_polls = save_polls
         self._records: dict[str, ClusterRecord] = {}
         self._deposed: tuple[DeposedMaster, ...] = ()
         self._aliases = ClusterAliases(store, event)
@@ -169,6 +180,7 @@ class ClusterIdentities:
             cluster_id=cluster_id, key=old.key, deposed_at=now, until=add_seconds(now, _RECHECK_SECONDS),
             term=0, recovery_uid="", executed_gtid_set=old.executed,
         )  # fmt: skip
+        await self._save_polls()
         if not await self._store.clusters.follow_failover(deposed, master=master, expected=record.master_key):
             return  # orchestray's own promotion was recorded first
         self._promotions += 1
@@ -339,6 +351,7 @@ class ClusterIdentities:
 
     async def _change_master(self, record: ClusterRecord, master: InstanceKey) -> None:
         now = utc_now()
+        await self._save_polls()
         if not await self._store.clusters.change_master(
             record.id, expected=record.master_key, master=master, at=now
         ):

@@ -39,6 +39,9 @@ class InstanceWriter:
     async def close(self) -> None:
         await self._behind.close()
 
+    async def flush(self) -> None:
+        await self._behind.flush()
+
     def put(self, instance: Instance) -> None:
         """Queue a write if the instance's stable fields have changed or its stored row is stale."""
         facts, (written, _) = hash(lasting_facts(instance)), self._written.get(instance.key, (None, 0.0))

@@ -45,13 +45,13 @@ class StoreSync:
     ) -> None:
         self.recoveries_enabled = True
         self.measured = Samples()
-        self.clusters = ClusterIdentities(store, inventory, event)
         self._memberships = MembershipSync(store.memberships, inventory.memberships)
         self._in_raft = in_raft
         self._store = store
         self._inventory = inventory
         self._event = event
         self._writer = InstanceWriter(store.instances, self.measured.flush, in_raft=in_raft)
+        self.clusters = ClusterIdentities(store, inventory, event, self._writer.flush)
         store.database.on_transaction = self.measured.query
         self._reading = asyncio.Lock()
         self._proposing = asyncio.Lock()

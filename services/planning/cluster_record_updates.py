@@ -25,6 +25,7 @@ from services.planning.lost_data import (
     has_taken_over,
     is_second_writer,
     parse_gtids_for,
+    records_of,
     transactions_on,
 )
 from services.planning.reused_gtids import authored_by, swap_orphans_on_promotion, update_orphaned_gtids
@@ -283,7 +284,8 @@ def stray_members(cluster: Cluster, topology: Topology) -> tuple[Instance, ...]:
     """Return the recorded members that currently appear in other clusters, together with their sources."""
     strays: dict[InstanceKey, Instance] = {}
     master = topology.instances.get(cluster.master_key)
-    for member in master.membership.members if master is not None else ():
+    records = records_of(master, topology.instances_of(cluster)) if master is not None else ()
+    for member in (member for record in records for member in record.members):
         server = None if member.has_left else topology.instances.get(member.key)
         while server is not None and server.cluster_name != cluster.name and server.key not in strays:
             strays[server.key] = server

@@ -32,6 +32,7 @@ __all__ = [
     "is_second_writer",
     "master_before_data_loss",
     "parse_gtids_for",
+    "records_of",
     "replicas_with_lost_data",
     "shares_history",
     "transactions_on",
@@ -88,6 +89,13 @@ def is_second_writer(server: Instance, member: Member, master: Instance) -> bool
 def format_gtids(transactions: TransactionSet) -> str:
     text = str(transactions).replace("\n", "")
     return text if len(text) <= _MAX_GTID_TEXT_LENGTH else f"{text[:_MAX_GTID_TEXT_LENGTH]}…"
+
+
+def records_of(root: Instance, servers: Iterable[Instance]) -> list[Membership]:
+    """Return a root's cluster record, and that of any master which a restore has made its replica again."""
+    below = (s for s in servers if s.cluster_name == root.cluster_name and s.key != root.key and s.is_replica)
+    others = (s.membership for s in below if s.membership.master == s.key and s.membership.member(root.key))
+    return [root.membership, *others]
 
 
 def shares_history(server: Instance, record: Membership) -> bool:

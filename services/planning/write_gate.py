@@ -12,6 +12,7 @@ from enum import Enum, auto
 from typing import Any
 
 from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.cluster_record import ClusterKind, Member, Role, WriteState
 from services.planning.lost_data import (
@@ -21,6 +22,7 @@ from services.planning.lost_data import (
     has_taken_over,
     is_recorded_server,
     parse_gtids_for,
+    records_of,
     replicas_with_lost_data,
     shares_history,
     transactions_on,
@@ -111,7 +113,8 @@ def write_gate(
     objections = [*_check_no_group(claim, server, master)]
     if not claim.is_promotion:
         objections += _check_identity(master, known)
-    objections += _check_exclusivity(claim, server, master, known)
+    for record in records_of(master, known.values()):
+        objections += _check_exclusivity(claim, server, with_fields(master, {"membership": record}), known)
     objections += _check_predecessor_role(master, known) if claim.is_promotion else _check_role(claim, master)
     return Verdict(server.key, tuple(objections), override)
 
@@ -337,7 +340,8 @@ def _check_rival_root(
     """Detect a root outside the master's tree that accepts, or has accepted, the cluster's writes."""
     is_new = member.role is Role.REPLICA and root.key == member.key
     is_seen = root.is_last_check_valid or (is_new and not member.is_writable and not claim.is_promotion)
-    promoted = f"if it is the master now, run {_command('follow-promotion', master.key, f'-d {root.key}')}"
+    recorded = master.membership.master
+    promoted = f"if it is the master now, run {_command('follow-promotion', recorded, f'-d {root.key}')}"
     separate = f"if it is a separate cluster, run {_override_command(claim, master)}"
     if not root.read_only and is_seen and not root.replication_running:
         subject = root.key if root.key == member.key else f"{root.key}, the source of {member.key},"

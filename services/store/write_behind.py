@@ -53,6 +53,7 @@ class WriteBehind:
         self._waits_since = 0.0
         self._has_work = asyncio.Event()
         self._closing = asyncio.Event()
+        self._writing = asyncio.Lock()
         self._task: asyncio.Task[None] | None = None
 
     @property
@@ -94,6 +95,12 @@ class WriteBehind:
                 await self._task
             self._task = None
 
+    async def flush(self) -> None:
+        """Write the queued states now. After a failure they stay queued."""
+        for _ in range(len(self._waiting) // self._batch + 1):
+            if not await self._flush():
+                return
+
     async def _run(self) -> None:
         while True:
             await self._has_work.wait()
@@ -115,6 +122,10 @@ class WriteBehind:
 
     async def _flush(self) -> bool:
         """Write one batch. Returns False if the write failed and the batch was queued again."""
+        async with self._writing:
+            return not self._waiting or await self._write_batch()
+
+    async def _write_batch(self) -> bool:
         for key in list(self._waiting)[: self._batch]:
             self._in_flight[key] = self._waiting.pop(key)
         began, since = time.monotonic(), self._waits_since  # a put() during the write resets _waits_since

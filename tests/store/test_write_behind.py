@@ -186,3 +186,11 @@ async def test_no_poll_waits_for_a_store_that_another_process_holds(
     assert sorted(int(one.facts) for one in await store.instances.load_all()) == list(range(190, 200))
     await behind.close()
     await store.close()
+
+
+async def test_a_flush_writes_every_batch_without_the_background_task(target: Target) -> None:
+    writer = WriteBehind(target.save, batch=4)
+    for port in range(9):
+        writer.put(known(port))
+    await writer.flush()
+    assert (target.batches, writer.pending) == ([4, 4, 1], 0)

@@ -8,6 +8,7 @@ from services.model.instance import Instance
 from services.model.log_prefix import LogPrefix
 from services.model.records.cluster_record import ClusterKind, History, Role, WriteState
 from services.model.rejoin_state import rebuild_advice
+from services.model.topology.merging import has_lossless_settings
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.refusals import accept_loss_advice
@@ -76,8 +77,36 @@ class SuccessionCheck:
             return Refusal(
                 cause=Cause(RefusalCode.WRITE_GATE, gate.objections[0].text), way=gate.objections[0].fix
             )
-        text = self._why_loss_remains(best) if self._loss and not isinstance(best.has, LogPrefix) else ""
-        return Refusal(cause=Cause(RefusalCode.NOT_COMPARABLE, text), way=way) if text else None
+        return None if isinstance(best.has, LogPrefix) else self._check_data(best)
+
+    def _check_data(self, best: PromotionOption) -> Refusal | None:
+        if self._loss and (text := self._why_loss_remains(best)):
+            return Refusal(
+                cause=Cause(RefusalCode.NOT_COMPARABLE, text), way=accept_loss_advice(self._polled.key)
+            )
+        return self._check_inherited_commits(best)
+
+    def _check_inherited_commits(self, best: PromotionOption) -> Refusal | None:
+        """Refuse if the replica lacks commits of an earlier lossless master that another member still has.
+
+        The semi-sync state of a master that was just promoted by hand does not cover those commits.
+        """
+        failed = self.frozen.failed
+        lacking = exclude_originated_on(executed_by(failed, like=best.has) - best.has, failed, ())
+        for holder in self.frozen.strays if lacking else ():
+            is_lossless = self.policy.durability.is_managed or any(
+                map(has_lossless_settings, (failed, holder))
+            )
+            if is_lossless and (missing := lacking & executed_by(holder, like=best.has)):
+                text = (
+                    f"{holder.key} has {format_gtids(missing)}, which no replica of {failed.key} has received"
+                )
+                follow = f"`orchestray -c follow-promotion -i {failed.key} -d {holder.key}`"
+                way = (
+                    f"to continue with {holder.key}, run {follow}; otherwise {accept_loss_advice(failed.key)}"
+                )
+                return Refusal(cause=Cause(RefusalCode.ACKNOWLEDGED_WRITES_MISSING, text), way=way)
+        return None
 
     def _why_loss_remains(self, best: PromotionOption) -> str:
         """Return why promoting this replica would not recover the master's lost data, or "" if it would."""

@@ -48,7 +48,7 @@ class Monitor:
     ) -> None:
         self.inventory = Inventory(inventory_policy(settings))
         self.identities = ClusterIdentities(
-            cast(Any, store), self.inventory, lambda _kind, message, *_: say(message)
+            cast(Any, store), self.inventory, lambda _kind, message, *_: say(message), self._save_polls
         )
         self._memberships = MembershipSync(cast(Any, store.memberships), self.inventory.memberships)
         self._site, self._store, self._chance = site, store, chance
@@ -74,12 +74,15 @@ class Monitor:
         self.identities.acts = True
 
     async def save(self) -> None:
+        await self._save_polls()
+        await self._memberships.write()
+
+    async def _save_polls(self) -> None:
         """Store what the polls since the last call have changed. Mere positions are not stored."""
         for key, instance in self.inventory.instances.items():
             stored = self._store.instances.get(key)
             if instance.seen_at and (stored is None or lasting_facts(stored) != lasting_facts(instance)):
                 self._store.instances[key] = instance
-        await self._memberships.write()
 
     async def follow(self) -> None:
         """Follow what others have done to the clusters."""

@@ -101,13 +101,18 @@ class Site:
 
     @property
     def cluster(self):
-        cluster = self.topology.cluster_of(key("m"))
+        return self._cluster_of("m")
+
+    def _cluster_of(self, name):
+        cluster = self.topology.cluster_of(key(name))
         return self.topology.instances_of(cluster), stray_members(cluster, self.topology)
 
-    def failover(self, **policy):
-        members, strays = self.cluster
-        replicas = self.topology.replicas_of(key("m"))
-        return rehearse("m", self["m"], replicas, PromotionPolicy(**policy), members, strays=strays).decided
+    def failover(self, master="m", **policy):
+        members, strays = self._cluster_of(master)
+        replicas = self.topology.replicas_of(key(master))
+        return rehearse(
+            "m", self[master], replicas, PromotionPolicy(**policy), members, strays=strays
+        ).decided
 
     def request(self, name, server="m", other=None):
         request = OperationRequest(name=name, key=key(server), other=key(other) if other else NO_KEY)

@@ -23,7 +23,7 @@ from services.planning.write_gate import Condition, WriteReason
 from tests.support.paths import ROOT
 from tests.unit.planning import stories
 from tests.unit.planning.recorded_site import BOOTED, DETACHED, OTHER_UUID, Site, opens
-from tests.unit.planning.stories import UUIDS, key
+from tests.unit.planning.stories import LOSSLESS, UUIDS, key
 
 
 def test_only_the_gate_creates_a_step_that_makes_a_server_writable():
@@ -443,3 +443,44 @@ def test_a_member_that_wrote_unseen_counts_when_it_has_become_a_replica_elsewher
     site.set("a", "m:1-5 a:1-3", master_key=key("b"), master_uuid=UUIDS["b"])
     site.set("m", **BOOTED)
     assert site.fails() == {Condition.EXCLUSIVITY}
+
+
+# manual promotions
+
+
+def _promoted_by_hand_with_a_replica_that_is_behind():
+    site = Site(**LOSSLESS)
+    site.set("m", "m:1-9")
+    site.set("a", "m:1-9")
+    site.kill("m")
+    site.set("a", **DETACHED, read_only=False)
+    site.set("b", master_key=key("a"), master_uuid=UUIDS["a"])
+    site.identify("a", cluster_id="m")
+    site.set("m", **BOOTED)
+    site.wait(5)
+    return site
+
+
+def test_a_replica_must_have_the_commits_of_the_previous_lossless_master():
+    site = _promoted_by_hand_with_a_replica_that_is_behind()
+    site.kill("a")
+    refusal = site.failover("a")
+    assert refusal.cause.code is RefusalCode.ACKNOWLEDGED_WRITES_MISSING
+    assert f"follow-promotion -i {key('a')} -d {key('m')}" in refusal.way
+    assert opens(site.failover("a", forced=True))
+
+
+def test_a_replica_that_has_caught_up_after_a_manual_promotion_is_promoted():
+    site = _promoted_by_hand_with_a_replica_that_is_behind()
+    site.set("b", "m:1-9")
+    site.kill("a")
+    assert opens(site.failover("a"))
+
+
+def test_the_record_of_a_master_that_a_restore_has_demoted_still_shows_rivals():
+    site = Site()
+    site.set("a", **DETACHED, **BOOTED)
+    site.set("m", **BOOTED, master_key=key("a"), using_oracle_gtid=True, receiver_state=ThreadState.RUNNING)
+    site.set("b", "m:1-5 b:1-3", **DETACHED, read_only=False)
+    assert Condition.EXCLUSIVITY in site.fails(WriteReason.REQUEST, "a")
+    assert any(f"follow-promotion -i {key('m')} -d {key('b')}" in text for text in site.finding("a").reasons)
