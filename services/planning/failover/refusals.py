@@ -214,9 +214,13 @@ def no_candidate_advice(frozen: FrozenCluster, policy: PromotionPolicy) -> str:
                 f"{first}promote it even if it is missing data: "
                 f"`orchestray -c force-master-takeover -i {failed.key} -d {replica.key} --accept-loss`"
             )
-    return (
-        f"start a server or change the setting named above, then run `orchestray -c recover -i {failed.key}`"
+    # After a forced attempt, a plain recovery would only meet the refusal that led to that attempt.
+    retry = (
+        f"force-master-failover -i {failed.key} --accept-loss"
+        if policy.forced
+        else f"recover -i {failed.key}"
     )
+    return f"start a server or change the setting named above, then run `orchestray -c {retry}`"
 
 
 def _check_unpolled_master(frozen: FrozenCluster) -> Cause | None:
