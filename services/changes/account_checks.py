@@ -72,18 +72,13 @@ class AccountChecks:
         return await self._logins[key, account]
 
     async def _log_in(self, key: InstanceKey, account: ReplicationAccount) -> str | None:
-        login, timeout = (
-            replace(self._env.login, user=account.user, password=account.password),
-            self._env.timing.statement,
-        )
+        login = replace(self._env.login, user=account.user, password=account.password)
+        timeout = self._env.timing.statement
         try:
             connection = await Connection.open(key, login, timeout=timeout)
         except MySQLError as error:
-            return (
-                error.text
-                if isinstance(error, ConnectError) and error.outcome is CheckOutcome.DENIED
-                else None
-            )
+            is_denied = isinstance(error, ConnectError) and error.outcome is CheckOutcome.DENIED
+            return error.text if is_denied else None
         try:
             (grants,) = await connection.query(SHOW_GRANTS, timeout=timeout)
         except MySQLError:

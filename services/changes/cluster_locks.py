@@ -54,7 +54,7 @@ class ClusterLocks:
         self._locks: dict[str, ClusterLock] = {}
 
     def acquire(self, cluster_ids: Sequence[str], what: str, state: State) -> ClusterLock:
-        """Lock all the clusters, or raise ClusterHeldError without locking any."""
+        """Lock all the clusters, or raise ClusterLockedError without locking any."""
         assert all(cluster_ids), "cannot lock a cluster that has no id"
         for cluster_id in cluster_ids:
             if not self.is_free(cluster_id, state):
@@ -73,7 +73,7 @@ class ClusterLocks:
 
     @contextmanager
     def hold(self, cluster_id: str, what: str) -> Iterator[ClusterLock]:
-        """Lock a cluster for a short action that needs no journal. Raises ClusterHeldError."""
+        """Lock a cluster for a short action that needs no journal. Raises ClusterLockedError."""
         lock = self.acquire([cluster_id], what, State.OPERATING)
         try:
             yield lock

@@ -16,7 +16,7 @@ import contextlib
 import math
 import secrets
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -191,17 +191,14 @@ class ChangeHooks:
     async def post_hook_context(self, result: ChangeResult) -> HookContext | None:
         """Return the context for the post-recovery hooks, or None if there are none or they have started."""
         kinds = _post_hook_kinds(self._facts, succeeded=result.has_successor)
-        if self._skipped or self._post_hooks_started or not any(map(self._runner.has, kinds)):
+        if self._post_hooks_started or not self.runs_any(kinds):
             return None
         self._post_hooks_started = True
-        facts = replace(self._facts, lost_replicas=tuple(map(str, sorted(result.failures))))
+        lost = tuple(map(str, sorted(result.failures)))
         if not result.has_successor:
-            return facts
-        return replace(
-            self._with_successor(result.successor),
-            lost_replicas=facts.lost_replicas,
-            successor_binlog_coordinates=await self._coordinates(result.successor),
-        )
+            return replace(self._facts, lost_replicas=lost)
+        facts = replace(self._with_successor(result.successor), lost_replicas=lost)
+        return replace(facts, successor_binlog_coordinates=await self._coordinates(result.successor))
 
     def alias_of(self, key: InstanceKey) -> str:
         return self._facts.aliases.get(str(key), "")
@@ -288,7 +285,9 @@ class RecoveryHooks:
             failures: list[str] = []
             for kind in _post_hook_kinds(facts, succeeded=bool(facts.successor_host)):
                 failures += await self._runner_for(facts).run(kind, facts, note, to_the_end=True)
-            self._report_failures(failures, facts)
+            key = InstanceKey(facts.failed_host, facts.failed_port)
+            for failure in failures:
+                self._event("hook", f"{failure} (failure of {key})", key, facts.failure_cluster)
             if failures and facts.successor_host and self._runner_for(facts).fails_recovery:
                 if ended is not None:
                     await ended.wait()
@@ -319,11 +318,6 @@ class RecoveryHooks:
             return
         await note("the hooks did not finish, and it is too late to run them again")
         await self._store.journal.write(self._entry(item.recovery, facts, term, JournalPhase.FAILED))
-
-    def _report_failures(self, failures: Iterable[str], facts: HookContext) -> None:
-        key = InstanceKey(facts.failed_host, facts.failed_port)
-        for failure in failures:
-            self._event("hook", f"{failure} (failure of {key})", key, facts.failure_cluster)
 
     @staticmethod
     def _entry(recovery: Recovery, facts: HookContext, term: int, phase: JournalPhase) -> JournalEntry:

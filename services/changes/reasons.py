@@ -15,12 +15,19 @@ __all__ = [
     "NOT_READ",
     "OBSERVING",
     "NoRecoveryReason",
+    "ReasonText",
     "blocked_by",
     "downtimed",
     "filter_mismatch_reason",
     "observe_only_reason",
     "recoveries_disabled_reason",
 ]
+
+
+class ReasonText(str):
+    """A reason as a finding lists it among its other obstacles, which are plain text. It keeps its kind."""
+
+    kind: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +42,11 @@ class NoRecoveryReason:
 
     def __str__(self) -> str:
         return f"{self.text}: {self.fix}" if self.fix else self.text
+
+    def for_finding(self) -> ReasonText:
+        text = ReasonText(self)
+        text.kind = self.kind
+        return text
 
 
 DISABLED = NoRecoveryReason(

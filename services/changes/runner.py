@@ -127,7 +127,7 @@ class ChangeRunner:
         return next((run for run in runs if run.recovery.uid == uid and run.is_cancellable), None)
 
     def start(self, change: Change, mandate: Mandate) -> ActiveChange:
-        """Lock the cluster and start a background change. Raises ClusterHeldError or ChangeRefusedError."""
+        """Lock the cluster and start the change. Raises ClusterLockedError or ChangeRefusedError."""
         if self.observes_only:
             raise ChangeRefusedError(f"nothing was done: {OBSERVING}")
         active = ActiveChange(change, self.locks.acquire(change.cluster_ids, change.title, change.state))
@@ -217,10 +217,8 @@ class ChangeRunner:
                 return await self.store.operations.begin(recovery)
             return await self.store.recoveries.begin(recovery, automatic=change.is_automatic)
         except ClusterBlockedError as error:
-            why, within = (
-                blocked_by(error.blocking, change.view.cluster),
-                seconds_until(error.blocking.blocked_until),
-            )
+            why = blocked_by(error.blocking, change.view.cluster)
+            within = seconds_until(error.blocking.blocked_until)
         except ClusterBusyError as error:
             why, within = NoRecoveryReason("busy", str(error)), math.inf
         except StoreTimeoutError as error:
@@ -298,11 +296,10 @@ class ChangeRunner:
 
     async def _schedule_hooks(self, run: ChangeRun, result: ChangeResult | None) -> Callable[[], None]:
         """Journal the intent to run the post-change hooks, and return a function that starts them."""
-        if (
-            run.hooks is None
-            or result is None
-            or (facts := await run.hooks.post_hook_context(result)) is None
-        ):
+        if run.hooks is None or result is None:
+            return lambda: None
+        facts = await run.hooks.post_hook_context(result)
+        if facts is None:
             return lambda: None
         term = run.env.mandate.term
         await self.hooks.journal_intent(run.recovery, facts, term)

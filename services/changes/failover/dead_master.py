@@ -32,7 +32,6 @@ from services.changes.step_errors import (
     ServerFailedError,
     StepFailedError,
 )
-from services.changes.steps.living_master import with_final_gtids
 from services.changes.steps.source_names import alias_map
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
@@ -131,8 +130,8 @@ class DeadMasterRecovery(Supervisor):
         except StepFailedError as error:
             return await self._abandon(error=str(error))
         self._env.state.ahead.with_stop = {}
-        if is_alive:
-            failed = with_final_gtids(failed, self._env.state.decided[freeze.steps[0].number])
+        if is_alive:  # its GTID set was journalled when it was set read-only
+            failed = replace(failed, executed_gtid_set=self._env.state.decided[freeze.steps[0].number])
         seen = tuple(replica for replica in replicas if replica.seen_at)
         frozen = replace(
             self._frozen,

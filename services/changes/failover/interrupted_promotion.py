@@ -26,8 +26,8 @@ async def promoted_candidate(
     steps: Sequence[Step],
     is_forced: Callable[[], bool],
 ) -> InstanceKey | None:
-    if any(entry.kind == StepKind.OPEN.value for entry in entries):
-        return await _writable_candidate(env, failed, entries, is_forced)
+    if opening := [entry for entry in entries if entry.kind == StepKind.OPEN.value]:
+        return await _writable_candidate(env, failed, opening[-1], is_forced)
     if not any(entry.kind == StepKind.DEPOSE.value for entry in entries):
         return None
     candidate = point_of_no_return(steps).source
@@ -35,14 +35,11 @@ async def promoted_candidate(
 
 
 async def _writable_candidate(
-    env: Environment, failed: InstanceKey, entries: Sequence[JournalEntry], is_forced: Callable[[], bool]
+    env: Environment, failed: InstanceKey, opening: JournalEntry, is_forced: Callable[[], bool]
 ) -> InstanceKey | None:
     """Return the candidate if it was made writable, or None. Retry for a while if it is unreachable."""
-    opening = [entry for entry in entries if entry.kind == StepKind.OPEN.value]
-    if not opening:
-        return None
-    key = opening[-1].instance
-    if opening[-1].phase is JournalPhase.DONE:
+    key = opening.instance
+    if opening.phase is JournalPhase.DONE:
         return key
     loop = asyncio.get_running_loop()
     deadline = loop.time() + _RESUME_PATIENCE_SECONDS

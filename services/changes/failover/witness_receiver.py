@@ -97,9 +97,8 @@ async def watch(session: FencedSession, wait_seconds: float, *, was_restarted: b
         if state == "Yes":
             return Report(WitnessVerdict.ALIVE, f"{key} is connected to the master")
         if errno:
-            answered = (
-                WitnessVerdict.ALIVE if was_restarted else WitnessVerdict.UNKNOWN
-            )  # the error may be old
+            # Without a restart, the error may be old.
+            answered = WitnessVerdict.ALIVE if was_restarted else WitnessVerdict.UNKNOWN
             found = WitnessVerdict.DEAD if errno in NETWORK_ERRNOS else answered
             return Report(found, f"{key} could not connect: {channel['Last_IO_Error']!r} [{errno}]")
         if state == "Preparing" and connects_now:

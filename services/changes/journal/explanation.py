@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
-from services.changes.journal.plans import decode_steps, encode_steps
+from services.changes.journal.plans import decode_steps, encode_steps, key_pair
 from services.changes.journal.recovery_record import Decision, RecoveryRecord, StepRun
 from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import CheckOutcome, Instance
@@ -126,20 +126,20 @@ def _encode_decision(decision: Decision) -> dict[str, Any]:
         "policy": {
             **{name: getattr(policy, name) for name in _POLICY_FIELDS},
             "durability": asdict(policy.durability),
-            "designated": _to_pair(policy.designated),
-            "ignored": [_to_pair(server.key) for server in frozen.reachable if policy.ignores(server.key)],
-            "undrainable": list(map(_to_pair, sorted(policy.undrainable))),
-            "unusable_sources": list(map(_to_pair, sorted(policy.unusable_sources))),
-            "drained": list(map(_to_pair, sorted(policy.drained))),
+            "designated": key_pair(policy.designated),
+            "ignored": [key_pair(server.key) for server in frozen.reachable if policy.ignores(server.key)],
+            "undrainable": list(map(key_pair, sorted(policy.undrainable))),
+            "unusable_sources": list(map(key_pair, sorted(policy.unusable_sources))),
+            "drained": list(map(key_pair, sorted(policy.drained))),
             "unfit": _reason_rows(policy.unfit),
         },
         "first_step": decision.first_step,
         "plan": encode_steps(steps),
-        "candidate": _to_pair(candidate),
+        "candidate": key_pair(candidate),
         "refusal": refusal,
         "cause": _encode_cause(decision.decided.cause) if isinstance(decision.decided, Refusal) else None,
         "ranking": [
-            (*_to_pair(ranked.key), ranked.promotable, ranked.reasons, ranked.missing, ranked.errant)
+            (*key_pair(ranked.key), ranked.promotable, ranked.reasons, ranked.missing, ranked.errant)
             for ranked in decision.decided.ranking
         ],
         "lost": _reason_rows(decision.decided.left_out) if isinstance(decision.decided, FailoverPlan) else [],
@@ -149,7 +149,7 @@ def _encode_decision(decision: Decision) -> dict[str, Any]:
 
 
 def _encode_cause(cause: Cause) -> dict[str, Any]:
-    values = {"code": cause.code, "text": cause.text, "unreachable": list(map(_to_pair, cause.unreachable))}
+    values = {"code": cause.code, "text": cause.text, "unreachable": list(map(key_pair, cause.unreachable))}
     if cause.code is RefusalCode.WRITE_GATE:  # the previous release could not read a record with this code
         values.update(code=RefusalCode.TOPOLOGY_CHANGED, newer_code=cause.code)
     return values
@@ -160,12 +160,8 @@ def _encode_server(instance: Instance) -> dict[str, Any]:
     return {"facts": instance_to_json(instance), "outcome": instance.last_check_outcome.value, **times}
 
 
-def _to_pair(key: InstanceKey) -> tuple[str, int]:
-    return key.hostname, key.port
-
-
 def _reason_rows(why: Mapping[InstanceKey, str]) -> list[tuple[str, int, str]]:
-    return [(*_to_pair(key), text) for key, text in sorted(why.items())]
+    return [(*key_pair(key), text) for key, text in sorted(why.items())]
 
 
 def read_explanation(entries: Iterable[JournalEntry]) -> StoredExplanation:

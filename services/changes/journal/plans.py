@@ -28,6 +28,7 @@ __all__ = [
     "JournalledPlan",
     "decode_steps",
     "encode_steps",
+    "key_pair",
     "plan_entry",
     "read_channel_templates",
     "read_plans",
@@ -57,16 +58,16 @@ def plan_entry(
         "steps": encode_steps(plan.steps),
         "before": json.loads(state_to_json(before)),
         "lost": {str(key): why for key, why in lost.items()},
-        "lost_ones": [(*_pair(key), why) for key, why in lost.items()],
+        "lost_ones": [(*key_pair(key), why) for key, why in lost.items()],
         "executed": executed,
         "hooks": env.hooks.facts_text if env.hooks is not None else "",
     }
     first = plan.steps[0].number if plan.steps else 0
     if isinstance(plan, FailoverPlan):
-        values["names"] = [_pair(name) for name, key in env.state.names.items() if key == plan.subject]
+        values["names"] = [key_pair(name) for name, key in env.state.names.items() if key == plan.subject]
         return env.entry(PLAN_KIND, json.dumps(values), first, plan.successor)
     values |= {
-        "names": [(_pair(name), _pair(key)) for name, key in env.state.names.items()],
+        "names": [(key_pair(name), key_pair(key)) for name, key in env.state.names.items()],
         "name": plan.name,
         "subject": str(plan.subject),
         "successor": str(plan.successor) if plan.successor != NO_KEY else "",
@@ -80,7 +81,7 @@ def plan_entry(
     return env.entry(OPERATION_KIND, json.dumps(values), first)
 
 
-def _pair(key: InstanceKey) -> tuple[str, int]:
+def key_pair(key: InstanceKey) -> tuple[str, int]:
     return key.hostname, key.port
 
 

@@ -13,19 +13,21 @@ from services.changes.environment import Environment
 from services.changes.step_errors import NoProgressError, StepFailedError
 from services.changes.steps.applier_progress import Progress
 from services.changes.steps.appliers import stop_both_threads
-from services.changes.steps.relay_logs import channel_of, is_applier_behind
+from services.changes.steps.relay_logs import (
+    channel_of,
+    executed_position,
+    is_applier_behind,
+    search_relay_log,
+)
 from services.mysql.connection import Row
-from services.mysql.literals import quoted_file
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_options import RepointOptions
 
-__all__ = ["check_binlog_end", "next_relay_log", "stop_for_position", "wait_relay_log_executed"]
+__all__ = ["check_binlog_end", "stop_for_position", "wait_relay_log_executed"]
 
 _SETTLE_SECONDS = 0.5
 """The applier's position is final after this long without a change. The server updates it every 0.3 s."""
-_PAGE_SIZE = 500
-_MAX_PAGES = 40
 
 
 async def wait_relay_log_executed(step: Step, env: Environment, session: FencedSession) -> None:
@@ -42,14 +44,10 @@ async def wait_relay_log_executed(step: Step, env: Environment, session: FencedS
         if channel["Replica_SQL_Running"] != "Yes" and not started:
             await session.act(session.dialect.start_applier, step=str(step.number))
             started = True
-        executed, read = (
-            _exec_pos(channel),
-            f"{channel['Source_Log_File']}:{channel['Read_Source_Log_Pos']}",
-        )
-        if executed == read:
+        if not is_applier_behind(channel):
             return
         now = time.monotonic()
-        applied = f"{executed} {channel['Relay_Log_File']}:{channel['Relay_Log_Pos']}"
+        applied = f"{executed_position(channel)} {channel['Relay_Log_File']}:{channel['Relay_Log_Pos']}"
         if applied != last:
             last, progress_at = applied, now
         elif now - progress_at > _SETTLE_SECONDS and not await _has_unapplied(session, channel):
@@ -75,8 +73,8 @@ async def stop_for_position(step: Step, env: Environment, session: FencedSession
         await session.act(session.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
         channel = await channel_of(session) or channel
     expected = step.options_as(RepointOptions).expected_position
-    if expected and (is_applier_behind(channel) or _exec_pos(channel) != expected):
-        at = _exec_pos(channel)
+    if expected and (is_applier_behind(channel) or executed_position(channel) != expected):
+        at = executed_position(channel)
         raise StepFailedError(step, f"it is at {at}, but its new position is only valid from {expected}")
     if is_applier_behind(channel):
         # The next transaction would wait forever for the incomplete one. With both threads stopped, the
@@ -84,37 +82,10 @@ async def stop_for_position(step: Step, env: Environment, session: FencedSession
         await stop_both_threads(step, env, session)
 
 
-def _exec_pos(channel: Row) -> str:
-    return f"{channel['Relay_Source_Log_File']}:{channel['Exec_Source_Log_Pos']}"
-
-
 async def _has_unapplied(session: FencedSession, channel: Row) -> bool:
     """Return whether the relay log holds a complete, unapplied transaction. Return True if unknown."""
-    file, position, skipped = str(channel["Relay_Log_File"]), int(channel["Relay_Log_Pos"]), 0
-    for _ in range(_MAX_PAGES):
-        events = await session.read(
-            session.dialect.relay_log_events(quoted_file(file), position, skip=skipped, limit=_PAGE_SIZE)
-        )
-        if any(_ends_transaction(event) for event in events):
-            return True
-        following = [name for event in events if (name := next_relay_log(event, file))]
-        if following:
-            file, position, skipped = following[-1], 4, 0
-        elif len(events) < _PAGE_SIZE:
-            return False
-        else:
-            skipped += _PAGE_SIZE
-    return True
-
-
-def next_relay_log(event: Row, file: str) -> str:
-    """Return the relay log that a Rotate event names, or "". The master's Rotate events name binary logs."""
-    name = str(event["Info"]).partition(";")[0]
-    is_ours = (
-        event["Event_type"] == "Rotate"
-        and name.rpartition(".")[0] == file.rpartition("/")[2].rpartition(".")[0]
-    )
-    return name if is_ours else ""
+    ends = await search_relay_log(session, channel, _ends_transaction)
+    return ends is None or bool(ends)
 
 
 def _ends_transaction(event: Row) -> bool:

@@ -13,7 +13,7 @@ from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.channel_settings import (
-    at_position,
+    at_executed_position,
     change_channel,
     change_source,
     start_statements,
@@ -68,7 +68,7 @@ async def use_gtid(step: Step, env: Environment) -> None:
 async def _gtid_position(step: Step, env: Environment, channel: Row) -> str:
     """Ask a MariaDB source for the GTID position that matches the replica's executed file and position."""
     source = await env.sessions.on(step.source)
-    file, position = _executed_position(channel).values()
+    file, position = at_executed_position(channel).values()
     (row,) = await source.read(f"SELECT BINLOG_GTID_POS({file}, {position}) AS place")
     if row["place"] is None:
         raise StepFailedError(step, f"{step.source} cannot convert {file}:{position} to a GTID position")
@@ -81,7 +81,7 @@ async def use_position(step: Step, env: Environment) -> None:
     async with _paused(step, env, session, _BOTH) as channel:
         if replicates_by_gtid(session, channel):
             off = {"USE_GTID": "no"} if session.dialect.mariadb else {"AUTO_POSITION": "0"}
-            await change_channel(step, session, off | _executed_position(channel))
+            await change_channel(step, session, off | at_executed_position(channel))
 
 
 @implements(StepKind.REATTACH)
@@ -91,12 +91,8 @@ async def reattach(step: Step, env: Environment) -> None:
     async with _paused(step, env, session, _RECEIVER) as channel:
         if str(channel["Source_Host"]).startswith("//"):
             # Without GTID, changing the host resets the position.
-            position = {} if replicates_by_gtid(session, channel) else _executed_position(channel)
+            position = {} if replicates_by_gtid(session, channel) else at_executed_position(channel)
             await change_source(step, session, step.source, position)
-
-
-def _executed_position(channel: Row) -> dict[str, str]:
-    return at_position(channel["Relay_Source_Log_File"], channel["Exec_Source_Log_Pos"])
 
 
 @contextlib.asynccontextmanager

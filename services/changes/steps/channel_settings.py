@@ -28,6 +28,7 @@ from services.planning.plan import Step
 
 __all__ = [
     "ChannelState",
+    "at_executed_position",
     "at_position",
     "change_channel",
     "change_source",
@@ -115,6 +116,10 @@ async def change_channel(
 
 def at_position(file: object, position: int | str) -> dict[str, str]:
     return {"LOG_FILE": quoted_file(str(file)), "LOG_POS": str(int(position))}
+
+
+def at_executed_position(channel: Row) -> dict[str, str]:
+    return at_position(channel["Relay_Source_Log_File"], channel["Exec_Source_Log_Pos"])
 
 
 def start_statements(session: FencedSession, *, receiver: bool, applier: bool) -> tuple[str, ...]:

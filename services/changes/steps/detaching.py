@@ -10,7 +10,7 @@ from __future__ import annotations
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
-from services.changes.steps.channel_settings import at_position, change_source, start_statements
+from services.changes.steps.channel_settings import at_executed_position, change_source, start_statements
 from services.changes.steps.relay_logs import channel_of, executed_on, has_backlog
 from services.changes.steps.source_names import source_of
 from services.model.keys import InstanceKey
@@ -25,9 +25,7 @@ async def detach(step: Step, env: Environment) -> None:
     """Detach the replica from ``step.source``. Do nothing if it has another source or is already detached."""
     session = await env.sessions.on(step.instance)
     channel = await channel_of(session)
-    if channel is None:
-        return
-    if source_of(channel, env) != step.source:
+    if channel is None or source_of(channel, env) != step.source:
         return
     detached, number = InstanceKey(f"//{channel['Source_Host']}", step.source.port), str(step.number)
     has_auto_position = str(channel.get("Auto_Position", 0)) == "1"
@@ -47,9 +45,7 @@ async def detach(step: Step, env: Environment) -> None:
     await session.act(session.dialect.stop_replica, step=number, timeout=env.timing.stop)
     uses_gtid = channel.get("Using_Gtid", "No") != "No"
     # Without GTID, changing the host resets the position.
-    position = (
-        {} if uses_gtid else at_position(channel["Relay_Source_Log_File"], channel["Exec_Source_Log_Pos"])
-    )
+    position = {} if uses_gtid else at_executed_position(channel)
     start = start_statements(session, receiver=True, applier=applies)
     await change_source(step, session, detached, position, then=start)
 

@@ -12,11 +12,7 @@ from services.changes.steps.actions import implements
 from services.changes.steps.applier_progress import Progress
 from services.changes.steps.appliers import start_without_delay
 from services.changes.steps.by_position import wait_relay_log_executed
-from services.changes.steps.relay_logs import (
-    channel_of,
-    executed_on,
-    parse_set,
-)
+from services.changes.steps.relay_logs import channel_of, executed_on, parse_set, read_position
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
@@ -66,8 +62,7 @@ async def wait_executed(step: Step, env: Environment, session: FencedSession) ->
             late = f"it has not applied its relay log after {env.timing.drain_within:g} s"
             raise NoProgressError(step, f"{late} (FailMasterPromotionIfSQLThreadNotUpToDate)")
         applied = f"{executed} {channel['Relay_Log_File']}:{channel['Relay_Log_Pos']}"
-        received = f"{channel['Source_Log_File']}:{channel['Read_Source_Log_Pos']}"
-        if await progress.has_ended(f"{applied} {received}"):
+        if await progress.has_ended(f"{applied} {read_position(channel)}"):
             patience = f"for {env.timing.no_progress:g} s"
             if covering and channel["Replica_IO_Running"] != "Yes":
                 raise StepFailedError(step, f"it could not connect to {step.source} {patience}")

@@ -24,11 +24,12 @@ from dataclasses import dataclass
 
 from services.model.instance import Instance
 from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES
+from services.mysql.connection import Row
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import StatementError, advice_for
 from services.mysql.session import FencedSession
 
-__all__ = ["fence", "is_fenced", "kill_client_sessions", "read_only_warnings"]
+__all__ = ["accounts_bypassing_read_only", "fence", "is_fenced", "kill_client_sessions", "read_only_warnings"]
 
 _MAX_LISTED = 10
 
@@ -170,15 +171,20 @@ def is_fenced(instance: Instance) -> bool:
     )
 
 
-async def read_only_warnings(session: FencedSession) -> tuple[str, ...]:
-    """Return a warning about accounts that bypass ``read_only`` on a server without ``super_read_only``."""
+async def accounts_bypassing_read_only(session: FencedSession) -> list[Row]:
+    """Read the accounts that can write despite ``read_only``. Raise StatementError if access is denied."""
     statement = session.dialect.accounts_ignoring_read_only
     if not statement:
-        return ()
+        return []
+    # Without this privilege, the next query silently returns only the account's own grants.
+    await session.read("SELECT 1 AS one FROM mysql.global_priv LIMIT 1")
+    return await session.read(statement)
+
+
+async def read_only_warnings(session: FencedSession) -> tuple[str, ...]:
+    """Return a warning about accounts that bypass ``read_only`` on a server without ``super_read_only``."""
     try:
-        # Without this privilege, the next query silently returns only the account's own grants.
-        await session.read("SELECT 1 AS one FROM mysql.global_priv LIMIT 1")
-        rows = await session.read(statement)
+        rows = await accounts_bypassing_read_only(session)
     except StatementError as error:
         text = "the accounts that bypass read_only are unknown: grant SELECT ON mysql.*"
         return (f"{text}: {error.text}",)

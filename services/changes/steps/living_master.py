@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Sequence
-from dataclasses import replace
 
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
@@ -22,8 +21,6 @@ from services.mysql.errors import LostError, MySQLError
 from services.planning.holdings import empty_set_for, executed_by, replica_transactions
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
-
-__all__ = ["with_final_gtids"]
 
 _CONNECT_ATTEMPTS = 3
 
@@ -44,19 +41,13 @@ async def fence_live_master(step: Step, env: Environment) -> None:
         except MySQLError as error:
             raise StepFailedError(step, f"it could not be set read-only: {error.reason}") from None
         await env.decide(step, executed)
-        missing = await _wait_for_any_replica(
-            with_final_gtids(Instance(key=step.instance), executed), replicas, env
-        )
+        master = Instance(key=step.instance, executed_gtid_set=executed)
+        missing = await _wait_for_any_replica(master, replicas, env)
         if missing:
             raise StepFailedError(step, f"no replica has caught up with it: {missing}")
         await env.journal.note(f"{step.instance} is read-only, and a replica has caught up")
         return
     raise StepFailedError(step, "it drops every connection and could not be set read-only")
-
-
-def with_final_gtids(master: Instance, executed: str) -> Instance:
-    """Return the master with the executed GTID set that was recorded when it was set read-only."""
-    return replace(master, executed_gtid_set=executed)
 
 
 async def _wait_for_any_replica(master: Instance, replicas: Sequence[Instance], env: Environment) -> str:

@@ -37,10 +37,7 @@ from services.mysql.errors import ConnectError, LostError, MySQLError, Statement
 from services.mysql.instance_from_rows import apply_semi_sync
 from services.mysql.poll_queries import SEMI_SYNC_VARIABLES
 from services.mysql.session import FencedSession, MandateOverError
-from services.planning.plan import (
-    SemiSync,
-    Step,
-)
+from services.planning.plan import SemiSync, Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ApplierOptions, OldMasterOptions
 
@@ -129,7 +126,7 @@ async def recheck_old_master(step: Step, env: Environment) -> None:
 
 
 def _check_old_master(step: Step, env: Environment, session: FencedSession, executed: TransactionSet) -> str:
-    """Explain why the failover may continue although the old master is up, or raise MasterAnswersError."""
+    """Explain why the failover may go on although the old master is up, or raise MasterReachableError."""
     is_read_only = env.state.before[step.instance].read_only
     if step.by_position and is_read_only:
         return f"{step.instance} is back, read-only; without GTID, its last transactions are not fetched"

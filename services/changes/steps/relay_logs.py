@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Callable
 
 from services.changes.sessions import Sessions
 from services.changes.step_errors import StepFailedError
@@ -16,6 +17,7 @@ from services.model.transactions import TransactionSet
 from services.mysql.channels_from_rows import default_channel
 from services.mysql.connection import Row
 from services.mysql.instance_from_answers import parse_binlog_start
+from services.mysql.literals import quoted_file
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 
@@ -24,17 +26,22 @@ __all__ = [
     "channel_of",
     "check_relay_log_safe",
     "executed_on",
+    "executed_position",
     "has_backlog",
     "is_applier_behind",
     "keep_applier_running",
     "parse_set",
     "purged_on",
+    "read_position",
     "replicates_by_gtid",
     "retrieved_by",
+    "search_relay_log",
     "start_would_discard",
 ]
 
 _APPLIER_SECONDS = 0.5
+_PAGE_SIZE = 500
+_MAX_PAGES = 40
 
 
 async def channel_of(session: FencedSession) -> Row | None:
@@ -69,7 +76,7 @@ async def check_relay_log_safe(
 ) -> None:
     """Raise StepFailedError unless the new source can resend every unapplied transaction in the relay log."""
     if session.dialect.mariadb and channel.get("Using_Gtid") == "No" and is_applier_behind(channel):
-        at, to = _executed_and_read_positions(channel)
+        at, to = executed_position(channel), read_position(channel)
         raise StepFailedError(step, f"it does not use GTID, and has retrieved {to} but applied only {at}")
     left = parse_set(session, retrieved_by(channel)) - executed
     if not left:
@@ -124,15 +131,15 @@ def has_backlog(session: FencedSession, channel: Row, executed: TransactionSet) 
 
 def is_applier_behind(channel: Row) -> bool:
     """Return whether the executed position trails the read position, as when mid-transaction or stopped."""
-    executed, read = _executed_and_read_positions(channel)
-    return executed != read
+    return executed_position(channel) != read_position(channel)
 
 
-def _executed_and_read_positions(channel: Row) -> tuple[str, str]:
-    return (
-        f"{channel['Relay_Source_Log_File']}:{channel['Exec_Source_Log_Pos']}",
-        f"{channel['Source_Log_File']}:{channel['Read_Source_Log_Pos']}",
-    )
+def executed_position(channel: Row) -> str:
+    return f"{channel['Relay_Source_Log_File']}:{channel['Exec_Source_Log_Pos']}"
+
+
+def read_position(channel: Row) -> str:
+    return f"{channel['Source_Log_File']}:{channel['Read_Source_Log_Pos']}"
 
 
 def retrieved_by(channel: Row) -> object:
@@ -143,3 +150,37 @@ def replicates_by_gtid(session: FencedSession, channel: Row) -> bool:
     if session.dialect.mariadb:
         return channel.get("Using_Gtid") != "No"
     return str(channel.get("Auto_Position", 0)) == "1"
+
+
+async def search_relay_log(
+    session: FencedSession, channel: Row, is_wanted: Callable[[Row], bool]
+) -> list[Row] | None:
+    """Search from the applier's position, and return the matches of the first page with any.
+
+    Return [] if the relay log ends without a match, or None if it is too long to search.
+    """
+    file, position, skipped = str(channel["Relay_Log_File"]), int(channel["Relay_Log_Pos"]), 0
+    for _ in range(_MAX_PAGES):
+        events = await session.read(
+            session.dialect.relay_log_events(quoted_file(file), position, skip=skipped, limit=_PAGE_SIZE)
+        )
+        if wanted := [event for event in events if is_wanted(event)]:
+            return wanted
+        following = [name for event in events if (name := _next_relay_log(event, file))]
+        if following:
+            file, position, skipped = following[-1], 4, 0
+        elif len(events) < _PAGE_SIZE:
+            return []
+        else:
+            skipped += _PAGE_SIZE
+    return None
+
+
+def _next_relay_log(event: Row, file: str) -> str:
+    """Return the relay log that a Rotate event names, or "". The master's Rotate events name binary logs."""
+    name = str(event["Info"]).partition(";")[0]
+    is_ours = (
+        event["Event_type"] == "Rotate"
+        and name.rpartition(".")[0] == file.rpartition("/")[2].rpartition(".")[0]
+    )
+    return name if is_ours else ""

@@ -15,12 +15,13 @@ from itertools import islice
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
-from services.changes.steps.by_position import next_relay_log
 from services.changes.steps.relay_logs import (
     channel_and_executed,
     channel_of,
     executed_on,
+    executed_position,
     replicates_by_gtid,
+    search_relay_log,
 )
 from services.changes.steps.retrieved import why_relay_log_needed
 from services.model.gtid import GtidSet
@@ -28,7 +29,7 @@ from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError, StatementError
-from services.mysql.literals import quoted_file, quoted_text
+from services.mysql.literals import quoted_text
 from services.mysql.session import FencedSession
 from services.mysql.worker_errors import STOPPED_BY_ANOTHER_WORKER
 from services.planning.plan import Step
@@ -36,7 +37,6 @@ from services.planning.step_kinds import StepKind
 from services.planning.step_options import Threads
 
 _GTID = re.compile(r"GTID_NEXT= *'([^']+)'|GTID ([0-9]+-[0-9]+-[0-9]+)")
-_PAGE_SIZE, _MAX_PAGES = 500, 40
 _FAILS_WITHIN_SECONDS = 10.0
 _POSITION_TAG = "at "
 """The journal prefix for the position of a transaction that has no GTID."""
@@ -92,7 +92,7 @@ async def _has_gtids(session: FencedSession, channel: Row) -> bool:
 
 
 def _position_label(channel: Row) -> str:
-    return f"{_POSITION_TAG}{channel['Relay_Source_Log_File']}:{channel['Exec_Source_Log_Pos']}"
+    return f"{_POSITION_TAG}{executed_position(channel)}"
 
 
 async def _retry_with_one_worker(step: Step, env: Environment, session: FencedSession) -> None:
@@ -129,24 +129,17 @@ def _has_failed(channel: Row) -> bool:
 
 async def _next_transactions(session: FencedSession, channel: Row, executed: TransactionSet) -> list[str]:
     """Return the next unexecuted GTIDs after the applier's position, from one page of relay log events."""
-    file, position, skipped = str(channel["Relay_Log_File"]), int(channel["Relay_Log_Pos"]), 0
-    for _ in range(_MAX_PAGES):
-        events = await session.read(
-            session.dialect.relay_log_events(quoted_file(file), position, skip=skipped, limit=_PAGE_SIZE)
-        )
-        matches = [match for event in events if (match := _GTID.search(str(event["Info"])))]
-        gtids = [match[1] or match[2] for match in matches]
-        left = [gtid for gtid in gtids if not executed >= _as_set(gtid, mariadb=session.dialect.mariadb)]
-        if left:
-            return left
-        following = [name for event in events if (name := next_relay_log(event, file))]
-        if following:
-            file, position, skipped = following[-1], 4, 0
-        elif len(events) < _PAGE_SIZE:
-            return []
-        else:
-            skipped += _PAGE_SIZE
-    return []
+
+    def is_unexecuted(event: Row) -> bool:
+        gtid = _gtid_of(event)
+        return bool(gtid) and not executed >= _as_set(gtid, mariadb=session.dialect.mariadb)
+
+    return [_gtid_of(event) for event in await search_relay_log(session, channel, is_unexecuted) or ()]
+
+
+def _gtid_of(event: Row) -> str:
+    match = _GTID.search(str(event["Info"]))
+    return (match[1] or match[2]) if match else ""
 
 
 def _as_set(gtid: str, *, mariadb: bool) -> TransactionSet:

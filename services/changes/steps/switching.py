@@ -24,7 +24,7 @@ from services.changes.environment import Environment
 from services.changes.step_errors import RecoveryInterruptedError, StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.blocking_sessions import blocking_sessions, format_blockers
-from services.changes.steps.fencing import kill_client_sessions
+from services.changes.steps.fencing import accounts_bypassing_read_only, kill_client_sessions
 from services.changes.steps.promotion import apply_semi_sync_source
 from services.changes.steps.takeover_checks import (
     parse_position,
@@ -114,11 +114,7 @@ async def _hand_over(
 async def _set_read_only(step: Step, env: Environment, old: FencedSession, second: FencedSession) -> str:
     """Set the old master read-only and return its position. Cancel the SET from ``second`` on timeout."""
     pending_set = asyncio.ensure_future(
-        old.act(
-            old.dialect.set_read_only,
-            step=str(step.number),
-            then=position_query(step, old),
-        )
+        old.act(old.dialect.set_read_only, step=str(step.number), then=position_query(step, old))
     )
     await asyncio.wait({pending_set}, timeout=env.timing.close + round_trips.allowance(3, old.key.hostname))
     if not pending_set.done():
@@ -146,13 +142,8 @@ _USER = re.compile(r"'(.*)'@'[^']*'")
 
 async def _users_bypassing_read_only(session: FencedSession) -> Collection[str] | None:
     """Return the users that can write despite read_only, or None if the grants cannot be read."""
-    statement = session.dialect.accounts_ignoring_read_only
-    if not statement:
-        return ()
     try:
-        # Without this privilege, the next query silently returns only the account's own grants.
-        await session.read("SELECT 1 AS one FROM mysql.global_priv LIMIT 1")
-        rows = await session.read(statement)
+        rows = await accounts_bypassing_read_only(session)
     except StatementError:
         return None
     return {match[1] for row in rows if (match := _USER.fullmatch(str(row["account"])))}
