@@ -13,17 +13,18 @@ from typing import Protocol
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.changes.change import ChangeObserver
 from services.changes.clients import WITHOUT_PROXY, Clients
+from services.changes.cluster_states import State
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError
 from services.changes.reasons import NoRecoveryReason, observe_only_reason
 from services.changes.runner import ChangeRunner
 from services.config import Settings
-from services.host.times import utc_now
+from services.host.times import add_seconds, utc_now
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.records.recoveries import MASTER_RECOVERY, Recovery
+from services.model.records.recoveries import MASTER_RECOVERY, OPERATION, AnalysisEntry, AuditEntry, Recovery
+from services.model.records.registrations import RecoveriesDisabled
 from services.model.watched_backend import backend_warning
 from services.mysql.session import Mandate
-from services.recovery.cancellation import cancel
 from services.recovery.cluster_ids import ClusterIds
 from services.recovery.detections import Detections
 from services.recovery.failover.change import FailoverContext, resume_failover
@@ -45,6 +46,8 @@ from services.recovery.stale_dump_threads import StaleDumpThreads
 from services.store.store import Store
 
 __all__ = ["Coordinator", "Observer"]
+
+_SUSPEND_SECONDS = 600.0
 
 
 class Observer(ChangeObserver, SilenceObserver, Protocol):
@@ -83,9 +86,7 @@ class Coordinator:
             SilenceContext(store, settings, observer, runner.states, self._witnesses)
         )
 
-        context = self._context = RecoveryContext(
-            runner, self._preconditions, self._detections, self._reason_events
-        )
+        context = RecoveryContext(runner, self._preconditions, self._detections, self._reason_events)
         failover_context = FailoverContext(context, self._member_views, self._ready, self._silent)
         self.resumption = Resumption(
             context,
@@ -145,7 +146,7 @@ class Coordinator:
             why = self._try_recover(view, finding) if finding.actionable else None
             if why is None:
                 continue
-            not_recovered.append((finding.analyzed_instance_key, str(why)))
+            not_recovered.append((finding.analyzed_instance_key, why.for_finding()))
             if mandate is not None:
                 self._reason_events.report(view, finding, why)
         if mandate is not None:
@@ -225,7 +226,38 @@ class Coordinator:
         return await self._handler_for(view, finding).request(view, finding, request, mandate)
 
     async def cancel(self, uid: str, by: str) -> bool:
-        return await cancel(self._context, uid, by)
+        """Cancel an operation before its next step, or a recovery during its ``PreFailoverProcesses``.
+
+        Returns False if there is no such change. Raises StoreError, in which case nothing is cancelled.
+        """
+        run = self.runner.find_cancellable(uid)
+        if run is None:
+            return False
+        if run.lock.holds[0].state is not State.OPERATING and run.recovery.recovery_type != OPERATION:
+            await self._suspend_recoveries(run.recovery.analysis_entry, by)  # or it would restart at once
+        if run.is_cancellable:
+            run.lock.cancelled_by = by or "an operator"
+        return True
+
+    async def _suspend_recoveries(self, failure: AnalysisEntry, by: str) -> None:
+        if any(
+            switch.cluster_id in ("", failure.cluster_id) for switch in self._preconditions.recoveries_off
+        ):
+            return
+        now, key, registrations = utc_now(), failure.analyzed_instance_key, self._store.registrations
+        off = RecoveriesDisabled(
+            cluster_id=failure.cluster_id,
+            owner=by,
+            reason=f"the recovery of {key} was cancelled",
+            begins_at=now,
+            ends_at=add_seconds(now, _SUSPEND_SECONDS),
+        )
+        message = f"automatic recoveries of cluster {failure.cluster_name} are disabled{off.details}"
+        await registrations.disable_recoveries(
+            off, AuditEntry(at=now, type="disable-recoveries", instance=key, message=message)
+        )
+        self.runner.observer.event("disable-recoveries", message, key, failure.cluster_name)
+        await self._preconditions.synchronise(registrations)
 
     async def stand_by(self, keys: Collection[InstanceKey]) -> None:
         """Keep standby connections to these replicas while this node is allowed to recover their masters."""

@@ -104,11 +104,9 @@ class Detections:
                 await self._hooks.run_detection(build_hook_context(view, finding, hostname=self._hostname))
 
     async def stop(self) -> None:
-        tasks = list(self._tasks)
-        for task in tasks:
-            task.cancel()
-        if tasks:
-            await asyncio.wait(tasks, timeout=2.0)
+        self._tasks.cancel()
+        if self._tasks:
+            await asyncio.wait(self._tasks, timeout=2.0)
 
 
 def build_analysis_entry(view: ClusterView, finding: ReplicationAnalysis) -> AnalysisEntry:

@@ -53,10 +53,6 @@ class _Backoff:
     """The planner's refusal, also compared because the attempt changes the view by restarting IO threads."""
     why: NoRecoveryReason = _FAILED
 
-    def failed(self, now: float, longest: float) -> None:
-        self.pause = min(max(1.0, self.pause * 2), longest)
-        self.not_before = now + self.pause
-
 
 @dataclass(slots=True)
 class _FailureSpan:
@@ -283,9 +279,8 @@ class Preconditions:
         The next attempt is due after the backoff, or after ``within`` seconds if that is sooner.
         """
         backoff = self._backoff.setdefault(cluster_id, _Backoff())
-        now = time.monotonic()
-        backoff.failed(now, float(self._settings().RecoveryRetryMaxSeconds))
-        backoff.not_before = min(backoff.not_before, now + within)
+        backoff.pause = min(max(1.0, backoff.pause * 2), float(self._settings().RecoveryRetryMaxSeconds))
+        backoff.not_before = time.monotonic() + min(backoff.pause, within)
         if isinstance(why, str):
             why = replace(_FAILED, text=f"{_FAILED.text}: {why}")
         backoff.why = why

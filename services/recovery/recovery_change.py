@@ -74,7 +74,7 @@ class RecoveryChange(Change):
         self.is_automatic, self.skips_hooks = request.automatic, request.skip_hooks
 
     def start(self, mandate: Mandate) -> ActiveChange:
-        """Start the recovery in the background. Raises ClusterHeldError if the cluster is locked."""
+        """Start the recovery in the background. Raises ClusterLockedError if the cluster is locked."""
         active = self.context.runner.start(self, mandate)
         active.task.add_done_callback(self._on_done)
         return active

@@ -172,12 +172,12 @@ def _dead_master_recovery(context: FailoverContext, run: ChangeRun) -> DeadMaste
 def _build_conclusion(
     context: FailoverContext, run: ChangeRun, result: ChangeResult, view: ClusterView | None = None
 ) -> Conclusion:
-    cluster_id, errors = run.recovery.analysis_entry.cluster_id, "; ".join(result.errors)
+    cluster_id = run.recovery.analysis_entry.cluster_id
     preconditions, runner = context.recovery.preconditions, context.recovery.runner
 
     async def afterwards() -> None:
         if not result.has_successor:
-            preconditions.failed(cluster_id, errors)
+            preconditions.failed(cluster_id, result.error)
             if result.refusal is not None and view is not None:
                 preconditions.refused(view)
             return
@@ -202,7 +202,7 @@ def _build_conclusion(
             result, is_successful=result.has_successor and result.verified and not result.warning
         ),
         summary=_summarize(result, run.subject, run.seconds),
-        refusal="" if result.has_successor else errors or "no replica was promoted",
+        refusal="" if result.has_successor else result.error or "no replica was promoted",
         for_hooks=result,
         afterwards=afterwards,
         blocks=result.verified,  # a successor that was not verified as writable may be dead too
@@ -212,7 +212,7 @@ def _build_conclusion(
 def _summarize(result: ChangeResult, key: InstanceKey, took: float) -> str:
     """Summarize the failover in one line for the audit log and the event log."""
     if not result.has_successor:
-        return f"nobody was promoted in place of {key}: {'; '.join(result.errors)}"
+        return f"nobody was promoted in place of {key}: {result.error}"
     message = f"promoted {result.successor} in place of {key} in {took:.3f} s"
     message += "" if result.opened else ", and left it read-only"
     if result.warning:

@@ -59,18 +59,14 @@ class Failovers:
     def _observe_only_reason(self, view: ClusterView, key: InstanceKey) -> NoRecoveryReason | None:
         if not self._runner.observes_only:
             return None
-        master, policy = (
-            view.instance(key) or Instance(key=key),
-            promotion_policy(self._runner.settings_of(view)),
-        )
+        master = view.instance(key) or Instance(key=key)
+        policy = promotion_policy(self._runner.settings_of(view))
         decided = rehearse(
             view.cluster.id, master, view.replicas_of(key), policy, view.instances, strays=view.strays
         ).decided
-        return observe_only_reason(
-            f"refuse the failover: {decided}"
-            if isinstance(decided, Refusal)
-            else f"promote {decided.successor}"
-        )
+        if isinstance(decided, Refusal):
+            return observe_only_reason(f"refuse the failover: {decided}")
+        return observe_only_reason(f"promote {decided.successor}")
 
     async def request(
         self, view: ClusterView, finding: ReplicationAnalysis, request: RecoveryRequest, mandate: Mandate

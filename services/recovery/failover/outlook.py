@@ -11,7 +11,13 @@ from enum import Enum
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.analysis.supposed_death import finding_if_dead
-from services.changes.reasons import OBSERVING, NoRecoveryReason, blocked_by, recoveries_disabled_reason
+from services.changes.reasons import (
+    OBSERVING,
+    NoRecoveryReason,
+    ReasonText,
+    blocked_by,
+    recoveries_disabled_reason,
+)
 from services.config import Settings, hold_down_milliseconds, settings_for
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
@@ -112,10 +118,8 @@ class Outlook:
             if case.outcome is Outcome.FAILOVER and (reasons := self.prevented_by):
                 return replace(case, outcome=Outcome.NEEDS_HUMAN, detail=reasons[0].text, fix=reasons[0].fix)
             if case.relies_on_policy and self.is_healing_paused:
-                detail, fix = (
-                    "commits wait, because DurabilityPolicy is paused",
-                    "end the master's downtime or maintenance, and enable recoveries",
-                )
+                detail = "commits wait, because DurabilityPolicy is paused"
+                fix = "end the master's downtime or maintenance, and enable recoveries"
                 return replace(case, outcome=Outcome.NEEDS_HUMAN, detail=detail, fix=fix)
             return case
 
@@ -156,7 +160,7 @@ def build_outlook(supposed: FailurePrediction, settings: Settings, holding: Reco
     """Return the outlook with every current obstacle to the recovery, most severe first."""
     obstacles = [*_node_blocks(holding), *_cluster_blocks(supposed, settings, holding), *supposed.lasting]
     for reason in holding.not_acted_upon.get(supposed.cluster.master_key, ()):
-        if not any(reason.startswith(obstacle.why.text) for obstacle in obstacles):
+        if not any(_is_same_reason(reason, obstacle) for obstacle in obstacles):
             obstacles.append(Obstacle(Effect.DELAYS, NoRecoveryReason("now", reason)))
     order, master = list(Effect), supposed.master
     is_off = holding.enabled is False or any(
@@ -169,6 +173,13 @@ def build_outlook(supposed: FailurePrediction, settings: Settings, holding: Reco
         supposed=supposed,
         hindrances=tuple(sorted(obstacles, key=lambda obstacle: order.index(obstacle.effect))),
     )
+
+
+def _is_same_reason(reason: str, obstacle: Obstacle) -> bool:
+    """Return whether a finding's reason only repeats an obstacle. A current delay is not a repetition."""
+    if isinstance(reason, ReasonText):
+        return obstacle.effect is Effect.PREVENTS and reason.kind == obstacle.why.kind
+    return reason == obstacle.why.text  # missing evidence, which the analysis reports without a kind
 
 
 def _node_blocks(holding: RecoveryBlockers) -> Iterator[Obstacle]:

@@ -79,10 +79,8 @@ class RepairChange(RecoveryChange):
         result = await run_rounds(
             run.env, self._repair, plan, self.view, poll=self._poll, stop_reason=run.lock.stop_reason
         )
-        self.left, conclusion = (
-            describe_lost_replicas(result.failures.items()),
-            _conclude(self.context, run, result),
-        )
+        self.left = describe_lost_replicas(result.failures.items())
+        conclusion = _conclude(self.context, run, result)
         is_preempted = result.errors and run.lock.stop_reason()  # it restarts after the failover
         return replace(conclusion, for_hooks=None) if is_preempted else conclusion
 
@@ -134,19 +132,16 @@ class _Progress:
                 self.first = plan.successor
 
     def result(self, repair: Repair) -> ChangeResult:
-        errors: tuple[str, ...] = (self.error,) if self.error else ()
+        errors = [self.error] if self.error else []
         if not repair.moves_replicas:
-            errors += tuple(f"{key}: {why}" for (key, _), why in self.failed.items())
-            errors += tuple(f"{key}: {why}" for key, why in self.left.items())
-            done = not errors
-            return ChangeResult(
-                successor=self.successor if done else NO_KEY, participants=tuple(self.done), errors=errors
-            )
+            errors += [f"{key}: {why}" for (key, _), why in self.failed.items()]
+        errors += [f"{key}: {why}" for key, why in self.left.items()]
+        has_succeeded = bool(self.done) if repair.moves_replicas else not errors
         return ChangeResult(
-            successor=self.successor if self.done else NO_KEY,
-            failures=self.left,
+            successor=self.successor if has_succeeded else NO_KEY,
+            failures=self.left if repair.moves_replicas else {},
             participants=tuple(self.done),
-            errors=errors + tuple(f"{key}: {why}" for key, why in self.left.items()),
+            errors=tuple(errors),
         )
 
 
@@ -182,7 +177,7 @@ async def run_rounds(
 
 
 def _conclude(context: RecoveryContext, run: ChangeRun, result: ChangeResult) -> Conclusion:
-    repair, errors = REPAIR_TYPES[run.recovery.type], "; ".join(result.errors)
+    repair = REPAIR_TYPES[run.recovery.type]
     name = repair_backoff_key(run.recovery.analysis_entry.cluster_id, run.subject)
 
     async def afterwards() -> None:
@@ -195,12 +190,12 @@ def _conclude(context: RecoveryContext, run: ChangeRun, result: ChangeResult) ->
         if result.has_successor and repair.blocks:
             context.preconditions.succeeded(name)
         else:
-            context.preconditions.failed(name, errors or "it may take effect in a moment")
+            context.preconditions.failed(name, result.error or "it may take effect in a moment")
 
     return Conclusion(
         outcome=build_outcome(result, is_successful=result.has_successor),
         summary=_summarize(repair, result, run.subject, run.seconds),
-        refusal="" if result.has_successor else errors or "nothing could be done",
+        refusal="" if result.has_successor else result.error or "nothing could be done",
         for_hooks=result,
         afterwards=afterwards,
         blocks=repair.blocks and not result.failures,  # lost replicas are moved as soon as possible
@@ -215,7 +210,7 @@ def describe_lost_replicas(left: Iterable[tuple[InstanceKey, str]]) -> str:
 def _summarize(repair: Repair, result: ChangeResult, key: InstanceKey, took: float) -> str:
     """Summarize the repair in one line for the audit log and the event log."""
     if not result.has_successor:
-        return f"the recovery of {key} failed: {'; '.join(result.errors) or 'nothing could be done'}"
+        return f"the recovery of {key} failed: {result.error or 'nothing could be done'}"
     if not repair.moves_replicas:
         return f"{repair.done} {key} in {took:.3f} s"
     moved = ", ".join(map(str, result.participants))

@@ -95,11 +95,8 @@ class Repairs:
     def _running(self, view: ClusterView, finding: ReplicationAnalysis) -> ActiveChange | None:
         active = self._runner.active(view.cluster.id)
         change = active.change if active is not None else None
-        return (
-            active
-            if isinstance(change, RepairChange) and change.subject == finding.analyzed_instance_key
-            else None
-        )
+        is_same = isinstance(change, RepairChange) and change.subject == finding.analyzed_instance_key
+        return active if is_same else None
 
     def _start(
         self, view: ClusterView, finding: ReplicationAnalysis, request: RecoveryRequest, mandate: Mandate

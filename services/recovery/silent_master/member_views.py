@@ -135,10 +135,9 @@ class FailureQuorum:
     def why_not(self, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
         """Return why the members cannot be queried about this failure yet, or None if they can."""
         key = finding.analyzed_instance_key
-        dispute = self._disputes.get(key)
-        if not self.requires_quorum(finding) or dispute is None or time.monotonic() >= dispute.not_before:
+        if not self.requires_quorum(finding) or self._is_due(key):
             return None
-        self._disputed(key, dispute.facts)  # repeated in case the Topology actor has restarted
+        self._disputed(key, self._disputes[key].facts)  # repeated in case the Topology actor has restarted
         return _DISPUTED_BEFORE
 
     def consider(self, view: ClusterView) -> None:
@@ -171,11 +170,7 @@ class FailureQuorum:
 
     def healthy(self, keys: Collection[InstanceKey], findings: Iterable[ReplicationAnalysis]) -> None:
         """End the disputes about the servers in ``keys``, except those still reported as DisputedMaster."""
-        disputed = {
-            entry.analyzed_instance_key
-            for entry in findings
-            if entry.analysis == AnalysisCode.DISPUTED_MASTER
-        }
+        disputed = {entry.analyzed_instance_key for entry in findings if entry.analysis == _DISPUTED}
         for key in (self._disputes.keys() & set(keys)) - disputed:
             del self._disputes[key]
             self._disputed(key, ())
@@ -251,7 +246,5 @@ class FailureQuorum:
         self._disputed(key, facts)
 
     async def stop(self) -> None:
-        tasks = list(self._tasks)
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        self._tasks.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)

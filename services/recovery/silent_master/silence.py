@@ -14,9 +14,9 @@ import asyncio
 import contextlib
 import math
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import Protocol
 
 from services.changes.cluster_states import ClusterStates, State
 from services.changes.cluster_view import ClusterView
@@ -125,7 +125,7 @@ class SilentMasterWatch:
             if not self.master.last_check_outcome.is_timeout:
                 await asyncio.sleep(_CRASH_SECONDS)
             self._not_before = time.monotonic() + _READ_SECONDS + _TICK_SECONDS
-            self._spawn(self._connect_around_deadline())
+            self._tasks.start(self._connect_around_deadline())
             while not self.is_over and time.monotonic() - self._updated_at < _STALE_SECONDS:
                 await self._step()
                 left = self._deadline - time.monotonic()
@@ -146,7 +146,7 @@ class SilentMasterWatch:
         witnesses = choose_witnesses(self.master, self._view.replicas_of(self.master.key))
         for replica in (witness.replica for witness in witnesses if witness.replica.key not in self._read):
             self._read.add(replica.key)
-            self._spawn(self._read_traffic(replica))
+            self._tasks.start(self._read_traffic(replica))
         if self._must_resume:
             await self._resume_witnesses()
         begin = min(map(self._restart_time, witnesses), default=self._deadline) - _HEAD_START_SECONDS
@@ -185,7 +185,7 @@ class SilentMasterWatch:
             pause = max(_CONNECT_EVERY_SECONDS, self._heartbeat / 5)
             if -self._heartbeat / 2 < left <= self._heartbeat + _TICK_SECONDS and now - last >= pause:
                 last = now
-                self._spawn(self._connect(now))
+                self._tasks.start(self._connect(now))
             await asyncio.sleep(_TICK_SECONDS)
 
     async def _connect(self, began: float) -> None:
@@ -267,12 +267,9 @@ class SilentMasterWatch:
         if text != self._reported:
             self._reported = text
             self._context.observer.event("witness", text, self.master.key, self._view.cluster.name)
-            self._spawn(self._audit(text))
+            self._tasks.start(self._audit(text))
 
     async def _audit(self, text: str) -> None:
         entry = AuditEntry(at=utc_now(), type="witness", instance=self.master.key, message=text)
         with contextlib.suppress(StoreError):
             await self._context.store.audit.add(entry)
-
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        self._tasks.start(work)
