@@ -35,7 +35,7 @@ from services.monitoring.poll_changes import Changes
 from services.monitoring.store_sync import StoreSync
 from services.node.hostnames import look_up, refresh_hostnames
 from services.policies.polling import login
-from services.registrations import PeriodicSnapshots, SnapshotCluster
+from services.registrations.topology_snapshots import PeriodicSnapshots, SnapshotCluster
 from services.store.errors import StoreError
 
 __all__ = ["KnownServers"]

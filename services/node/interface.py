@@ -25,7 +25,7 @@ from services.node.events import EventLog
 from services.node.status import LeaderInfo, NodeStatus
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
-from services.registrations import Request
+from services.registrations.request import Request
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 

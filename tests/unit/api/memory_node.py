@@ -25,8 +25,8 @@ from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
 from services.planning.plan import Refusal
 from services.policies.operations import operation_policy
-from services.registrations import Request, RequestContext
 from services.registrations.callers import AuditRequest
+from services.registrations.request import Request, RequestContext
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from services.registrations import PeriodicSnapshots, SnapshotCluster
+from services.registrations.topology_snapshots import PeriodicSnapshots, SnapshotCluster
 from tests.unit.api.memory_node import ALONE, M, fleet, settings, snapshot
 
 HOUR = 3600.0
