@@ -69,15 +69,7 @@ class CheckOutcome(str, Enum):
 
 _REPLIED = frozenset({CheckOutcome.OK, CheckOutcome.DENIED, CheckOutcome.REJECTED, CheckOutcome.FAILED})
 _TIMEOUTS = frozenset({CheckOutcome.SILENT, CheckOutcome.UNREACHABLE, CheckOutcome.STALLED})
-_CONNECTION_FAILURES = frozenset(
-    {
-        CheckOutcome.REFUSED,
-        CheckOutcome.UNREACHABLE,
-        CheckOutcome.SILENT,
-        CheckOutcome.STALLED,
-        CheckOutcome.LOST,
-    }
-)
+_CONNECTION_FAILURES = _TIMEOUTS | {CheckOutcome.REFUSED, CheckOutcome.LOST}
 
 
 @fast_pickle

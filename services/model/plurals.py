@@ -1,10 +1,19 @@
-"""Formats counts with singular or plural nouns."""
+"""Formats counts and lists of names for messages."""
 
 from __future__ import annotations
 
-__all__ = ["pluralize"]
+from collections.abc import Sequence
+
+__all__ = ["name_list", "pluralize"]
+
+_MAX_LISTED = 5
 
 
 def pluralize(number: int, singular: str, plural: str = "") -> str:
     """Format a count with its noun, such as ``1 server`` or ``2,310 transactions``."""
     return f"{number:,} {singular if number == 1 else plural or singular + 's'}"
+
+
+def name_list(names: Sequence[object]) -> str:
+    more = len(names) - _MAX_LISTED
+    return ", ".join(map(str, names[:_MAX_LISTED])) + (f" and {more} more" if more > 0 else "")

@@ -14,6 +14,7 @@ from services.model.transactions import TransactionSet
 
 __all__ = [
     "errant_or_extra_gtids",
+    "executed_or_retrieved",
     "is_refused_by_source",
     "is_restored_master",
     "needs_purged_logs",
@@ -42,11 +43,15 @@ def why_not_comparable(deposed: Instance, master: Instance) -> str:
     return ""
 
 
+def executed_or_retrieved(server: Instance) -> TransactionSet:
+    executed = parse_gtids(server.executed, mariadb=server.is_mariadb)
+    return executed | parse_gtids(server.retrieved_gtid_set or server.gtid_io_pos, mariadb=server.is_mariadb)
+
+
 def transactions_missing_on_successor(deposed: Instance, master: Instance) -> TransactionSet:
     """Return the deposed master's transactions that its successor lacks. Raises GtidSyntaxError."""
-    theirs, ours = (parse_gtids(server.executed, mariadb=server.is_mariadb) for server in (master, deposed))
-    retrieved = parse_gtids(deposed.retrieved_gtid_set or deposed.gtid_io_pos, mariadb=deposed.is_mariadb)
-    held = ours | retrieved
+    theirs = parse_gtids(master.executed, mariadb=master.is_mariadb)
+    held = executed_or_retrieved(deposed)
     return (held - theirs) | (held & reused_gtids(deposed, master))
 
 
@@ -165,7 +170,7 @@ def is_restored_master(server: Instance, master: Instance) -> bool:
 
 
 def _format_gtids(own: TransactionSet) -> str:
-    text = str(own).replace("\n", "")
+    text = own.single_line()
     return text if len(text) <= _MAX_GTID_CHARACTERS else f"{text[:_MAX_GTID_CHARACTERS]}…"
 
 

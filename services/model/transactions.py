@@ -70,6 +70,9 @@ class TransactionSet:
         """Return the number of transactions, which may exceed 64 bits."""
         return sum(end - start for _, bounds in self._runs for start, end in intervals_of(bounds))
 
+    def single_line(self) -> str:
+        return str(self).replace("\n", "")
+
     def intervals(self) -> dict[Any, list[tuple[int, int]]]:
         """Return the half-open intervals of each source."""
         return {source: list(intervals_of(bounds)) for source, bounds in self._runs}

@@ -19,7 +19,7 @@ from services.model.records.cluster_record import (
 from services.model.rejoin_state import is_refused_by_source
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Cluster, Topology
-from services.planning.holdings import exclude_originated_on
+from services.planning.holdings import authored_by, exclude_originated_on
 from services.planning.lost_data import (
     describe_data_loss,
     has_taken_over,
@@ -28,7 +28,7 @@ from services.planning.lost_data import (
     records_of,
     transactions_on,
 )
-from services.planning.reused_gtids import authored_by, swap_orphans_on_promotion, update_orphaned_gtids
+from services.planning.reused_gtids import swap_orphans_on_promotion, update_orphaned_gtids
 
 __all__ = ["SETTLED_SECONDS", "Pending", "mark_restored", "stray_members", "update_cluster_record"]
 

@@ -16,6 +16,7 @@ from services.planning.compatibility import ReplicationPolicy
 
 __all__ = [
     "PromotionPolicy",
+    "ignore_none",
     "promotion_bans",
     "promotion_rule_rank",
     "replicates_by_gtid",
@@ -25,7 +26,7 @@ __all__ = [
 _RULES = ("must", "prefer", "neutral", "prefer_not", "must_not")
 
 
-def _ignore_none(_key: InstanceKey) -> bool:
+def ignore_none(_key: InstanceKey) -> bool:
     return False
 
 
@@ -33,7 +34,7 @@ def _ignore_none(_key: InstanceKey) -> bool:
 class PromotionPolicy:
     """The settings that control a promotion. They have the same meaning as in orchestrator."""
 
-    ignores: Callable[[InstanceKey], bool] = _ignore_none
+    ignores: Callable[[InstanceKey], bool] = ignore_none
     """Returns whether a server matches ``PromotionIgnoreHostnameFilters``."""
     prevent_cross_data_center: bool = False
     prevent_cross_region: bool = False

@@ -20,6 +20,7 @@ from services.model.transactions import TransactionSet
 
 __all__ = [
     "ReplicaTransactions",
+    "authored_by",
     "empty_set_for",
     "exclude_originated_on",
     "executed_by",
@@ -94,6 +95,10 @@ def exclude_originated_on(
     return transactions.without(uuids)
 
 
+def authored_by(author: Instance, transactions: TransactionSet) -> TransactionSet:
+    return transactions - exclude_originated_on(transactions, author, ())
+
+
 def start_discards_relay_log(replica: Instance) -> bool:
     """Return whether a START would discard the relay log, as on a fully stopped MariaDB GTID replica."""
     return (
@@ -130,9 +135,8 @@ def _parse_mariadb(failed: Instance, replica: Instance) -> ReplicaTransactions:
     none = MariadbGtidSet.EMPTY
     history = MariadbGtidSet.parse(failed.executed)
     masters = _master_server_ids(failed, [replica])
-    executed = MariadbGtidSet.parse(replica.gtid_binlog_state) | MariadbGtidSet.reached(
-        replica.gtid_slave_pos, history, masters
-    )
+    applied = MariadbGtidSet.reached(replica.gtid_slave_pos, history, masters)
+    executed = MariadbGtidSet.parse(replica.gtid_binlog_state) | applied
     if not replica.using_mariadb_gtid:
         why = "does not replicate by GTID, so the contents of its relay log are unknown"
         drained = replica.exec_coordinates == replica.read_coordinates
@@ -145,9 +149,7 @@ def _parse_mariadb(failed: Instance, replica: Instance) -> ReplicaTransactions:
         # After a restart, the IO thread's position also includes the domains of the other sources.
         retrieved = retrieved.in_domains_of(history)
     # Only the master's history matters: other replicas never request this replica's errant transactions.
-    purged = MariadbGtidSet.parse(replica.gtid_binlog_start) & MariadbGtidSet.reached(
-        replica.gtid_slave_pos, history, masters
-    )
+    purged = MariadbGtidSet.parse(replica.gtid_binlog_start) & applied
     return ReplicaTransactions(executed, retrieved, purged)
 
 

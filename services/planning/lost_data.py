@@ -19,7 +19,7 @@ from services.model.records.cluster_record import (
 )
 from services.model.rejoin_state import is_refused_by_source
 from services.model.transactions import TransactionSet
-from services.planning.holdings import exclude_originated_on, replica_transactions
+from services.planning.holdings import authored_by, replica_transactions
 
 __all__ = [
     "clear_error_1236",
@@ -61,7 +61,7 @@ def transactions_on(member: Instance, master: Instance) -> TransactionSet:
 def extra_writes_from(author: Instance, holder: Instance, master: Instance) -> TransactionSet:
     """Return the transactions that originated on ``author``, exist on ``holder`` and not on the master."""
     extra = transactions_on(holder, master) - parse_gtids_for(master, master.executed)
-    return extra - exclude_originated_on(extra, author, ())
+    return authored_by(author, extra)
 
 
 def has_taken_over(replica: Instance, member: Member, master: Instance) -> bool:
@@ -87,7 +87,7 @@ def is_second_writer(server: Instance, member: Member, master: Instance) -> bool
 
 
 def format_gtids(transactions: TransactionSet) -> str:
-    text = str(transactions).replace("\n", "")
+    text = transactions.single_line()
     return text if len(text) <= _MAX_GTID_TEXT_LENGTH else f"{text[:_MAX_GTID_TEXT_LENGTH]}…"
 
 
@@ -130,7 +130,7 @@ def describe_data_loss(
     for server in servers:
         if server.key != master.key and record.member(server.key) is not None:
             extra = transactions_on(server, master) - executed
-            if missing := extra - exclude_originated_on(extra, author, ()):
+            if missing := authored_by(author, extra):
                 return (
                     f"it lacks {format_gtids(missing)}, which it had sent to {server.key} before its restart"
                 )
@@ -143,7 +143,7 @@ def _lost_while_running(master: Instance, servers: Iterable[Instance]) -> str:
         is_refused = server.master_key == master.key and is_refused_by_source(server)
         if is_refused and server.is_mariadb == master.is_mariadb:
             extra = parse_gtids_for(master, server.executed) - parse_gtids_for(master, master.executed)
-            if missing := extra - exclude_originated_on(extra, master, ()):
+            if missing := authored_by(master, extra):
                 return f"it lacks {format_gtids(missing)}, which it had sent to {server.key}"
     return ""
 
@@ -168,7 +168,7 @@ def master_before_data_loss(master: Instance) -> Instance:
             "server_uuid": recorded.server_uuid,
             "server_id": record.server_id or master.server_id,
             "gtid_slave_pos": "",
-            gtids: str(parse_gtids_for(master, record.gtid_set)).replace("\n", ""),
+            gtids: parse_gtids_for(master, record.gtid_set).single_line(),
             "registered_replicas": (),
             "semi_sync_master_clients": 0,
         },

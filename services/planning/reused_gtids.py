@@ -14,21 +14,16 @@ from services.model.records.cluster_record import Member, Membership
 from services.model.rejoin_state import is_restored_master
 from services.model.topology.aliases import REBUILDING
 from services.model.transactions import TransactionSet
-from services.planning.holdings import exclude_originated_on
+from services.planning.holdings import authored_by, exclude_originated_on
 from services.planning.lost_data import format_gtids, parse_gtids_for, transactions_on
 
 __all__ = [
-    "authored_by",
     "orphaned_transactions",
     "purged_on",
     "swap_orphans_on_promotion",
     "update_orphaned_gtids",
     "why_cannot_catch_up",
 ]
-
-
-def authored_by(author: Instance, transactions: TransactionSet) -> TransactionSet:
-    return transactions - exclude_originated_on(transactions, author, ())
 
 
 def why_cannot_catch_up(server: Instance, master: Instance) -> str:
@@ -77,7 +72,7 @@ def update_orphaned_gtids(
     if not is_reused and master.is_last_check_valid and not master.read_only:
         orphans -= exclude_originated_on(orphans & executed, master, ())  # the master has inherited these
         is_reused = bool(orphans & executed)
-    return replace(member, orphaned_gtids=_single_line(orphans), are_gtids_reused=is_reused and bool(orphans))
+    return replace(member, orphaned_gtids=orphans.single_line(), are_gtids_reused=is_reused and bool(orphans))
 
 
 def _shows_loss(author: Instance, holder: Instance, master: Instance) -> bool:
@@ -99,11 +94,7 @@ def swap_orphans_on_promotion(record: Membership, promoted: Instance) -> Members
 
     def swap_orphans(member: Member) -> Member:
         before = parse_gtids_for(promoted, member.orphaned_gtids)
-        orphans = _single_line((before - kept) | (kept - before))
+        orphans = ((before - kept) | (kept - before)).single_line()
         return replace(member, orphaned_gtids=orphans, are_gtids_reused=bool(orphans))
 
     return replace(record, members=tuple(map(swap_orphans, record.members)))
-
-
-def _single_line(transactions: TransactionSet) -> str:
-    return str(transactions).replace("\n", "")

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from services.model.durability_policy import DurabilityPolicy, is_pending_writable
 from services.model.instance import Instance
+from services.model.plurals import name_list
 from services.model.scheduled_event import ScheduledEvent
 from services.planning.operations.control_subject import step
 from services.planning.plan import Step
@@ -16,15 +17,13 @@ from services.planning.step_options import EventOptions
 
 __all__ = ["enable_events_steps", "events_warning", "start_scheduler_steps", "stop_scheduler_steps"]
 
-_MAX_LISTED_EVENTS = 5
-
 
 def enable_events_steps(old: Instance, new: Instance, policy: DurabilityPolicy) -> tuple[Step, ...]:
     """Plan to enable the events on the new master. This must run last, when the new master can commit."""
     events = _active_events(old)
     if not policy.moves_events or not events:
         return ()
-    what = f"enable the scheduled events of {old.key}: {_names(events)}"
+    what = f"enable the scheduled events of {old.key}: {name_list(events)}"
     return (step(new, StepKind.ENABLE_EVENTS, what, options=EventOptions(tuple(events)), required=False),)
 
 
@@ -46,8 +45,8 @@ def events_warning(master: Instance, policy: DurabilityPolicy) -> str:
     events = _active_events(master)
     if events and not policy.moves_events:
         return (
-            f"the scheduled events of {master.key} stop when another server takes over ({_names(events)}): "
-            "set MoveScheduledEvents"
+            f"the scheduled events of {master.key} stop when another server takes over "
+            f"({name_list(events)}): set MoveScheduledEvents"
         )
     if master.event_scheduler and not master.sees_all_events and not events:
         option = "" if policy.moves_events else ", and set MoveScheduledEvents"
@@ -61,8 +60,3 @@ def events_warning(master: Instance, policy: DurabilityPolicy) -> str:
 def _active_events(master: Instance) -> tuple[ScheduledEvent, ...]:
     """Return the master's active events, including those that will start once it is writable after a boot."""
     return master.scheduled_events if master.event_scheduler or is_pending_writable(master) else ()
-
-
-def _names(events: tuple[ScheduledEvent, ...]) -> str:
-    more = len(events) - _MAX_LISTED_EVENTS
-    return ", ".join(map(str, events[:_MAX_LISTED_EVENTS])) + (f" and {more} more" if more > 0 else "")

@@ -29,6 +29,7 @@ __all__ = [
     "AliasesByName",
     "ClusterClaim",
     "alias_claims",
+    "is_lost_or_rebuilding",
     "suggest_aliases",
     "suggested_alias",
     "with_aliases",
@@ -162,7 +163,9 @@ def _best_alias_source(
     suggested: Mapping[InstanceKey, str],
     replica_counts: Mapping[InstanceKey, int],
 ) -> Instance | None:
-    suggesting = [server for server in instances if suggested[server.key] and not _is_excluded(server)]
+    suggesting = [
+        server for server in instances if suggested[server.key] and not is_lost_or_rebuilding(server)
+    ]
     return max(suggesting, key=lambda instance: _rank(instance, replica_counts), default=None)
 
 
@@ -205,7 +208,7 @@ def _pattern_alias(cluster: Cluster, by_id: Mapping[str, ClusterIdentity], by_na
     return next((alias for pattern, alias in by_name if re.search(pattern, cluster.name)), "")
 
 
-def _is_excluded(instance: Instance) -> bool:
+def is_lost_or_rebuilding(instance: Instance) -> bool:
     return instance.is_downtimed and instance.downtime_reason in (LOST_IN_RECOVERY, REBUILDING)
 
 

@@ -15,7 +15,7 @@ from services.model.topology.merging import has_lossless_settings
 from services.planning.compatibility import GtidGap, is_older, keeps_relay_log, why_cannot_follow, why_purged
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.candidates import Candidate, StallReason
-from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges
+from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, is_receiving
 from services.planning.plan import SemiSync
 from services.planning.ranking import PromotionOption
 from services.planning.semi_sync.replica_selection import (
@@ -79,7 +79,7 @@ def plan_followers(
     if policy.apply_promotion and policy.durability.is_managed and was_protected:
         return _apply_durability(followers, failed, chosen.instance, own, policy)
     if policy.apply_promotion and failed.semi_sync_master_enabled:
-        return _inherit_setup(followers, failed, chosen.instance, list(filter(_is_receiving, own)), policy)
+        return _inherit_setup(followers, failed, chosen.instance, list(filter(is_receiving, own)), policy)
     return followers
 
 
@@ -116,7 +116,7 @@ def _apply_durability(
     """Choose the new master's semi-sync replicas and durability record according to the durability policy."""
     durability, full = policy.durability, configured_wait_count(failed)
     repointed = [peer.instance for peer in followers.repointed]
-    healthy = [peer for peer in (*repointed, *filter(_is_receiving, own)) if peer.key not in followers.lost]
+    healthy = [peer for peer in (*repointed, *filter(is_receiving, own)) if peer.key not in followers.lost]
     able = eligible_semi_sync_replicas(
         replace(chosen, durability=NO_RECORD if policy.forced else failed.durability), healthy, durability
     )
@@ -198,10 +198,6 @@ def _why_broken(follower: Candidate, chosen: Candidate, failed: Instance, policy
     any_version = policy.lower_version_allowed or not is_older(failed, chosen.instance)
     rules = replace(policy.replication, lower_version_allowed=any_version)
     return why_cannot_follow(follower.instance, chosen.instance, rules, GtidGap())
-
-
-def _is_receiving(replica: Instance) -> bool:
-    return replica.is_last_check_valid and replica.receiver_state is ThreadState.RUNNING
 
 
 def _semi_sync_candidates(replicas: Sequence[Instance]) -> list[Instance]:

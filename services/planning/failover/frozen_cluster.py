@@ -14,6 +14,7 @@ __all__ = [
     "FrozenCluster",
     "acknowledges",
     "indirect_replicas",
+    "is_receiving",
     "is_stop_deferred",
     "was_never_seen",
     "with_recorded_semi_sync",
@@ -44,6 +45,10 @@ class FrozenCluster:
 def acknowledges(replica: Instance) -> bool:
     # The setting takes effect when the IO thread connects, and the status reflects the last connection.
     return replica.semi_sync_replica_enabled or replica.semi_sync_replica_status
+
+
+def is_receiving(replica: Instance) -> bool:
+    return replica.is_last_check_valid and replica.receiver_state is ThreadState.RUNNING
 
 
 def was_never_seen(failed: Instance) -> bool:

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from services.model.durability_policy import is_unprotected
 from services.model.gtid import GtidSet
-from services.model.instance import CheckOutcome, Instance
+from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.log_prefix import LogPrefix
 from services.model.lossless import why_not_lossless
@@ -19,7 +19,11 @@ from services.planning.failover.frozen_cluster import FrozenCluster, acknowledge
 from services.planning.holdings import executed_by
 from services.planning.plan import Cause, Refusal, RefusalCode
 from services.planning.ranking import PromotionOption, rank
-from services.planning.semi_sync.commit_holders import after_replica_poll, clients_of, has_reached_position
+from services.planning.semi_sync.commit_holders import (
+    clients_of,
+    has_reached_position,
+    with_latest_departures,
+)
 
 __all__ = [
     "accept_loss_advice",
@@ -94,7 +98,7 @@ def check_acknowledged_writes(
         return Cause(RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES, text)
     if not _may_be_lossless(frozen.failed) and not record.is_protected:
         return None if is_seen else _check_unpolled_master(frozen)
-    failed = _with_latest_departures(frozen)
+    failed = with_latest_departures(frozen)
     clients = clients_of(failed, (*frozen.reachable, *frozen.unreachable))
     uncovered = [entry for entry in failed.departures if not has_reached_position(option.has, entry.bound)]
     released = {entry.key for entry in failed.departures if entry.is_released and entry not in uncovered}
@@ -154,16 +158,6 @@ def _possibly_repointed(frozen: FrozenCluster) -> list[InstanceKey]:
         return []
     lost = (server for server in frozen.strays if server.is_replica and not server.is_last_check_valid)
     return [server.key for server in lost if acknowledges(server) and failed.membership.member(server.key)]
-
-
-def _with_latest_departures(frozen: FrozenCluster) -> Instance:
-    """Update the master's departure records for replicas that restarted between their poll and the freeze."""
-    failed, seen = frozen.failed, {replica.key: replica for replica in frozen.seen}
-    for current in frozen.reachable:
-        if current.key in seen:
-            after = replace(current, last_check_outcome=CheckOutcome.OK)
-            failed = after_replica_poll(failed, seen[current.key], after, current.checked_at)
-    return failed
 
 
 def _why_cannot_supply(holder: Candidate, option: PromotionOption) -> str:

@@ -12,7 +12,7 @@ from services.model.topology.merging import has_lossless_settings
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.refusals import accept_loss_advice
-from services.planning.holdings import exclude_originated_on, executed_by
+from services.planning.holdings import authored_by, exclude_originated_on, executed_by
 from services.planning.lost_data import (
     clear_error_1236,
     describe_data_loss,
@@ -140,7 +140,7 @@ class SuccessionCheck:
         own = failed.membership.member(failed.key)
         if own is not None and own.role is Role.REPLICA and failed.read_only and not failed.is_replica:
             extra = option.has - executed_by(failed, like=option.has)
-            return not extra - exclude_originated_on(extra, failed, ())
+            return not authored_by(failed, extra)
         is_recorded = failed.membership.kind is ClusterKind.STANDBY and not failed.is_co_master
         return is_recorded and executed_by(failed, like=option.has) >= option.has
 

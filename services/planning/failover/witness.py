@@ -18,6 +18,7 @@ from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import promotion_rule_rank
+from services.planning.failover.frozen_cluster import acknowledges
 
 __all__ = ["Witness", "choose_witnesses"]
 
@@ -36,7 +37,7 @@ def choose_witnesses(master: Instance, replicas: Sequence[Instance]) -> tuple[Wi
         for replica in replicas
         if replica.is_last_check_valid and replica.receiver_state in (ThreadState.RUNNING, ThreadState.OTHER)
     ]
-    started.sort(key=lambda peer: (_is_connected(peer), not _is_semi_sync(peer), _rank(peer)), reverse=True)
+    started.sort(key=lambda peer: (_is_connected(peer), not acknowledges(peer), _rank(peer)), reverse=True)
     connected = sum(_is_connected(replica) and replica.semi_sync_replica_status for replica in started)
     spare = min(connected, master.semi_sync_master_clients) - master.required_ack_count
     witnesses = []
@@ -44,7 +45,7 @@ def choose_witnesses(master: Instance, replicas: Sequence[Instance]) -> tuple[Wi
         obstacle = ""
         if replica.is_mariadb and replica.applier_state is not ThreadState.RUNNING:
             obstacle = "its SQL thread is stopped, so a restart would discard its relay log"
-        elif _is_semi_sync(replica) and _needs_connected_replicas(master):
+        elif acknowledges(replica) and _needs_connected_replicas(master):
             spare -= 1
             if spare < 0:
                 obstacle = "a restart would make the master fall back to asynchronous replication"
@@ -54,10 +55,6 @@ def choose_witnesses(master: Instance, replicas: Sequence[Instance]) -> tuple[Wi
 
 def _is_connected(replica: Instance) -> bool:
     return replica.receiver_state is ThreadState.RUNNING
-
-
-def _is_semi_sync(replica: Instance) -> bool:
-    return replica.semi_sync_replica_enabled or replica.semi_sync_replica_status
 
 
 def _needs_connected_replicas(master: Instance) -> bool:

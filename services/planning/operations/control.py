@@ -73,8 +73,7 @@ def _read_only_steps(subject: Subject) -> tuple[Step, ...]:
     what = "set read-only, for privileged accounts too" if all_accounts else "set read-only"
     steps = [step(instance, StepKind.CLOSE, what, options=ReadOnlyOptions(all_accounts=all_accounts))]
     if instance.semi_sync_priority > 0 and instance.semi_sync_master_enabled:
-        what = "disable source-side semi-sync"
-        steps.append(step(instance, StepKind.SEMI_SYNC_SOURCE_OFF, what))
+        steps.append(control_replication.disable_source_step(instance))
     return tuple(steps)
 
 

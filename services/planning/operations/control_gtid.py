@@ -5,6 +5,7 @@ from __future__ import annotations
 from services.model.gtid import GtidSet, GtidSyntaxError
 from services.model.instance import Instance, ThreadState
 from services.model.rejoin_state import transactions_missing_on_successor, why_not_comparable
+from services.planning.compatibility import uses_gtid
 from services.planning.operations.control_replication import running_threads, why_not_replica
 from services.planning.operations.control_subject import Subject, step
 from services.planning.plan import Step
@@ -29,16 +30,12 @@ _MAX_INJECTED = 10_000
 _Steps = tuple[Step, ...]
 
 
-def _uses_gtid(instance: Instance) -> bool:
-    return instance.using_oracle_gtid or instance.using_mariadb_gtid
-
-
 def why_not_enable(subject: Subject) -> str:
     instance, source = subject.instance, subject.source
     reason = why_not_replica(subject)
     if reason:
         return reason
-    if _uses_gtid(instance):
+    if uses_gtid(instance):
         return f"{instance.key} already uses GTID"
     if source is None:
         return f"its source {instance.master_key} has not been discovered"
@@ -64,7 +61,7 @@ def enable(subject: Subject) -> _Steps:
 
 def why_not_disable(subject: Subject) -> str:
     reason = why_not_replica(subject)
-    if reason or _uses_gtid(subject.instance):
+    if reason or uses_gtid(subject.instance):
         return reason
     return f"{subject.instance.key} is not using GTID"
 

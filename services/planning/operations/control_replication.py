@@ -13,6 +13,7 @@ __all__ = [
     "change_credentials",
     "delay",
     "detach",
+    "disable_source_step",
     "reattach",
     "reset",
     "reset_notes",
@@ -22,6 +23,7 @@ __all__ = [
     "semi_sync_replica_on",
     "semi_sync_source_off",
     "semi_sync_source_on",
+    "set_replica_semi_sync",
     "start",
     "stop",
     "stop_after_relay_log",
@@ -65,8 +67,7 @@ def start(subject: Subject) -> _Steps:
         if on != instance.semi_sync_replica_enabled:
             steps.insert(0, _semi_sync_replica_step(instance, on=on))
         if instance.semi_sync_master_enabled:
-            what = "disable source-side semi-sync"
-            steps.insert(0, step(instance, StepKind.SEMI_SYNC_SOURCE_OFF, what))
+            steps.insert(0, disable_source_step(instance))
     return tuple(steps)
 
 
@@ -161,15 +162,8 @@ def why_not_delay(subject: Subject) -> str:
 def delay(subject: Subject) -> _Steps:
     instance, seconds = subject.instance, subject.number
     what = f"set a delay of {seconds} s" if seconds else "remove the delay"
-    return (
-        step(
-            instance,
-            StepKind.SET_DELAY,
-            what,
-            options=DelayOptions(seconds or 0),
-            threads=running_threads(instance),
-        ),
-    )
+    options, threads = DelayOptions(seconds or 0), running_threads(instance)
+    return (step(instance, StepKind.SET_DELAY, what, options=options, threads=threads),)
 
 
 def change_credentials(subject: Subject) -> _Steps:
@@ -184,19 +178,22 @@ def semi_sync_source_on(subject: Subject) -> _Steps:
 
 
 def semi_sync_source_off(subject: Subject) -> _Steps:
-    what = "disable source-side semi-sync"
-    return (step(subject.instance, StepKind.SEMI_SYNC_SOURCE_OFF, what),)
+    return (disable_source_step(subject.instance),)
+
+
+def disable_source_step(instance: Instance) -> Step:
+    return step(instance, StepKind.SEMI_SYNC_SOURCE_OFF, "disable source-side semi-sync")
 
 
 def semi_sync_replica_on(subject: Subject) -> _Steps:
-    return _set_replica_semi_sync(subject.instance, on=True)
+    return set_replica_semi_sync(subject.instance, on=True)
 
 
 def semi_sync_replica_off(subject: Subject) -> _Steps:
-    return _set_replica_semi_sync(subject.instance, on=False)
+    return set_replica_semi_sync(subject.instance, on=False)
 
 
-def _set_replica_semi_sync(instance: Instance, *, on: bool) -> _Steps:
+def set_replica_semi_sync(instance: Instance, *, on: bool) -> _Steps:
     switch = _semi_sync_replica_step(instance, on=on)
     if instance.receiver_state in (ThreadState.STOPPED, ThreadState.NO_THREAD):
         return (switch,)

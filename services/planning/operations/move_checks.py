@@ -11,23 +11,19 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 
 from services.model.gtid import GtidSyntaxError
-from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
-from services.model.transactions import TransactionSet
+from services.model.rejoin_state import executed_or_retrieved
 from services.planning.compatibility import (
     ReplicationPolicy,
     uses_gtid,
     why_cannot_auto_position,
     why_cannot_follow,
 )
+from services.planning.eligibility import ignore_none
 from services.planning.step_kinds import StepKind
 
-__all__ = ["MoveRefusedError", "Servers", "check_co_master", "ignore_none"]
-
-
-def ignore_none(_key: InstanceKey) -> bool:
-    return False
+__all__ = ["MoveRefusedError", "Servers", "check_co_master"]
 
 
 class MoveRefusedError(Exception):
@@ -167,7 +163,7 @@ class Servers:
         if not elsewhere and not is_orphan:
             return
         try:
-            extra = _executed_or_retrieved(replica) - _executed_or_retrieved(source)
+            extra = executed_or_retrieved(replica) - executed_or_retrieved(source)
         except GtidSyntaxError as error:
             raise MoveRefusedError(f"{replica.key} and {source.key} cannot be compared: {error}") from None
         if extra:
@@ -186,13 +182,6 @@ class Servers:
                 raise MoveRefusedError(f"cannot determine replication lag: {replica.key}")
             if abs(lag - replica.sql_delay_seconds) > max_lag:
                 raise MoveRefusedError(f"lags too much: {replica.key}: {lag} s")
-
-
-def _executed_or_retrieved(instance: Instance) -> TransactionSet:
-    retrieved = instance.retrieved_gtid_set or instance.gtid_io_pos
-    return parse_gtids(instance.executed, mariadb=instance.is_mariadb) | parse_gtids(
-        retrieved, mariadb=instance.is_mariadb
-    )
 
 
 def _check_same_position(replica: Instance, sibling: Instance) -> None:

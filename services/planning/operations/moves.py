@@ -10,7 +10,8 @@ from itertools import count
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.planning.compatibility import ReplicationPolicy, uses_gtid
-from services.planning.operations.move_checks import MoveRefusedError, Servers, check_co_master, ignore_none
+from services.planning.eligibility import ignore_none
+from services.planning.operations.move_checks import MoveRefusedError, Servers, check_co_master
 from services.planning.operations.regrouping import most_advanced_replica
 from services.planning.plan import Plan, Refusal, Step
 from services.planning.step_kinds import StepKind
@@ -126,12 +127,8 @@ def _move_many(
     return _Moves(stages=(tuple(moves),), left_out=tuple(left_out))
 
 
-def _relocate(servers: Servers, request: MoveRequest) -> _Moves:
-    return _move_one(servers, request.key, request.other)
-
-
-def _move_below_gtid(servers: Servers, request: MoveRequest) -> _Moves:
-    return _move_one(servers, request.key, request.other, by_gtid=True)
+def _relocate(servers: Servers, request: MoveRequest, *, by_gtid: bool = False) -> _Moves:
+    return _move_one(servers, request.key, request.other, by_gtid=by_gtid)
 
 
 def _move_up(servers: Servers, request: MoveRequest) -> _Moves:
@@ -145,14 +142,9 @@ def _move_below(servers: Servers, request: MoveRequest) -> _Moves:
     return _move_one(servers, replica.key, sibling.key)
 
 
-def _relocate_replicas(servers: Servers, request: MoveRequest) -> _Moves:
+def _relocate_replicas(servers: Servers, request: MoveRequest, *, by_gtid: bool = False) -> _Moves:
     replicas = servers.replicas_of(request.key, request.pattern)
-    return _move_many(servers, replicas, servers.server(request.other))
-
-
-def _move_replicas_gtid(servers: Servers, request: MoveRequest) -> _Moves:
-    replicas = servers.replicas_of(request.key, request.pattern)
-    return _move_many(servers, replicas, servers.server(request.other), by_gtid=True)
+    return _move_many(servers, replicas, servers.server(request.other), by_gtid=by_gtid)
 
 
 def _repoint_replicas(servers: Servers, request: MoveRequest) -> _Moves:
@@ -228,9 +220,9 @@ MOVES: Mapping[str, Planner] = {
     "move-up": _move_up,
     "move-up-replicas": _move_up_replicas,
     "move-below": _move_below,
-    "move-below-gtid": _move_below_gtid,
+    "move-below-gtid": partial(_relocate, by_gtid=True),
     "move-equivalent": _relocate,
-    "move-replicas-gtid": _move_replicas_gtid,
+    "move-replicas-gtid": partial(_relocate_replicas, by_gtid=True),
     "regroup-replicas": _regroup,
     "regroup-replicas-gtid": partial(_regroup, by_gtid=True),
     "take-siblings": _take_siblings,

@@ -18,7 +18,7 @@ from services.model.watched_backend import backend_warning
 from services.planning.compatibility import ReplicationPolicy, why_cannot_follow
 from services.planning.eligibility import PromotionPolicy, replicates_by_gtid
 from services.planning.failover.candidates import assess
-from services.planning.operations.control_replication import threads_to_keep
+from services.planning.operations.control_replication import disable_source_step, threads_to_keep
 from services.planning.operations.control_subject import step
 from services.planning.plan import Plan, Refusal, SemiSync, Step, StepList
 from services.planning.ranking import rank
@@ -213,9 +213,12 @@ class _TakeoverPlanner:
     def steps(self, gate: Verdict, kills_blockers: bool, last: Sequence[Step]) -> tuple[Step, ...]:
         old, new, steps = self._old, self._new, StepList()
         before, during, after = self._schedule_moves()
-        check = self._step_on_new_master(
+        check = step(
+            new,
             StepKind.CHECK_TAKEOVER,
             f"catch up with {old.key}, and wait for long-running writes on it to finish",
+            source=old.key,
+            by_position=self._by_position,
             options=TakeoverOptions(kills_blockers=kills_blockers),
         )
         steps.add_stage([check])  # Check first too, so that no replica is moved to a lagging candidate.
@@ -302,7 +305,7 @@ class _TakeoverPlanner:
         old, new = self._old, self._new
         moves = [move for move in after if move.kind is not StepKind.FOLLOW]
         follow = [move for move in after if move.kind is StepKind.FOLLOW]
-        off = step(old, StepKind.SEMI_SYNC_SOURCE_OFF, "disable source-side semi-sync")
+        off = disable_source_step(old)
         forget = (
             [] if old.is_replica else [step(new, StepKind.FORGET_SOURCE, f"remove its channel to {old.key}")]
         )
@@ -310,9 +313,6 @@ class _TakeoverPlanner:
             return [[*moves, off], follow, forget]
         # Use one stage, because the ack receiver thread sleeps for a second unless a replica disconnects.
         return [[*moves, off, *forget]]
-
-    def _step_on_new_master(self, kind: StepKind, what: str, **more: object) -> Step:
-        return step(self._new, kind, what, source=self._old.key, by_position=self._by_position, **more)
 
     def _move(self, follower: Instance, *, may_fail: bool = False) -> Step:
         return step(

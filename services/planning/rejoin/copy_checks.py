@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 
 from services.model.keys import InstanceKey
+from services.model.plurals import name_list
 
 __all__ = [
     "SHOW_TABLES_GRANT",
@@ -20,7 +21,6 @@ __all__ = [
 SHOW_TABLES_GRANT = "GRANT SHOW VIEW ON *.*"
 """The weakest privilege that makes all tables visible in information_schema. It gives no access to rows."""
 _MIN_PACKET_BYTES = 2 * 2**20
-_MAX_LISTED = 5
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,7 +66,7 @@ def uncloned_tables(server: Catalog) -> tuple[str, ...] | None:
 def physical_copy_problems(target: Catalog, donor: Catalog) -> Iterator[str]:
     """Yield the reasons why the target could not start from a physical copy of the donor."""
     if lacking := donor.engines_and_keyrings - target.engines_and_keyrings:
-        yield f"{target.key} lacks plugins that the donor's data may need: load {_name_list(sorted(lacking))}"
+        yield f"{target.key} lacks plugins that the donor's data may need: load {name_list(sorted(lacking))}"
     if target.lower_case_table_names != donor.lower_case_table_names:
         yield f"{target.key} needs lower_case_table_names = {donor.lower_case_table_names} to match the donor"
 
@@ -83,7 +83,7 @@ def clone_problems(
         )
     elif uncloned:
         yield (
-            f"CLONE would leave non-InnoDB tables empty ({_name_list(uncloned)}): convert them, or set "
+            f"CLONE would leave non-InnoDB tables empty ({name_list(uncloned)}): convert them, or set "
             "RebuildProcesses"
         )
     if donor.is_encrypted and not target.has_keyring:
@@ -108,16 +108,10 @@ def clone_problems(
 def _external_file_problems(target: Catalog, donor: Catalog) -> Iterator[str]:
     """Yield problems with tablespaces outside the data directory, which CLONE writes to the same path."""
     if donor.external_files and donor.host == target.host:
-        yield f"{donor.key} is on the same host, so CLONE cannot copy {_name_list(donor.external_files)}"
+        yield f"{donor.key} is on the same host, so CLONE cannot copy {name_list(donor.external_files)}"
     elif unknown := [
         file
         for file in donor.external_files
         if not any(PurePosixPath(file).is_relative_to(directory) for directory in target.directories)
     ]:
-        yield f"innodb_directories on {target.key} must include the directory of {_name_list(unknown)}"
-
-
-def _name_list(names: Iterable[str]) -> str:
-    names = tuple(names)
-    more = len(names) - _MAX_LISTED
-    return ", ".join(names[:_MAX_LISTED]) + (f" and {more} more" if more > 0 else "")
+        yield f"innodb_directories on {target.key} must include the directory of {name_list(unknown)}"

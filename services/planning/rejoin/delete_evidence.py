@@ -16,10 +16,15 @@ from services.model.topology.aliases import REBUILDING
 from services.model.topology.merging import has_lossless_settings
 from services.model.transactions import TransactionSet
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges
+from services.planning.holdings import authored_by
 from services.planning.lost_data import describe_data_loss, parse_gtids_for, transactions_on
 from services.planning.rejoin.delete_gate import DeleteFacts, Identity
-from services.planning.reused_gtids import authored_by, orphaned_transactions, purged_on
-from services.planning.semi_sync.commit_holders import after_replica_poll, clients_of, has_reached_position
+from services.planning.reused_gtids import orphaned_transactions, purged_on
+from services.planning.semi_sync.commit_holders import (
+    clients_of,
+    has_reached_position,
+    with_latest_departures,
+)
 
 __all__ = [
     "gtids_reused_since_failover",
@@ -118,18 +123,14 @@ def may_have_lost_relay_log(
 
     ``restarted`` are the replicas that started after that master's last poll.
     """
-    failed, before = frozen.failed, {replica.key: replica for replica in frozen.seen}
     for replica in frozen.reachable:
-        has_acknowledged = acknowledges(replica) or replica.key in failed.durability.replicas
+        has_acknowledged = acknowledges(replica) or replica.key in frozen.failed.durability.replicas
         if replica.key in restarted and replica.restart_may_lose_relay_log and has_acknowledged:
             return True
-        if replica.key in before:
-            after = replace(replica, last_check_outcome=CheckOutcome.OK)
-            failed = after_replica_poll(failed, before[replica.key], after, replica.checked_at)
     return any(
         departure.cause is DepartureCause.RELAY_LOG_LOST
         and not has_reached_position(master_executed, departure.bound)
-        for departure in failed.departures
+        for departure in with_latest_departures(frozen).departures
     )
 
 

@@ -221,7 +221,7 @@ def _subtract(transactions: TransactionSet, known: TransactionSet | None) -> Tra
 
 
 def _format_gtids(transactions: TransactionSet) -> str:
-    return str(transactions).replace("\n", "")[:1000]
+    return transactions.single_line()[:1000]
 
 
 _CHECKS: Mapping[Condition, Callable[[DeleteFacts], str]] = {

@@ -12,12 +12,13 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.durability_record import NO_RECORD
 from services.model.rejoin_state import why_not_comparable
 from services.model.tags import INCOMPLETE_COPY
-from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
+from services.model.topology.aliases import REBUILDING, is_lost_or_rebuilding
 from services.model.topology.merging import has_lossless_settings
 from services.model.versions import Version
 from services.planning.compatibility import GtidGap, uses_gtid, why_cannot_follow
 from services.planning.eligibility import promotion_rule_rank
 from services.planning.lost_data import replicas_with_lost_data
+from services.planning.operations.control_replication import disable_source_step
 from services.planning.operations.control_subject import step
 from services.planning.operations.move_checks import MoveRefusedError, Servers
 from services.planning.plan import Plan, Refusal, Step, in_sequence
@@ -69,7 +70,7 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
         step(target, StepKind.CLOSE, "set it read-only", options=ReadOnlyOptions(all_accounts=True)),
     ]
     if target.semi_sync_master_enabled:
-        before.append(step(target, StepKind.SEMI_SYNC_SOURCE_OFF, "disable source-side semi-sync"))
+        before.append(disable_source_step(target))
     if request.is_automatic:
         what = "check that it has no extra transactions beyond those that were saved"
         before.append(step(target, StepKind.CHECK_NO_EXTRA, what, source=master.key))
@@ -162,14 +163,11 @@ def _check_has_no_replicas(target: Instance, master: Instance, servers: Servers)
         )
     # The dump thread of a recently moved replica can linger, so only unknown server ids count.
     members = {server.server_id for server in servers}
-    if any(row.server_id not in members for row in target.registered_replicas) and not _is_excluded(target):
+    has_unknown = any(row.server_id not in members for row in target.registered_replicas)
+    if has_unknown and not is_lost_or_rebuilding(target):
         raise MoveRefusedError(
             f"{key} has replicas outside this cluster: see SHOW REPLICAS there, and relocate them"
         )
-
-
-def _is_excluded(target: Instance) -> bool:
-    return target.is_downtimed and target.downtime_reason in (LOST_IN_RECOVERY, REBUILDING)
 
 
 def _check_target(target: Instance, master: Instance, servers: Servers) -> bool:

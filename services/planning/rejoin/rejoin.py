@@ -23,7 +23,7 @@ from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.transactions import TransactionSet
 from services.planning.compatibility import uses_gtid, why_cannot_follow
 from services.planning.holdings import exclude_originated_on
-from services.planning.operations.control_replication import threads_to_keep
+from services.planning.operations.control_replication import disable_source_step, threads_to_keep
 from services.planning.operations.control_subject import step
 from services.planning.operations.move_checks import MoveRefusedError, Servers
 from services.planning.plan import Plan, Refusal, Step, in_sequence
@@ -162,7 +162,7 @@ def attach_steps(
         )
     ]
     if server.semi_sync_master_enabled:
-        steps.append(step(server, StepKind.SEMI_SYNC_SOURCE_OFF, "disable source-side semi-sync"))
+        steps.append(disable_source_step(server))
     join = step(
         server,
         StepKind.REJOIN,

@@ -9,8 +9,9 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from services.model.instance import Instance, ThreadState
+from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
+from services.planning.failover.frozen_cluster import is_receiving
 from services.planning.plan import Step, stages_of
 from services.planning.semi_sync.commit_holders import clients_of
 from services.planning.step_kinds import FOLLOWING, MOVING, StepKind
@@ -45,7 +46,7 @@ class Shortage:
 
 
 def is_acknowledging(replica: Instance) -> bool:
-    return _is_receiving(replica) and replica.semi_sync_replica_status
+    return is_receiving(replica) and replica.semi_sync_replica_status
 
 
 def first_shortage(steps: Sequence[Step], cluster: Sequence[Instance]) -> Shortage | None:
@@ -68,10 +69,6 @@ def shortages_after(steps: Sequence[Step], cluster: Sequence[Instance]) -> dict[
     model = _ClusterModel(cluster)
     model.simulate(steps)
     return model.shortages()
-
-
-def _is_receiving(replica: Instance) -> bool:
-    return replica.is_last_check_valid and replica.receiver_state is ThreadState.RUNNING
 
 
 @dataclass(slots=True)
@@ -138,7 +135,7 @@ class _ClusterModel:
         elif step.kind in (StepKind.START_REPLICATION, StepKind.RESTART_RECEIVER):
             server.acknowledges = server.is_enabled
         elif step.kind in (StepKind.RESTORE_THREADS, StepKind.RESTORE_SEMI_SYNC_REPLICA):
-            server.acknowledges = before.semi_sync_replica_enabled and _is_receiving(before)
+            server.acknowledges = before.semi_sync_replica_enabled and is_receiving(before)
 
     def _apply_source_side(self, step: Step, server: _ServerModel) -> None:
         if step.semi_sync is not None:

@@ -20,8 +20,8 @@ from services.model.records.cluster_record import WriteState
 from services.model.records.departure import NO_POSITION, Departure, DepartureCause, Position
 from services.model.topology.merging import as_promoted, has_lossless_settings
 from services.model.transactions import TransactionSet
-from services.planning.failover.frozen_cluster import acknowledges
-from services.planning.holdings import empty_set_for, exclude_originated_on, executed_by, replica_transactions
+from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges
+from services.planning.holdings import authored_by, empty_set_for, executed_by, replica_transactions
 
 __all__ = [
     "Clients",
@@ -32,6 +32,7 @@ __all__ = [
     "clients_of",
     "has_reached_position",
     "may_be_out_of_order",
+    "with_latest_departures",
 ]
 
 
@@ -109,6 +110,16 @@ def after_replica_poll(master: Instance, before: Instance, after: Instance, now:
     if new is not None:
         kept[new.key, new.cause] = new
     return with_fields(master, {"departures": tuple(kept.values())})
+
+
+def with_latest_departures(frozen: FrozenCluster) -> Instance:
+    """Update the master's departure records for replicas that restarted between their poll and the freeze."""
+    failed, seen = frozen.failed, {replica.key: replica for replica in frozen.seen}
+    for current in frozen.reachable:
+        if current.key in seen:
+            after = replace(current, last_check_outcome=CheckOutcome.OK)
+            failed = after_replica_poll(failed, seen[current.key], after, current.checked_at)
+    return failed
 
 
 def may_be_out_of_order(before: Instance, after: Instance) -> bool:
@@ -259,7 +270,7 @@ def _any_reached(master: Instance, replicas: Sequence[Instance], position: Posit
 
 def _written_by(master: Instance, transactions: TransactionSet) -> str:
     """Keep only the master's own GTIDs. Others may be errant or purged, and never reach its replicas."""
-    return str(transactions - exclude_originated_on(transactions, master, ()))
+    return str(authored_by(master, transactions))
 
 
 def _transactions_at(position: Position, *, like: TransactionSet) -> TransactionSet:

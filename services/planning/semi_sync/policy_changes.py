@@ -29,8 +29,8 @@ from services.model.records.durability_record import HELD, NO_RECORD, Durability
 from services.model.topology.merging import has_lossless_settings
 from services.planning.failover.frozen_cluster import acknowledges
 from services.planning.lost_data import describe_data_loss
-from services.planning.operations.control_replication import semi_sync_replica_off, semi_sync_replica_on
-from services.planning.operations.control_subject import Subject, step
+from services.planning.operations.control_replication import set_replica_semi_sync
+from services.planning.operations.control_subject import step
 from services.planning.plan import Plan, Step, in_sequence
 from services.planning.scheduled_events import start_scheduler_steps
 from services.planning.semi_sync.blocking_check import is_acknowledging
@@ -270,7 +270,7 @@ class _PolicyPlanner:
                 continue
             steps = [
                 self._record_step(_with_replicas(self._record, peer)),
-                *semi_sync_replica_on(Subject(instance=peer)),
+                *set_replica_semi_sync(peer, on=True),
             ]
             if peer.semi_sync_replica_status:
                 steps.pop()  # The connection already uses semi-sync, so skip the IO thread restart.
@@ -289,7 +289,7 @@ class _PolicyPlanner:
             is_direct, io_runs = (peer.master_key == master.key, peer.receiver_state is ThreadState.RUNNING)
             if peer.key in wanted or not acknowledges(peer) or not io_runs or not master.semi_sync_available:
                 continue
-            steps = semi_sync_replica_off(Subject(instance=peer))
+            steps = set_replica_semi_sync(peer, on=False)
             if not is_direct or not (master.semi_sync_master_enabled or self._record.is_protected):
                 yield self._plan(Transition.LEAVE, *steps)
             elif len(self._reliable) >= self._count and not self._is_blocked:

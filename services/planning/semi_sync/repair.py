@@ -6,16 +6,16 @@ highest priority, and then by promotion rule.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.planning.failover.orphans import NO_ROUNDS, EarlierRounds
-from services.planning.operations.control_replication import semi_sync_replica_off, semi_sync_replica_on
-from services.planning.operations.control_subject import Subject, step
+from services.planning.operations.control_replication import disable_source_step, set_replica_semi_sync
+from services.planning.operations.control_subject import step
 from services.planning.operations.move_checks import Servers
-from services.planning.plan import Plan, Step
+from services.planning.plan import Plan, Step, StepList
 from services.planning.semi_sync.replica_selection import sort_by_preference
 from services.planning.step_kinds import StepKind
 
@@ -44,7 +44,7 @@ def plan_semi_sync(
         missing = max(0, wanted - known.semi_sync_master_clients)
         on, off = [replica for replica in ordered if not replica.semi_sync_replica_enabled][:missing], []
     waiting = [replica for replica in ordered if replica.semi_sync_master_enabled] if on or off else []
-    steps = tuple(_staged_steps(waiting, on, off, known))
+    steps = _staged_steps(waiting, on, off, known)
     return Plan(
         name="recover",
         subject=master,
@@ -56,21 +56,19 @@ def plan_semi_sync(
 
 def _staged_steps(
     waiting: Sequence[Instance], on: Sequence[Instance], off: Sequence[Instance], master: Instance
-) -> Iterable[Step]:
-    """Yield the steps in stages, enabling semi-sync before disabling it so that there is no shortage."""
-    what = "disable source-side semi-sync"
+) -> tuple[Step, ...]:
+    """Return the steps in stages, enabling semi-sync before disabling it so that there is no shortage."""
     release = "release commits that are waiting for an acknowledgement"
     stages = [
-        [step(replica, StepKind.SEMI_SYNC_SOURCE_OFF, what) for replica in waiting],
-        *_split_restarts([semi_sync_replica_on(Subject(instance=replica)) for replica in on]),
+        [disable_source_step(replica) for replica in waiting],
+        *_split_restarts([set_replica_semi_sync(replica, on=True) for replica in on]),
         [step(master, StepKind.RELEASE_WRITES, release, source=on[0].key)] if on else [],
-        *_split_restarts([semi_sync_replica_off(Subject(instance=replica)) for replica in off]),
+        *_split_restarts([set_replica_semi_sync(replica, on=False) for replica in off]),
     ]
-    number = 0
-    for stage, steps in enumerate(filter(None, stages), 1):
-        for change in steps:
-            number += 1
-            yield replace(change, number=number, stage=stage, required=False)
+    steps = StepList()
+    for stage in stages:
+        steps.add_stage([replace(change, required=False) for change in stage])
+    return tuple(steps.made)
 
 
 def _split_restarts(changes: Sequence[tuple[Step, ...]]) -> tuple[list[Step], list[Step]]:

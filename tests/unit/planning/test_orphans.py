@@ -9,6 +9,7 @@ import pytest
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.planning.compatibility import ReplicationPolicy
+from services.planning.eligibility import ignore_none
 from services.planning.failover.orphans import (
     NO_ROUNDS,
     EarlierRounds,
@@ -16,7 +17,7 @@ from services.planning.failover.orphans import (
     plan_for_group_member,
     plan_for_intermediate,
 )
-from services.planning.operations.move_checks import Servers, ignore_none
+from services.planning.operations.move_checks import Servers
 from services.planning.plan import Plan
 from tests.support.messages import mentions
 from tests.unit.planning.stories import key, master, replica
