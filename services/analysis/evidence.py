@@ -21,11 +21,9 @@ from services.analysis.codes import Evidence, RecoveryKind
 from services.analysis.facts import Facts, receiver_in_network_error
 from services.analysis.problems import Problem
 from services.model.instance import Instance, ThreadState
-from services.model.keys import InstanceKey
+from services.model.plurals import name_list
 
 __all__ = ["Verdict", "evaluate_evidence", "format_obstacle"]
-
-_MAX_NAMES = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,9 +38,9 @@ def format_obstacle(obstacle: str) -> str:
     return f"no recovery started: {obstacle}"
 
 
-def evaluate_evidence(problem: Problem, facts: Facts, failed_witness: bool, is_fragment: bool) -> Verdict:
+def evaluate_evidence(problem: Problem, facts: Facts, is_fragment: bool) -> Verdict:
     """Decide whether the problem is actionable, and list the obstacles that prevent a recovery."""
-    missing = tuple(_missing_evidence(problem, facts, failed_witness))
+    missing = tuple(_missing_evidence(problem, facts))
     if is_fragment:
         missing += ("this fragment was detached from the cluster by a failover",)
     if facts.instance.maintenance:
@@ -52,16 +50,16 @@ def evaluate_evidence(problem: Problem, facts: Facts, failed_witness: bool, is_f
         )
     calls_for_recovery = problem.recovery is not RecoveryKind.NONE
     obstacles = missing if calls_for_recovery else problem.obstacles
-    reasons = (*_observations(facts, failed_witness), *map(format_obstacle, obstacles))
+    reasons = (*_observations(facts), *map(format_obstacle, obstacles))
     return Verdict(calls_for_recovery and not missing, reasons, obstacles)
 
 
-def _missing_evidence(problem: Problem, facts: Facts, failed_witness: bool) -> Iterator[str]:
+def _missing_evidence(problem: Problem, facts: Facts) -> Iterator[str]:
     if problem.evidence is Evidence.CONDITION:
         return
     if problem.evidence is Evidence.DEATH:
         yield from _missing_death_evidence(facts)
-    if failed_witness:
+    if facts.failed_witness:
         return
     if not _failing_replicas(facts):
         yield "no replica's IO thread reports a network error, and no witness test failed"
@@ -89,7 +87,7 @@ def _failing_replicas(facts: Facts) -> list[Instance]:
     return [replica for replica in _recently_polled(facts) if receiver_in_network_error(replica)]
 
 
-def _observations(facts: Facts, failed_witness: bool) -> Iterator[str]:
+def _observations(facts: Facts) -> Iterator[str]:
     """Describe the observed state of the server and its replicas, one fact per line."""
     instance = facts.instance
     if not facts.is_valid:
@@ -104,11 +102,9 @@ def _observations(facts: Facts, failed_witness: bool) -> Iterator[str]:
         errnos = sorted({replica.last_io_errno for replica in failing if replica.last_io_errno is not None})
         shown = f" ({', '.join(map(str, errnos))})" if errnos else ""
         yield f"IO thread reports a network error{shown}: {_format_names(failing)}"
-    if failed_witness:
+    if facts.failed_witness:
         yield "a replica whose IO thread was restarted as a test could not connect"
 
 
 def _format_names(instances: list[Instance]) -> str:
-    keys: list[InstanceKey] = [instance.key for instance in instances]
-    rest = len(keys) - _MAX_NAMES
-    return ", ".join(map(str, keys[:_MAX_NAMES])) + (f" and {rest} more" if rest > 0 else "")
+    return name_list([instance.key for instance in instances])

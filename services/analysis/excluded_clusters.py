@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from services.analysis.policy import AnalysisPolicy
+from services.model.plurals import name_list
 from services.model.topology.tree import Topology
 
 __all__ = ["excluded_clusters_warning"]
-
-_MAX_NAMES = 5
 
 
 def excluded_clusters_warning(topology: Topology, policy: AnalysisPolicy) -> str:
@@ -21,8 +20,7 @@ def excluded_clusters_warning(topology: Topology, policy: AnalysisPolicy) -> str
     ]
     if not names:
         return ""
-    rest = f" and {len(names) - _MAX_NAMES} more" if len(names) > _MAX_NAMES else ""
     return (
         "no automatic master recovery, because RecoverMasterClusterFilters does not match: "
-        f"{', '.join(names[:_MAX_NAMES])}{rest}"
+        f"{name_list(names)}"
     )

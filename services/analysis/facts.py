@@ -17,7 +17,7 @@ from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.network_errors import NETWORK_ERRNOS
 from services.model.versions import Version
 
-__all__ = ["Facts", "collect_facts", "has_just_started", "receiver_in_network_error"]
+__all__ = ["Facts", "collect_facts", "has_just_started", "is_lagging", "receiver_in_network_error"]
 
 _REJECTION_ERRNOS = frozenset(
     {
@@ -66,6 +66,7 @@ class Facts:
     is_stale: bool  # the binary log position has not advanced for too long
     stuck: CommitWait | None = None  # set if client commits have been waiting for too long
     has_just_started: bool = False
+    failed_witness: bool = False  # a replica could not reconnect after its IO thread was restarted
     is_refuted: bool = False  # a witness test failed, although IO threads may still appear connected
 
     count_replicas: int
@@ -170,6 +171,7 @@ def collect_facts(
         is_valid=instance.is_last_check_valid,
         answers_with_error=outcome.has_replied and outcome is not CheckOutcome.OK,
         is_failing_to_connect=_is_failing_to_connect(instance),
+        failed_witness=failed_witness,
         is_refuted=failed_witness and outcome.is_connection_failure,
         is_stale=instance.binlog_coordinates_stale_seconds > policy.locked_semi_sync_seconds,
         stuck=wait if wait is not None and wait.seconds >= policy.stuck_commit_seconds else None,
@@ -179,7 +181,7 @@ def collect_facts(
         count_replicating=_count(valid, _is_replicating),
         count_failing=_count(valid, _is_failing_to_connect),
         count_downtimed=_count(replicas, lambda replica: replica.is_downtimed),
-        count_lagging=_count(replicas, lambda replica: _is_lagging(replica, policy)),
+        count_lagging=_count(replicas, lambda replica: is_lagging(replica, policy)),
         count_delayed=_count(replicas, lambda replica: replica.sql_delay_seconds > 0),
         count_semi_sync=_count(replicas, lambda replica: replica.semi_sync_replica_enabled),
         count_logging=len(logging),
@@ -233,7 +235,7 @@ def _is_failing_to_connect(replica: Instance) -> bool:
     return is_trying or replica.last_io_errno in _CONNECT_ERRNOS
 
 
-def _is_lagging(replica: Instance, policy: AnalysisPolicy) -> bool:
+def is_lagging(replica: Instance, policy: AnalysisPolicy) -> bool:
     lag_seconds = replica.replication_lag_seconds
     return lag_seconds is not None and lag_seconds > policy.reasonable_replication_lag_seconds
 

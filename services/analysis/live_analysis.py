@@ -12,7 +12,7 @@ from operator import attrgetter
 from typing import Any
 
 from services.analysis.codes import RecoveryKind
-from services.analysis.facts import has_just_started, receiver_in_network_error
+from services.analysis.facts import has_just_started, is_lagging, receiver_in_network_error
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.report import ReplicationAnalysis, analyze_instances, sort_findings
 from services.model.instance import Instance
@@ -180,14 +180,10 @@ class LiveAnalysis:
 
     def _fingerprint(self, instance: Instance) -> tuple[Any, ...]:
         """Return all the values that determine whether a server has a finding."""
-        lag_seconds, stale_seconds = (
-            instance.replication_lag_seconds,
-            instance.binlog_coordinates_stale_seconds,
-        )
         return (
             _stable_fields(instance),
             bool(instance.seen_at),
-            lag_seconds is not None and lag_seconds > self._policy.reasonable_replication_lag_seconds,
-            stale_seconds > self._policy.locked_semi_sync_seconds,
+            is_lagging(instance, self._policy),
+            instance.binlog_coordinates_stale_seconds > self._policy.locked_semi_sync_seconds,
             has_just_started(instance),
         )

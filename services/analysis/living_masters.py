@@ -31,9 +31,9 @@ _OR_DEAD = frozenset({_Code.ALL_MASTER_REPLICAS_NOT_REPLICATING_OR_DEAD, _Code.M
 @dataclass(frozen=True, slots=True)
 class _Rule:
     problem: Problem
-    instead_of: frozenset[AnalysisCode]
     reason: Callable[[Facts], str]
     """Returns the explanation and advice for the operator that is added to the observed facts."""
+    instead_of: frozenset[AnalysisCode] = _UNSPECIFIC | _NOT_REPLICATING | _OR_DEAD
 
 
 def _is_stuck(f: Facts, cause: WaitCause) -> bool:
@@ -88,7 +88,6 @@ _STUCK = Problem(
 _RULES = (
     _Rule(
         _STUCK,
-        _UNSPECIFIC | _NOT_REPLICATING | _OR_DEAD,
         lambda f: (
             f"{_waiters_text(f)} in COMMIT, and no transaction has completed meanwhile: the disk is full or "
             "stalled, or a transaction is very large; check the master's error log"
@@ -101,7 +100,6 @@ _RULES = (
             description="The master is up, but its commits are stuck waiting for a semi-sync acknowledgement",
             recovery=RecoveryKind.NONE,
         ),
-        _UNSPECIFIC | _NOT_REPLICATING | _OR_DEAD,
         lambda f: (
             f"{_waiters_text(f)} for a semi-sync replica: check the replicas' disks and network, or "
             "enable semi-sync on another one"
@@ -114,7 +112,6 @@ _RULES = (
             description="The master is up, but its writes wait for a global read lock",
             recovery=RecoveryKind.NONE,
         ),
-        _UNSPECIFIC | _NOT_REPLICATING | _OR_DEAD,
         lambda f: (
             f"{_waiters_text(f)} for a backup lock or FLUSH TABLES WITH READ LOCK: wait for its release, "
             "or kill the connection that holds it"
@@ -128,7 +125,6 @@ _RULES = (
             is_detected=True,
             recovery=RecoveryKind.LIVING_MASTER,
         ),
-        _UNSPECIFIC | _NOT_REPLICATING | _OR_DEAD,
         lambda f: "raise max_connections, or kill connections",
     ),
     _Rule(
@@ -140,8 +136,8 @@ _RULES = (
             is_detected=True,
             recovery=RecoveryKind.LIVING_MASTER,
         ),
-        _NOT_REPLICATING,
         lambda f: "check the network and the firewall between them, and the address that the replicas use",
+        instead_of=_NOT_REPLICATING,
     ),
 )
 LIVING_MASTER_PROBLEMS = tuple(rule.problem for rule in _RULES)

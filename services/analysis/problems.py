@@ -46,24 +46,19 @@ _Code = AnalysisCode
 NO_PROBLEM = Problem(_Code.NO_PROBLEM, lambda f: True, "")
 
 
+def _is_semi_sync_master(f: Facts) -> bool:
+    return f.is_master and f.instance.semi_sync_master_enabled and f.instance.semi_sync_master_status
+
+
 def _too_few_semi_sync_clients(f: Facts) -> bool:
-    i = f.instance
-    return (
-        f.is_master
-        and i.semi_sync_master_enabled
-        and i.semi_sync_master_status
-        and 0 < i.required_ack_count > i.semi_sync_master_clients
-    )
+    return _is_semi_sync_master(f) and 0 < f.instance.required_ack_count > f.instance.semi_sync_master_clients
 
 
 def _too_many_semi_sync_clients(f: Facts) -> bool:
-    i = f.instance
     return (
         f.enforce_exact_semi_sync
-        and f.is_master
-        and i.semi_sync_master_enabled
-        and i.semi_sync_master_status
-        and 0 < i.required_ack_count < i.semi_sync_master_clients
+        and _is_semi_sync_master(f)
+        and 0 < f.instance.required_ack_count < f.instance.semi_sync_master_clients
     )
 
 

@@ -199,8 +199,7 @@ def analyze_instances(
         replicas = tuple(
             replica for replica in topology.replicas_of(instance.key) if not _is_unpolled(replica, topology)
         )
-        failed_witness = instance.key in failed_witnesses
-        facts = collect_facts(instance, replicas, policy, failed_witness=failed_witness)
+        facts = collect_facts(instance, replicas, policy, failed_witness=instance.key in failed_witnesses)
         gaps = collect_warnings(facts, topology, policy)
         if policy.reduce_analysis_count and not gaps and _can_skip_analysis(facts):
             continue
@@ -216,15 +215,7 @@ def analyze_instances(
             structure = tuple(code for code in structure if code is not AnalysisCode.NO_WRITEABLE_MASTER)
         structure = tuple(dict.fromkeys((*structure, *gaps)))
         if problem is not NO_PROBLEM or structure or include_no_problem:
-            yield _build_finding(
-                facts,
-                problem,
-                structure,
-                gaps,
-                topology=topology,
-                policy=policy,
-                failed_witness=failed_witness,
-            )
+            yield _build_finding(facts, problem, structure, gaps, topology=topology, policy=policy)
 
 
 def _is_unpolled(instance: Instance, topology: Topology) -> bool:
@@ -257,11 +248,10 @@ def _build_finding(
     *,
     topology: Topology,
     policy: AnalysisPolicy,
-    failed_witness: bool,
 ) -> ReplicationAnalysis:
     instance = facts.instance
     details = _cluster_details(instance, topology, policy)
-    verdict = evaluate_evidence(problem, facts, failed_witness, details.is_fragment)
+    verdict = evaluate_evidence(problem, facts, details.is_fragment)
     is_top = str(instance.key) == details.cluster_name and not details.is_fragment
     # A semi-sync repair does not make a read-only master writable.
     is_handled = verdict.actionable and problem.recovery is not RecoveryKind.LOCKED_SEMI_SYNC

@@ -50,11 +50,9 @@ def with_write_gate(problem: Problem, facts: Facts, topology: Topology) -> Probl
     if own is not None and own.role is Role.MASTER and (loss := _describe_loss(facts)):
         return replace(_LOST_DATA, facts=(f"{master.key} has lost data: {loss}",))
     is_repair = problem.recovery is RecoveryKind.SET_WRITEABLE
-    return (
-        NO_PROBLEM
-        if is_repair and check_write_gate(WriteReason.READ_ONLY_ROOT, master, topology).refusal
-        else problem
-    )
+    if is_repair and check_write_gate(WriteReason.READ_ONLY_ROOT, master, topology).refusal:
+        return NO_PROBLEM
+    return problem
 
 
 def is_upstream_of_recorded_master(root: Instance, topology: Topology) -> bool:

@@ -97,7 +97,7 @@ class Deletions:
         return [*operator_pauses(server, master), *(["recoveries are disabled"] if is_off else [])]
 
     async def check_pauses(self, deletion: Deletion, view: ClusterView) -> None:
-        """Raise HeldBackError if a pause applies, before any slower evidence is collected."""
+        """Raise RebuildPausedError if a pause applies, before any slower evidence is collected."""
         refused = delete_gate(await self._current_facts(deletion, view)).refused
         if Condition.NOT_PAUSED in refused:
             raise RebuildPausedError(refused[Condition.NOT_PAUSED])
@@ -121,9 +121,9 @@ class Deletions:
             reasons.append(f"to rebuild it anyway, add --accept-loss (?accept-loss=true): `{command}`")
         elif evidence.uncloned and Condition.COMPLETE_COPY in refused:
             raise UnclonableError("; ".join(reasons))
-        raise (RebuildPausedError if set(refused) == {Condition.NOT_PAUSED} else ChangeRefusedError)(
-            "; ".join(reasons)
-        )
+        if set(refused) == {Condition.NOT_PAUSED}:
+            raise RebuildPausedError("; ".join(reasons))
+        raise ChangeRefusedError("; ".join(reasons))
 
     async def examine(
         self,
@@ -155,18 +155,14 @@ class Deletions:
         self, deletion: Deletion, view: ClusterView, earlier: DeleteFacts | None = None
     ) -> DeleteFacts:
         target, master = _target_and_master(deletion, view)
-        settings, pauses = (
-            self._runner.settings_of(view),
-            await self.pauses(deletion.cluster_id, target, master),
-        )
+        settings = self._runner.settings_of(view)
+        pauses = await self.pauses(deletion.cluster_id, target, master)
+        extra = extra_transactions(target, master)
         if not deletion.has_begun:
-            has_only_relay_log = extra_transactions(target, master) and not extra_transactions(
-                without_relay_log(target), master
-            )
-            pauses += [
-                *manual_changes(target),
-                *(() if has_only_relay_log else special_replica_reasons(target)),
-            ]
+            has_only_relay_log = extra and not extra_transactions(without_relay_log(target), master)
+            pauses += manual_changes(target)
+            if not has_only_relay_log:
+                pauses += special_replica_reasons(target)
             if settings.RejoinPolicy != "rebuild":
                 pauses.append(f"RejoinPolicy is {settings.RejoinPolicy}")
         facts = DeleteFacts(
@@ -174,7 +170,7 @@ class Deletions:
             accepts_loss=deletion.accepts_loss,
             server=identity_of(target),
             master_executed=identity_of(master).executed,
-            extra=extra_transactions(target, master),
+            extra=extra,
         )
         return replace(
             earlier or facts,

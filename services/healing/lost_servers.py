@@ -51,9 +51,9 @@ class Loss:
     cluster_id: str
     master: InstanceKey
     """The cluster's current master."""
-    recovery_uid: str
+    recovery_uid: str = ""
     """The uid of the failover that left the server behind, or "" if orchestray did not run one."""
-    at: str
+    at: str = ""
     had: str = ""
     """For a deposed master, its executed GTID set at its last poll as the master."""
 
@@ -87,12 +87,7 @@ async def find_loss(store: Store, server: Instance) -> Loss | None:
             )
     for record in deposed:  # a promotion made manually or by another tool lists no lost replicas
         if record.key == source and not record.recovery_uid and record.cluster_id in masters:
-            return Loss(
-                cluster_id=record.cluster_id,
-                master=masters[record.cluster_id],
-                recovery_uid="",
-                at=record.deposed_at,
-            )
+            return Loss(cluster_id=record.cluster_id, master=masters[record.cluster_id], at=record.deposed_at)
     return None
 
 
@@ -108,13 +103,13 @@ async def find_former_cluster(store: Store, server: Instance) -> Loss | None:
         master = masters.get(server.cluster_id, server.key)
         if server.downtime_reason != LOST_IN_RECOVERY or master == server.key:
             return None
-        return Loss(cluster_id=server.cluster_id, master=master, recovery_uid="", at="")
+        return Loss(cluster_id=server.cluster_id, master=master)
     for cluster_id, text in (await store.memberships.load()).items():
         if masters.get(cluster_id, server.key) != server.key and server.key.hostname in text:
             with suppress(ValueError):
                 record = Membership.from_json(text)
                 if (member := record.member(server.key)) and is_recorded_server(server, member, record):
-                    return Loss(cluster_id=cluster_id, master=masters[cluster_id], recovery_uid="", at="")
+                    return Loss(cluster_id=cluster_id, master=masters[cluster_id])
     return None
 
 

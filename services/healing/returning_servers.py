@@ -63,12 +63,8 @@ class ReturningServers:
         attempts: Attempts,
     ) -> None:
         self._runner, self._store, self._observer = runner, runner.store, runner.observer
-        self._settings, self._operations, self._rebuilds, self._attempts = (
-            settings,
-            operations,
-            rebuilds,
-            attempts,
-        )
+        self._settings, self._operations = settings, operations
+        self._rebuilds, self._attempts = rebuilds, attempts
         self._fencing: set[InstanceKey] = set()
         self._reported: dict[InstanceKey, str] = {}
 
@@ -130,9 +126,7 @@ class ReturningServers:
             if not view.cluster.is_fragment and purged_logs_advice(
                 replica, view.instance(replica.master_key)
             ):
-                purged = Loss(
-                    cluster_id=view.cluster.id, master=view.cluster.master_key, recovery_uid="", at=""
-                )
+                purged = Loss(cluster_id=view.cluster.id, master=view.cluster.master_key)
             self._attempts.start(replica.key, partial(self._try_rejoin, replica, mandate, purged))
 
     @property
@@ -178,10 +172,8 @@ class ReturningServers:
     ) -> bool:
         policy = self._runner.settings_of(view).RejoinPolicy
         purged = purged_logs_advice(server, view.instance(server.master_key))
-        advice, is_comparable = (
-            purged or rejoin_advice(server, master),
-            not why_not_comparable(server, master),
-        )
+        advice = purged or rejoin_advice(server, master)
+        is_comparable = not why_not_comparable(server, master)
         if not purged and server.replication_running and server.cluster_name == master.cluster_name:
             return False  # the server was repaired in the meantime
         if policy in _AUTOMATIC and is_comparable:

@@ -5,12 +5,11 @@ Each alias is stored as an attribute of the cluster id, so it survives master ch
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 from services.config import Settings
 from services.host.times import utc_now
 from services.model.cluster import Cluster
 from services.model.keys import NO_KEY
+from services.model.plurals import name_list
 from services.model.records.recoveries import AuditEntry, ReportEvent
 from services.model.records.registrations import HostAttribute
 from services.model.topology.tree import Topology
@@ -20,7 +19,6 @@ from services.store.store import Store
 __all__ = ["ClusterAliases", "alias_conflicts", "alias_warnings"]
 
 _ATTRIBUTE = "cluster-alias"
-_MAX_LISTED = 5
 _SAVE_BATCH_SIZE = 50
 
 
@@ -98,12 +96,9 @@ def alias_conflicts(topology: Topology) -> tuple[str, ...]:
     return tuple(_conflict_message(alias, owners[alias], names) for alias, names in contested.items())
 
 
-def _conflict_message(alias: str, owner: str, others: Iterable[str]) -> str:
-    names = list(others)
-    more = len(names) - _MAX_LISTED
-    listed = ", ".join(names[:_MAX_LISTED]) + (f" and {more} more" if more > 0 else "")
+def _conflict_message(alias: str, owner: str, names: list[str]) -> str:
     return (
-        f"alias {alias} is suggested for several clusters: it is assigned to {owner}, so {listed} "
+        f"alias {alias} is suggested for several clusters: it is assigned to {owner}, so {name_list(names)} "
         f"{'has' if len(names) == 1 else 'have'} no alias. Set a different alias with "
         f'`orchestray -c api -P "set-cluster-alias/{names[0]}?alias=NAME"`, or adjust '
         "DetectClusterAliasQuery or ClusterNameToAlias"

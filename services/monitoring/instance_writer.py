@@ -24,30 +24,17 @@ class InstanceWriter:
         self, store: InstanceStore, on_write: Callable[[int, float, float], None], *, in_raft: bool
     ) -> None:
         save = store.update_many if in_raft else store.upsert_many
-        self._behind = WriteBehind(save, pause_seconds=_BATCH_SECONDS)
-        self._behind.on_write = on_write
+        self.queue = WriteBehind(save, pause_seconds=_BATCH_SECONDS)
+        self.queue.on_write = on_write
         self._written: dict[InstanceKey, tuple[int, float]] = {}
         """The hash of each instance's stable fields and its ``seen_at``, as of the last write."""
-
-    @property
-    def last_error(self) -> str:
-        return self._behind.last_error
-
-    def start(self) -> None:
-        self._behind.start()
-
-    async def close(self) -> None:
-        await self._behind.close()
-
-    async def flush(self) -> None:
-        await self._behind.flush()
 
     def put(self, instance: Instance) -> None:
         """Queue a write if the instance's stable fields have changed or its stored row is stale."""
         facts, (written, _) = hash(lasting_facts(instance)), self._written.get(instance.key, (None, 0.0))
         if facts != written or self._is_stale(instance):
             self._written[instance.key] = facts, instance.seen_at
-            self._behind.put(
+            self.queue.put(
                 KnownInstance(
                     key=instance.key,
                     facts=instance_to_json(instance),
@@ -67,7 +54,7 @@ class InstanceWriter:
 
     def discard(self, key: InstanceKey) -> None:
         self._written.pop(key, None)
-        self._behind.discard(key)
+        self.queue.discard(key)
 
     def mark_all_unsaved(self) -> None:
         """Mark all instances as unsaved, because the store has lost data."""

@@ -52,6 +52,7 @@ class Inventory(NamedInstances):
         super().__init__(policy, self._should_analyze)
         self._forgotten: dict[InstanceKey, float] = {}
         self._awaiting_lookup: dict[InstanceKey, bool] = {}
+        self._identities: dict[str, ClusterIdentity] = {}
         self._deposed: frozenset[InstanceKey] = frozenset()
         self.evidence = FailureEvidence(self._instances)
         self.semi_sync = SemiSyncTracker(self._known, self._absent_seconds)
@@ -174,7 +175,7 @@ class Inventory(NamedInstances):
             self._refresh_names({host, before, after})
         for key in [known for known in self._instances if known.hostname == host]:
             own = self._names.resolve(key)
-            if own != key and not self._is_deposed(key) and not self.policy.ignores_host(own):
+            if own != key and key not in self._deposed and not self.policy.ignores_host(own):
                 self._rename(key, own, now)  # the server was added while its name did not resolve
                 self._renames.append((key, own))
         new = [key for key, explicit in waiting.items() if self.add(key, now, explicit=explicit)]
@@ -282,7 +283,7 @@ class Inventory(NamedInstances):
             known = self._instances.get(seen.key)
             if known is None:
                 continue
-            if seen.own_key is not None and not self._is_deposed(seen.key):
+            if seen.own_key is not None and seen.key not in self._deposed:
                 seen = self._apply_own_name(seen, seen.own_key, now)
                 known = self._instances[seen.key]
                 renamed.append((reported.key, seen.key))

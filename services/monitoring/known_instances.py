@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Set
+from collections.abc import Callable, Mapping
 from types import MappingProxyType
 
 from services.analysis.live_analysis import LiveAnalysis
@@ -28,19 +28,11 @@ class KnownInstances:
         self.all: Mapping[InstanceKey, Instance] = MappingProxyType(self._by_key)
         self.topology = LiveTopology(self._by_key, tree)
         self.analysis = LiveAnalysis(self.topology, analysis, is_judged)
-        self._registered: set[InstanceKey] = set()
-        self._unpolled: set[InstanceKey] = set()
+        self.registered: set[InstanceKey] = set()
+        """The servers that have a registration, such as a downtime or a promotion rule."""
+        self.unpolled: set[InstanceKey] = set()
+        """The servers whose first poll has not finished."""
         self._partial_failures: Counter[str] = Counter()
-
-    @property
-    def registered(self) -> Set[InstanceKey]:
-        """Return the servers that have a registration, such as a downtime or a promotion rule."""
-        return self._registered
-
-    @property
-    def unpolled(self) -> Set[InstanceKey]:
-        """Return the servers whose first poll has not finished."""
-        return self._unpolled
 
     def has_partial_failure(self, failure: str) -> bool:
         """Return whether this error occurred in any server's last poll that otherwise succeeded."""
@@ -52,24 +44,22 @@ class KnownInstances:
         self._by_key[key] = instance
         self.topology.changed(before, instance)
         if _is_registered(instance):
-            self._registered.add(key)
+            self.registered.add(key)
         else:
-            self._registered.discard(key)
+            self.registered.discard(key)
         if instance.checked_at:
-            self._unpolled.discard(key)
+            self.unpolled.discard(key)
         else:
-            self._unpolled.add(key)
+            self.unpolled.add(key)
         self._count_failures("" if before is None else partial_failure(before), partial_failure(instance))
 
-    def remove(self, key: InstanceKey) -> Instance | None:
-        """Remove an instance and return its last state, if it was known."""
+    def remove(self, key: InstanceKey) -> None:
         before = self._by_key.pop(key, None)
         if before is not None:
             self.topology.removed(key)
-            self._registered.discard(key)
-            self._unpolled.discard(key)
+            self.registered.discard(key)
+            self.unpolled.discard(key)
             self._count_failures(partial_failure(before), "")
-        return before
 
     def _count_failures(self, ended: str, begun: str) -> None:
         if ended == begun:

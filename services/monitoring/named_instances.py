@@ -10,7 +10,6 @@ from collections.abc import Callable, Mapping, Set
 from dataclasses import replace
 
 from services.model.classification import apply_classification
-from services.model.cluster import ClusterIdentity
 from services.model.instance import Instance, Observation
 from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
@@ -35,7 +34,6 @@ class NamedInstances:
         self._known = KnownInstances(policy.tree, policy.analysis, is_judged)
         self._instances = self._known.all
         self._reports = ReportReader()
-        self._identities: dict[str, ClusterIdentity] = {}
         self._names = NameTable(policy.names)
         self._renames: list[tuple[InstanceKey, InstanceKey]] = []
         self.polls = PollTimes(self._instances, self._known.unpolled, policy)
@@ -124,9 +122,6 @@ class NamedInstances:
         self._remove(key)
         self.add_name(key, own, now)
         self._set(self._instances[own])
-
-    def _is_deposed(self, key: InstanceKey) -> bool:
-        return any(key in identity.deposed for identity in self._identities.values())
 
     def _remove(self, key: InstanceKey) -> None:
         self._known.remove(key)

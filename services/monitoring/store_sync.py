@@ -51,7 +51,7 @@ class StoreSync:
         self._inventory = inventory
         self._event = event
         self._writer = InstanceWriter(store.instances, self.measured.flush, in_raft=in_raft)
-        self.clusters = ClusterIdentities(store, inventory, event, self._writer.flush)
+        self.clusters = ClusterIdentities(store, inventory, event, self._writer.queue.flush)
         store.database.on_transaction = self.measured.query
         self._reading = asyncio.Lock()
         self._proposing = asyncio.Lock()
@@ -75,7 +75,7 @@ class StoreSync:
 
     @property
     def last_error(self) -> str:
-        return self._read_error or self._writer.last_error
+        return self._read_error or self._writer.queue.last_error
 
     async def load(self) -> None:
         """Load the inventory from the store. Raises StoreError."""
@@ -94,10 +94,10 @@ class StoreSync:
         # Build missing cluster records from the stored instances, before polls overwrite them.
         self._inventory.memberships.update(time.monotonic())
         self.is_loaded = True
-        self._writer.start()
+        self._writer.queue.start()
 
     async def close(self) -> None:
-        await self._writer.close()
+        await self._writer.queue.close()
         await self._store.close()
 
     # known servers

@@ -44,7 +44,7 @@ async def test_an_older_store_makes_no_node_forget(mysql_server: StandaloneServe
         assert [record.master_key for record in await store.clusters.load()] == [identity.master_key]
         store_sync.save(inventory.instances.values())
         await wait_until_async(lambda: _known(store, {OLD, NEW, OTHER}), 10)
-        await store_sync._writer.close()
+        await store_sync._writer.queue.close()
 
         store_sync.acts = False  # and what is forgotten from now on is forgotten
         await store_sync.synchronise()

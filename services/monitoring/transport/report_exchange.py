@@ -34,9 +34,8 @@ class _QueuedObservation:
     @property
     def sort_key(self) -> tuple[bool, bool]:
         """Return a sort key that puts explicitly requested polls first, followed by state changes."""
-        return not self.observation.is_awaited, self.delta is not None and self.delta[
-            0
-        ] is not ChangeLevel.STATE
+        is_minor = self.delta is not None and self.delta[0] is not ChangeLevel.STATE
+        return not self.observation.is_awaited, is_minor
 
 
 def encode_reports(reports: Iterable[Sent]) -> bytes:

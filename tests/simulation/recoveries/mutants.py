@@ -39,8 +39,8 @@ def _without(function: Callable[..., Any], unwanted: Callable[[Any], bool]) -> C
     return lambda *given, **more: [one for one in function(*given, **more) if not unwanted(one)]
 
 
-def _weigh_as_whole(problem: Any, facts: Any, failed_witness: bool, _is_fragment: bool) -> Any:
-    return evidence.evaluate_evidence(problem, facts, failed_witness, False)
+def _weigh_as_whole(problem: Any, facts: Any, _is_fragment: bool) -> Any:
+    return evidence.evaluate_evidence(problem, facts, False)
 
 
 _bans, _exclusions = candidates.promotion_bans, preconditions.exclusions

@@ -53,8 +53,8 @@ async def test_what_the_acting_node_finds_is_known_to_all_and_what_it_forgets_to
         assert await following.synchronise() is True
         assert set(theirs.instances) == {OLD, OTHER}
         await following.identify(theirs.topology(2.0))
-        await following._writer.close()
-        await acting._writer.close()
+        await following._writer.queue.close()
+        await acting._writer.queue.close()
         assert await _known(member.local) == {OLD: True}
 
 
@@ -67,7 +67,7 @@ async def test_the_next_acting_node_proposes_servers_that_only_it_has_discovered
         store_sync.acts = True
         await store_sync.identify(inventory.topology(1.0))
         assert set(await _known(member.local)) == {OLD, OTHER}
-        await store_sync._writer.close()
+        await store_sync._writer.queue.close()
 
 
 async def _all_observed(store: Store, keys: set[InstanceKey]) -> bool:
