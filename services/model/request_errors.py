@@ -7,6 +7,7 @@ from services.model.keys import InstanceKey
 __all__ = [
     "NodeError",
     "NotLeaderError",
+    "OperationRunningError",
     "RefusedError",
     "RequestUnconfirmedError",
     "UnavailableError",
@@ -52,6 +53,10 @@ class RefusedError(NodeError):
 
 class RequestUnconfirmedError(NodeError):
     """Raised when a request times out. It may have taken effect, so check before retrying."""
+
+
+class OperationRunningError(RequestUnconfirmedError):
+    """Raised when a request times out while its operation continues."""
 
 
 class UnavailableError(NodeError):

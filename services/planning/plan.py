@@ -154,6 +154,8 @@ class RankingEntry:
     reasons: tuple[str, ...]
     missing: str = ""  # transactions that only other replicas have
     errant: str = ""
+    remarks: tuple[str, ...] = field(default=(), compare=False)
+    """The reasons that never rule a replica out. They are not stored in the journal."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -43,16 +43,18 @@ class PromotionOption:
 
     def to_ranking_entry(self, failed: Instance, *, is_safe: bool = True) -> RankingEntry:
         candidate, instance, reasons = self.candidate, self.candidate.instance, list(self.bans)
+        remarks = []
         if self.abandoned & self.missing:
             reasons.append("other replicas have transactions that it cannot fetch")
         elif self.missing:
-            reasons.append(
+            remarks.append(
                 f"catches up {pluralize(self.missing.count, 'transaction')} from other replicas first"
             )
         else:
-            reasons.append("holds everything that any reachable replica holds")
+            remarks.append("holds everything that any reachable replica holds")
         if candidate.unapplied_transactions:
-            reasons.append(f"{candidate.unapplied_transactions.count} transactions wait in its relay log")
+            remarks.append(f"{candidate.unapplied_transactions.count} transactions wait in its relay log")
+        reasons += remarks
         if candidate.errant:
             reasons.append(f"has errant transactions {candidate.errant}")
         if _is_out_of_service(instance):
@@ -60,13 +62,16 @@ class PromotionOption:
         if instance.promotion_rule != "neutral":
             reasons.append(f"promotion rule {instance.promotion_rule}")
         if instance.data_center != failed.data_center:
-            reasons.append(f"in data center {instance.data_center or '(unknown)'}")
+            location = f"in data center {instance.data_center or '(unknown)'}"
+            reasons.append(location)
+            remarks.append(location)
         return RankingEntry(
             key=candidate.key,
             promotable=not self.bans and is_safe,
             reasons=tuple(dict.fromkeys(reasons)),
             missing=str(self.missing),
             errant=str(candidate.errant),
+            remarks=tuple(remarks),
         )
 
 

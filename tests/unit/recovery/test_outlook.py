@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import pickle
 from dataclasses import replace
 from typing import Any
 
 import pytest
 
 from services.analysis import AnalysisCode
+from services.changes.reasons import NoRecoveryReason
 from services.config import Settings, from_mapping
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import NO_KEY
@@ -202,7 +204,8 @@ def test_what_is_missing_to_recover_from_a_failure_that_is_there() -> None:
     still = snapshot(master(**silent), replica("a", **RUNNING))
     now = {key("m"): ["a:3306 still receives"], key("a"): ["of no interest"]}
     assert held_back(outlook_of(still, replace(ACTS, not_acted_upon=now))) == [("delays", "now")]
-    downtimed = {key("m"): ["it is downtimed: end it with …"]}
+    reworded = NoRecoveryReason("downtime", "in other words").for_finding()
+    downtimed = {key("m"): [pickle.loads(pickle.dumps(reworded))]}  # as between actors
     outlook = outlook_of(healthy(is_downtimed=True), replace(ACTS, not_acted_upon=downtimed))
     assert held_back(outlook) == [("prevents", "downtime")], "the same reason is listed once"
     failing = {**RUNNING, "receiver_state": ThreadState.OTHER, "last_io_errno": 2003}
