@@ -23,12 +23,11 @@ from api.auth import AuthenticationMiddleware
 from api.client_certificates import ClientCertificateMiddleware
 from api.exposition.requests import RequestCounter
 from api.forwarding import ForwardedRequestMiddleware
-from api.open_paths import PublicPathsMiddleware
 from api.replies import (
     GZIP_FROM_BYTES,
     GZIP_LEVEL,
-    envelope,
     internal_server_error,
+    json_reply,
     mysql_timestamp_format,
     not_found,
 )
@@ -68,9 +67,12 @@ from api.routes.routing import read_router, route
 from api.wire.codecs import key_to_wire
 from services.config import Settings
 from services.leadership.forwarding.client import CHALLENGE_PATH
-from services.model.request_errors import NodeError
+from services.model.request_errors import NodeError, OperationRunningError
+from services.model.tags import InvalidTagError
 from services.node.interface import Node
 from services.node.startup_checks import refuse_unsupported
+from services.planning.plan import PLAN_CHANGED
+from services.registrations.durations import InvalidDurationError
 from services.store.errors import StoreError
 
 __all__ = ["create_app"]
@@ -79,6 +81,43 @@ _log = structlog.get_logger(__name__)
 
 _STATUS_PATH = "/api/status"
 _NAME_LOOKUP_SECONDS = 2.0
+_API_MODULES = (
+    instances,
+    clusters,
+    registrations,
+    tags,
+    pools,
+    recovery,
+    operations,
+    outlooks,
+    page,
+    page_history,
+    progress,
+    rules,
+    audit,
+    hostnames,
+    node,
+    key_values,
+    importing,
+    raft,
+    refused,
+    metrics,
+    proxysql,
+    events,
+    openapi,
+)
+"""The modules that serve ``/api``, in matching order. Each has one or more of the `_ROUTER_NAMES`."""
+_ROUTER_NAMES = ("reads", "changes", "here")
+_REQUEST_ERRORS = (
+    BadRequestError,
+    InvalidDurationError,
+    InvalidTagError,
+    TooManyChangesError,
+    UnauthorizedError,
+    NodeError,
+    StoreError,
+)
+"""The exceptions whose message is returned in an ``ERROR`` envelope."""
 
 
 def create_app(node_behind: Node) -> FastAPI:
@@ -89,30 +128,28 @@ def create_app(node_behind: Node) -> FastAPI:
     """
     settings = node_behind.settings
     refuse_unsupported(settings)
+    prefix = _prefix(settings.URLPrefix)
     app = FastAPI(openapi_url=None, docs_url=None, redoc_url=None, redirect_slashes=False)
     app.state.api = Api(
         node_behind,
-        url_prefix=_prefix(settings.URLPrefix),
+        url_prefix=prefix,
         message_prefix=_message_prefix(settings, node_behind.status().hostname),
     )
-    _add_routes(app, settings)
+    _add_routes(app, settings, prefix)
     app.add_exception_handler(HTTPException, _handle_not_found)
-    for kind in (BadRequestError, TooManyChangesError, UnauthorizedError, NodeError, StoreError):
+    for kind in _REQUEST_ERRORS:
         app.add_exception_handler(kind, _handle_request_error)
     # The middleware added last is the outermost.
-    app.add_middleware(AuthenticationMiddleware, node=node_behind)
-    prefixes = _monitoring_prefixes(settings)
+    bases = _monitoring_prefixes(prefix)
     app.add_middleware(
-        PublicPathsMiddleware,
+        AuthenticationMiddleware,
         node=node_behind,
-        always=[prefix + path for prefix in prefixes for path in health.PATHS],
-        metrics=[prefix + path for prefix in prefixes for path in prometheus.PATHS],
+        public={base + path for base in bases for path in health.PATHS},
+        metrics={base + path for base in bases for path in prometheus.PATHS},
     )
-    status_paths = {
-        path for prefix in ("", _prefix(settings.URLPrefix)) for path in _status_paths(prefix, settings)
-    }
+    status_paths = {path for base in bases for path in _status_paths(base, settings)}
     app.add_middleware(ClientCertificateMiddleware, node=node_behind, status=status_paths)
-    app.add_middleware(ForwardedRequestMiddleware, node=node_behind, prefix=_prefix(settings.URLPrefix))
+    app.add_middleware(ForwardedRequestMiddleware, node=node_behind, prefix=prefix)
     app.add_middleware(RequestCounter, totals=app.state.api.requests)
     app.add_middleware(GZipMiddleware, minimum_size=GZIP_FROM_BYTES, compresslevel=GZIP_LEVEL)
     app.add_middleware(_CompatibilityMiddleware, times_of_mysql=not settings.uses_sqlite)
@@ -130,59 +167,20 @@ def _status_paths(prefix: str, settings: Settings) -> tuple[str, ...]:
     )
 
 
-def _add_routes(app: FastAPI, settings: Settings) -> None:
-    prefix = _prefix(settings.URLPrefix)
+def _add_routes(app: FastAPI, settings: Settings, prefix: str) -> None:
     status = read_router()
     status_path = settings.StatusEndpoint.rstrip("/")
     if status_path == _STATUS_PATH:
         status_path = prefix + _STATUS_PATH  # any other path is used as configured, without the prefix
     route(status, status_path.removeprefix("/"), reply=node.STATUS)(node.status)
     served = [("", status)]
-    for module in (
-        instances,
-        clusters,
-        registrations,
-        tags,
-        pools,
-        recovery,
-        outlooks,
-        page,
-        page_history,
-        progress,
-        rules,
-        audit,
-        hostnames,
-        node,
-        raft,
-        metrics,
-        proxysql,
-        events,
-        openapi,
-    ):
-        served.append((f"{prefix}/api", module.reads))
-    for module in (
-        instances,
-        clusters,
-        registrations,
-        tags,
-        pools,
-        recovery,
-        operations,
-        progress,
-        rules,
-        hostnames,
-        node,
-        key_values,
-        importing,
-        raft,
-        refused,
-    ):
-        served.append((f"{prefix}/api", module.changes))
-    for module in (instances, registrations, pools, rules, hostnames, node, raft):
-        served.append((f"{prefix}/api", module.here))
+    for name in _ROUTER_NAMES:
+        served += [
+            (f"{prefix}/api", getattr(module, name)) for module in _API_MODULES if hasattr(module, name)
+        ]
     app.include_router(stream.reads, prefix=f"{prefix}/api")
     served += [(prefix, login.reads), (prefix, web.reads)]
-    for base in _monitoring_prefixes(settings):
+    for base in _monitoring_prefixes(prefix):
         served += [(base, health.reads), (base, prometheus.reads), (base, counters.reads)]
     for base, router in served:
         app.include_router(router, prefix=base)
@@ -191,9 +189,9 @@ def _add_routes(app: FastAPI, settings: Settings) -> None:
         app.add_api_route(root, web.home, methods=["GET", "HEAD"], include_in_schema=False)
 
 
-def _monitoring_prefixes(settings: Settings) -> set[str]:
+def _monitoring_prefixes(prefix: str) -> set[str]:
     """Return the prefixes for health checks and metrics, including "" for clients that bypass the proxy."""
-    return {"", _prefix(settings.URLPrefix)}
+    return {"", prefix}
 
 
 def _prefix(text: str) -> str:
@@ -228,10 +226,17 @@ async def _handle_not_found(_request: Request, _error: Exception) -> Response:
 async def _handle_request_error(request: Request, error: Exception) -> Response:
     api: Api = request.app.state.api
     key = error.details if isinstance(error, NodeError) else None
-    reply = envelope("ERROR", api.message_prefix + str(error), None if key is None else key_to_wire(key))
-    if isinstance(error, TooManyChangesError):
-        reply.status_code = 429
-    return reply
+    body = {
+        "Code": "ERROR",
+        "Message": api.message_prefix + str(error),
+        "Details": None if key is None else key_to_wire(key),
+    }
+    # The web page reacts to these two errors, and must not depend on their wording.
+    if isinstance(error, OperationRunningError):
+        body["ErrorCode"] = "still-running"
+    elif PLAN_CHANGED in str(error):
+        body["ErrorCode"] = "plan-changed"
+    return json_reply(body, 429 if isinstance(error, TooManyChangesError) else 500)
 
 
 class _CompatibilityMiddleware:

@@ -20,7 +20,7 @@ import hmac
 import ipaddress
 import pwd
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from os import getgrouplist
 from urllib.parse import urlsplit
@@ -304,18 +304,26 @@ def _parse_host_header(header: str) -> str:
 
 
 class AuthenticationMiddleware:
-    """Responds with 401 if authentication fails, and otherwise stores ``caller`` in the request state."""
+    """Responds with 401 if authentication fails, and otherwise stores ``caller`` in the request state.
 
-    def __init__(self, app: ASGIApp, node: Node) -> None:
+    Anyone may read the ``public`` paths, because load balancers, kubelets and scrapers have no password. The
+    ``metrics`` paths reveal cluster and server names, so they are public only with
+    ``PrometheusWithoutPassword``.
+    """
+
+    def __init__(
+        self, app: ASGIApp, node: Node, *, public: Collection[str], metrics: Collection[str]
+    ) -> None:
         self._app = app
         self._node = node
+        self._public = public
+        self._metrics = metrics
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http" or "caller" in scope.get("state", {}):
             await self._app(scope, receive, send)
             return
-        client = scope.get("client")
-        caller = await authenticate(self._node, Headers(scope=scope), client[0] if client else None)
+        caller = await self._identify(scope)
         if caller is None:
             rejected = PlainTextResponse(
                 "Not Authorized",
@@ -326,3 +334,9 @@ class AuthenticationMiddleware:
             return
         scope.setdefault("state", {})["caller"] = caller
         await self._app(scope, receive, send)
+
+    async def _identify(self, scope: Scope) -> Caller | None:
+        path, client = scope["path"], scope.get("client")
+        if path in self._public or (path in self._metrics and self._node.settings.PrometheusWithoutPassword):
+            return Caller(may_change=False)
+        return await authenticate(self._node, Headers(scope=scope), client[0] if client else None)

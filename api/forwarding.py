@@ -36,7 +36,6 @@ from services.leadership.forwarding.secrets import accepted_secrets
 from services.leadership.forwarding.signing import (
     HEADER,
     REFUSED_SECRET_HEADER,
-    Claims,
     InvalidSignatureError,
     UnknownSecretError,
     name_digest,
@@ -209,14 +208,10 @@ class ForwardedRequestMiddleware:
         if claims.term > me.term:
             raise InvalidSignatureError(f"{claims.front} is at term {claims.term}, this node at {me.term}")
         _log.info("forwarded", path=scope["path"], user=claims.user, peer=claims.peer, by=claims.front)
-        scope.setdefault("state", {})["caller"] = _caller_from_claims(claims)
+        scope.setdefault("state", {})["caller"] = Caller(
+            claims.user, may_change=True, front=claims.front, front_host=claims.front_host, peer=claims.peer
+        )
         return _replay_body(body)
-
-
-def _caller_from_claims(claims: Claims) -> Caller:
-    return Caller(
-        claims.user, may_change=True, front=claims.front, front_host=claims.front_host, peer=claims.peer
-    )
 
 
 def _raw_path(scope: Scope) -> str:

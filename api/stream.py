@@ -268,9 +268,8 @@ class Broadcast:
     async def _refresh_tags_and_pools(self) -> None:
         read_at, registered = self._tags_and_pools
         if time.monotonic() - read_at > _TAGS_AND_POOLS_TTL_SECONDS:
-            store = self._node.store
             with suppress(StoreError):
-                registered = Registered.of(await store.tags.tags(), await store.pools.members(utc_now()))
+                registered = await Registered.read(self._node.store)
             self._tags_and_pools = time.monotonic(), registered
 
 

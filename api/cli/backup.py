@@ -15,7 +15,7 @@ from urllib.error import HTTPError
 
 from actors.predecessor import await_predecessor
 from api.cli.own_node import LocalNodeClient
-from api.cli.preflight import NodeLock, PreflightError
+from api.cli.preflight import PreflightError, node_lock
 from services.config import ConfigurationError, Settings, load
 from services.leadership.raft.errors import RaftError
 from services.leadership.replicated_store.backup import BackupError, read_backup
@@ -71,7 +71,7 @@ def _lock_stopped_node(settings: Settings) -> Iterator[None]:
         raise PreflightError(f"{directory} belongs to another user: run this command as the service user")
     with contextlib.ExitStack() as held:
         try:
-            held.enter_context(NodeLock(directory))
+            held.enter_context(node_lock(directory))
         except PreflightError as error:
             raise PreflightError(f"nothing was done; stop this node first ({error})") from None
         if pids := await_predecessor(directory):

@@ -1,6 +1,8 @@
 """Runs ``orchestray up``, ``down`` and ``reload`` as child processes of ``orchestray serve``.
 
 Importing Ray costs each command a second of CPU time, unless it is forked from the node's fork server.
+Leaving a command's ``with`` block kills it if it has not exited. ``poll`` returns its exit status, or None
+while it is running.
 """
 
 from __future__ import annotations
@@ -12,7 +14,6 @@ import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Protocol
 
 from actors.processes.launch import send
 from services.host.dying_child import with_parent_death_signal
@@ -24,18 +25,6 @@ _MODULE = "api.cli.main"
 _LAUNCH_SCRIPT = "import sys; sys.path[0] = sys.argv.pop(1); from api.cli.main import main; sys.exit(main())"
 """Runs ``orchestray`` with the package root in place of the working directory in ``sys.path``."""
 _PACKAGE_ROOT = Path(__file__).resolve().parents[2]
-
-
-class Command(Protocol):
-    """A running command. Leaving the ``with`` block kills it if it has not exited."""
-
-    def __enter__(self) -> Command: ...
-
-    def __exit__(self, *_: object) -> None: ...
-
-    def poll(self) -> int | None:
-        """Return the exit status, or None while the command is running."""
-        ...
 
 
 class ForkedCommand:
@@ -98,3 +87,6 @@ class SubprocessCommand:
 
     def poll(self) -> int | None:
         return self._process.poll()
+
+
+Command = ForkedCommand | SubprocessCommand

@@ -6,7 +6,9 @@ import base64
 import http.client
 import json
 import ssl
+import time
 import urllib.request
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from api.cli.client.unix_socket import SCHEME, UnixConnection
@@ -16,6 +18,7 @@ from services.host.tls_files import current_context
 __all__ = ["LocalNodeClient"]
 
 _MAX_REPLY_BYTES = 16 * 1024 * 1024
+_EVENT_WAIT_SECONDS = 20
 
 
 class _UnixHandler(urllib.request.AbstractHTTPHandler):
@@ -60,3 +63,19 @@ class LocalNodeClient:
         request = urllib.request.Request(f"{self._url}/{path}", headers=self._headers)  # noqa: S310
         with self._opener().open(request, timeout=timeout) as reply:
             return json.loads(reply.read(_MAX_REPLY_BYTES))
+
+    def follow_events(self, handle: Callable[[Mapping[str, Any]], None]) -> None:
+        """Poll for the node's events and pass each to ``handle``, until the process exits."""
+        last_seq = 0
+        while True:
+            try:
+                events = self.get(
+                    f"api/events?since={last_seq}&wait={_EVENT_WAIT_SECONDS}", _EVENT_WAIT_SECONDS + 5
+                )
+            except (OSError, ValueError, http.client.HTTPException):
+                time.sleep(0.5)
+                continue
+            for event in events:
+                last_seq = event["Seq"]
+                handle(event)
+            time.sleep(0.05)

@@ -6,9 +6,9 @@ import fcntl
 import os
 import socket
 import threading
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from types import TracebackType
 
 from actors.predecessor import await_predecessor
 from services.config import Settings
@@ -16,7 +16,7 @@ from services.config.addresses import parse_listen_address
 from services.host.ports import bind_unix
 from services.node.startup_checks import refuse_moved_member, refuse_unsupported
 
-__all__ = ["NodeLock", "PreflightError", "check_host_ready", "check_settings"]
+__all__ = ["PreflightError", "check_host_ready", "check_settings", "node_lock"]
 
 
 class PreflightError(Exception):
@@ -57,39 +57,33 @@ def check_host_ready(settings: Settings, stop: threading.Event) -> None:
                 ) from None
 
 
-class NodeLock:
-    """An exclusive lock on the node directory. The kernel releases it if the process dies.
+@contextmanager
+def node_lock(directory: Path) -> Iterator[None]:
+    """Hold an exclusive lock on the node directory. The kernel releases it if the process dies.
 
     Entering the context creates the directory if it is missing, and raises PreflightError on failure.
     """
-
-    def __init__(self, directory: Path) -> None:
-        self._directory = directory
-        self._fd = -1
-
-    def __enter__(self) -> None:
-        try:
-            self._directory.mkdir(parents=True, exist_ok=True, mode=0o700)
-            self._fd = os.open(self._directory / "serve.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        except OSError as error:
-            raise PreflightError(
-                f"cannot create the node directory {self._directory}: {error.strerror} "
-                "(it is next to SQLite3DataFile, unless NodeDirectory is set)"
-            ) from None
-        try:
-            fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            holder = os.pread(self._fd, 20, 0).decode(errors="replace").strip()
-            os.close(self._fd)
-            raise PreflightError(
-                f"orchestray serve is already running on {self._directory} (process {holder}): stop it, or "
-                "give this node its own SQLite3DataFile or NodeDirectory"
-            ) from None
-        os.ftruncate(self._fd, 0)
-        os.pwrite(self._fd, f"{os.getpid()}\n".encode(), 0)
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    try:
+        directory.mkdir(parents=True, exist_ok=True, mode=0o700)
+        fd = os.open(directory / "serve.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    except OSError as error:
+        raise PreflightError(
+            f"cannot create the node directory {directory}: {error.strerror} "
+            "(it is next to SQLite3DataFile, unless NodeDirectory is set)"
+        ) from None
+    try:
+        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        holder = os.pread(fd, 20, 0).decode(errors="replace").strip()
+        os.close(fd)
+        raise PreflightError(
+            f"orchestray serve is already running on {directory} (process {holder}): stop it, or "
+            "give this node its own SQLite3DataFile or NodeDirectory"
+        ) from None
+    try:
+        os.ftruncate(fd, 0)
+        os.pwrite(fd, f"{os.getpid()}\n".encode(), 0)
+        yield
+    finally:
         with suppress(OSError):
-            os.close(self._fd)
+            os.close(fd)

@@ -23,9 +23,9 @@ from typing import Any
 from api.cli.demo import DemoSummary
 from api.cli.descendants import adopt_orphans, kill_descendants
 from api.cli.health import record_config_sources
-from api.cli.narrator import EventPoller
 from api.cli.output import Output
-from api.cli.preflight import NodeLock, PreflightError, check_host_ready, check_settings
+from api.cli.own_node import LocalNodeClient
+from api.cli.preflight import PreflightError, check_host_ready, check_settings, node_lock
 from api.cli.ray_head import HeadFailedError, RayHead
 from api.cli.sandbox_options import add_sandbox_options, passed_sandbox_options, sandbox_image, sandbox_spec
 from api.cli.work_directory import work_directory
@@ -140,7 +140,7 @@ class _Supervisor:
         settings = loaded.settings
         check_settings(settings)
         directory = settings.node_directory()
-        with NodeLock(directory):
+        with node_lock(directory):
             check_host_ready(settings, self._stop)
             record_config_sources(loaded.sources)
             url = settings.own_url
@@ -223,7 +223,8 @@ class _Supervisor:
             if self._sandbox is not None:
                 summary.event(event)
 
-        EventPoller(settings, print_event).start()
+        node = LocalNodeClient(settings)
+        threading.Thread(target=node.follow_events, args=(print_event,), name="narrator", daemon=True).start()
         while not self._stop.wait(_WATCH_SECONDS):
             for line in summary.lines():
                 self._output.say(line)

@@ -10,7 +10,6 @@ from api.replies import json_reply
 from api.routes.call import Call, ToCall
 from api.routes.descriptions import Bare, Parameter
 from api.routes.routing import read_router, route
-from api.wire.audit import audit_to_wire, changelog_to_wire
 from api.wire.json_types import (
     Audit,
     BlockedTopologyRecovery,
@@ -18,7 +17,14 @@ from api.wire.json_types import (
     TopologyRecovery,
     TopologyRecoveryStep,
 )
-from api.wire.recoveries import blocked_recovery_to_wire, detection_to_wire, recovery_to_wire, step_to_wire
+from api.wire.recoveries import (
+    audit_to_wire,
+    blocked_recovery_to_wire,
+    changelog_to_wire,
+    detection_to_wire,
+    recovery_to_wire,
+    step_to_wire,
+)
 from services.host.times import add_seconds, utc_now
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import Recovery

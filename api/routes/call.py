@@ -1,7 +1,7 @@
 """Defines `Call`, which gives each route handler the request, the node, and helpers to build responses.
 
-A handler either returns a `Response` or raises `BadRequestError` or a `NodeError`. These errors are converted
-to an ``ERROR`` envelope.
+A handler either returns a `Response` or raises `BadRequestError`, a `NodeError` or another of the errors
+that `api.app` converts to an ``ERROR`` envelope.
 """
 
 from __future__ import annotations
@@ -176,6 +176,13 @@ class Call:
             host = host[1:-1]
         find_key = short_name_key if whole or self._is_forwarded else partial_name_key
         return find_key(self.topology, InstanceKey(host, int(port)))
+
+    def server(self, host: str, port: str) -> Instance:
+        """Return the instance at ``:host/:port``. Raises BadRequestError if it is unknown."""
+        key = self.key(host, port)
+        if key not in self.topology.instances:
+            raise BadRequestError(f"Cannot read instance: {key}")
+        return self.topology.instances[key]
 
     def cluster(self, hint: str) -> Cluster:
         """Find the cluster for a ``:clusterHint``. Raises BadRequestError if no cluster matches."""

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Protocol
 
 from starlette.responses import Response
 
@@ -22,7 +21,7 @@ from services.model.topology.control_replicas import control_replicas
 from services.model.topology.render import RenderPolicy, topology_tabulated, topology_text
 from services.model.topology.tree import Cluster
 from services.policies.analysis import render_policy
-from services.registrations import snapshot_requests
+from services.registrations.topology_snapshots import snapshot_requests
 
 __all__ = ["changes", "reads"]
 
@@ -30,10 +29,7 @@ reads = read_router()
 changes = change_router()
 
 
-class Render(Protocol):
-    __name__: str
-
-    def __call__(self, instances: Iterable[Instance], policy: RenderPolicy) -> str: ...
+Render = Callable[[Iterable[Instance], RenderPolicy], str]
 
 
 @route(reads, "clusters", reply=Bare(list[str]))

@@ -12,14 +12,12 @@ from typing import Any
 
 __all__ = [
     "DESCRIPTIONS",
-    "TEXT",
     "Bare",
     "Description",
     "Enveloped",
     "Parameter",
     "Reply",
     "list_of",
-    "mapping_of",
     "path_parameter",
 ]
 
@@ -59,16 +57,10 @@ def list_of(kind: Any) -> Any:
     return list[kind]
 
 
-def mapping_of(kind: Any) -> Any:
-    return dict[str, kind]
-
-
-TEXT = Parameter("a string")
 _PORT = {"type": "integer", "minimum": 1, "maximum": 65535}
 _PAGE = {"type": "integer", "minimum": 0}
 _SECONDS = {"type": "integer", "minimum": 0}
 _HOST = "host name or address; reads also accept a partial name that matches exactly one known instance"
-_HINT = "cluster name, cluster alias, or host:port of a cluster member"
 
 _PATH_PARAMETERS: Mapping[str, Parameter] = {
     "host": Parameter(_HOST),
@@ -85,8 +77,7 @@ _PATH_PARAMETERS: Mapping[str, Parameter] = {
     "sibling_port": Parameter("port of a replica of the same master", _PORT),
     "donor_host": Parameter("host of the server whose data is copied"),
     "donor_port": Parameter("port of the server whose data is copied", _PORT),
-    "hint": Parameter(_HINT),
-    "cluster_hint": Parameter(_HINT),
+    "hint": Parameter("cluster name, cluster alias, or host:port of a cluster member"),
     "cluster_name": Parameter("name of a cluster: host:port of its master"),
     "alias": Parameter("alias of a cluster"),
     "text": Parameter("text to search for"),

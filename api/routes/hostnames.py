@@ -5,18 +5,17 @@ from __future__ import annotations
 from starlette.responses import Response
 
 from api.routes.call import ToCall
-from api.routes.descriptions import Enveloped, mapping_of
+from api.routes.descriptions import Enveloped
 from api.routes.routing import change_router, read_router, route
 from api.wire.json_types import Resolved
 
-__all__ = ["changes", "here", "reads"]
+__all__ = ["here", "reads"]
 
 reads = read_router()
-changes = change_router()
 here = change_router(here=True)
 
 
-@route(reads, "hostname-resolve-cache", reply=Enveloped(mapping_of(Resolved)))
+@route(reads, "hostname-resolve-cache", reply=Enveloped(dict[str, Resolved]))
 async def hostname_resolve_cache(call: ToCall) -> Response:
     """List the cached host names with their resolved names and expiry times (Unix time in nanoseconds)."""
     entries = await call.node.hostname_resolves()

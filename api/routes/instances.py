@@ -51,11 +51,7 @@ async def all_instances(call: ToCall) -> Response:
 @route(reads, "instance/:host/:port", reply=Bare(INSTANCE_TYPE))
 async def instance(call: ToCall, host: str, port: str) -> Response:
     """Return one instance."""
-    key = call.key(host, port)
-    server = call.topology.instances.get(key)
-    if server is None:
-        raise BadRequestError(f"Cannot read instance: {key}")
-    return json_reply(call.instance(server))
+    return json_reply(call.instance(call.server(host, port)))
 
 
 @route(reads, "instance-replicas/:host/:port", reply=Bare(list_of(INSTANCE_TYPE)))

@@ -7,7 +7,8 @@ given second, and ``Queued`` is always 0. Polls do not wait for the store, which
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from typing import TypeVar
 
 from starlette.responses import Response
 
@@ -26,7 +27,7 @@ from api.wire.metrics import (
     queue_to_wire,
 )
 from services.monitoring.measuring.distribution import concurrent_checks
-from services.monitoring.measuring.samples import CheckSample
+from services.monitoring.measuring.samples import CheckSample, FlushSample, QuerySample
 
 __all__ = ["reads"]
 
@@ -37,29 +38,29 @@ _QUEUES: dict[str, Callable[[CheckSample], bool]] = {
     "DEADINSTANCES": lambda check: bool(check.error),
 }
 _SECONDS_MAX = 24 * 3600
+_Sample = TypeVar("_Sample", CheckSample, QuerySample, FlushSample)
 
 
-def _requested_period(call: Call) -> tuple[float, int]:
-    """Return the start time of the requested period and its length in seconds."""
-    seconds = min(call.number(call.param("seconds"), "a number of seconds"), _SECONDS_MAX)
-    return time.time() - seconds, seconds
+def _requested_seconds(call: Call) -> int:
+    return min(call.number(call.param("seconds"), "a number of seconds"), _SECONDS_MAX)
 
 
-def _recent_checks(call: Call) -> list[CheckSample]:
-    since, _ = _requested_period(call)
-    return [check for check in call.node.measured.checks if check.at >= since]
+def _recent(call: Call, samples: Iterable[_Sample]) -> list[_Sample]:
+    """Return the samples that were taken in the requested period."""
+    since = time.time() - _requested_seconds(call)
+    return [sample for sample in samples if sample.at >= since]
 
 
 @route(reads, "discovery-metrics-raw/:seconds", reply=Bare(list[json_types.DiscoveryMetric]))
 async def checks(call: ToCall) -> Response:
     """List all polls in the last ``seconds`` seconds."""
-    return json_reply([check_to_wire(check) for check in _recent_checks(call)])
+    return json_reply([check_to_wire(check) for check in _recent(call, call.node.measured.checks)])
 
 
 @route(reads, "discovery-metrics-aggregated/:seconds", reply=Bare(json_types.AggregatedDiscoveryMetrics))
 async def checks_aggregated(call: ToCall) -> Response:
     """Return statistics on the polls in the last ``seconds`` seconds."""
-    return json_reply(checks_to_wire(_recent_checks(call)))
+    return json_reply(checks_to_wire(_recent(call, call.node.measured.checks)))
 
 
 @route(
@@ -88,8 +89,7 @@ def _polls_per_second(call: Call) -> Sequence[int]:
     name = call.param("queue") or "DEFAULT"
     if name not in _QUEUES:
         raise BadRequestError(f"Unknown queue {name}: the queues are {' and '.join(_QUEUES)}")
-    _, seconds = _requested_period(call)
-    kept = min(seconds, call.settings.DiscoveryCollectionRetentionSeconds)
+    kept = min(_requested_seconds(call), call.settings.DiscoveryCollectionRetentionSeconds)
     keep = _QUEUES[name] if call.param("queue") else lambda _check: True
     return concurrent_checks([check for check in call.node.measured.checks if keep(check)], time.time(), kept)
 
@@ -97,27 +97,22 @@ def _polls_per_second(call: Call) -> Sequence[int]:
 @route(reads, "backend-query-metrics-raw/:seconds", reply=Bare(list[json_types.BackendMetric]))
 async def queries(call: ToCall) -> Response:
     """List all store transactions in the last ``seconds`` seconds."""
-    since, _ = _requested_period(call)
-    return json_reply([query_to_wire(query) for query in call.node.measured.queries if query.at >= since])
+    return json_reply([query_to_wire(query) for query in _recent(call, call.node.measured.queries)])
 
 
 @route(reads, "backend-query-metrics-aggregated/:seconds", reply=Bare(json_types.AggregatedBackendMetrics))
 async def queries_aggregated(call: ToCall) -> Response:
     """Return statistics on store transactions."""
-    since, _ = _requested_period(call)
-    return json_reply(queries_to_wire([query for query in call.node.measured.queries if query.at >= since]))
+    return json_reply(queries_to_wire(_recent(call, call.node.measured.queries)))
 
 
 @route(reads, "write-buffer-metrics-raw/:seconds", reply=Bare(list[json_types.WriteMetric]))
 async def flushes(call: ToCall) -> Response:
     """List all writes of instances to the store in the last ``seconds`` seconds."""
-    since, _ = _requested_period(call)
-    return json_reply([flush_to_wire(flush) for flush in call.node.measured.flushes if flush.at >= since])
+    return json_reply([flush_to_wire(flush) for flush in _recent(call, call.node.measured.flushes)])
 
 
 @route(reads, "write-buffer-metrics-aggregated/:seconds", reply=Bare(json_types.AggregatedWriteMetrics))
 async def flushes_aggregated(call: ToCall) -> Response:
     """Return statistics on the writes of instances to the store."""
-    since, _ = _requested_period(call)
-    recent = [flush for flush in call.node.measured.flushes if flush.at >= since]
-    return json_reply(flushes_to_wire(recent, call.settings))
+    return json_reply(flushes_to_wire(_recent(call, call.node.measured.flushes), call.settings))

@@ -10,7 +10,7 @@ from starlette.responses import Response
 from api.forwarding import ask_leader_to_resign, is_leader_reachable
 from api.replies import json_reply
 from api.routes.call import BadRequestError, ToCall
-from api.routes.descriptions import Bare, Enveloped, Parameter, mapping_of
+from api.routes.descriptions import Bare, Enveloped, Parameter
 from api.routes.routing import change_router, read_router, route
 from api.wire.json_types import HealthStatus
 from api.wire.node_status import status_to_wire
@@ -72,7 +72,7 @@ async def leader_check(call: ToCall) -> Response:
     return json_reply("Not leader", status_code)
 
 
-@route(reads, "headers", reply=Bare(mapping_of(list[str])))
+@route(reads, "headers", reply=Bare(dict[str, list[str]]))
 async def headers(call: ToCall) -> Response:
     """Echo the request headers, with the caller's credentials masked."""
     echoed: dict[str, list[str]] = {}

@@ -70,7 +70,12 @@ def document(served: Served, url_prefix: str = "") -> dict[str, Any]:
 _ERROR = {
     "type": "object",
     "description": "Any error; the status is always 500.",
-    "properties": {"Code": {"const": "ERROR"}, "Message": {"type": "string"}, "Details": {}},
+    "properties": {
+        "Code": {"const": "ERROR"},
+        "Message": {"type": "string"},
+        "Details": {},
+        "ErrorCode": {"type": "string", "description": "Only in some errors: plan-changed or still-running."},
+    },
     "required": ["Code", "Message", "Details"],
     "additionalProperties": False,
 }

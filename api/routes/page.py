@@ -6,7 +6,7 @@ from starlette.responses import Response
 
 from api.auth import why_read_only
 from api.replies import json_reply
-from api.routes.call import BadRequestError, Call, ToCall
+from api.routes.call import BadRequestError, ToCall
 from api.routes.descriptions import Bare
 from api.routes.routing import read_router, route
 from api.wire.page import clusters, sessions, trees
@@ -62,10 +62,5 @@ async def tree(call: ToCall, hint: str) -> Response:
     line = current.line_of(cluster)
     if line is None:
         raise BadRequestError(f"Cluster {cluster.name} has just changed: try again")
-    servers = server_states_to_wire(line, call.node, await read_tags_and_pools(call))
+    servers = server_states_to_wire(line, call.node, await Registered.read(call.node.store))
     return json_reply({"Cluster": cluster_state_to_wire(line), "Servers": servers})
-
-
-async def read_tags_and_pools(call: Call) -> Registered:
-    store = call.node.store
-    return Registered.of(await store.tags.tags(), await store.pools.members(utc_now()))

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from starlette.responses import Response
 
 from api.replies import json_reply
 from api.routes.call import BadRequestError, Call, ToCall
-from api.routes.descriptions import Bare, Enveloped, Parameter, list_of, mapping_of
+from api.routes.descriptions import Bare, Enveloped, Parameter, list_of
 from api.routes.routing import change_router, read_router, route
 from api.wire.codecs import key_to_wire
 from api.wire.instances import INSTANCE_TYPE
@@ -17,7 +19,7 @@ from services.model.keys import InstanceKey, InvalidInstanceKeyError
 from services.model.records.registrations import PoolMember
 from services.model.topology.lookup import exact_key, short_name_key
 from services.model.topology.tree import Cluster
-from services.registrations import SubmitPool
+from services.registrations.tags_and_pools import SubmitPool
 
 __all__ = ["changes", "here", "reads"]
 
@@ -44,14 +46,12 @@ async def submit(call: ToCall, pool: str) -> Response:
     here,
     "cluster-pool-instances/:cluster_name",
     "cluster-pool-instances/:cluster_name/:pool",
-    reply=Enveloped(mapping_of(list[Key])),
+    reply=Enveloped(dict[str, list[Key]]),
 )
 async def of_cluster(call: ToCall, cluster_name: str) -> Response:
     """List the pool members in a cluster, grouped by pool."""
     cluster = call.topology.cluster_by_name(cluster_name)
-    pools: dict[str, list[object]] = {}
-    for member in await _pool_members(call, cluster) if cluster else ():
-        pools.setdefault(member.pool, []).append(key_to_wire(member.key))
+    pools = _keys_by_pool(await _pool_members(call, cluster)) if cluster else {}
     return call.ok(f"Cluster pool instances for {cluster_name}", pools)
 
 
@@ -84,13 +84,17 @@ async def heuristic_lag(call: ToCall, hint: str) -> Response:
     return call.ok(f"Heuristic pool lag for cluster {cluster.name}: {lag_seconds}", lag_seconds)
 
 
-@route(reads, "v2/pools", reply=Bare(mapping_of(list[Key])))
+@route(reads, "v2/pools", reply=Bare(dict[str, list[Key]]))
 async def every(call: ToCall) -> Response:
     """List all pools and their members."""
-    pools: dict[str, list[object]] = {}
-    for member in await call.node.store.pools.members(utc_now()):
+    return json_reply(_keys_by_pool(await call.node.store.pools.members(utc_now())))
+
+
+def _keys_by_pool(members: Iterable[PoolMember]) -> dict[str, list[Key]]:
+    pools: dict[str, list[Key]] = {}
+    for member in members:
         pools.setdefault(member.pool, []).append(key_to_wire(member.key))
-    return json_reply(pools)
+    return pools
 
 
 def _parse_member(call: Call, text: str) -> InstanceKey:

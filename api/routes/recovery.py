@@ -22,8 +22,8 @@ from services.model.keys import InstanceKey
 from services.model.records.recoveries import Recovery
 from services.model.request_errors import RefusedError, UnknownInstanceError
 from services.model.topology.tree import Cluster
-from services.registrations import SwitchRecoveriesOff, SwitchRecoveriesOn
-from services.registrations.durations import InvalidDurationError, parse_duration_seconds
+from services.registrations.durations import parse_duration_seconds
+from services.registrations.recovery_switches import SwitchRecoveriesOff, SwitchRecoveriesOn
 from services.store.recoveries import RecoveryFilter
 
 __all__ = ["changes", "reads"]
@@ -295,9 +295,6 @@ def _registered_cluster(call: Call, hint: str) -> Cluster:
 def _disable_request(call: Call) -> SwitchRecoveriesOff:
     """Build a request to disable recoveries from the owner, reason and duration query parameters."""
     duration = call.query("duration")
-    try:
-        seconds = parse_duration_seconds(duration) if duration else 0
-    except InvalidDurationError as error:
-        raise BadRequestError(str(error)) from None
+    seconds = parse_duration_seconds(duration) if duration else 0
     owner = call.query("owner") or call.owner
     return SwitchRecoveriesOff(owner=owner, reason=call.query("reason"), seconds=seconds)

@@ -22,19 +22,18 @@ from services.model.keys import InstanceKey
 from services.monitoring.current_registrations import detected_rules
 from services.mysql.server_identity import why_not_same_server
 from services.policies.polling import login
-from services.registrations import (
+from services.registrations.durations import parse_duration_seconds
+from services.registrations.servers import (
     BeginDowntime,
     BeginMaintenance,
     DeregisterUnresolve,
     EndDowntime,
     EndMaintenance,
     EndMaintenanceById,
-    PutAttribute,
     RegisterCandidate,
     RegisterUnresolve,
-    SetClusterAlias,
 )
-from services.registrations.durations import InvalidDurationError, parse_duration_seconds
+from services.registrations.tags_and_pools import PutAttribute, SetClusterAlias
 
 __all__ = ["changes", "here", "reads"]
 
@@ -67,10 +66,7 @@ def _argument(call: Call, name: str) -> str:
 async def begin_downtime(call: ToCall, host: str, port: str) -> Response:
     """Downtime an instance, which temporarily excludes it from problem reports and recoveries."""
     key, owner, reason, duration = call.key(host, port), *(_argument(call, name) for name in _DOWNTIME)
-    try:
-        seconds = parse_duration_seconds(duration) if duration else 0
-    except InvalidDurationError as error:
-        raise BadRequestError(str(error)) from None
+    seconds = parse_duration_seconds(duration) if duration else 0
     await call.node.register(
         BeginDowntime(key=key, owner=owner or call.owner, reason=reason, seconds=seconds, by=call.by)
     )
@@ -148,10 +144,7 @@ async def register_candidate(call: ToCall, host: str, port: str, rule: str) -> R
     if rule == "must":
         raise BadRequestError("CandidatePromotionRule: must is unsupported; use prefer")
     if rule not in _PROMOTION_RULES:
-        known = " (not supported yet)" if rule == "must" else ""
-        raise BadRequestError(
-            f"Invalid CandidatePromotionRule: {rule}{known}; use {', '.join(_PROMOTION_RULES)}"
-        )
+        raise BadRequestError(f"Invalid CandidatePromotionRule: {rule}; use {', '.join(_PROMOTION_RULES)}")
     await call.node.register(RegisterCandidate(key=key, rule=rule, by=call.by))
     return call.ok(f"Registered candidate {key} with promotion rule {rule}", key_to_wire(key))
 

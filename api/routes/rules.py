@@ -10,7 +10,6 @@ from api.routes.routing import change_router, read_router, route
 from api.wire.codecs import key_to_wire
 from api.wire.json_types import Key
 from services.model.instance import Instance, ThreadState
-from services.model.keys import InstanceKey
 from services.mysql.dialect import dialect_for
 from services.planning.compatibility import (
     ReplicationPolicy,
@@ -18,10 +17,9 @@ from services.planning.compatibility import (
     why_settings_incompatible,
 )
 
-__all__ = ["changes", "here", "reads"]
+__all__ = ["here", "reads"]
 
 reads = read_router()
-changes = change_router()
 here = change_router(here=True, audits=False)
 
 
@@ -52,7 +50,7 @@ def _check_pair(
     call: Call, host: str, port: str, below_host: str, below_port: str
 ) -> tuple[Instance, Instance]:
     """Return the replica and source. Raises BadRequestError if either is unknown or they are incompatible."""
-    replica, source = (_lookup(call, call.key(host, port)), _lookup(call, call.key(below_host, below_port)))
+    replica, source = call.server(host, port), call.server(below_host, below_port)
     settings = call.settings
     policy = ReplicationPolicy(
         verify_filters=settings.VerifyReplicationFilters,
@@ -65,17 +63,10 @@ def _check_pair(
     return replica, source
 
 
-def _lookup(call: Call, key: InstanceKey) -> Instance:
-    instance = call.topology.instances.get(key)
-    if instance is None:
-        raise BadRequestError(f"Cannot read instance: {key}")
-    return instance
-
-
 @route(reads, "locate-gtid-errant/:host/:port", reply=Enveloped(list[str]))
 async def locate_errant(call: ToCall, host: str, port: str) -> Response:
     """Query an instance for the names of the binary logs that contain its errant transactions."""
-    key = _lookup(call, call.key(host, port)).key
+    key = call.server(host, port).key
     return call.ok("located errant GTID", list(await call.node.locate_errant(key)))
 
 
@@ -91,7 +82,7 @@ async def restart_statements(call: ToCall, host: str, port: str) -> Response:
 
     The statements are not executed.
     """
-    instance = _lookup(call, call.key(host, port))
+    instance = call.server(host, port)
     if not instance.is_replica:
         raise BadRequestError(f"instance is not a replica: {instance.key}")
     dialect, stop, start = dialect_for(instance.version), [], []

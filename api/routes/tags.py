@@ -16,10 +16,11 @@ from api.wire.codecs import key_to_wire
 from api.wire.json_types import Key
 from api.wire.registrations import tag_to_wire
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.tags import InvalidTagError, TagTerm, matching_servers, parse_expression, parse_term
-from services.model.topology.render import RenderPolicy, topology_tags
+from services.model.tags import TagTerm, matching_servers, parse_expression, parse_term
+from services.model.topology.render import topology_tags
 from services.model.topology.tree import Cluster
-from services.registrations import PutTag, RemoveTag
+from services.policies.analysis import render_policy
+from services.registrations.tags_and_pools import PutTag, RemoveTag
 
 __all__ = ["changes", "reads"]
 
@@ -53,10 +54,7 @@ async def tag_value(call: ToCall, host: str, port: str) -> Response:
 )
 async def tagged(call: ToCall) -> Response:
     """List the instances that match a tag expression."""
-    try:
-        terms = parse_expression(call.query("tag"))
-    except InvalidTagError as error:
-        raise BadRequestError(str(error)) from None
+    terms = parse_expression(call.query("tag"))
     return json_reply(
         [key_to_wire(key) for key in matching_servers(await call.node.store.tags.tags(), terms)]
     )
@@ -75,12 +73,10 @@ async def topology_of_instance_with_tags(call: ToCall, host: str, port: str) -> 
 
 
 async def _tagged_topology_reply(call: Call, cluster: Cluster) -> Response:
-    lag_seconds = call.settings.ReasonableMaintenanceReplicationLagSeconds
-    policy = RenderPolicy(reasonable_maintenance_replication_lag_seconds=lag_seconds)
     tags: dict[InstanceKey, list[tuple[str, str]]] = {}
     for tag in await call.node.store.tags.tags():
         tags.setdefault(tag.key, []).append((tag.name, tag.value))
-    text = topology_tags(call.topology.instances_of(cluster), policy, tags)
+    text = topology_tags(call.topology.instances_of(cluster), render_policy(call.settings), tags)
     return call.ok(f"Topology for cluster {cluster.name}", text)
 
 
@@ -114,12 +110,9 @@ async def _untag(call: Call, term: TagTerm, key: InstanceKey) -> Response:
 
 
 def _parse_tag(call: Call) -> TagTerm:
-    """Parse the tag from the path or from ``?tag=name[=value]``. Raises BadRequestError if it is invalid."""
+    """Parse the tag from the path or from ``?tag=name[=value]``. Raises a request error if it is invalid."""
     name, value = call.param("tag_name"), call.param("tag_value")
     if "=" in name:
         raise BadRequestError(f"The name of a tag cannot contain =: {name}")
     text = f"{name}={value}" if value else name or call.query("tag")
-    try:
-        return parse_term(text)
-    except InvalidTagError as error:
-        raise BadRequestError(str(error)) from None
+    return parse_term(text)

@@ -8,12 +8,13 @@ const CHANGE_MS = 600000;
 
 /** A reply that is no success: its message is the server's, in words. */
 export class Refusal extends Error {
-  /** @param {string} message @param {number} status 0 if there was no reply @param {unknown} [details] */
-  constructor(message, status, details) {
+  /** @param {string} message @param {number} status 0 if there was no reply @param {unknown} [details] @param {string} [code] the reply's `ErrorCode` */
+  constructor(message, status, details, code = '') {
     super(message);
     this.name = 'Refusal';
     this.status = status;
     this.details = details;
+    this.code = code;
   }
 }
 
@@ -49,7 +50,7 @@ async function send(path, { signal, ...how }, limit) {
     const text = await reply.text();
     const value = parsed(text);
     if (reply.ok && value !== undefined && value?.Code !== 'ERROR') return value;
-    throw new Refusal(value?.Message || (text.length < 300 && !text.startsWith('<') && text.trim()) || `The node replied ${reply.status}.`, reply.status, value?.Details);
+    throw new Refusal(value?.Message || (text.length < 300 && !text.startsWith('<') && text.trim()) || `The node replied ${reply.status}.`, reply.status, value?.Details, value?.ErrorCode);
   } catch (error) {
     if (error instanceof Refusal) throw error;
     if (signal?.aborted) throw error;

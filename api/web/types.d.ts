@@ -27,7 +27,7 @@ interface ClusterState {
   MasterKey: InstanceKey; MasterName: string; IsMasterReachable: boolean; CountInstances: number; CountFindings: number;
   LagSeconds: number | null; LagTrend: (number | null)[];
   Protection: { Kind: string; Word: string; Detail: string; Sentence: string };
-  Successor: Successor; CandidateKey: InstanceKey; CandidateName: string; IsBlocked: boolean; HeldBackBy?: string; RecoveriesOff?: string; RecoveryUID: string; Flavor: string; Versions: string[];
+  Successor: Successor; CandidateKey: InstanceKey; CandidateName: string; IsBlocked: boolean; HeldBackBy?: string; RecoveriesOff?: string; RecoveriesOffDetail?: string; RecoveryUID: string; Flavor: string; Versions: string[];
 }
 
 type LinkState = 'none' | 'semi-sync' | 'replicates' | 'lags' | 'delayed' | 'stopped' | 'cannot connect' | 'held' | 'group';

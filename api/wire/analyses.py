@@ -23,9 +23,11 @@ from api.wire.codecs import (
 )
 from api.wire.fields import AgeField, DerivedField, Field
 from services.analysis.report import ReplicationAnalysis, seconds_after_downtime
+from services.model.coordinates import NO_COORDINATES
 from services.model.instance import Instance
+from services.model.keys import NO_KEY
 
-__all__ = ["ANALYSIS_TYPE", "analysis_to_wire"]
+__all__ = ["ANALYSIS_TYPE", "analysis_to_wire", "empty_analysis"]
 
 
 def analysis_to_wire(
@@ -44,12 +46,29 @@ def analysis_to_wire(
     return wire
 
 
+def empty_analysis() -> dict[str, Any]:
+    """Return a serialized analysis in which every field has its zero value."""
+    return {field.name: _ZERO_VALUES[field.codec] for field in _FIELDS}
+
+
 def _seconds_after_downtime(analysis: ReplicationAnalysis, unix_now: float | None) -> int:
     return 0 if unix_now is None else seconds_after_downtime(analysis, unix_now)
 
 
 _DETAILS = Codec(cluster_details_to_wire, unsupported_decode, json_types.ClusterInfo, dumps)
 _CODES = Codec(TEXT.encode, unsupported_decode, list[str] | None, dumps)
+_ZERO_VALUES: dict[Codec, Any] = {
+    TEXT: "",
+    COMPUTED_TIME: "",
+    WHOLE: 0,
+    FLAG: False,
+    KEY: KEY.encode(NO_KEY),
+    COORDINATES: COORDINATES.encode(NO_COORDINATES),
+    KEYS: [],
+    TEXTS: [],
+    _CODES: None,
+    _DETAILS: None,
+}
 
 _FIELDS: tuple[Field | DerivedField | AgeField, ...] = (
     Field("AnalyzedInstanceKey", KEY, "analyzed_instance_key"),

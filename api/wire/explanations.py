@@ -75,6 +75,8 @@ class RecoveryExplanation(TypedDict):
     """Empty while the recovery is running."""
     IsSuccessful: bool
     Errors: list[str]
+    OtherErrors: list[str]
+    """The errors without the refusal of a decision."""
     RecordedBy: str
     """The orchestray version that wrote the record. Empty if only messages were stored."""
     Decisions: list[RecoveryDecision]
@@ -88,6 +90,8 @@ def explanation_to_wire(
     recovery: Recovery, explained: StoredExplanation, messages: Iterable[RecoveryStep], timeline: Timeline
 ) -> RecoveryExplanation:
     entry = recovery.analysis_entry
+    errors = [error for error in recovery.all_errors if error]
+    refusals = {decision.refusal for decision in explained.decisions}
     return {
         "UID": recovery.uid,
         "ClusterName": entry.cluster_name,
@@ -99,7 +103,8 @@ def explanation_to_wire(
         "StartTimestamp": recovery.recovery_start_timestamp,
         "EndTimestamp": recovery.recovery_end_timestamp,
         "IsSuccessful": recovery.is_successful,
-        "Errors": [error for error in recovery.all_errors if error],
+        "Errors": errors,
+        "OtherErrors": [error for error in errors if error not in refusals],
         "RecordedBy": explained.version,
         "Decisions": list(map(_decision_to_wire, explained.decisions)),
         "Steps": list(map(_step_to_wire, explained.steps)),

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Any
 
 from api.wire.channels import THREAD_STATE
@@ -34,18 +33,6 @@ _FIELDS = tuple(
 """The fields to parse, with current names sorted before legacy names."""
 
 
-@dataclass(frozen=True, slots=True)
-class _ThreadFields:
-    running: str
-    historic_running: str
-    state: str
-
-
-_RECEIVER = _ThreadFields("ReplicationIOThreadRuning", "Slave_IO_Running", "ReplicationIOThreadState")
-_APPLIER = _ThreadFields("ReplicationSQLThreadRuning", "Slave_SQL_Running", "ReplicationSQLThreadState")
-_THREADS = (("receiver_state", _RECEIVER), ("applier_state", _APPLIER))
-
-
 def instance_from_wire(value: object, index: int | None = None) -> Instance:
     """Parse one instance, or raise WireError. ``index`` is its position in a list, for error messages.
 
@@ -67,8 +54,8 @@ def instance_from_wire(value: object, index: int | None = None) -> Instance:
     attributes.setdefault("last_check_partial_success", attributes.get("is_last_check_valid", False))
     attributes.setdefault("replication_lag_seconds", attributes.get("seconds_behind_master"))
     is_replica = "master_key" in attributes and attributes["master_key"].is_server_address
-    for attribute, names in _THREADS:
-        attributes[attribute] = _thread_state(value, names, is_replica, label)
+    attributes["receiver_state"] = _thread_state(value, "IO", is_replica, label)
+    attributes["applier_state"] = _thread_state(value, "SQL", is_replica, label)
     return Instance(**attributes)
 
 
@@ -86,19 +73,20 @@ def _excerpt(value: object) -> str:
     return text if len(text) <= _MAX_VALUE_CHARS else text[:_MAX_VALUE_CHARS] + "…"
 
 
-def _thread_state(raw: Mapping[str, Any], names: _ThreadFields, is_replica: bool, label: str) -> ThreadState:
-    """Determine the state of a replication thread from its running flag, its state number, or both.
+def _thread_state(raw: Mapping[str, Any], thread: str, is_replica: bool, label: str) -> ThreadState:
+    """Determine the state of the ``IO`` or ``SQL`` thread from its running flag, its state number, or both.
 
     If the two disagree, the flag wins, because orchestrator uses only the flag.
     """
     is_running: bool | None = None
-    for name in (names.running, names.historic_running):
+    for name in (f"Replication{thread}ThreadRuning", f"Slave_{thread}_Running"):
         if is_running is None and raw.get(name) is not None:
             is_running = _decode_field(name, FLAG, raw[name], label)
-    number = raw.get(names.state)
+    state_name = f"Replication{thread}ThreadState"
+    number = raw.get(state_name)
     state = ThreadState.STOPPED if is_replica else ThreadState.NO_THREAD
     if number is not None:
-        state = _decode_field(names.state, THREAD_STATE, number, label)
+        state = _decode_field(state_name, THREAD_STATE, number, label)
     if is_running is None:
         return state
     if is_running:

@@ -5,7 +5,7 @@ appends five fields: ``LastCheckPartialSuccess`` and ``BinlogCoordinatesStaleSec
 analyze a saved response; ``LastCheckOutcome`` and ``LastCheckError``, the result of the last check; and
 ``ReplicationChannels``, for servers with more than one channel.
 
-The same table generates the JSON text used in long lists (``instance_text``) and the type published in
+The same table generates the JSON text used in long lists (``INSTANCE_JSON``) and the type published in
 ``/api/openapi.json``. ``api.wire.instance_reading`` parses instances.
 """
 
@@ -40,7 +40,7 @@ from api.wire.fields import AgeField, Constant, DerivedField, Field
 from api.wire.json_writer import JsonWriter
 from services.model.instance import Instance, ThreadState
 
-__all__ = ["INSTANCE_FIELDS", "INSTANCE_JSON", "INSTANCE_TYPE", "instance_text", "instance_to_wire"]
+__all__ = ["INSTANCE_FIELDS", "INSTANCE_JSON", "INSTANCE_TYPE", "instance_to_wire"]
 
 
 def instance_to_wire(instance: Instance, now: float | None = None) -> dict[str, Any]:
@@ -49,12 +49,6 @@ def instance_to_wire(instance: Instance, now: float | None = None) -> dict[str, 
         field.name: field.value(instance, now) if isinstance(field, AgeField) else field.value(instance)
         for field in INSTANCE_FIELDS
     }
-
-
-def instance_text(instance: Instance, now: float | None = None) -> str:
-    """Return the JSON text of an instance, seven times faster than through `instance_to_wire`."""
-    moved = INSTANCE_JSON.moved(INSTANCE_JSON.lasting(instance), instance)
-    return INSTANCE_JSON.add_time_fields(moved, instance, now)
 
 
 def _io_thread_running(instance: Instance) -> bool:
@@ -199,7 +193,8 @@ INSTANCE_JSON = JsonWriter(
         "BinlogCoordinatesStaleSeconds", "ReplicationChannels",
     ),
 )  # fmt: skip
-"""The JSON writer for instances. The ``moving`` fields change continually during normal operation."""
+"""The JSON writer for instances, seven times faster than `instance_to_wire`. The ``moving`` fields change
+continually during normal operation."""
 
 INSTANCE_TYPE = TypedDict(  # type: ignore[misc]
     "Instance", {field.name: field.codec.type for field in INSTANCE_FIELDS}

@@ -1,26 +1,32 @@
-"""Serializes recoveries, recovery steps and failure detections for the API."""
+"""Serializes the history for the API: recoveries and their steps, failure detections and the audit log."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import replace
 
 from api.wire import json_types
-from api.wire.analyses import analysis_to_wire
+from api.wire.analyses import empty_analysis
+from api.wire.clusters import cluster_details_to_wire
 from api.wire.codecs import COMPUTED_TIME, key_to_wire
-from services.analysis import AnalysisCode, ClusterDetails, Emergency, RecoveryKind, ReplicationAnalysis
-from services.analysis.severity import Severity
-from services.model.coordinates import NO_COORDINATES
-from services.model.keys import NO_KEY, InstanceKey
+from services.analysis import ClusterDetails
+from services.model.keys import InstanceKey
 from services.model.records.recoveries import (
     AnalysisEntry,
+    AuditEntry,
     BlockedRecovery,
     FailureDetection,
     Recovery,
     RecoveryStep,
 )
 
-__all__ = ["blocked_recovery_to_wire", "detection_to_wire", "recovery_to_wire", "step_to_wire"]
+__all__ = [
+    "audit_to_wire",
+    "blocked_recovery_to_wire",
+    "changelog_to_wire",
+    "detection_to_wire",
+    "recovery_to_wire",
+    "step_to_wire",
+]
 
 
 def _keys_to_wire(keys: Iterable[InstanceKey]) -> list[json_types.Key]:
@@ -106,74 +112,30 @@ def blocked_recovery_to_wire(attempt: BlockedRecovery) -> json_types.BlockedTopo
 
 def _entry_to_wire(entry: AnalysisEntry) -> json_types.Analysis:
     """Build a ``ReplicationAnalysis`` object that contains only the fields stored in the audit log."""
-    details = replace(
-        _EMPTY_ANALYSIS.cluster_details, cluster_name=entry.cluster_name, cluster_alias=entry.cluster_alias
+    details = ClusterDetails(
+        cluster_name=entry.cluster_name, cluster_alias=entry.cluster_alias, cluster_domain=""
     )
-    kept = replace(
-        _EMPTY_ANALYSIS,
-        analyzed_instance_key=entry.analyzed_instance_key,
-        cluster_details=details,
-        count_replicas=entry.count_replicas,
-        replicas=tuple(sorted(entry.replicas)),
-    )
-    return analysis_to_wire(kept) | {"Analysis": entry.analysis, "Severity": ""}
+    return empty_analysis() | {
+        "AnalyzedInstanceKey": key_to_wire(entry.analyzed_instance_key),
+        "ClusterDetails": cluster_details_to_wire(details),
+        "CountReplicas": entry.count_replicas,
+        "Replicas": _keys_to_wire(entry.replicas),
+        "SlaveHosts": _keys_to_wire(entry.replicas),
+        "Analysis": entry.analysis,
+    }
 
 
-_EMPTY_ANALYSIS = ReplicationAnalysis(
-    analyzed_instance_key=NO_KEY,
-    analyzed_instance_master_key=NO_KEY,
-    cluster_details=ClusterDetails(cluster_name="", cluster_alias="", cluster_domain=""),
-    analyzed_instance_data_center="",
-    analyzed_instance_region="",
-    analyzed_instance_physical_environment="",
-    analyzed_instance_binlog_coordinates=NO_COORDINATES,
-    is_master=False,
-    is_replication_group_member=False,
-    is_co_master=False,
-    last_check_valid=False,
-    last_check_partial_success=False,
-    count_replicas=0,
-    count_valid_replicas=0,
-    count_valid_replicating_replicas=0,
-    count_replicas_failing_to_connect_to_master=0,
-    count_downtimed_replicas=0,
-    replication_depth=0,
-    replicas=(),
-    is_failing_to_connect_to_master=False,
-    analysis=AnalysisCode.NO_PROBLEM,
-    description="",
-    structure_analysis=(),
-    is_downtimed=False,
-    is_replicas_downtimed=False,
-    downtime_end_timestamp="",
-    is_binlog_server=False,
-    pseudo_gtid_immediate_topology=False,
-    oracle_gtid_immediate_topology=False,
-    mariadb_gtid_immediate_topology=False,
-    binlog_server_immediate_topology=False,
-    semi_sync_master_enabled=False,
-    semi_sync_master_status=False,
-    semi_sync_master_wait_for_replica_count=0,
-    semi_sync_master_clients=0,
-    count_semi_sync_replicas_enabled=0,
-    count_logging_replicas=0,
-    count_statement_based_logging_replicas=0,
-    count_mixed_based_logging_replicas=0,
-    count_row_based_logging_replicas=0,
-    count_distinct_major_versions_logging_replicas=0,
-    count_delayed_replicas=0,
-    count_lagging_replicas=0,
-    skippable_due_to_downtime=False,
-    gtid_mode="",
-    min_replica_gtid_mode="",
-    max_replica_gtid_mode="",
-    max_replica_gtid_errant="",
-    is_read_only=False,
-    actionable=False,
-    reasons=(),
-    obstacles=(),
-    severity=Severity.INFO,
-    emergency=Emergency.NONE,
-    is_detected=False,
-    recovery=RecoveryKind.NONE,
-)
+def audit_to_wire(entry: AuditEntry) -> json_types.Audit:
+    return {
+        "AuditId": entry.id,
+        "AuditTimestamp": entry.at,
+        "AuditType": entry.type,
+        "AuditInstanceKey": key_to_wire(entry.instance),
+        "Message": entry.message,
+    }
+
+
+def changelog_to_wire(key: InstanceKey, changes: Iterable[tuple[str, str]]) -> json_types.Changelog:
+    """Serialize the changelog of a server from pairs of timestamp and analysis code, oldest first."""
+    lines = [f"{COMPUTED_TIME.encode(at)};{code}," for at, code in changes]
+    return {"AnalyzedInstanceKey": key_to_wire(key), "Changelog": lines}

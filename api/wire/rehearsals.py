@@ -57,6 +57,8 @@ class CandidateRank(TypedDict):
     InstanceKey: Key
     MayBePromoted: bool
     Reasons: list[str]
+    Drawbacks: list[str]
+    """The reasons that count against the replica. A past recovery repeats all its reasons here."""
 
 
 class LostReplica(TypedDict):
@@ -274,6 +276,7 @@ def ranking_to_wire(ranking: tuple[RankingEntry, ...]) -> list[CandidateRank]:
             "InstanceKey": key_to_wire(ranked.key),
             "MayBePromoted": ranked.promotable,
             "Reasons": list(ranked.reasons),
+            "Drawbacks": [reason for reason in ranked.reasons if reason not in ranked.remarks],
         }
         for rank, ranked in enumerate(ranking, 1)
     ]

@@ -11,7 +11,7 @@ import contextlib
 import os
 import pwd
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
 
 __all__ = ["FLAGS", "OPTION_HELP", "ClientError", "Options", "parse"]
 
@@ -171,7 +171,7 @@ def parse(argv: Sequence[str], environment: Mapping[str, str]) -> Options:
                 values[_FIELD_BY_OPTION[letter]] = value
         else:
             raise ClientError(f"{word} needs a value")
-    return _build_options(values)
+    return Options(**values)  # type: ignore[arg-type]
 
 
 def _split_option(word: str) -> tuple[str, str]:
@@ -205,8 +205,3 @@ def _from_environment(environment: Mapping[str, str]) -> dict[str, str | tuple[s
         if environment.get(variable):
             values[name] = environment[variable]
     return values
-
-
-def _build_options(values: Mapping[str, str | tuple[str, ...]]) -> Options:
-    assert {field.name for field in fields(Options)} >= set(values)
-    return Options(**values)  # type: ignore[arg-type]

@@ -54,8 +54,12 @@ def key_text(key: Any) -> str:
     return f"{key.get('Hostname') or ''}:{'null' if port is None else port}"
 
 
+def _member(value: Any, name: str) -> Any:
+    return value.get(name) if isinstance(value, dict) else None
+
+
 def _details(response: Any) -> Any:
-    return response.get("Details") if isinstance(response, dict) else None
+    return _member(response, "Details")
 
 
 def _as_list(value: Any) -> list[Any]:
@@ -94,8 +98,7 @@ def details_key(response: Any) -> Iterator[str]:
 
 
 def details_instance(response: Any) -> Iterator[str]:
-    details = _details(response)
-    yield key_text(details.get("Key") if isinstance(details, dict) else None)
+    yield key_text(_member(_details(response), "Key"))
 
 
 def keys(response: Any) -> Iterator[str]:
@@ -154,8 +157,7 @@ def analysis(response: Any) -> Iterator[str]:
 
 
 def details_hostname(response: Any) -> Iterator[str]:
-    details = _details(response)
-    yield _raw_text(details.get("Hostname") if isinstance(details, dict) else None)
+    yield _raw_text(_member(_details(response), "Hostname"))
 
 
 def details_keys(response: Any) -> Iterator[str]:
@@ -184,14 +186,12 @@ def details_json(response: Any) -> Iterator[str]:
 
 def details_relation(response: Any) -> Iterator[str]:
     """Yield an instance and its master in the form ``replica:3306<master:3306``."""
-    details = _details(response)
-    instance = details if isinstance(details, dict) else {}
-    yield f"{key_text(instance.get('Key'))}<{key_text(instance.get('MasterKey'))}"
+    instance = _details(response)
+    yield f"{key_text(_member(instance, 'Key'))}<{key_text(_member(instance, 'MasterKey'))}"
 
 
 def details_successor(response: Any) -> Iterator[str]:
-    details = _details(response)
-    yield key_text(details.get("SuccessorKey") if isinstance(details, dict) else None)
+    yield key_text(_member(_details(response), "SuccessorKey"))
 
 
 def details_pairs(response: Any) -> Iterator[str]:

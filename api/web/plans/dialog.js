@@ -12,9 +12,6 @@ import { usePlan } from './reading.js';
 import { Failure, carryOut } from './running.js';
 import { rememberOwner, sentence } from './words.js';
 
-/** What the server says of a plan that would be another one now. */
-const STALE = 'the topology has changed';
-
 /** @param {PlanAction} action */
 export function openPlan(action) {
   const open = { is: true };
@@ -51,7 +48,7 @@ function PlanDialog({ action, close, open }) {
       toast(typeof action.done === 'string' ? action.done : action.done(values), back && ['Undo…', () => openPlan(back())]);
     } catch (error) {
       const found = error instanceof Failure ? error : new Failure(String(error), { uid: '', steps: [], done: 0, of: 1 }, false);
-      if (open.is && found.isUntouched && found.message.includes(STALE)) {
+      if (open.is && found.isUntouched && found.code === 'plan-changed') {
         setProgress(null);
         setStale(true);
         again();

@@ -4,16 +4,15 @@ import { now, parse } from '../words.js';
 import { withParameter } from './reading.js';
 
 const LOOK_MS = 400;
-/** A reply that does not end it: see `RequestUnconfirmedError` of the node. */
-const GOES_ON = 'is still running: see /api/operations';
 
 /** What failed, with what is known about it. */
 export class Failure extends Error {
-  /** @param {string} message @param {Progress} progress @param {boolean} isUntouched nothing was changed */
-  constructor(message, progress, isUntouched) {
+  /** @param {string} message @param {Progress} progress @param {boolean} isUntouched nothing was changed @param {string} [code] as in `Refusal` */
+  constructor(message, progress, isUntouched, code = '') {
     super(message);
     this.progress = progress;
     this.isUntouched = isUntouched;
+    this.code = code;
   }
 }
 
@@ -64,13 +63,13 @@ async function operate(route, id, report) {
   }
   if (!error) return;
   await look();
-  while (latest?.State === 'running' && (error.status === 0 || error.message.includes(GOES_ON))) {
+  while (latest?.State === 'running' && (error.status === 0 || error.code === 'still-running')) {
     await pause(LOOK_MS);
     await look();
   }
   if (latest?.State === 'done') return;
   const isUntouched = !latest && error.status > 0;
-  throw new Failure(error.status || latest ? error.message : `${error.message} It may have been done: look at the servers before you try again.`, latest ? progressOf(latest) : { uid: '', steps: [], done: 0, of: 1 }, isUntouched);
+  throw new Failure(error.status || latest ? error.message : `${error.message} It may have been done: look at the servers before you try again.`, latest ? progressOf(latest) : { uid: '', steps: [], done: 0, of: 1 }, isUntouched, error.code);
 }
 
 /** @param {PlanAction} action @param {ShownPlan} plan @param {PlanValues} values @param {(progress: Progress) => void} report */

@@ -3,7 +3,7 @@
 interface RehearsalReply {
   ClusterName: string; ClusterAlias: string; MasterKey: InstanceKey; IsMasterDead: boolean; Headline: string; LossSentence: string; Successor: Successor;
   HeldBackBy: { Effect: 'prevents' | 'delays' | 'endangers'; Kind: string; Message: string; Fix: string; EndsAt: string; SecondsLeft: number }[];
-  Candidates: { Rank: number; InstanceKey: InstanceKey; MayBePromoted: boolean; Reasons: string[] }[];
+  Candidates: { Rank: number; InstanceKey: InstanceKey; MayBePromoted: boolean; Reasons: string[]; Drawbacks: string[] }[];
   LostReplicas: { InstanceKey: InstanceKey; Reason: string }[];
   Steps: { Number: number; Stage: number; InstanceKey: InstanceKey; Description: string; Undo: string; ExpectedMs: number | null }[];
   Notes: string[]; Better: { Text: string; Detail: string }[];
@@ -23,7 +23,7 @@ interface RecoveryTimeline {
   WaysOut: { Text: string; Detail: string; ForceKey: InstanceKey }[];
 }
 
-interface RecoveryReply { UID: string; ClusterId: string; ClusterName: string; ClusterAlias: string; Analysis: string; FailedKey: InstanceKey; SuccessorKey: InstanceKey; StartTimestamp: string; EndTimestamp: string; Errors: string[]; Timeline: RecoveryTimeline }
+interface RecoveryReply { UID: string; ClusterId: string; ClusterName: string; ClusterAlias: string; Analysis: string; FailedKey: InstanceKey; SuccessorKey: InstanceKey; StartTimestamp: string; EndTimestamp: string; Errors: string[]; OtherErrors: string[]; Timeline: RecoveryTimeline }
 
 interface RecoveryLine {
   UID: string; StartedAt: string; ClusterName: string; ClusterAlias: string; State: 'running' | 'done' | 'refused'; Tone: Tone; Sentence: string; IsPlanned: boolean;

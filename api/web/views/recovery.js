@@ -34,7 +34,7 @@ const MARKS = { running: 'run', done: 'done', refused: 'down' };
 function Told({ found, timeline, again }) {
   const { State: state, IsPlanned: isPlanned, SuccessorName: successor, FailedName: failed } = timeline;
   const began = parse(found.StartTimestamp), elapsed = useElapsed(timeline, began), [, bold = '', rest = timeline.Sentence] = successor && timeline.Sentence.startsWith(successor) ? ['', successor, timeline.Sentence.slice(successor.length)] : [];
-  const errors = found.Errors.filter((text) => state !== 'refused' || !text.startsWith('refused')); // that is the reason, which stands above
+  const errors = state === 'refused' ? found.OtherErrors : found.Errors; // the refusal is the reason, which stands above
   const { IsOver: isOver, NoWritesMs: quiet } = timeline, failedAt = parse(timeline.FailedAt), isDoubtful = state === 'done' && !timeline.IsLossless;
   const [look, mark] = isDoubtful ? ['loss', 'warn'] : state === 'refused' && isOver ? ['loss', 'pause'] : [LOOKS[state], MARKS[state]];
   return html`<div class="page recovery">

@@ -22,14 +22,8 @@ export function Rehearsal({ params: { hint }, query }) {
 /** With the server's name in bold. @param {string} headline @param {string} name */
 const lead = (headline, name) => (name && headline.startsWith(name) ? html`<b>${name}</b>${headline.slice(name.length)}` : headline);
 
-/** What speaks for a server is no news of one that may not be promoted. */
-const FOR_IT = /^(holds everything|in data center|catches up|\d+ transactions wait)/;
-
-/** @param {RehearsalReply['Candidates'][0]} candidate */
-function reasons({ MayBePromoted: may, Reasons: given }) {
-  const once = [...new Set(given)], against = once.filter((text) => !FOR_IT.test(text));
-  return may || !against.length ? once : against;
-}
+/** What speaks for a server is no news of one that may not be promoted. @param {RehearsalReply['Candidates'][0]} candidate */
+const reasons = ({ MayBePromoted: may, Reasons: all, Drawbacks: against }) => [...new Set(may || !against.length ? all : against)];
 
 /** What was shown before stays until the next answer. @template T @param {T | null} value @returns {T | null} */
 function useKept(value) {

@@ -81,6 +81,8 @@ class ClusterState(TypedDict):
     """The reason why an automatic recovery would not start now. Empty if it would start."""
     RecoveriesOff: str
     """States when and by whom recoveries were disabled for this particular cluster. Empty otherwise."""
+    RecoveriesOffDetail: str
+    """The part of ``RecoveriesOff`` that gives the times, the owner and the reason."""
     RecoveryUID: str
     """The UID of the recovery that is running, was refused, or has not been acknowledged."""
     Flavor: str

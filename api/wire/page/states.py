@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, cast
 
@@ -16,10 +16,11 @@ from services.model.gtid import GtidSyntaxError
 from services.model.gtid_text import parse_gtids
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.records.registrations import InstanceTag, PoolMember, RecoveriesDisabled
+from services.model.records.registrations import RecoveriesDisabled
 from services.model.rejoin_state import errant_or_extra_gtids
 from services.node.interface import Node
 from services.planning.plan import RankingEntry
+from services.store.store import Store
 from services.views.headline import ClusterHealth, build_headline
 from services.views.nodes import node_display_names
 from services.views.overview import ClusterLine, Overview
@@ -71,10 +72,14 @@ def standing_to_wire(node: Node, overview: Overview) -> Standing:
 
 
 def describe_recoveries_off(off: RecoveriesDisabled | None) -> str:
+    return "" if off is None else f"switched off{_recoveries_off_detail(off)}"
+
+
+def _recoveries_off_detail(off: RecoveriesDisabled | None) -> str:
     if off is None:
         return ""
     since = f" since {format_time_of_day(off.begins_at, utc_now())}" if off.begins_at else ""
-    return f"switched off{since}{off.details}"
+    return f"{since}{off.details}"
 
 
 def succession_to_wire(succession: FailoverPrediction) -> Successor:
@@ -119,6 +124,7 @@ def cluster_state_to_wire(line: ClusterLine) -> ClusterState:
         "IsBlocked": any(why.kind == "blocked" for why in line.outlook.prevented_by),
         "HeldBackBy": next((why.text for why in line.outlook.prevented_by), ""),
         "RecoveriesOff": describe_recoveries_off(line.recoveries_off),
+        "RecoveriesOffDetail": _recoveries_off_detail(line.recoveries_off).lstrip(),
         "RecoveryUID": state.recovery_uid,
         "Flavor": master.flavor if master is not None else "",
         "Versions": sorted({server.version for server in line.servers if server.seen_at}),
@@ -134,25 +140,28 @@ class Registered:
     pools: Mapping[InstanceKey, Sequence[str]]
 
     @classmethod
-    def of(cls, tags: Iterable[InstanceTag], pools: Iterable[PoolMember]) -> Registered:
-        tags_by_server, pools_by_server = (
-            defaultdict[InstanceKey, list[str]](list),
-            defaultdict[InstanceKey, list[str]](list),
-        )
-        for tag in tags:
-            tags_by_server[tag.key].append(f"{tag.name}={tag.value}" if tag.value else tag.name)
-        for member in pools:
-            pools_by_server[member.key].append(member.pool)
-        return cls(tags_by_server, pools_by_server)
+    async def read(cls, store: Store) -> Registered:
+        tags: defaultdict[InstanceKey, list[str]] = defaultdict(list)
+        pools: defaultdict[InstanceKey, list[str]] = defaultdict(list)
+        for tag in await store.tags.tags():
+            tags[tag.key].append(f"{tag.name}={tag.value}" if tag.value else tag.name)
+        for member in await store.pools.members(utc_now()):
+            pools[member.key].append(member.pool)
+        return cls(tags, pools)
 
 
 def server_states_to_wire(line: ClusterLine, node: Node, registered: Registered) -> list[ServerState]:
-    counts: defaultdict[InstanceKey, int] = defaultdict(int)
-    for server in line.servers:
-        counts[server.master_key] += 1
+    counts = Counter(server.master_key for server in line.servers)
     places = _promotion_positions(line)
     return [
-        _server_to_wire(server, line, node, registered, (counts[server.key], places.get(server.key, "")))
+        _server_to_wire(
+            server,
+            line,
+            node,
+            registered,
+            count_replicas=counts[server.key],
+            place=places.get(server.key, ""),
+        )
         for server in line.servers
     ]
 
@@ -172,10 +181,15 @@ def _promotion_positions(line: ClusterLine) -> dict[InstanceKey, str]:
 
 
 def _server_to_wire(
-    server: Instance, line: ClusterLine, node: Node, registered: Registered, more: tuple[int, str]
+    server: Instance,
+    line: ClusterLine,
+    node: Node,
+    registered: Registered,
+    *,
+    count_replicas: int,
+    place: str,
 ) -> ServerState:
     status, about = line.statuses[server.key], line.about
-    count_replicas, place = more
     is_known = server.last_check_outcome is CheckOutcome.OK
     errors = (server.last_sql_error, server.last_io_error, "" if is_known else server.last_check_error)
     is_master, errant = server.key == line.cluster.master_key, errant_or_extra_gtids(server, line.master)

@@ -9,6 +9,7 @@ import httpx
 import pytest
 
 from services.model.channel import ThreadState
+from services.model.request_errors import OperationRunningError
 from services.planning.plan import PLAN_CHANGED
 from tests.unit.api.app_client import client_of, memory_node
 from tests.unit.api.memory_node import ALONE, R1, R2, M, MemoryNode, fleet
@@ -133,6 +134,15 @@ async def test_a_confirmed_plan_is_refused_once_it_is_another_one(
     assert (await http.post(f"{MOVE}?plan={plan['Id']}", headers=PAGE)).status_code == 200
     reply = await http.post(f"{MOVE}?plan={'0' * 32}", headers=PAGE)
     assert (reply.status_code, reply.json()["Message"]) == (500, PLAN_CHANGED)
+    assert reply.json()["ErrorCode"] == "plan-changed"
+
+
+async def test_an_operation_that_outlasts_its_request_has_an_error_code(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
+    node.fails_with = OperationRunningError("in any words")
+    reply = await http.post(MOVE, headers=PAGE)
+    assert (reply.status_code, reply.json()["ErrorCode"]) == (500, "still-running")
 
 
 @pytest.mark.parametrize(

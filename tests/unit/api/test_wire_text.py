@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from api.replies import JsonText, envelope_json
 from api.wire.codecs import dumps
 from api.wire.instance_cache import InstanceJsonCache
-from api.wire.instances import instance_text, instance_to_wire
+from api.wire.instances import INSTANCE_JSON, instance_to_wire
 from api.wire.json_writer import JsonWriter
 from services.model.channel import Channel, ChannelTls
 from services.model.commit_wait import CommitWait, WaitCause
@@ -60,6 +60,12 @@ _BY_TYPE: dict[object, st.SearchStrategy[object]] = {
     CheckOutcome: st.sampled_from(CheckOutcome),
     CommitWait | None: st.none() | st.builds(CommitWait, st.sampled_from(WaitCause), _WHOLE, _WHOLE),
 }
+
+
+def instance_text(instance: Instance, now: float | None = None) -> str:
+    """Write the instance in all three passes, with nothing cached."""
+    moved = INSTANCE_JSON.moved(INSTANCE_JSON.lasting(instance), instance)
+    return INSTANCE_JSON.add_time_fields(moved, instance, now)
 
 
 @st.composite

@@ -9,7 +9,6 @@ from collections.abc import Mapping
 
 from api.cli.client.command import Command
 from api.cli.client.commands.composed import COMPOSED
-from api.cli.client.commands.outlooks import OUTLOOKS
 from api.cli.client.commands.raft import RAFT
 from api.cli.client.commands.recovery import RECOVERY
 from api.cli.client.commands.registrations import REGISTRATIONS
@@ -20,6 +19,6 @@ __all__ = ["COMMANDS"]
 
 COMMANDS: Mapping[str, Command] = {
     name: command
-    for command in (*TOPOLOGY, *RECOVERY, *OUTLOOKS, *REGISTRATIONS, *REPLICATION, *RAFT, *COMPOSED)
+    for command in (*TOPOLOGY, *RECOVERY, *REGISTRATIONS, *REPLICATION, *RAFT, *COMPOSED)
     for name in command.names
 }

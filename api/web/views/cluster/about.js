@@ -13,9 +13,9 @@ const SHOWN = 8;
 const WORST = ['down', 'warn', 'run', 'left'];
 
 /** Would a recovery begin by itself? @param {ClusterState} cluster @param {boolean} isOn */
-function whether({ RecoveriesOff, HeldBackBy }, isOn) {
+function whether({ RecoveriesOff, RecoveriesOffDetail, HeldBackBy }, isOn) {
   if (!isOn) return 'Off, everywhere';
-  return RecoveriesOff ? RecoveriesOff.replace(/^switched off/, 'Off') : HeldBackBy ? html`Held back<span class="why"><${Named} text=${HeldBackBy} /></span>` : 'On';
+  return RecoveriesOff ? `Off ${RecoveriesOffDetail}`.trim() : HeldBackBy ? html`Held back<span class="why"><${Named} text=${HeldBackBy} /></span>` : 'On';
 }
 
 /** @param {{ tree: Tree, plans: import('./parts.js').Plans, choose: (server: ServerState) => void, center: string, setCenter: (name: string) => void }} props */
