@@ -20,6 +20,7 @@ from services.model.durability_policy import UNMANAGED, is_pending_writable
 from services.model.instance import Instance
 from services.model.rejoin_state import rebuild_advice, rejoin_advice
 from services.model.topology.aliases import REBUILDING
+from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Topology
 from services.planning.lost_data import describe_data_loss, is_second_writer
 
@@ -137,7 +138,7 @@ def _deposed_master_warning(instance: Instance, topology: Topology, policy: Anal
     if not is_needed and not (cluster and policy.reports_deposed(cluster.name, cluster.alias)):
         return ""
     is_in_doubt = master.read_only and (not is_pending_writable(master) or describe_data_loss(master, ()))
-    if is_in_doubt and instance.downtime_reason != REBUILDING:
+    if (is_in_doubt or was_never_polled(master)) and instance.downtime_reason != REBUILDING:
         return f"{instance.key} is deposed, and can rejoin once its cluster has a writable master"
     rebuild = rebuild_advice(instance)
     return rejoin_advice(instance, master).replace(

@@ -9,6 +9,7 @@ from services.model.instance import Instance, ThreadState
 from services.model.records.cluster_record import History, Member, Role
 from services.model.rejoin_state import (
     is_refused_by_source,
+    missing_on_successor,
     needs_purged_logs,
     purged_logs_advice,
     rebuild_advice,
@@ -163,7 +164,9 @@ def _rejoin_advice(server: Instance, master: Instance, topology: Topology) -> st
 
 def _why_not_rejoin(server: Instance, master: Instance) -> str:
     """Explain why the server's data prevents it from replicating from the master, or return ""."""
-    extra = transactions_on(server, master) - parse_gtids_for(master, master.executed)
+    extra = missing_on_successor(
+        transactions_on(server, master), server.server_id, parse_gtids_for(master, master.executed)
+    )
     is_receiving = server.receiver_state is ThreadState.RUNNING and server.cluster_name == master.cluster_name
     if is_receiving or not master.is_last_check_valid:  # on MariaDB, waiting commits block the polls
         extra = exclude_originated_on(extra, master, ())  # the server may have been polled after the master

@@ -32,6 +32,7 @@ from services.model.rejoin_state import (
     why_not_comparable,
 )
 from services.model.topology.aliases import LOST_IN_RECOVERY
+from services.monitoring.cluster_identities import deposed_by_others
 from services.monitoring.external_changes import has_failed_back
 from services.mysql.errors import MySQLError
 from services.mysql.session import Mandate
@@ -101,12 +102,17 @@ class ReturningServers:
         if (loss := await find_loss(self._store, instance)) is None:
             return False
         view = await self._observer.fresh_view_of(key, (loss.master,))
-        if not has_failed_back({server.key: server for server in view.instances}, key, loss.master):
+        servers = {server.key: server for server in view.instances}
+        if not has_failed_back(servers, key, loss.master):
             return False
-        await clusters.rejoined(loss.cluster_id, key)
-        await self._report_once(
-            f"{key} is no longer deposed: it is writable, and {loss.master} is its replica", key, ""
-        )
+        if servers[loss.master].is_last_check_valid:
+            why = f"{loss.master} is its replica"
+            await clusters.rejoined(loss.cluster_id, key)
+        else:
+            why = f"the replicas of {loss.master}, which is down and now deposed, follow it"
+            deposed = deposed_by_others(loss.cluster_id, servers[loss.master])
+            await clusters.follow_failover(deposed, master=key, expected=loss.master)
+        await self._report_once(f"{key} is no longer deposed: it is writable, and {why}", key, "")
         self._observer.changed((key,))
         return True
 

@@ -104,6 +104,16 @@ class MariadbGtidSet(TransactionSet):
         domains = {source.domain for source, _ in other._runs}
         return MariadbGtidSet(tuple(run for run in self._runs if run[0].domain in domains))
 
+    def with_history_before(self, server: int, history: MariadbGtidSet) -> MariadbGtidSet:
+        """Add what a former source, ``server``, had logged before its last transaction in this set.
+
+        Only origins that this set lacks entirely are added: a reset of the binary logs forgets them.
+        """
+        position = MariadbGtidSet(tuple(run for run in (self & history)._runs if run[0].server == server))
+        known = dict(self._runs)
+        earlier = self.reached(str(position), history)._runs
+        return self | MariadbGtidSet(tuple(run for run in earlier if run[0] not in known))
+
     def without(self, servers: Iterable[int]) -> MariadbGtidSet:
         """Return the set without the transactions of the given server ids."""
         unwanted = frozenset(servers)

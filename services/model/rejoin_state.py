@@ -17,6 +17,7 @@ __all__ = [
     "executed_or_retrieved",
     "is_refused_by_source",
     "is_restored_master",
+    "missing_on_successor",
     "needs_purged_logs",
     "purged_logs_advice",
     "rebuild_advice",
@@ -52,7 +53,14 @@ def transactions_missing_on_successor(deposed: Instance, master: Instance) -> Tr
     """Return the deposed master's transactions that its successor lacks. Raises GtidSyntaxError."""
     theirs = parse_gtids(master.executed, mariadb=master.is_mariadb)
     held = executed_or_retrieved(deposed)
-    return (held - theirs) | (held & reused_gtids(deposed, master))
+    return missing_on_successor(held, deposed.server_id, theirs) | (held & reused_gtids(deposed, master))
+
+
+def missing_on_successor(held: TransactionSet, server_id: int, theirs: TransactionSet) -> TransactionSet:
+    """Subtract a successor's transactions, including those that its MariaDB GTID state only implies."""
+    if isinstance(held, MariadbGtidSet) and isinstance(theirs, MariadbGtidSet):
+        theirs = theirs.with_history_before(server_id, held)
+    return held - theirs
 
 
 def reused_gtids(server: Instance, master: Instance) -> TransactionSet:

@@ -38,7 +38,7 @@ from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 
-__all__ = ["ClusterIdentities", "StoredClusters"]
+__all__ = ["ClusterIdentities", "StoredClusters", "deposed_by_others"]
 
 _RECHECK_SECONDS = 3600.0
 _log = structlog.get_logger(__name__)
@@ -51,6 +51,15 @@ class StoredClusters:
     records: tuple[ClusterRecord, ...]
     deposed: tuple[DeposedMaster, ...]
     promotions: int
+
+
+def deposed_by_others(cluster_id: str, old: Instance) -> DeposedMaster:
+    """Describe a master that was replaced manually or by another tool."""
+    now = utc_now()
+    return DeposedMaster(
+        cluster_id=cluster_id, key=old.key, deposed_at=now, until=add_seconds(now, _RECHECK_SECONDS),
+        term=0, recovery_uid="", executed_gtid_set=old.executed,
+    )  # fmt: skip
 
 
 class ClusterIdentities:
@@ -176,10 +185,7 @@ class ClusterIdentities:
         record, now = self._records.get(cluster_id), utc_now()
         if record is None or record.master_key not in (old.key, master):
             return
-        deposed = DeposedMaster(
-            cluster_id=cluster_id, key=old.key, deposed_at=now, until=add_seconds(now, _RECHECK_SECONDS),
-            term=0, recovery_uid="", executed_gtid_set=old.executed,
-        )  # fmt: skip
+        deposed = deposed_by_others(cluster_id, old)
         await self._save_polls()
         if not await self._store.clusters.follow_failover(deposed, master=master, expected=record.master_key):
             return  # orchestray's own promotion was recorded first
@@ -187,6 +193,7 @@ class ClusterIdentities:
         self._records[cluster_id] = replace(record, master_key=master, promoted_at=now)
         others = (entry for entry in self._deposed if (entry.cluster_id, entry.key) != (cluster_id, master))
         self._deposed = (*others, deposed)
+        self._inventory.ignore_stopped_channel(master, old.key)
         self._publish()
         await self._end_lost_downtime(master)
         message = f"{master} was promoted manually or by another tool; the old master {old.key} is deposed"
@@ -293,7 +300,7 @@ class ClusterIdentities:
         inherited = [deposed for deposed in self._deposed if own is not None and deposed.cluster_id == own.id]
         if own is not None:
             await self._forget(own, f"its master has replaced {old.key}")
-        if old.cluster_name == new.cluster_name:
+        if old.cluster_name == new.cluster_name and new.master_key != old.key:
             await self._change_master(record, new.key)
         else:
             await self._record_failover(record.id, old, new.key)

@@ -13,14 +13,15 @@ from enum import Enum, auto
 
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
-from services.model.records.cluster_record import ClusterKind
+from services.model.records.cluster_record import ClusterKind, Role, WriteState
 from services.model.rejoin_state import (
     is_refused_by_source,
     transactions_missing_on_successor,
     why_not_comparable,
 )
-from services.model.topology.aliases import REBUILDING
+from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.tree import Cluster, Topology
+from services.planning.lost_data import may_succeed_unasked
 
 __all__ = [
     "Origin",
@@ -53,7 +54,7 @@ def tree_origin(topology: Topology, root: Instance) -> Origin:
     if master is None or (_accepts_writes(master) and master.checked_at > root.detached_at):
         return Origin.OWN
     is_standby = master.membership.kind is ClusterKind.STANDBY and master.is_last_check_valid
-    if is_replaced_by(topology, master, root) and not is_standby:
+    if is_replaced_by(topology, master, root) and may_succeed_unasked(root, master) and not is_standby:
         return Origin.FAILOVER
     is_recent = topology.now - root.detached_at < _UNDECIDED_SECONDS
     may_be_promoted = root.read_only and master.last_check_outcome.is_connection_failure
@@ -104,7 +105,10 @@ def is_reinstated(topology: Topology, deposed: InstanceKey, successor: InstanceK
 def has_failed_back(
     servers: Mapping[InstanceKey, Instance], deposed: InstanceKey, successor: InstanceKey
 ) -> bool:
-    """Return whether the deposed master is the sole writer, above its successor, with no replica ahead."""
+    """Return whether the deposed master is the sole writer, with no replica ahead, and is followed again.
+
+    Its successor must replicate from it or, if the successor is down, the successor's replicas must.
+    """
     old, new = servers.get(deposed), servers.get(successor)
     if old is None or new is None or not _accepts_writes(old) or old.master_key.is_server_address:
         return False
@@ -114,7 +118,22 @@ def has_failed_back(
         if server.cluster_name == old.cluster_name and server.key != deposed
     )
     is_disputed = any(_accepts_writes(server) or is_refused_by_source(server) for server in others)
-    return _replicates_from(servers, new, deposed) and not is_disputed
+    is_followed = _replicates_from(servers, new, deposed) or _was_left_for(servers, new, deposed)
+    return is_followed and not is_disputed
+
+
+def _was_left_for(servers: Mapping[InstanceKey, Instance], master: Instance, other: InstanceKey) -> bool:
+    """Return whether a master is down, and all its reachable replicas have moved to the other server."""
+    record = master.membership
+    if not master.last_check_outcome.is_connection_failure or record.writes is not WriteState.WRITABLE:
+        return False
+    # A replica that missed the failover never followed this master, so it proves nothing.
+    followers = (m.key for m in record.members if m.role is Role.REPLICA and not m.is_detached)
+    reachable = [servers[key] for key in followers if key in servers and servers[key].is_last_check_valid]
+    return bool(reachable) and all(
+        replica.downtime_reason != LOST_IN_RECOVERY and _replicates_from(servers, replica, other)
+        for replica in reachable
+    )
 
 
 def find_new_master(topology: Topology, cluster: Cluster, master: InstanceKey) -> InstanceKey | None:

@@ -194,6 +194,12 @@ class Inventory(NamedInstances):
             old = self._instances.get(failed)
             self._set(as_promoted(known, None) if old is None else after_promotion(known, old))
 
+    def ignore_stopped_channel(self, successor: InstanceKey, deposed: InstanceKey) -> None:
+        """Mark a manually promoted server as a master, although it still has a channel to the old one."""
+        known = self._instances.get(successor)
+        if known is not None and known.master_key == deposed:
+            self._set(as_promoted(known, None))
+
     def read(
         self, reports: Iterable[tuple[InstanceKey, Report]], *, now: float, utc: str
     ) -> tuple[Changes, tuple[InstanceKey, ...]]:

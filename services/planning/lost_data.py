@@ -9,6 +9,7 @@ from services.model.gtid import GtidSyntaxError
 from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance
 from services.model.instance_fields import with_fields
+from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.records.cluster_record import (
     SEMI_SYNC_FIELDS,
     History,
@@ -31,6 +32,7 @@ __all__ = [
     "is_recorded_server",
     "is_second_writer",
     "master_before_data_loss",
+    "may_succeed_unasked",
     "parse_gtids_for",
     "records_of",
     "replicas_with_lost_data",
@@ -72,8 +74,9 @@ def has_taken_over(replica: Instance, member: Member, master: Instance) -> bool:
 
 
 def has_lost_transactions(before: Instance, after: Instance) -> bool:
-    """Return whether a server has fewer transactions after a restart, or after its replication stopped."""
-    was_stopped = before.is_replica and not before.replication_running
+    """Return whether a server has fewer transactions after a restart, or while it received none."""
+    was_closed = before.read_only and after.read_only and after.seen_at > before.seen_at
+    was_stopped = (before.is_replica or was_closed) and not before.replication_running
     if abs(after.started_at - before.started_at) <= 1 and not was_stopped:
         return False
     return bool(parse_gtids_for(after, before.executed) - parse_gtids_for(after, after.executed))
@@ -100,6 +103,18 @@ def records_of(root: Instance, servers: Iterable[Instance]) -> list[Membership]:
 
 def shares_history(server: Instance, record: Membership) -> bool:
     return bool(parse_gtids_for(server, server.executed) & parse_gtids_for(server, record.gtid_set))
+
+
+def may_succeed_unasked(successor: Instance, master: Instance) -> bool:
+    """Return whether a writable server has the data to be a new master, rather than being reloaded.
+
+    While a DBA reloads a replica from a dump, the replica is writable and the master may be read-only.
+    """
+    member = master.membership.member(successor.key)
+    if member is not None and member.was_restored and master.is_last_check_valid:
+        return False
+    history = parse_gtids_for(successor, master.membership.gtid_set or master.executed)
+    return not history or bool(history & parse_gtids_for(successor, successor.executed))
 
 
 def is_recorded_server(server: Instance, member: Member, record: Membership) -> bool:
@@ -129,12 +144,21 @@ def describe_data_loss(
     author = replace(master, server_id=record.server_id or master.server_id)
     for server in servers:
         if server.key != master.key and record.member(server.key) is not None:
-            extra = transactions_on(server, master) - executed
+            extra = transactions_on(server, master) - executed - _in_deleted_domains(server, master, record)
             if missing := authored_by(author, extra):
                 return (
                     f"it lacks {format_gtids(missing)}, which it had sent to {server.key} before its restart"
                 )
     return ""
+
+
+def _in_deleted_domains(replica: Instance, master: Instance, record: Membership) -> TransactionSet:
+    """Return the part of a MariaDB replica's position that remains after ``DELETE_DOMAIN_ID``."""
+    position = parse_gtids_for(master, replica.gtid_slave_pos)
+    in_use = parse_gtids_for(master, f"{record.gtid_set},{master.executed},{replica.gtid_binlog_state}")
+    if isinstance(position, MariadbGtidSet) and isinstance(in_use, MariadbGtidSet) and record.gtid_set:
+        return position - position.in_domains_of(in_use)
+    return position - position
 
 
 def _lost_while_running(master: Instance, servers: Iterable[Instance]) -> str:

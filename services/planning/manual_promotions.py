@@ -8,7 +8,12 @@ from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.cluster_record import ClusterKind, Membership, Role, WriteState
 from services.model.topology.tree import Topology
-from services.planning.lost_data import is_recorded_server, shares_history
+from services.planning.lost_data import (
+    has_taken_over,
+    is_recorded_server,
+    may_succeed_unasked,
+    shares_history,
+)
 
 __all__ = ["find_manual_promotion", "why_cannot_follow_promotion"]
 
@@ -20,7 +25,7 @@ def find_manual_promotion(master: Instance, topology: Topology) -> InstanceKey |
         return None
     root = _writable_root(master, topology)
     if root is None or root.key == master.key:
-        return _replacement_root(master, topology)
+        return _replacement_root(master, topology) or _promoted_replica(master, topology)
     is_below = master.receiver_state is ThreadState.RUNNING or (
         master.is_last_check_valid and master.read_only
     )
@@ -42,24 +47,52 @@ def why_cannot_follow_promotion(old: Instance, new: Instance, topology: Topology
             f"{old.key} is writable: first run `orchestray -c set-read-only -i {old.key}`",
         ),
         (not new.is_last_check_valid, f"{new.key} is unreachable"),
-        (new.is_replica, f"{new.key} is a replica of {new.master_key}, so it has not been promoted"),
+        (
+            new.is_replica and not _has_left(new, old),
+            f"{new.key} is a replica of {new.master_key}, so it has not been promoted",
+        ),
         (not has_member, f"neither {new.key} nor any of its replicas belongs to the cluster of {old.key}"),
     )
     return next((reason for fails, reason in checks if fails), "")
 
 
-def _replacement_root(master: Instance, topology: Topology) -> InstanceKey | None:
-    record = master.membership
-    is_out = master.last_check_outcome.is_connection_failure or (
+def _is_out(master: Instance) -> bool:
+    return master.last_check_outcome.is_connection_failure or (
         master.is_last_check_valid and master.read_only
     )
+
+
+def _has_left(replica: Instance, master: Instance) -> bool:
+    """Return whether a replica is writable and has stopped its channel to the master, without removing it."""
+    is_stopped = replica.master_key == master.key and replica.receiver_state is ThreadState.STOPPED
+    return is_stopped and not replica.read_only and not master.is_replica
+
+
+def _promoted_replica(master: Instance, topology: Topology) -> InstanceKey | None:
+    """Return the master's last replica if it takes the writes, as after RESET REPLICA without ALL."""
+    record, direct = master.membership, topology.replicas_of(master.key)
+    if not _is_out(master) or record.kind is ClusterKind.STANDBY:
+        return None
+    replicas = [peer for peer in direct if peer.is_last_check_valid or master.is_last_check_valid]
+    if len(replicas) != 1 or (member := record.member(replicas[0].key)) is None:
+        return None
+    (new,) = replicas
+    others = (server for server in _reachable_members(record, topology) if server.key != new.key)
+    if not new.is_last_check_valid or not all(server.read_only for server in others):
+        return None
+    has_written = has_taken_over(new, member, master) and may_succeed_unasked(new, master)
+    return new.key if has_written and _has_left(new, master) else None
+
+
+def _replacement_root(master: Instance, topology: Topology) -> InstanceKey | None:
+    record = master.membership
     # Ignore detached read-only members and their replicas: they replicate from neither master.
     members = [
         server
         for server in _reachable_members(record, topology)
         if server.cluster_name == master.cluster_name or _writable_root(server, topology) is not None
     ]
-    if not is_out or not members or len({server.cluster_name for server in members}) > 1:
+    if not _is_out(master) or not members or len({server.cluster_name for server in members}) > 1:
         return None
     root = _writable_root(members[0], topology)
     # If the master is intentionally read-only, a replica that is merely down still counts as its replica.
@@ -73,6 +106,7 @@ def _replacement_root(master: Instance, topology: Topology) -> InstanceKey | Non
         server.key != root.key and server.receiver_state is ThreadState.RUNNING for server in members
     )
     is_new = member is not None and not member.is_writable and root in members
+    is_new = is_new and may_succeed_unasked(root, master)
     return root.key if is_followed or (is_new and record.kind is not ClusterKind.STANDBY) else None
 
 

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import json
 from abc import ABC, abstractmethod
+from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum
+from typing import ClassVar
 
 from typing_extensions import Self
 
@@ -72,36 +74,40 @@ class StepOptions(ABC):
     def decode(cls, text: str) -> Self: ...
 
 
-@dataclass(frozen=True, slots=True)
-class NoOptions(StepOptions):
+class _Flags(StepOptions):
+    """Options that consist of flags. ``WORDS`` has the journal's word for each field."""
+
+    __slots__ = ()
+    WORDS: ClassVar[Mapping[str, str]] = {}
+
     def encode(self) -> str:
-        return ""
+        return " ".join(word for name, word in self.WORDS.items() if getattr(self, name))
 
     @classmethod
     def decode(cls, text: str) -> Self:
-        return cls()
+        return cls(**{name: word in text.split() for name, word in cls.WORDS.items()})
+
+
+@dataclass(frozen=True, slots=True)
+class NoOptions(_Flags):
+    pass
 
 
 NO_OPTIONS = NoOptions()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ApplierOptions(StepOptions):
+class ApplierOptions(_Flags):
     starts_applier: bool = False
     """Start the SQL thread of a stopped or delayed replica. A rollback stops it again."""
     even_if_stalled: bool = False
     """Stop the IO thread even on MariaDB with a stopped SQL thread, where that cannot be undone."""
 
-    def encode(self) -> str:
-        return "start-applier" if self.starts_applier else "even-if-stalled" if self.even_if_stalled else ""
-
-    @classmethod
-    def decode(cls, text: str) -> Self:
-        return cls(starts_applier=text == "start-applier", even_if_stalled=text == "even-if-stalled")
+    WORDS: ClassVar = {"starts_applier": "start-applier", "even_if_stalled": "even-if-stalled"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OldMasterOptions(StepOptions):
+class OldMasterOptions(_Flags):
     """At most one of these flags is set. With either, no transactions are fetched from the old master."""
 
     has_lost_data: bool = False
@@ -109,12 +115,7 @@ class OldMasterOptions(StepOptions):
     even_if_writable: bool = False
     """Replace a master that has lost data even if it is writable, and fence it. Forced failovers set this."""
 
-    def encode(self) -> str:
-        return "even-if-writable" if self.even_if_writable else "has-lost-data" if self.has_lost_data else ""
-
-    @classmethod
-    def decode(cls, text: str) -> Self:
-        return cls(has_lost_data=text == "has-lost-data", even_if_writable=text == "even-if-writable")
+    WORDS: ClassVar = {"has_lost_data": "has-lost-data", "even_if_writable": "even-if-writable"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -161,31 +162,21 @@ class RejoinOptions(StepOptions):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TakeoverOptions(StepOptions):
+class TakeoverOptions(_Flags):
     kills_blockers: bool = False
     """Kill the connections that would block the switch."""
 
-    def encode(self) -> str:
-        return "end-transactions" if self.kills_blockers else ""
-
-    @classmethod
-    def decode(cls, text: str) -> Self:
-        return cls(kills_blockers=text == "end-transactions")
+    WORDS: ClassVar = {"kills_blockers": "end-transactions"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ReadOnlyOptions(StepOptions):
+class ReadOnlyOptions(_Flags):
     all_accounts: bool = False
     """Block writes by privileged accounts too, if the flavour can."""
     fences: bool = False
     """Also kill all client connections. Waiting commits are not confirmed to their clients."""
 
-    def encode(self) -> str:
-        return "ending-sessions" if self.fences else "all" if self.all_accounts else ""
-
-    @classmethod
-    def decode(cls, text: str) -> Self:
-        return cls(all_accounts=text == "all", fences=text == "ending-sessions")
+    WORDS: ClassVar = {"all_accounts": "all", "fences": "ending-sessions"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -201,16 +192,11 @@ class SemiSyncOptions(StepOptions):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RelayLogOptions(StepOptions):
+class RelayLogOptions(_Flags):
     applies_all: bool = False
     """Apply the whole relay log, even if the source could send it again."""
 
-    def encode(self) -> str:
-        return "all" if self.applies_all else ""
-
-    @classmethod
-    def decode(cls, text: str) -> Self:
-        return cls(applies_all=text == "all")
+    WORDS: ClassVar = {"applies_all": "all"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -263,7 +249,7 @@ class EventOptions(StepOptions):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CopyOptions(StepOptions):
+class CopyOptions(_Flags):
     by_hook: bool = False
     """Copy with ``RebuildProcesses`` instead of CLONE."""
     must_be_empty: bool = False
@@ -271,22 +257,7 @@ class CopyOptions(StepOptions):
     accepts_loss: bool = False
     """The operator has accepted that the copy may be incomplete."""
 
-    def encode(self) -> str:
-        flags = {
-            "by-hook": self.by_hook,
-            "must-be-empty": self.must_be_empty,
-            "accept-loss": self.accepts_loss,
-        }
-        return " ".join(word for word, is_set in flags.items() if is_set)
-
-    @classmethod
-    def decode(cls, text: str) -> Self:
-        words = text.split()
-        return cls(
-            by_hook="by-hook" in words,
-            must_be_empty="must-be-empty" in words,
-            accepts_loss="accept-loss" in words,
-        )
+    WORDS: ClassVar = {"by_hook": "by-hook", "must_be_empty": "must-be-empty", "accepts_loss": "accept-loss"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -316,16 +287,11 @@ class AwaitOptions(StepOptions):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class BlockedOptions(StepOptions):
+class BlockedOptions(_Flags):
     needs_waiting_commits: bool = False
     """Waiting commits are the only evidence of the blockage, so they must still be waiting."""
 
-    def encode(self) -> str:
-        return "commits-wait" if self.needs_waiting_commits else ""
-
-    @classmethod
-    def decode(cls, text: str) -> Self:
-        return cls(needs_waiting_commits=text == "commits-wait")
+    WORDS: ClassVar = {"needs_waiting_commits": "commits-wait"}
 
 
 def _parse_key(address: str) -> InstanceKey:

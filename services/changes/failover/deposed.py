@@ -13,9 +13,10 @@ from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance
 from services.model.plurals import pluralize
 from services.model.records.recoveries import DeposedMaster
+from services.model.rejoin_state import missing_on_successor
 from services.model.transactions import TransactionSet
 from services.mysql.connection import Connection, Login
-from services.mysql.dialect import Dialect
+from services.mysql.dialect import dialect_for
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.session import FencedSession, Mandate, MandateOverError
 from services.store.store import Store
@@ -60,7 +61,7 @@ async def fence_deposed(
     if not first:
         return f"{instance.key} is deposed and was writable: made read-only again"
     if instance.is_mariadb or instance.gtid_mode == "ON":
-        loss = await _describe_loss(executed, session.dialect, deposed[0], login, store)
+        loss = await _describe_loss(instance, executed, deposed[0], login, store)
     else:
         loss = "; without GTID it cannot be compared with its successor"
     text = "; ".join((f"{instance.key} is deposed and reachable again: it is now read-only{loss}", *findings))
@@ -82,7 +83,11 @@ async def _stop_events(instance: Instance, session: FencedSession) -> tuple[str,
 
 
 async def _describe_loss(
-    executed: TransactionSet, dialect: Dialect, deposed: DeposedMaster, login: Login, store: Store
+    old: Instance,
+    executed: TransactionSet,
+    deposed: DeposedMaster,
+    login: Login,
+    store: Store,
 ) -> str:
     """Describe exactly which transactions only the old master has (rule 10 in docs/recovery.md)."""
     masters = [
@@ -90,14 +95,15 @@ async def _describe_loss(
     ]
     if not masters:
         return ""  # the cluster has been forgotten in the meantime
-    (master,) = masters
+    (master,), dialect = masters, dialect_for(old.version)
     try:
         connection = await Connection.open(master, login, timeout=_QUERY_SECONDS)
         try:
             rows = await connection.query(f"SELECT {dialect.executed} AS executed", timeout=_QUERY_SECONDS)
         finally:
             connection.abort()
-        lost = executed - parse_gtids(str(rows[0][0]["executed"] or ""), mariadb=dialect.mariadb)
+        theirs = parse_gtids(str(rows[0][0]["executed"] or ""), mariadb=dialect.mariadb)
+        lost = missing_on_successor(executed, old.server_id, theirs)
     except (MySQLError, GtidSyntaxError) as error:
         return f"; it could not be compared with {master}: {error}"
     if not lost:

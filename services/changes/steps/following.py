@@ -23,7 +23,7 @@ from services.changes.steps.replication_account import NO_ACCOUNT, ChannelTempla
 from services.changes.steps.source_names import configured_source, source_endpoint, source_of
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.plurals import pluralize
-from services.model.rejoin_state import why_gtid_state_incomplete
+from services.model.rejoin_state import missing_on_successor, why_gtid_state_incomplete
 from services.model.transactions import TransactionSet
 from services.mysql.channel_options import parse_channel_options
 from services.mysql.errors import ConnectError, StatementError
@@ -119,10 +119,19 @@ async def _refuse_if_ahead(step: Step, env: Environment, session: FencedSession)
         source = await env.sessions.on(step.source)
     except ConnectError:
         return  # the new master is dead; as its replica, this server can be a failover candidate
-    if ahead := await executed_on(session) - await executed_on(source):
+    if ahead := await _missing_on_source(session, await executed_on(session), await executed_on(source)):
         raise StepFailedError(
             step, f"accounts that bypass read_only wrote transactions that {step.source} lacks: {ahead}"
         )
+
+
+async def _missing_on_source(
+    session: FencedSession, ours: TransactionSet, theirs: TransactionSet
+) -> TransactionSet:
+    if not ours - theirs:
+        return ours - theirs  # the usual case, which needs no query
+    (row,) = await session.read("SELECT @@global.server_id AS id")
+    return missing_on_successor(ours, int(row["id"]), theirs)
 
 
 async def _set_replica_position(step: Step, session: FencedSession) -> str:
@@ -155,8 +164,7 @@ async def rejoin(step: Step, env: Environment) -> None:
         raise StepFailedError(step, "it is writable")
     executed = await executed_on(session)
     theirs = await _logged_gtids(await env.sessions.on(step.source))
-    errant = executed - theirs
-    if errant:
+    if errant := await _missing_on_source(session, executed, theirs):
         raise StepFailedError(
             step, f"it has {pluralize(errant.count, 'transaction')} that {step.source} lacks: {errant}"
         )

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from services.model.instance import Instance
+from services.model.topology.merging import has_lossless_settings
 from services.planning.operations import control_gtid, control_logs, control_replication
 from services.planning.operations.control_subject import Subject, step
 from services.planning.plan import Plan, Refusal, Step, in_sequence
@@ -96,7 +97,12 @@ def _writable_steps(subject: Subject) -> tuple[Step, ...]:
 
 
 def _gate_warning(subject: Subject) -> str:
-    return _write_gate_verdict(subject).warning if subject.instance.read_only else ""
+    instance = subject.instance
+    if not instance.read_only:
+        return ""
+    is_reset = instance.durability.is_protected and not has_lossless_settings(instance)
+    lapse = f"{instance.key} commits without lossless semi-sync until DurabilityPolicy can restore it"
+    return "; ".join(filter(None, (_write_gate_verdict(subject).warning, lapse if is_reset else "")))
 
 
 def make_writable_steps(instance: Instance, gate: Verdict) -> tuple[Step, ...]:

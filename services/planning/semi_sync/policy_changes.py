@@ -219,6 +219,7 @@ class _PolicyPlanner:
         if (observed := self._observed_record()) != record:
             yield self._record_plan(observed)
             return
+        yield from self._reconnect() if self._has_rebooted and not self._reliable else ()
         yield from self._add_replicas()
         count = min(configured_wait_count(master), len(self._reliable))
         is_reset = self._has_rebooted and record.is_protected and not has_lossless_settings(master)
@@ -260,7 +261,8 @@ class _PolicyPlanner:
         """Yield plans to reconnect replicas, which by default retry a restarted master once a minute."""
         for peer in self._changeable:
             is_retrying = peer.receiver_state is ThreadState.OTHER
-            if peer.master_key == self._master.key and (is_retrying or _was_left_stopped(peer)):
+            is_stranded = _was_left_stopped(peer) and not self._is_paused
+            if peer.master_key == self._master.key and (is_retrying or is_stranded):
                 what = "restart its IO thread instead of waiting for its next attempt"
                 yield self._plan(Transition.RECONNECT, step(peer, StepKind.RESTART_RECEIVER, what))
 
@@ -285,8 +287,12 @@ class _PolicyPlanner:
 
     def _remove_replicas(self) -> Iterator[Plan]:
         master, wanted = self._master, {peer.key for peer in self._wanted}
+        # A server that was promoted by hand may depend on the acknowledgements of its own replicas.
+        writers = {server.key for server in self._cluster if not server.read_only} - {master.key}
         for peer in self._changeable:
             is_direct, io_runs = (peer.master_key == master.key, peer.receiver_state is ThreadState.RUNNING)
+            if peer.master_key in writers:
+                continue
             if peer.key in wanted or not acknowledges(peer) or not io_runs or not master.semi_sync_available:
                 continue
             steps = set_replica_semi_sync(peer, on=False)

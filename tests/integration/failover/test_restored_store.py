@@ -7,17 +7,20 @@ import pytest
 
 from services.model.records.cluster_record import Membership
 from services.store.schema import SETTINGS
-from tests.support.changes.by_hand import commit, rows_of
+from tests.support.changes.by_hand import commit, rows_of, run, stays_writable
 from tests.support.changes.healing import healing
 from tests.support.nodes.routine import empty_disk, offline_command
 
 pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
 
 
-def is_recorded_with_semi_sync(node):
+def is_recorded_with_semi_sync(node, master=None):
     with closing(sqlite3.connect(node.folder / "orchestray.db")) as store:
         rows = store.execute(f"SELECT value FROM {SETTINGS.name} WHERE name LIKE 'members:%'").fetchall()
-    return any(Membership.from_json(text).semi_sync[:1] == (True,) for (text,) in rows)
+    records = (Membership.from_json(text) for (text,) in rows)
+    return any(
+        one.semi_sync[:1] == (True,) and (not master or one.master.port == master.port) for one in records
+    )
 
 
 def test_the_successor_of_a_master_that_died_during_the_restore_is_lossless(program, tmp_path):
@@ -45,3 +48,53 @@ def test_the_successor_of_a_master_that_died_during_the_restore_is_lossless(prog
             lambda: all(cluster.source_of(one) == second.port for one in set(cluster.running) - {second})
         )
         assert commit(second) <= rows_of(second)
+
+
+def restore_store(cluster, backup):
+    cluster.node.stop()
+    empty_disk(cluster.node)
+    offline_command(cluster.node, "restore", backup)
+
+
+def test_a_deposal_in_an_old_store_does_not_fence_the_master_that_the_replicas_follow(program, tmp_path):
+    with healing(program) as cluster:
+        first, *replicas = cluster.servers
+        node = cluster.watch(InstancePollSeconds=1, RejoinPolicy="auto").node
+        cluster.settled()
+        first.kill()
+        second = cluster.master(replicas)
+        (third,) = set(replicas) - {second}
+        cluster.settled({third})
+        cluster.until(lambda: is_recorded_with_semi_sync(node, second))
+        offline_command(node, "backup", tmp_path / "backup")
+        first.start()
+        cluster.settled()
+        run(cluster, "register-candidate", "-i", first.key, "-R", "prefer")
+        second.kill()
+        assert cluster.master([first, third]) is first
+        cluster.settled({third})
+
+        restore_store(cluster, tmp_path / "backup")
+        cluster.watch(folder=node.folder, InstancePollSeconds=1, RejoinPolicy="auto")
+        cluster.until(lambda: "no longer deposed" in cluster.node.said)
+        assert stays_writable(first), cluster.story()
+        second.start()
+        assert cluster.settled() is first
+
+
+def test_a_master_that_an_old_store_knows_as_a_replica_is_failed_over(program, tmp_path):
+    with healing(program) as cluster:
+        first, second, third = cluster.servers
+        node = cluster.watch(InstancePollSeconds=1, RejoinPolicy="none").node
+        cluster.settled()
+        cluster.until(lambda: is_recorded_with_semi_sync(node))
+        offline_command(node, "backup", tmp_path / "backup")
+        run(cluster, "graceful-master-takeover-auto", "-i", first.key, "-d", second.key)
+        cluster.settled()
+        rows = commit(second)
+        restore_store(cluster, tmp_path / "backup")
+        second.kill()
+
+        cluster.watch(folder=node.folder, InstancePollSeconds=1, RejoinPolicy="none")
+        successor = cluster.master([first, third])
+        assert rows | commit(successor) <= rows_of(successor)

@@ -45,7 +45,7 @@ class Judge:
 
     def opens(self, host: Host, _now: float) -> None:
         """Judge that orchestray makes this server writable."""
-        if host.read_only and not self.is_forced:
+        if (host.read_only or host.is_avoided) and not self.is_forced:
             self._check_rivals(host)
             if lacking := self._promised & self._existing() & ~self._in_tables(host):
                 raise BrokenPromiseError(

@@ -94,10 +94,18 @@ class Node:
         self.monitor.poll()
         self.returning.fence()
         await self.monitor.follow()
+        self._direct_clients()
         self.leader.resume_open()
         for view in self.monitor.views():
             self.leader.consider(view)
             self.returning.consider(view)
+
+    def _direct_clients(self) -> None:
+        """Clients use a replica that was left writable once the node names it as the master."""
+        for record in self.store.clusters.records.values():
+            host = self._site.by_key[record.master_key]
+            if record.promoted_at and host.is_avoided and not host.read_only:
+                self._judge.opens(host, self._site.now())
 
     def findings(self) -> list[str]:
         """Return what an operator reads: the reasons of all findings, and the errors of the last recovery."""

@@ -11,9 +11,17 @@ def is_writable(server):
 
 
 def stays_read_only(server):
+    return _stays(server, writable=False)
+
+
+def stays_writable(server):
+    return _stays(server, writable=True)
+
+
+def _stays(server, *, writable):
     deadline = time.monotonic() + WATCH_SECONDS
     while time.monotonic() < deadline:
-        if is_writable(server):
+        if is_writable(server) != writable:
             return False
         time.sleep(0.2)
     return True

@@ -1,0 +1,184 @@
+"""A DBA switches, reloads and tidies up by hand, in ways that leave traces which could mislead the node."""
+
+import pytest
+
+from tests.support.changes.by_hand import (
+    backed_up,
+    commit,
+    detach,
+    follow,
+    is_writable,
+    purge_logs,
+    restore,
+    rows_of,
+    run,
+    stays_read_only,
+    stays_writable,
+)
+from tests.support.changes.healing import healing
+
+pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
+
+QUICK = {"InstancePollSeconds": 1, "RejoinPolicy": "report"}
+
+
+def execute(server, *statements):
+    server.execute(*map(server.flavour.to_dialect, statements))
+
+
+def reset_binary_logs(cluster, server):
+    server.execute("RESET MASTER" if cluster.is_mariadb else "RESET BINARY LOGS AND GTIDS")
+
+
+def poll(cluster, *servers):
+    for server in servers:
+        run(cluster, "discover", "-i", server.key)
+
+
+def master_port(cluster, member):
+    return cluster.node.api(f"master/{member.key}")["Key"]["Port"]
+
+
+def test_a_replica_that_is_being_reloaded_does_not_replace_its_read_only_master(program):
+    with healing(program, 1) as cluster:
+        master, replica = cluster.servers
+        commit(master)
+        cluster.synchronise()
+        cluster.watch(**QUICK, DurabilityPolicy="unmanaged")
+        cluster.until(lambda: cluster.rehearsal(master).get("Survival"))
+        master.execute("SET GLOBAL read_only = 1")  # for a consistent dump
+        detach(replica)
+        poll(cluster, master, replica)
+        reset_binary_logs(cluster, replica)
+        if cluster.is_mariadb:
+            replica.execute("SET GLOBAL gtid_slave_pos = ''")
+        poll(cluster, replica)
+        replica.execute("SET GLOBAL read_only = 0", "SET sql_log_bin = 0", "DROP DATABASE app")
+        assert stays_writable(replica)
+        master.execute("SET GLOBAL read_only = 0")
+        assert stays_writable(master), cluster.story()
+
+
+@pytest.mark.parametrize("has_crashed", [False, True])
+def test_a_promotion_that_leaves_a_stopped_channel_is_followed(program, has_crashed):
+    with healing(program, 3) as cluster:
+        old, new, *others = cluster.servers
+        cluster.watch(**QUICK).settled()
+        cluster.synchronise()
+        cluster.node.api("disable-global-recoveries")
+        old.kill() if has_crashed else old.execute("SET GLOBAL read_only = 1")
+        execute(new, "STOP REPLICA", "RESET REPLICA", "SET GLOBAL read_only = 0")
+        for replica in others:
+            follow(cluster, replica, new)
+        rows = commit(new)
+        cluster.until(lambda: master_port(cluster, new) == new.port)
+        cluster.node.api("enable-global-recoveries")
+        assert cluster.settled(others) is new
+        rows |= commit(new)
+
+        new.kill()
+        assert rows <= rows_of(cluster.master(others))
+
+
+def test_a_promoted_server_keeps_its_semi_sync_replica_before_the_promotion_is_followed(program):
+    with healing(program, 3) as cluster:
+        old, new, moved, _ = cluster.servers
+        cluster.watch(**QUICK).settled()
+        cluster.synchronise()
+        old.execute("SET GLOBAL read_only = 1")
+        execute(new, "STOP REPLICA", "SET GLOBAL read_only = 0")
+        execute(
+            new,
+            "SET GLOBAL rpl_semi_sync_source_timeout = 1000000000",
+            "SET GLOBAL rpl_semi_sync_source_enabled = 1",
+        )
+        follow(cluster, moved, new)
+        assert stays_read_only(old)
+        assert moved in cluster.acknowledging() and commit(new) <= rows_of(new)
+
+
+def test_a_master_that_restarts_during_a_pause_is_protected_before_its_replicas_would_retry(program):
+    with healing(program) as cluster:
+        master, *replicas = cluster.servers
+        change = "MASTER TO MASTER" if cluster.is_mariadb else "REPLICATION SOURCE TO SOURCE"
+        for replica in replicas:
+            execute(replica, "STOP REPLICA", f"CHANGE {change}_CONNECT_RETRY = 60", "START REPLICA")
+        cluster.watch(**QUICK).settled()
+        run(cluster, "disable-recoveries", "-i", master.key, "-r", "upgrade")
+        master.restart()
+        cluster.until(lambda: cluster.waits(master), 25)
+        assert not is_writable(master)
+        assert not run(cluster, "set-writeable", "-i", master.key).stderr
+        assert cluster.waits(master) and commit(master) <= rows_of(master)
+
+
+def test_replicas_that_were_reloaded_without_a_restart_can_be_promoted(mariadbd):
+    with healing(mariadbd) as cluster:
+        master, *replicas = cluster.servers
+        backed_up(cluster, [master])
+        cluster.watch(**QUICK, DurabilityPolicy="unmanaged")
+        commit(master, 20)
+        cluster.synchronise()
+        poll(cluster, *cluster.servers)
+        run(cluster, "begin-downtime", "-i", master.key, "-r", "restore")
+        for replica in replicas:
+            execute(replica, "STOP REPLICA")
+        master.stop()
+        restore(master)
+        master.start()
+        cluster.until(lambda: "has lost data" in cluster.findings(master))
+        run(cluster, "set-writeable", "-i", master.key)
+        cluster.until(lambda: "MasterLostData" in cluster.findings(master))
+        for replica in replicas:
+            detach(replica)
+            poll(cluster, replica)
+            position = f"SET GLOBAL gtid_slave_pos = '{master.variable('gtid_binlog_pos')}'"
+            replica.execute("RESET MASTER", "SET sql_log_bin = 0", "DELETE FROM app.written", position)
+            poll(cluster, replica)
+            follow(cluster, replica, master)
+        rows = commit(master)
+        cluster.synchronise()
+        run(cluster, "end-downtime", "-i", master.key)
+        cluster.until(lambda: cluster.survival(master).get(str(master.key)) == "automatic-failover")
+
+        master.kill()
+        assert rows_of(cluster.master(replicas)) == rows
+
+
+def test_a_deleted_gtid_domain_is_not_lost_data(mariadbd):
+    with healing(mariadbd) as cluster:
+        master = cluster.servers[0]
+        master.execute("SET gtid_domain_id = 5", "INSERT INTO app.written VALUES (5, 0)")
+        commit(master)
+        cluster.synchronise()
+        for server in cluster.servers:
+            purge_logs(cluster, server)
+            server.execute("FLUSH LOCAL BINARY LOGS DELETE_DOMAIN_ID = (5)")
+        cluster.watch(**QUICK).settled()
+        run(cluster, "begin-downtime", "-i", master.key, "-r", "upgrade")
+        master.restart()
+        cluster.until(lambda: "started read-only" in cluster.findings(master) or cluster.waits(master))
+        run(cluster, "end-downtime", "-i", master.key)
+        assert cluster.master() is master
+
+
+def test_the_old_master_rejoins_a_successor_whose_binary_logs_were_reset(mariadbd):
+    with healing(mariadbd) as cluster:
+        first, second, seeded = cluster.servers
+        cluster.watch(InstancePollSeconds=1, RejoinPolicy="auto").settled()
+        run(cluster, "graceful-master-takeover-auto", "-i", first.key, "-d", second.key)
+        cluster.settled()
+        commit(second)
+        cluster.synchronise()
+        seeded.execute("STOP SLAVE", "RESET MASTER", "START SLAVE")  # as after mariadb-backup
+        rows = commit(second)
+        cluster.synchronise()
+        run(cluster, "register-candidate", "-i", seeded.key, "-R", "prefer")
+        cluster.settled()
+
+        second.kill()
+        assert cluster.master([first, seeded]) is seeded
+        second.start()
+        assert cluster.settled() is seeded
+        rows |= commit(seeded)
+        cluster.until(lambda: rows <= rows_of(second))
