@@ -96,7 +96,7 @@ def check_acknowledged_writes(
     if is_unprotected(frozen.failed) and (is_seen or not record.is_protected):
         text = f"{frozen.failed.key} was unprotected, and may have confirmed commits that no replica has"
         return Cause(RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES, text)
-    if not _may_be_lossless(frozen.failed) and not record.is_protected:
+    if not _may_be_lossless(frozen) and not record.is_protected:
         return None if is_seen else _check_unpolled_master(frozen)
     failed = with_latest_departures(frozen)
     clients = clients_of(failed, (*frozen.reachable, *frozen.unreachable))
@@ -132,11 +132,17 @@ def check_acknowledged_writes(
     return Cause(RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES, text, tuple(unstopped))
 
 
-def _may_be_lossless(failed: Instance) -> bool:
-    # A forced failover disables wait_no_replica only until a restart, which this leader may have missed.
-    return has_lossless_settings(
-        failed if failed.seen_at else replace(failed, semi_sync_master_wait_no_replica=True)
-    )
+def _may_be_lossless(frozen: FrozenCluster) -> bool:
+    """Return whether the master was lossless, or may have become so since its poll was stored.
+
+    Disabled semi-sync and disabled wait_no_replica are often temporary: a restart or a DBA reverts them.
+    """
+    failed = frozen.failed
+    if failed.seen_at or was_never_seen(failed):
+        return has_lossless_settings(failed)
+    if not failed.semi_sync_master_enabled:
+        return any(map(acknowledges, (*frozen.reachable, *frozen.unreachable)))
+    return has_lossless_settings(replace(failed, semi_sync_master_wait_no_replica=True))
 
 
 _CAUSE_TEXT = {

@@ -101,11 +101,14 @@ class Node:
             self.returning.consider(view)
 
     def _direct_clients(self) -> None:
-        """Clients use a replica that was left writable once the node names it as the master."""
-        for record in self.store.clusters.records.values():
-            host = self._site.by_key[record.master_key]
-            if record.promoted_at and host.is_avoided and not host.read_only:
-                self._judge.opens(host, self._site.now())
+        """Clients move to the read-only master's writable source once the node names it as the master."""
+        master = self._judge.master
+        source = master.source if master.read_only and master.replicates else None
+        is_named = source and any(
+            one.master_key == source.key for one in self.store.clusters.records.values()
+        )
+        if is_named and source.is_avoided and not source.read_only:
+            self._judge.made_master(source)
 
     def findings(self) -> list[str]:
         """Return what an operator reads: the reasons of all findings, and the errors of the last recovery."""
