@@ -191,6 +191,12 @@ def rebuild_prerequisite(server: Instance, master: Instance, topology: Topology)
     if master.master_key == server.key:
         command = f"`orchestray -c reset-replica -i {master.key}`"
         return f", but first stop {master.key} from replicating from it with {command}"
+    if server.is_co_master and server.cluster_name != master.cluster_name:
+        return f", but first break its replication ring with `orchestray -c reset-replica -i {server.key}`"
+    return _replicas_prerequisite(server, master, topology)
+
+
+def _replicas_prerequisite(server: Instance, master: Instance, topology: Topology) -> str:
     seen, source = {server.key, master.key}, server
     while replicas := [child for child in topology.replicas_of(source.key) if child.key not in seen]:
         replica = max(replicas, key=lambda child: child.is_last_check_valid)

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
+from services.model.network_errors import NETWORK_ERRNOS
 from services.model.records.cluster_record import (
     SEMI_SYNC_FIELDS,
     ClusterKind,
@@ -138,7 +139,7 @@ class _RecordUpdate:
                 members.append(self._confirm_state(member, server, is_detached=key not in inside))
         record = replace(before, members=tuple(sorted(members, key=lambda entry: entry.key)))
         if not master.read_only:
-            record = self._for_writable_master(record)
+            record = replace(self._for_writable_master(record), gtid_set=self._known_gtids(others))
         elif not has_lost:
             record = self._for_read_only_master(record)
         if len(inside) == 1 < len(members):  # the master's findings list former members that could rejoin
@@ -173,10 +174,26 @@ class _RecordUpdate:
             started_at=master.started_at
             if record.has_different_start_time(master.started_at)
             else record.started_at,
-            gtid_set=master.executed,
             semi_sync=tuple(getattr(master, name) for name in SEMI_SYNC_FIELDS),
             server_id=master.server_id,
         )
+
+    def _known_gtids(self, members: Sequence[Instance]) -> str:
+        """Return the master's GTID set. While it is down, add the later commits that its replicas show."""
+        master = self._master
+        if not master.last_check_outcome.is_connection_failure:
+            return master.executed
+        executed = parse_gtids_for(master, master.executed)
+        sent = parse_gtids_for(
+            master, self._before.gtid_set if self._before.writes is WriteState.WRITABLE else ""
+        )
+        for replica in members:
+            member = self._before.member(replica.key)
+            is_intact = member is not None and member.history is History.SAME and not member.orphaned_gtids
+            if is_intact and replica.master_key == master.key and replica.last_io_errno in NETWORK_ERRNOS:
+                sent |= transactions_on(replica, master)
+        later = authored_by(master, sent - executed)
+        return (executed | later).single_line() if later else master.executed
 
     def _for_read_only_master(self, record: Membership) -> Membership:
         master, kind, writes = self._master, record.kind, record.writes

@@ -157,13 +157,17 @@ _CAUSE_TEXT = {
 def _possibly_repointed(frozen: FrozenCluster) -> list[InstanceKey]:
     """Return the members that a promotion may have re-pointed, if no poll has confirmed the result yet."""
     failed = frozen.failed
-    if not any(
+    is_unconfirmed = any(
         entry.cause is DepartureCause.PROMOTED and entry.since >= failed.seen_at
         for entry in failed.departures
-    ):
-        return []
+    )
     lost = (server for server in frozen.strays if server.is_replica and not server.is_last_check_valid)
-    return [server.key for server in lost if acknowledges(server) and failed.membership.member(server.key)]
+    return [
+        server.key
+        for server in lost
+        if server.key in failed.durability.replicas
+        or (is_unconfirmed and acknowledges(server) and failed.membership.member(server.key))
+    ]
 
 
 def _why_cannot_supply(holder: Candidate, option: PromotionOption) -> str:

@@ -87,7 +87,7 @@ class SuccessionCheck:
         return self._check_inherited_commits(best)
 
     def _check_inherited_commits(self, best: PromotionOption) -> Refusal | None:
-        """Refuse if the replica lacks commits of an earlier lossless master that another member still has.
+        """Refuse if the replica lacks commits of an earlier lossless master that some member still has.
 
         The semi-sync state of a master that was just promoted by hand does not cover those commits.
         """
@@ -106,6 +106,11 @@ class SuccessionCheck:
                     f"to continue with {holder.key}, run {follow}; otherwise {accept_loss_advice(failed.key)}"
                 )
                 return Refusal(cause=Cause(RefusalCode.ACKNOWLEDGED_WRITES_MISSING, text), way=way)
+        is_pending = self.policy.durability.is_managed and not failed.durability.is_protected
+        if lacking and is_pending and not self._loss and not failed.is_replica:
+            text = f"no replica has {format_gtids(lacking)}, which {failed.key} had from earlier masters"
+            cause = Cause(RefusalCode.ACKNOWLEDGED_WRITES_MISSING, text)
+            return Refusal(cause=cause, way=accept_loss_advice(failed.key))
         return None
 
     def _why_loss_remains(self, best: PromotionOption) -> str:
