@@ -250,6 +250,7 @@ class Events:
         with self._judge.destroying():
             self._site.restore(host, self._backups[host], keeps_uuid=step.variant == "snapshot")
         await self._dba.boot(host)
+        await self._declare_complete(host)
 
     async def _restore_all(self, _step: Step) -> None:
         site, master = self._site, self._site.hosts[MASTER]
@@ -261,6 +262,7 @@ class Events:
         self._judge.master = master
         await self._dba.boot(*site)
         self._dba.make_master(master)
+        await self._declare_complete(*site)
 
     async def _replace(self, step: Step) -> None:
         site, host = self._site, self._subject(step)
@@ -276,6 +278,11 @@ class Events:
         await self._dba.boot(host)
         if step.variant == "reinstalled":
             await self._dba.set_up_again(host)
+            await self._declare_complete(host)
+
+    async def _declare_complete(self, *hosts: Host) -> None:
+        """The DBA has replaced an incomplete copy, and removes its tag as the manual says."""
+        for host in hosts:
             if host.key in self._node.store.incomplete:
                 await self._commands.run(f"untag -i {host.key} --tag incomplete-copy")
 

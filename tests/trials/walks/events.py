@@ -305,6 +305,7 @@ class Events:
         site.take_down(name, cleanly=is_paused)
         site.restore(name, keeps_uuid=step.variant == "snapshot")
         site.boot(name)
+        self._declare_complete(name)
         if is_paused:
             self._later(step, self._operator.end_pause, f"end-downtime -i {key}")
 
@@ -318,6 +319,7 @@ class Events:
         self._observer.master = MASTER
         site.boot_all(site.servers)
         replication.make_master(site, MASTER)
+        self._declare_complete(*site.servers)
 
     def _replace(self, step: Step) -> None:
         site, name = self._site, self._subject(step)
@@ -332,7 +334,12 @@ class Events:
         site.boot(name)
         if step.variant == "reinstalled":
             self.set_up_again(name)
-            self._operator.order(f"untag -i {site[name].key} --tag incomplete-copy")
+            self._declare_complete(name)
+
+    def _declare_complete(self, *names: str) -> None:
+        """The DBA has replaced a possibly incomplete copy, and removes its tag as the manual says."""
+        for name in names if self._site.walk.schema == "MyISAM" else ():
+            self._operator.order(f"untag -i {self._site[name].key} --tag incomplete-copy")
 
     def _return_address(self, name: str) -> None:
         with suppress(GivenUpError):
