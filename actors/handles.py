@@ -78,7 +78,6 @@ class ActorClient(Generic[Actor]):
     async def call(
         self, method: Method[Actor, P, R], seconds: float, /, *arguments: P.args, **named: P.kwargs
     ) -> R:
-        """Call a method of the actor, and wait at most ``seconds`` for the result."""
         handle = await self._get_handle()
         try:
             # The handle mirrors the actor's methods, but Ray requires calling them through ``remote``.

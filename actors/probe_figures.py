@@ -30,7 +30,6 @@ _log = structlog.get_logger(__name__)
 
 
 def metrics_enabled() -> bool:
-    """Return whether Ray collects metrics on this node."""
     return os.environ.get(_RAY_METRICS_VARIABLE, "1").lower() not in ("0", "false")
 
 

@@ -33,7 +33,6 @@ class ProbeCapacity:
 
     @classmethod
     def of_host(cls, processors: float, memory_mib: float) -> ProbeCapacity:
-        """Return the capacity of a host or container with the given CPU count and memory."""
         fit = int((memory_mib - _NODE_MEMORY_MIB) * _PROBE_MEMORY_SHARE / _PROBE_MEMORY_MIB)
         own, shared = int(_DEDICATED_PER_CPU * processors), int(processors)
         return cls(own=max(1, min(own, fit)), shared=max(1, min(shared, fit)))

@@ -61,7 +61,6 @@ def live_nodes(listed: Iterable[Listed]) -> tuple[RayNode, ...]:
 
 
 def own_node_id() -> str:
-    """Return the id of the Ray node on which this actor runs."""
     return str(ray.get_runtime_context().get_node_id())
 
 

@@ -39,13 +39,7 @@ from services.model.addresses import is_address, is_loopback
 from services.model.request_errors import NodeError
 from services.node.interface import Node
 
-__all__ = [
-    "AuthenticationMiddleware",
-    "Caller",
-    "authenticate",
-    "why_change_denied",
-    "why_read_only",
-]
+__all__ = ["AuthenticationMiddleware", "Caller", "authenticate", "why_change_denied", "why_read_only"]
 
 _ENABLE_AUTH_HINT = (
     'set AuthenticationMethod to "basic", with HTTPAuthUser and HTTPAuthPassword, to allow remote changes; '
@@ -138,7 +132,6 @@ def why_read_only(settings: Settings, caller: Caller) -> str:
 
 
 def _is_auth_disabled(settings: Settings) -> bool:
-    """Return whether requests are accepted without credentials."""
     method = settings.AuthenticationMethod
     return method == "" or (method == "basic" and not (settings.HTTPAuthUser or settings.HTTPAuthPassword))
 

@@ -148,7 +148,6 @@ async def _forward(node: Node, target: Target, change: ForwardedRequest) -> Repl
 
 
 async def is_leader_reachable(node: Node, prefix: str) -> bool:
-    """Return whether this node can reach the leader."""
     try:
         return (await request_challenge(_leader(node, node.acting(), prefix), timeout=_CHECK_SECONDS)).acts
     except NodeError:

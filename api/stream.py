@@ -19,12 +19,7 @@ import structlog
 from api.replies import json_text
 from api.wire.events import event_to_wire
 from api.wire.page.named import dataclass_to_wire
-from api.wire.page.states import (
-    Registered,
-    cluster_state_to_wire,
-    server_states_to_wire,
-    standing_to_wire,
-)
+from api.wire.page.states import Registered, cluster_state_to_wire, server_states_to_wire, standing_to_wire
 from services.host.timeouts import wait_for
 from services.host.times import utc_now
 from services.model.topology.tree import Cluster

@@ -27,12 +27,7 @@ from services.host.times import utc_now
 from services.integrations.publish.masters import masters_to_publish
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.model.request_errors import (
-    NodeError,
-    NotLeaderError,
-    OperationRunningError,
-    UnavailableError,
-)
+from services.model.request_errors import NodeError, NotLeaderError, OperationRunningError, UnavailableError
 from services.model.topology.tree import Cluster, Topology
 from services.monitoring.measuring.past import ReplicationHistory
 from services.monitoring.measuring.samples import Samples

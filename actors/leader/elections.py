@@ -28,10 +28,7 @@ __all__ = ["create_heartbeat", "create_member_views", "join_election"]
 
 
 async def join_election(
-    spec: NodeSpec,
-    settings: Settings,
-    store: Store,
-    callbacks: RaftCallbacks,
+    spec: NodeSpec, settings: Settings, store: Store, callbacks: RaftCallbacks
 ) -> tuple[Election, Store]:
     """Join the election. The caller must hold the node lock. Raises RaftConfigurationError or StoreError."""
     if not settings.RaftEnabled:
@@ -70,7 +67,6 @@ def create_member_views(
 
 
 def create_heartbeat(spec: NodeSpec, settings: Settings, store: Store) -> NodeHeartbeat:
-    """Create the heartbeat that announces this node to the other nodes that share the store."""
     me = NodeRow(
         node_id=spec.node_id,
         host=spec.hostname,

@@ -257,7 +257,6 @@ class RunningLeader:
             await self.store.audit.purge(utc_now(), days=float(self._settings().AuditPurgeDays))
 
     async def _expire_registrations(self) -> None:
-        """Remove expired registrations from the store."""
         if not self._is_leader:
             return
         with contextlib.suppress(StoreError):  # retried on the next run

@@ -113,7 +113,6 @@ class TopologyActor:
         return self._run
 
     async def events(self, events: tuple[EventRecord, ...]) -> None:
-        """Publish the Leader's events to operators."""
         self._running.publish(*events)
 
     async def promoted(self, cluster_id: str, failed: InstanceKey, successor: InstanceKey) -> None:

@@ -125,7 +125,6 @@ class GatewaySet:
         return feed.pushes.next()
 
     def start(self) -> None:
-        """Start pushing to the head node's gateway."""
         self._periodic.run(self._head.run)
 
     def changed(self, *events: EventRecord) -> None:

@@ -78,7 +78,6 @@ class KnownServers:
         )
 
     def now(self) -> Topology:
-        """Return the current topology."""
         return self.inventory.topology(time.monotonic())
 
     def add_seeds(self) -> None:

@@ -19,7 +19,7 @@ from services.model.request_errors import NodeError
 from services.monitoring.inventory import Inventory
 from services.monitoring.store_sync import StoreSync
 from services.mysql.watcher import WatchPolicy
-from services.node.unpolled import unpolled_keys, unpolled_servers
+from services.node.health_warnings import unpolled_keys, unpolled_servers
 from services.policies.polling import login, watch_policy
 
 __all__ = ["Polling"]

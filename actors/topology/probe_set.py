@@ -261,7 +261,6 @@ class ProbeSet:
             self._started[name].worked = True
 
     async def resend_outdated(self) -> None:
-        """Send the current assignment to every probe that is using an outdated one."""
         in_use = self._numbers_in_use.items()
         await self._assign([name for name, used in in_use if used != self._current_assignment(name).number])
 

@@ -22,8 +22,6 @@ _SENT_STATES_MAX = 8
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class State:
-    """The current state to push to the gateways."""
-
     topology: Topology
     changed_instances: ChangeLog[InstanceKey]
     findings: LiveAnalysis
@@ -53,7 +51,6 @@ class PushBuilder:
         self._confirmed = 0
 
     def confirm(self, number: int) -> None:
-        """Record that the gateway has applied the push with this number."""
         self._confirmed = number
         self._sent = {sent: state for sent, state in self._sent.items() if sent >= number}
 

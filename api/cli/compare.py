@@ -64,7 +64,6 @@ def run(words: Sequence[str]) -> int:
 
 
 def _fetch_state(api: Api) -> tuple[list[Instance], list[Mapping[str, Any]]]:
-    """Fetch all instances, each with its cluster alias, and the replication analysis."""
     instances, analysis = api.get("all-instances"), api.get("replication-analysis")
     if not isinstance(instances, list) or not isinstance(analysis, dict):
         raise ClientError(f"{mask_credentials(api.url)} is not an orchestrator API")

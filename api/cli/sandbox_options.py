@@ -43,7 +43,6 @@ def add_sandbox_options(parser: argparse._ActionsContainer) -> None:
 
 
 def passed_sandbox_options(arguments: argparse.Namespace) -> list[str]:
-    """Return the sandbox options that were passed, in their command-line spelling."""
     return [f"--{name.replace('_', '-')}" for name in _OPTION_NAMES if getattr(arguments, name) is not None]
 
 

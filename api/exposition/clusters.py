@@ -56,7 +56,6 @@ def _loss_outcome_metric(outlooks: Collection[Outlook], labels: Mapping[str, str
 
 
 def _cluster_labels(topology: Topology) -> Mapping[str, str]:
-    """Map each cluster name to its metric label."""
     return {
         cluster.name: cluster.alias or cluster.name if number < CLUSTERS_MAX else OTHERS
         for number, cluster in enumerate(topology.clusters)

@@ -27,12 +27,7 @@ from api.wire.instances import instance_to_wire
 from services.config import Settings
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.model.topology.lookup import (
-    cluster_by_alias,
-    find_cluster,
-    partial_name_key,
-    short_name_key,
-)
+from services.model.topology.lookup import cluster_by_alias, find_cluster, partial_name_key, short_name_key
 from services.model.topology.tree import Cluster, Topology
 from services.node.interface import Node
 from services.recovery.failover.outlooks import OutlookCache

@@ -99,12 +99,7 @@ async def master(call: ToCall, hint: str) -> Response:
     return json_reply(call.instance(instance))
 
 
-@route(
-    reads,
-    "cluster-osc-replicas/:hint",
-    "cluster-osc-slaves/:hint",
-    reply=Bare(list_of(INSTANCE_TYPE)),
-)
+@route(reads, "cluster-osc-replicas/:hint", "cluster-osc-slaves/:hint", reply=Bare(list_of(INSTANCE_TYPE)))
 async def osc_replicas(call: ToCall, hint: str) -> Response:
     """List the control replicas whose lag should throttle an online schema change."""
     ignored = call.settings.OSCIgnoreHostnameFilters
@@ -156,10 +151,7 @@ async def forget_cluster(call: ToCall, hint: str) -> Response:
 
 
 def _members_reply(call: Call, cluster: Cluster) -> Response:
-    return call.cached(
-        ("cluster", cluster.name),
-        lambda: call.instances(call.topology.instances_of(cluster)),
-    )
+    return call.cached(("cluster", cluster.name), lambda: call.instances(call.topology.instances_of(cluster)))
 
 
 def _topology_reply(call: Call, cluster: Cluster, render: Render) -> Response:

@@ -55,12 +55,7 @@ async def routed_leader_check(call: ToCall) -> Response:
     return json_reply("Not leader", 404)
 
 
-@route(
-    reads,
-    "leader-check",
-    "leader-check/:status_code",
-    reply=_CHECK,
-)
+@route(reads, "leader-check", "leader-check/:status_code", reply=_CHECK)
 async def leader_check(call: ToCall) -> Response:
     """Report whether this node is the leader."""
     if call.node.status().is_leader:

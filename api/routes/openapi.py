@@ -101,10 +101,7 @@ def _build_schemas(types: Mapping[int, Any]) -> tuple[dict[int, Any], dict[str, 
     """Return the JSON Schema of each type, keyed by the type's id, and the components they refer to."""
     mode: Literal["serialization"] = "serialization"
     inputs = [(key, mode, TypeAdapter(kind)) for key, kind in types.items()]
-    schemas, definitions = TypeAdapter.json_schemas(
-        inputs,
-        ref_template=_ref("{model}")["$ref"],
-    )
+    schemas, definitions = TypeAdapter.json_schemas(inputs, ref_template=_ref("{model}")["$ref"])
     components = definitions.get("$defs", {})
     if "TopologyRecovery" in components:  # its Python type declares the analysis only as `dict`
         components["TopologyRecovery"]["properties"]["AnalysisEntry"] = _ref("ReplicationAnalysis")

@@ -9,13 +9,9 @@ from api.replies import json_reply
 from api.routes.call import BadRequestError, ToCall
 from api.routes.descriptions import Bare
 from api.routes.routing import read_router, route
-from api.wire.page import clusters, sessions, trees
-from api.wire.page.states import (
-    Registered,
-    cluster_state_to_wire,
-    server_states_to_wire,
-    standing_to_wire,
-)
+from api.wire.page import clusters, trees
+from api.wire.page.nodes import Session
+from api.wire.page.states import Registered, cluster_state_to_wire, server_states_to_wire, standing_to_wire
 from services.host.times import utc_now
 from services.version import VERSION
 from services.views.nodes import node_display_names
@@ -25,13 +21,13 @@ __all__ = ["reads"]
 reads = read_router()
 
 
-@route(reads, "v2/session", reply=Bare(sessions.Session))
+@route(reads, "v2/session", reply=Bare(Session))
 async def session(call: ToCall) -> Response:
     """Return the caller's identity and permissions, and the display settings of the web UI."""
     why_not = call.why_not_change().removeprefix("Unauthorized: ")
     if why_not == "Unauthorized":
         why_not = why_read_only(call.settings, call.caller)
-    details: sessions.Session = {
+    details: Session = {
         "User": call.caller.user,
         "MayChange": not why_not,
         "WhyNot": why_not,

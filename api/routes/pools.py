@@ -69,10 +69,7 @@ async def heuristic_instances(call: ToCall, hint: str) -> Response:
 
 
 @route(
-    here,
-    "heuristic-cluster-pool-lag/:hint",
-    "heuristic-cluster-pool-lag/:hint/:pool",
-    reply=Enveloped(int),
+    here, "heuristic-cluster-pool-lag/:hint", "heuristic-cluster-pool-lag/:hint/:pool", reply=Enveloped(int)
 )
 async def heuristic_lag(call: ToCall, hint: str) -> Response:
     """Return the maximum lag of a cluster's reachable pool members, in seconds. Unknown lag counts as 0."""

@@ -11,10 +11,7 @@ __all__ = ["cluster_details_to_wire", "cluster_to_wire"]
 
 
 def cluster_to_wire(cluster: Cluster, settings: Settings) -> ClusterInfo:
-    filters = (
-        settings.RecoverMasterClusterFilters,
-        settings.RecoverIntermediateMasterClusterFilters,
-    )
+    filters = (settings.RecoverMasterClusterFilters, settings.RecoverIntermediateMasterClusterFilters)
     # A cluster fragment is never recovered automatically, even if it matches the filters.
     masters, intermediate_masters = (
         not cluster.is_fragment and cluster_matches(names, cluster.name, cluster.alias) for names in filters

@@ -24,8 +24,6 @@ __all__ = ["RecoveryExplanation", "explanation_to_wire"]
 
 
 class RecordedServer(TypedDict):
-    """The state of a server at the time of the recovery's decision."""
-
     InstanceKey: Key
     State: Literal["failed", "reachable", "left out"]
     Executed: str

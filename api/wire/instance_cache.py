@@ -44,8 +44,6 @@ class _InstanceTexts:
 
 
 class InstanceJsonCache:
-    """A cache of the JSON text of each instance in the latest snapshot."""
-
     def __init__(self) -> None:
         self._topology: Topology | None = None
         self._texts: _InstanceTexts | None = None

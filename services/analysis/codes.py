@@ -96,8 +96,6 @@ class Emergency(Enum):
 
 
 class RecoveryKind(Enum):
-    """The type of recovery that a problem requires."""
-
     NONE = "none"
     DEAD_MASTER = "dead master"
     LIVING_MASTER = "living master"

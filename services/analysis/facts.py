@@ -12,9 +12,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from services.analysis.policy import AnalysisPolicy
+from services.model.channel import NETWORK_ERRNOS
 from services.model.commit_wait import CommitWait
 from services.model.instance import CheckOutcome, Instance, ThreadState
-from services.model.network_errors import NETWORK_ERRNOS
 from services.model.versions import Version
 
 __all__ = ["Facts", "collect_facts", "has_just_started", "is_lagging", "receiver_in_network_error"]

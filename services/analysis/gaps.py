@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 from services.analysis.codes import AnalysisCode
-from services.analysis.durability_warnings import unmet_policy_warning, unprotected_master_warning
 from services.analysis.facts import Facts
 from services.analysis.outages import read_only_ring_warning, unfinished_promotion_warning
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.restored_masters import lost_data_warning
-from services.analysis.semi_sync import blocked_applier_warning, blocked_commits_warning, semi_sync_gap
+from services.analysis.semi_sync import (
+    blocked_applier_warning,
+    blocked_commits_warning,
+    semi_sync_gap,
+    unmet_policy_warning,
+    unprotected_master_warning,
+)
 from services.analysis.stranded_servers import (
     detached_members_warning,
     lost_replica_warning,

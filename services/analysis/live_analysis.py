@@ -34,7 +34,6 @@ _Evidence = Mapping[InstanceKey, object]
 
 
 def _clusters_of(topology: Topology, keys: Iterable[InstanceKey]) -> set[str]:
-    """Return the names of the clusters that contain these servers or their sources."""
     names: set[str] = set()
     for key in keys:
         instance = topology.instances.get(key)

@@ -12,9 +12,9 @@ from dataclasses import dataclass, replace
 from services.analysis.codes import AnalysisCode, Emergency, RecoveryKind
 from services.analysis.facts import Facts
 from services.analysis.problems import Problem
+from services.model.channel import NETWORK_ERRNOS
 from services.model.commit_wait import WaitCause
 from services.model.instance import ThreadState
-from services.model.network_errors import NETWORK_ERRNOS
 from services.model.plurals import pluralize
 
 __all__ = ["LIVING_MASTER_PROBLEMS", "refine_problem"]

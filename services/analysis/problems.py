@@ -352,7 +352,6 @@ PROBLEMS = (*_MASTER_PROBLEMS, *_CO_MASTER_PROBLEMS, *_INTERMEDIATE_MASTER_PROBL
 
 
 def match_problem(facts: Facts) -> Problem:
-    """Return the first row that matches the facts, or `NO_PROBLEM`."""
     rows = _GROUP_PROBLEMS if facts.is_group_member else PROBLEMS
     problem = next((row for row in rows if row.condition(facts)), NO_PROBLEM)
     return _as_unreachable(facts) if problem.is_doubted and facts.answers_with_error else problem

@@ -163,7 +163,6 @@ def _rejoin_advice(server: Instance, master: Instance, topology: Topology) -> st
 
 
 def _why_not_rejoin(server: Instance, master: Instance) -> str:
-    """Explain why the server's data prevents it from replicating from the master, or return ""."""
     extra = missing_on_successor(
         transactions_on(server, master), server.server_id, parse_gtids_for(master, master.executed)
     )

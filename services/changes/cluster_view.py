@@ -17,8 +17,6 @@ __all__ = ["ClusterView", "FreshViews"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterView:
-    """A snapshot of a cluster's servers and of the problems found in it."""
-
     cluster: Cluster
     instances: tuple[Instance, ...]
     findings: tuple[ReplicationAnalysis, ...]

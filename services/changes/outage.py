@@ -9,8 +9,8 @@ from services.changes.journal.explanation import RecordedDecision, StoredExplana
 from services.changes.journal.facts import Fact
 from services.host.times import seconds_between
 from services.model.records.notes import NoteCode
+from services.planning.failover.followers import planned_semi_sync
 from services.planning.failover.frozen_cluster import acknowledges
-from services.planning.failover.hanging_writes import planned_semi_sync
 from services.planning.failover.loss import estimate_loss
 from services.planning.step_kinds import StepKind
 

@@ -66,7 +66,6 @@ def observe_only_reason(what: str) -> NoRecoveryReason:
 
 
 def recoveries_disabled_reason(off: RecoveriesDisabled, cluster: Cluster) -> NoRecoveryReason:
-    """Return the reason for recoveries that are disabled, either globally or for this cluster."""
     if not off.cluster_id:
         return replace(DISABLED, text=f"{DISABLED.text}{off.details}")
     name = cluster.alias or cluster.name
@@ -80,7 +79,6 @@ def recoveries_disabled_reason(off: RecoveriesDisabled, cluster: Cluster) -> NoR
 def filter_mismatch_reason(
     cluster: Cluster, filters: str = "RecoverMasterClusterFilters"
 ) -> NoRecoveryReason:
-    """Return the reason for a cluster that the recovery filters do not match."""
     alias = f" (alias {cluster.alias})" if cluster.alias != cluster.name else ""
     return NoRecoveryReason(
         "filter",

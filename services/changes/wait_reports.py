@@ -18,10 +18,7 @@ class WaitReporter:
     """Reports the long waits of one recovery. Use it from a single event loop."""
 
     def __init__(
-        self,
-        report: Callable[[str], None] | None = None,
-        *,
-        after: tuple[float, ...] = _REPORT_AFTER_SECONDS,
+        self, report: Callable[[str], None] | None = None, *, after: tuple[float, ...] = _REPORT_AFTER_SECONDS
     ) -> None:
         self._report = report
         self._after = after

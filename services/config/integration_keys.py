@@ -39,8 +39,6 @@ _ONE_TRANSACTION = "a cluster's keys are always written in one transaction"
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False, eq=False, init=False)
 class KeyValueKeys(RecoveryKeys):
-    """Keys for Consul, etcd and ZooKeeper."""
-
     KVClusterMasterPrefix: str = key(
         TEXT, "mysql/master", "each master is published under `<prefix>/<alias>`", group="Key-value stores"
     )

@@ -64,7 +64,6 @@ def key(
 
 
 def declared_keys(settings_class: type[Any]) -> Iterator[Key]:
-    """Yield the keys of a settings class in the order of declaration."""
     group = ""
     for entry in fields(settings_class):
         new_group, attributes = entry.metadata[_META]

@@ -62,8 +62,6 @@ Check = Callable[[str], str | None]
 
 
 class Kind(ABC, Generic[T]):
-    """The base class of all value types."""
-
     __slots__ = ()
     label: ClassVar[str]
 

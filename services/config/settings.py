@@ -53,7 +53,6 @@ class Settings(UnsupportedKeys):
 
     @property
     def uses_sqlite(self) -> bool:
-        """Whether the backend is SQLite; otherwise it is MySQL."""
         return self.BackendDB == "sqlite"
 
     @property

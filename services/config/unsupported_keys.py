@@ -7,16 +7,7 @@ from dataclasses import dataclass
 from services.config.addresses import check_listen_address
 from services.config.integration_keys import ProxyKeys
 from services.config.keys import UNSUPPORTED, key
-from services.config.kinds import (
-    FLAG,
-    NATURAL,
-    PATH,
-    SIGNED_POSITIVE,
-    TEXT,
-    TEXTS,
-    CheckedText,
-    WholeNumber,
-)
+from services.config.kinds import FLAG, NATURAL, PATH, SIGNED_POSITIVE, TEXT, TEXTS, CheckedText, WholeNumber
 
 __all__ = ["UnsupportedKeys"]
 

@@ -18,7 +18,6 @@ def is_address(host: str) -> bool:
 
 
 def is_loopback(host: str) -> bool:
-    """Return whether the host is ``localhost`` or a loopback address."""
     if not is_address(host):
         return host.lower() == "localhost"
     address = ipaddress.ip_address(host)

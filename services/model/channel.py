@@ -13,10 +13,39 @@ from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.model.fast_pickle import fast_pickle
 from services.model.keys import NO_KEY, InstanceKey
 
-__all__ = ["GROUP_CHANNELS", "NO_TLS", "Channel", "ChannelTls", "ThreadState", "channel_fields"]
+__all__ = [
+    "GROUP_CHANNELS",
+    "NETWORK_ERRNOS",
+    "NO_TLS",
+    "Channel",
+    "ChannelTls",
+    "ThreadState",
+    "channel_fields",
+]
 
 GROUP_CHANNELS = "group_replication_"
 """The name prefix of Group Replication channels."""
+NETWORK_ERRNOS = frozenset(
+    {
+        # Client library errors: the server did not reply (MySQL errmsg.h).
+        2002,  # CR_CONNECTION_ERROR
+        2003,  # CR_CONN_HOST_ERROR: refused, no route, timed out
+        2005,  # CR_UNKNOWN_HOST
+        2006,  # CR_SERVER_GONE_ERROR
+        2012,  # CR_SERVER_HANDSHAKE_ERR
+        2013,  # CR_SERVER_LOST
+        2055,  # CR_SERVER_LOST_EXTENDED
+        # The equivalent errors from the server's network layer (MySQL mysqld_error.h).
+        1158,  # ER_NET_READ_ERROR
+        1159,  # ER_NET_READ_INTERRUPTED
+        1160,  # ER_NET_ERROR_ON_WRITE
+        1161,  # ER_NET_WRITE_INTERRUPTED
+    }
+)
+"""The IO thread errors that count as evidence that the source has failed.
+
+2026 (CR_SSL_CONNECTION_ERROR) is excluded, because a live server with a rejected certificate also causes it.
+"""
 
 
 class ThreadState(str, Enum):

@@ -88,8 +88,4 @@ class StuckCommitDetector:
         cause = next((candidate for candidate in WaitCause if candidate in causes), None)
         if cause is None:
             return None
-        return CommitWait(
-            cause,
-            causes.count(cause),
-            int(now - min(self._since.values())),
-        )
+        return CommitWait(cause, causes.count(cause), int(now - min(self._since.values())))

@@ -40,7 +40,6 @@ Changed = tuple[tuple[int, Any], ...]
 
 
 def with_fields(instance: Instance, changes: Mapping[str, Any]) -> Instance:
-    """Return a copy of the instance with the given field values."""
     draft = _copy(instance)
     for name, value in changes.items():
         setattr(draft, name, value)
@@ -48,7 +47,6 @@ def with_fields(instance: Instance, changes: Mapping[str, Any]) -> Instance:
 
 
 def changed_fields(before: Instance, after: Instance) -> Changed:
-    """Return the fields that differ between two instances, in the format of `with_changed_fields`."""
     old, new = _values(before), _values(after)
     # Most equal values are identical objects, which need no comparison.
     others = compress(_INDEXES, map(is_not, old, new))

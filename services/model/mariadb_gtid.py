@@ -115,7 +115,6 @@ class MariadbGtidSet(TransactionSet):
         return self | MariadbGtidSet(tuple(run for run in earlier if run[0] not in known))
 
     def without(self, servers: Iterable[int]) -> MariadbGtidSet:
-        """Return the set without the transactions of the given server ids."""
         unwanted = frozenset(servers)
         return MariadbGtidSet(tuple(run for run in self._runs if run[0].server not in unwanted))
 

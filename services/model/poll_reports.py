@@ -17,15 +17,7 @@ from services.model.channel import Channel
 from services.model.fast_pickle import fast_pickle
 from services.model.instance import Instance, Observation
 
-__all__ = [
-    "MOVING_FIELDS",
-    "ChangeLevel",
-    "Changes",
-    "DeltaReport",
-    "FullReport",
-    "Report",
-    "difference",
-]
+__all__ = ["MOVING_FIELDS", "ChangeLevel", "Changes", "DeltaReport", "FullReport", "Report", "difference"]
 
 _MOVING_IN_CHANNELS = frozenset(
     {
@@ -56,8 +48,6 @@ Changes = tuple[tuple[int, Any], ...]
 
 
 class ChangeLevel(IntEnum):
-    """The extent of the change that a poll found."""
-
     NOTHING = 0
     MOVED = 1
     """Only `MOVING_FIELDS` changed, which requires no immediate reaction."""

@@ -30,7 +30,6 @@ class NodeError(Exception):
 
     @property
     def details(self) -> InstanceKey | None:
-        """Return the value for the ``Details`` field of the API reply."""
         details: InstanceKey | None = self.args[1]
         return details
 

@@ -53,7 +53,6 @@ class TagTerm:
         return tag.name == self.name and self.value in (None, tag.value)
 
     def matches_server(self, tags: dict[str, str]) -> bool:
-        """Return whether this term selects a server that has the given tags."""
         if not self.negated:
             return self.name in tags and self.value in (None, tags[self.name])
         if self.value is None:

@@ -106,5 +106,4 @@ def _conflict_message(alias: str, owner: str, names: list[str]) -> str:
 
 
 def alias_warnings(inventory: Inventory, _settings: Settings, now: float) -> tuple[str, ...]:
-    """Return the alias conflicts for `health_warnings`."""
     return alias_conflicts(inventory.topology(now))

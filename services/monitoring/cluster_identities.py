@@ -427,7 +427,6 @@ class ClusterIdentities:
         self._publish()
 
     def _publish(self) -> None:
-        """Pass the current identities to the inventory, which derives its clusters from them."""
         deposed: defaultdict[str, set[InstanceKey]] = defaultdict(set)
         for old_master in self._deposed:
             deposed[old_master.cluster_id].add(old_master.key)

@@ -73,7 +73,6 @@ class MembershipTracker:
         )
 
     def update(self, now: float) -> None:
-        """Update the records of the clusters that have changed."""
         topology, identities = self._known.topology.at(now), self._identities()
         overdue = set(_cluster_ids(topology, self._gtids_due.take_due(now)))
         for cluster_id in self._changed_cluster_ids(topology) | overdue:

@@ -137,7 +137,6 @@ def _was_left_for(servers: Mapping[InstanceKey, Instance], master: Instance, oth
 
 
 def find_new_master(topology: Topology, cluster: Cluster, master: InstanceKey) -> InstanceKey | None:
-    """Return the server that has replaced the recorded master, if any."""
     if _was_demoted(topology, cluster, master):
         return cluster.master_key
     return _writable_co_master(topology, master) if cluster.master_key == master else None

@@ -85,7 +85,6 @@ class Inventory(NamedInstances):
         return self._known.topology.instances
 
     def analysis(self, now: float) -> tuple[ReplicationAnalysis, ...]:
-        """Return the problems found in all clusters as of ``now``."""
         return self.findings(now).all
 
     def findings(self, now: float) -> LiveAnalysis:

@@ -27,8 +27,6 @@ _MIN_AGE_SECONDS = 60.0
 
 @dataclass(frozen=True, slots=True)
 class DowntimeChanges:
-    """The downtimes that are due to be ended or renewed."""
-
     lifted: tuple[Downtime, ...]
     renewed: tuple[Downtime, ...]
     """The renewed downtimes, with their new end times."""

@@ -134,7 +134,6 @@ class NamedInstances:
         self._put(instance)
 
     def _put(self, instance: Instance) -> Instance:
-        """Normalize, classify and save an instance, and return the saved version."""
         instance = self._without_ignored_replicas(instance)
         if not self._names.is_empty:
             instance = with_known_names(instance, self._names)
@@ -148,7 +147,6 @@ class NamedInstances:
         return instance if len(kept) == len(instance.replicas) else replace(instance, replicas=kept)
 
     def set_registered(self, key: InstanceKey, **registrations: object) -> None:
-        """Set the registration fields of a known server."""
         known = self._instances.get(key)
         if known is not None:
             shown = with_fields(known, registrations)

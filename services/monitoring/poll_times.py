@@ -26,10 +26,7 @@ class PollTimes:
     """Poll timestamps per server. ``instances`` and ``unpolled`` (never polled) are live inventory views."""
 
     def __init__(
-        self,
-        instances: Mapping[InstanceKey, Instance],
-        unpolled: Set[InstanceKey],
-        policy: InventoryPolicy,
+        self, instances: Mapping[InstanceKey, Instance], unpolled: Set[InstanceKey], policy: InventoryPolicy
     ) -> None:
         self.policy = policy
         self._unpolled = unpolled

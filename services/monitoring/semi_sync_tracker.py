@@ -38,7 +38,6 @@ class SemiSyncTracker:
         self._unsettled: dict[InstanceKey, float] = {}  # masters, with the time of their last change
 
     def on_full_report(self, before: Instance, after: Instance, now: float) -> None:
-        """Update the semi-sync state after a full report has been merged."""
         for key in {before.master_key, after.master_key}:
             master = self._known.all.get(key)
             if master is not None and (

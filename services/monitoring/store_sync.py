@@ -243,7 +243,6 @@ class StoreSync:
         self._writes = writes
 
     def apply_registrations(self, now: str) -> None:
-        """Apply the cached registrations that are still active at ``now`` to the inventory."""
         self._registrations.apply(self._inventory, now)
 
     # writing

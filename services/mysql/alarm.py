@@ -27,7 +27,6 @@ class Alarm:
         self.rings = False
 
     async def wait(self, seconds: float) -> None:
-        """Wait until the alarm is triggered or ``seconds`` have passed."""
         if self.rings or seconds <= 0:
             return
         loop = asyncio.get_running_loop()

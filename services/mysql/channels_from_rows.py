@@ -42,7 +42,6 @@ _NO_CHANNEL: dict[str, Any] = {name: getattr(_BLANK, name) for name in channel_f
 
 
 def apply_replica_status(instance: Instance, rows: Sequence[Row]) -> Instance:
-    """Return the instance with its channels, and with the replication fields of its `default_channel`."""
     modern = [modern_columns(row) for row in rows]
     row = _default_row(modern)
     own_id = instance.server_id if len(rows) == 1 else None

@@ -175,7 +175,6 @@ class Classifier:
         )
 
     def applied(self, instance: Instance) -> Instance:
-        """Return the polled instance with the query results applied."""
         results = dict(self._detected)
         if self._has_lag:
             results[_LAG] = self._lag

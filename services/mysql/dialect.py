@@ -88,7 +88,6 @@ class Dialect:
 
     @property
     def blocks_privileged_writes(self) -> bool:
-        """Return whether ``set_read_only`` also blocks writes by privileged accounts."""
         return self.super_read_only or self.read_only_levels
 
     @property

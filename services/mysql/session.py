@@ -254,7 +254,6 @@ class FencedSession:
             await self._connection.query(kill, timeout=timeout)
 
     async def read(self, sql: str, *, timeout: float = 1.0) -> list[Row]:
-        """Run one read-only statement and return its rows."""
         return (await self.read_all(sql, timeout=timeout))[0]
 
     async def read_all(self, *statements: str, timeout: float = 1.0) -> list[list[Row]]:

@@ -214,7 +214,6 @@ def _read_int(packet: bytes, at: int) -> tuple[int, int]:
 
 
 def _status_flags_offset(packet: bytes) -> int:
-    """Return the offset of the status flags in an OK packet."""
     return _read_int(packet, _read_int(packet, 1)[1])[1]
 
 

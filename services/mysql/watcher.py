@@ -358,10 +358,7 @@ class Watcher:
             # While verifying a failure, allow a previously reachable server only one heartbeat to connect.
             timeout = policy.heartbeat if self._has_responded and self._burst else policy.connect_timeout
             self._server = await PolledServer.connect(
-                self.key,
-                self._login,
-                timeout=min(timeout, policy.connect_timeout),
-                policy=policy.discovery,
+                self.key, self._login, timeout=min(timeout, policy.connect_timeout), policy=policy.discovery
             )
         side_check: asyncio.Task[None] | None = None
 

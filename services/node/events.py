@@ -57,7 +57,6 @@ class EventLog:
         cluster: str = "",
         recovery: str = "",
     ) -> Event:
-        """Add an event and wake the waiting readers."""
         self.last_seq += 1
         event = Event(
             seq=self.last_seq,

@@ -12,17 +12,34 @@ from collections.abc import Callable, Iterable, Iterator
 from services.config import Settings
 from services.model.addresses import is_loopback
 from services.model.instance import CheckOutcome
+from services.model.keys import InstanceKey
+from services.model.plurals import name_list
 from services.model.watched_backend import backend_warning
 from services.monitoring.cluster_aliases import alias_warnings
 from services.monitoring.inventory import Inventory
 from services.node.certificates import expiring_certificates
-from services.node.unpolled import unpolled_servers
+from services.policies.polling import watch_policy
 
-__all__ = ["CHECKS", "Check", "collect_warnings"]
+__all__ = ["CHECKS", "Check", "collect_warnings", "unpolled_keys", "unpolled_servers"]
 
 Check = Callable[[Inventory, Settings, float], Iterable[str]]
 """A health check. It takes the inventory, the current settings, and the current ``time.monotonic`` value."""
 _NAMED_MAX = 3
+
+
+def unpolled_keys(inventory: Inventory, settings: Settings, now: float) -> tuple[InstanceKey, ...]:
+    return inventory.polls.overdue(now, watch_policy(settings).longest_interval)
+
+
+def unpolled_servers(inventory: Inventory, settings: Settings, now: float) -> Iterable[str]:
+    """Yield one health warning that names the first few servers whose polls are overdue."""
+    missed = unpolled_keys(inventory, settings, now)
+    if missed:
+        names = name_list(missed)
+        yield (
+            f"these servers were not polled for {inventory.policy.missed_seconds:g} s, so a failure would "
+            f"go unnoticed: {names} (this clears when their probes report; if not, check this host's load)"
+        )
 
 
 def _warn_unrestricted_proxy(_inventory: Inventory, settings: Settings, _now: float) -> Iterable[str]:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from services.model.channel import NETWORK_ERRNOS
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.model.network_errors import NETWORK_ERRNOS
 from services.model.records.cluster_record import (
     SEMI_SYNC_FIELDS,
     ClusterKind,

@@ -96,7 +96,6 @@ def why_settings_incompatible(replica: Instance, source: Instance, policy: Repli
 
 
 def why_cannot_auto_position(replica: Instance, source: Instance) -> str:
-    """Return why the replica cannot use GTID auto-positioning with the source, or "" if it can."""
     try:
         return _why_gtid_mismatch(replica, source) or why_purged(
             replica, source, _polled_gap(replica, source).purged

@@ -127,7 +127,6 @@ def is_recorded_server(server: Instance, member: Member, record: Membership) -> 
 def describe_data_loss(
     master: Instance, servers: Iterable[Instance], record: Membership | None = None
 ) -> str:
-    """Describe the data or identity that a master has lost since it was recorded, or return ""."""
     record = record or master.membership
     recorded = record.member(master.key)
     if recorded is None or record.master != master.key:

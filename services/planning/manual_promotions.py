@@ -33,7 +33,6 @@ def find_manual_promotion(master: Instance, topology: Topology) -> InstanceKey |
 
 
 def why_cannot_follow_promotion(old: Instance, new: Instance, topology: Topology) -> str:
-    """Return why an operator cannot declare ``new`` the successor of ``old``, or "" if that is allowed."""
     record = old.membership
     cluster = topology.cluster_of(new.key)
     has_member = cluster is not None and any(map(record.member, cluster.instance_keys))

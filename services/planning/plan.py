@@ -92,7 +92,6 @@ class Step:
             raise TypeError(f"{self.kind.value} takes {expected.__name__}, not {self.options}")
 
     def options_as(self, family: type[_Options]) -> _Options:
-        """Return the options, which must be of the given type."""
         assert isinstance(self.options, family), f"{self.kind.value} has no {family.__name__}"
         return self.options
 
@@ -112,8 +111,6 @@ class Step:
 
 
 class StepList:
-    """Numbers the steps of a plan as they are added."""
-
     def __init__(self, first_step: int = 1, *, first_stage: int = 1) -> None:
         self.made: list[Step] = []
         self.stages = count(first_stage)

@@ -26,8 +26,6 @@ __all__ = ["PromotionOption", "may_run_applier", "rank"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PromotionOption:
-    """The predicted outcome of promoting one candidate."""
-
     candidate: Candidate
     applies: bool
     """Whether the candidate's SQL thread is running or may be started."""

@@ -56,9 +56,7 @@ def plan_rollback(
             for offset, inverse in _inverse_steps(step, before, unreachable):
                 is_applying = inverse.kind is StepKind.RESTORE_THREADS and inverse.instance in applying
                 inverses[inverse.kind, inverse.instance] = replace(
-                    inverse,
-                    stage=2 * number + offset,
-                    options=_START_SQL if is_applying else inverse.options,
+                    inverse, stage=2 * number + offset, options=_START_SQL if is_applying else inverse.options
                 )
     steps = (step for step in inverses.values() if step.instance not in skipped)
     return tuple(sorted(steps, key=lambda step: step.stage))

@@ -34,8 +34,6 @@ __all__ = ["Condition", "Objection", "Verdict", "WriteReason", "write_gate"]
 
 
 class WriteReason(Enum):
-    """The reason for making a server writable."""
-
     RESTARTED = auto()  # a durability policy makes a restarted master writable again
     READ_ONLY_ROOT = auto()  # RecoverNonWriteableMaster
     ROLLBACK = auto()  # an abandoned change had set the master read-only

@@ -101,7 +101,6 @@ class Coordinator:
 
     @property
     def busy_clusters(self) -> frozenset[str]:
-        """The ids of the clusters in which a recovery is running."""
         return self.runner.states.recovering()
 
     def unstored_detections(self) -> frozenset[InstanceKey]:

@@ -110,7 +110,6 @@ class Detections:
 
 
 def build_analysis_entry(view: ClusterView, finding: ReplicationAnalysis) -> AnalysisEntry:
-    """Convert a finding to the entry that is stored with detections and recoveries."""
     return AnalysisEntry(
         analyzed_instance_key=finding.analyzed_instance_key,
         analysis=finding.analysis,

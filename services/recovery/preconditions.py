@@ -294,7 +294,6 @@ class Preconditions:
         self._backoff.pop(cluster_id, None)
 
     def clear(self) -> None:
-        """Forget failed attempts and refusals."""
         self._backoff.clear()
 
     def reset(self) -> None:

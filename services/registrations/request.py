@@ -33,8 +33,6 @@ AGREED_CHARACTERS_MAX = 300_000
 
 
 class RequestContext:
-    """The store, settings and current time for the execution of one request."""
-
     def __init__(self, store: Store, settings: Settings) -> None:
         self.store = store
         self.settings = settings

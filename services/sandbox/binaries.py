@@ -2,20 +2,31 @@
 
 from __future__ import annotations
 
+import fcntl
+import importlib.util
 import os
 import re
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from services.sandbox.conda_forge import install_mysql
+from services.sandbox.containers import DEFAULT_IMAGE, find_in_image
 from services.sandbox.errors import BinaryNotFoundError
 from services.sandbox.flavours import MARIADB, MYSQL, Flavour, mysql_flavour
 from services.sandbox.processes import Child, spawn
 
-__all__ = ["Mysqld", "cache_directory", "find_mariadbd", "find_mysqld"]
+__all__ = [
+    "DEFAULT_KIND",
+    "KINDS",
+    "Mysqld",
+    "cache_directory",
+    "find_mariadbd",
+    "find_mysqld",
+    "find_server_binary",
+]
 
 _SYSTEM_FOLDERS = ("/usr/sbin", "/usr/local/sbin", "/usr/local/mysql/bin")  # not on every user's PATH
 _VERSION_SECONDS = 30
@@ -24,6 +35,61 @@ _INSTALLER = Path(__file__).with_name("install-mysql")
 _DEFAULT_CONDA_SERIES = "9"
 _MYSQL_REMEDY = "install a mysqld and put it on PATH"
 _MARIADB_REMEDY = "install a mariadbd and put it on PATH (on Debian: apt-get install mariadb-server-core)"
+_INSTALL_SECONDS = 900
+_COMPLETE = ".complete"
+_TESTED_VERSIONS = {"5.7": "5.7.20", "8.0": "8.0.33", "8.4": "8.4.2"}
+_RATTLER_SCRIPT = """
+import asyncio, sys
+from rattler import VirtualPackage, install, solve
+async def main(prefix, *packages):
+    records = await solve(["conda-forge"], packages, virtual_packages=VirtualPackage.detect())
+    await install(records, prefix, show_progress=False)
+asyncio.run(main(*sys.argv[1:]))
+"""
+KINDS = ("mysql", "mariadb", "docker")
+DEFAULT_KIND = "mysql"
+
+
+def install_mysql(version: str, prefix: Path) -> Path:
+    """Install MySQL unless it is already there, and return the path of mysqld. Raises BinaryNotFoundError."""
+    try:
+        if not (prefix / _COMPLETE).exists():
+            prefix.parent.mkdir(parents=True, exist_ok=True)
+            with prefix.with_name(f".{prefix.name}.lock").open("w") as lock:
+                fcntl.flock(lock, fcntl.LOCK_EX)  # the wait is bounded by the lock holder's timeout
+                if not (prefix / _COMPLETE).exists():
+                    _install(version, prefix)
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise BinaryNotFoundError(f"MySQL {version} could not be installed in {prefix}: {error}") from None
+    return prefix / "bin" / "mysqld"
+
+
+def _install(version: str, prefix: Path) -> None:
+    """Install directly into ``prefix``. The files cannot be moved, because conda embeds the path in them."""
+    names = ("mysql",) if version.startswith("5") else ("mysql-server", "mysql-client")
+    command = [
+        *_install_command(prefix),
+        *(f"{name}={_TESTED_VERSIONS.get(version, version)}" for name in names),
+    ]
+    shutil.rmtree(prefix, ignore_errors=True)
+    done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=_INSTALL_SECONDS)
+    if done.returncode != 0:
+        shutil.rmtree(prefix, ignore_errors=True)
+        output = " / ".join(line.strip() for line in done.stderr.strip().splitlines()[-4:])
+        raise BinaryNotFoundError(f"MySQL {version} could not be fetched from conda-forge: {output}")
+    (prefix / _COMPLETE).touch()
+
+
+def _install_command(prefix: Path) -> list[str]:
+    """Return the install command. A system conda tool is preferred, because it knows the local mirrors."""
+    program = next(filter(None, map(shutil.which, ("micromamba", "mamba", "conda"))), None)
+    if program is not None:
+        return [program, "create", "-q", "-y", "-p", str(prefix), "--override-channels", "-c", "conda-forge"]
+    if importlib.util.find_spec("rattler") is None:
+        raise BinaryNotFoundError(
+            "fetching MySQL from conda-forge needs micromamba, or: pip install py-rattler"
+        )
+    return [sys.executable, "-c", _RATTLER_SCRIPT, str(prefix)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +127,6 @@ class Mysqld:
         )
 
     def spawn(self, arguments: Sequence[str], *, log: Path, directory: Path, die_with_parent: bool) -> Child:
-        """Start the binary in the background, on the files in ``directory``."""
         return spawn(
             [str(self.path), *arguments], log=log, directory=directory, die_with_parent=die_with_parent
         )
@@ -210,3 +275,12 @@ def _fetch(target: Path) -> Mysqld | str:
     if done.returncode != 0:
         return f"{_INSTALLER} failed: {' / '.join(done.stderr.strip().splitlines()[-5:])}"
     return _inspect_binary(target / "mysqld", MYSQL)
+
+
+def find_server_binary(kind: str, image: str = DEFAULT_IMAGE, version: str = "") -> Mysqld:
+    """Find the server binary, by ``image`` for docker or else by ``version``. Raises BinaryNotFoundError."""
+    if kind == "docker" and version:
+        raise BinaryNotFoundError("with docker, use --image to choose the version")
+    if kind == "docker":
+        return find_in_image(image)
+    return find_mariadbd(version) if kind == "mariadb" else find_mysqld(version)

@@ -92,7 +92,6 @@ class Process:
 
     @property
     def is_paused(self) -> bool:
-        """Whether the process is stopped by SIGSTOP."""
         return self._state()[0] == _STOPPED_STATE
 
     def signal(self, number: signal.Signals) -> bool:

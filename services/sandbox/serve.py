@@ -8,9 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from services.model.keys import InstanceKey
-from services.sandbox.binaries import Mysqld
+from services.sandbox.binaries import DEFAULT_KIND, Mysqld, find_server_binary
 from services.sandbox.describe import ServerView, server_lines, usage_lines
-from services.sandbox.kinds import DEFAULT_KIND, find_server_binary
 from services.sandbox.server import MySQLServer
 from services.sandbox.state import healing_settings, settings_for, write_client_options
 from services.sandbox.supervisor import Supervisor
@@ -33,7 +32,6 @@ class ServeSandbox:
 
     @property
     def seed(self) -> InstanceKey:
-        """The server from which discovery starts."""
         return self.topology.master.key
 
     def settings_overrides(self) -> dict[str, Any]:

@@ -180,7 +180,6 @@ class MySQLServer:
             raise ServerFailedError(f"{self.key} (pid {process.pid}) did not pause after SIGSTOP")
 
     def resume(self) -> None:
-        """Resume a paused server with SIGCONT."""
         self._require_process()
         self._signal(signal.SIGCONT)
 
@@ -253,7 +252,6 @@ class MySQLServer:
         return str(rows[0]["Value"]) if rows else ""
 
     def log_tail(self, lines: int = _LOG_LINES) -> str:
-        """Return the last lines of the error log."""
         try:
             text = self.error_log.read_text(errors="replace")
         except FileNotFoundError:

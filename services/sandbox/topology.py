@@ -164,10 +164,7 @@ class MySQLTopology:
         if self.spec.replica_net_timeout is not None:
             options[self.flavour.net_timeout] = str(self.spec.replica_net_timeout)
         if self.spec.semi_sync == "lossless":
-            options |= {
-                **self.flavour.semi_sync,
-                self.flavour.semi_sync_source: "ON" if is_master else "OFF",
-            }
+            options |= {**self.flavour.semi_sync, self.flavour.semi_sync_source: "ON" if is_master else "OFF"}
         if self.spec.self_healing:
             options |= self.flavour.healing_settings
         return options | dict(self.spec.options)

@@ -81,8 +81,6 @@ def write_audit_entries(connection: Connection, entries: Iterable[AuditEntry | N
 def upsert_with_audit(
     table: Table, row: Mapping[str, Any], audit: AuditEntry | None
 ) -> Callable[[Connection], None]:
-    """Return a transaction function that upserts a row and writes its audit entry."""
-
     def work(connection: Connection) -> None:
         upsert(connection, table, [row])
         write_audit_entries(connection, [audit])

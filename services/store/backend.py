@@ -42,12 +42,10 @@ class MySQLBackend:
 
     @property
     def name(self) -> str:
-        """Return the backend's name as shown in error messages."""
         return f"{self.endpoint}/{self.database}"
 
     @property
     def endpoint(self) -> str:
-        """Return the backend's address as shown in the API."""
         return f"{self.host}:{self.port}"
 
 

@@ -92,7 +92,6 @@ class StorePart:
     async def _read_rows(
         self, statement: Select[Any], convert: Callable[[Any], T], values: Mapping[str, Any] | None = None
     ) -> tuple[T, ...]:
-        """Run one query with the bind parameters in ``values``, and convert each of its rows."""
         return await self._database.read(
             lambda connection: tuple(map(convert, connection.execute(statement, values)))
         )

@@ -154,8 +154,6 @@ class StaleTermError(StoreRefusedError):
 
 
 class MasterChangedError(StoreRefusedError):
-    """The cluster's master is not the one that the change was planned for."""
-
     def __init__(self, cluster_id: str, expected: InstanceKey, found: InstanceKey) -> None:
         super().__init__(f"cluster {cluster_id} has master {found}, not {expected} as expected")
         self.cluster_id = cluster_id
@@ -212,7 +210,6 @@ _DEFAULT_ERROR = (StoreUnavailableError, "the store {path} failed: {error}")
 
 
 def from_sqlite(error: BaseException, path: str) -> StoreError:
-    """Convert a ``sqlite3.Error`` that occurred on the file ``path`` into a StoreError."""
     code = getattr(error, "sqlite_errorcode", None)
     code = _CODE_OF_TEXT.get(str(error), 0) if code is None else code & 0xFF  # drop the extended code
     kind, text = _ERROR_OF_CODE.get(code, _DEFAULT_ERROR)

@@ -7,9 +7,9 @@ These rules apply in addition to those in ``database``:
   that row and one is rolled back. Either way, a committed write has seen all earlier writes on any server.
   ``write_own`` and ``apart`` bypass the guard row, and each uses a dedicated session.
 - On a high-latency link, time limits grow with the round-trip time, queued writes share a transaction, and
-  statements share packets (``mysql_pipeline``).
+  statements share packets (``mysql_session``).
 - A transaction that was rolled back (deadlock, certification failure, lock wait timeout) is retried a limited
-  number of times within the call's time limit (``mysql_retries``). It is also retried if its session was
+  number of times within the call's time limit (``mysql_pool``). It is also retried if its session was
   closed, or was connected to a server that is not an active member of its cluster.
 - When a call times out, its socket is shut down, so that a hung server cannot block a thread. There are only
   a few sessions, with one thread each.
@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from typing import TypeVar
 
 from sqlalchemy import Connection
@@ -40,9 +40,9 @@ from services.store.errors import (
 from services.store.grouped_writes import GroupedWrites
 from services.store.mysql_pool import Call, Pool, Route, touch
 from services.store.mysql_session import READER_IDLE_SECONDS, WRITER_IDLE_SECONDS
-from services.store.ndb import check_table_engines
+from services.store.schema import METADATA
 
-__all__ = ["GUARD_TABLE", "MySQLDatabase"]
+__all__ = ["GUARD_TABLE", "MySQLDatabase", "local_tables_warning"]
 
 T = TypeVar("T")
 
@@ -62,6 +62,27 @@ _BEGIN_WRITE = (
     f"INSERT INTO {GUARD_TABLE} (id, writes) VALUES (1, 1) "  # noqa: S608
     "ON DUPLICATE KEY UPDATE writes = writes + 1"
 )
+_NDB = "ndbcluster"
+_ENGINES = "SELECT LOWER(ENGINE) FROM information_schema.ENGINES WHERE SUPPORT IN ('YES', 'DEFAULT')"
+_TABLES = "SELECT TABLE_NAME, LOWER(ENGINE) FROM information_schema.TABLES WHERE TABLE_SCHEMA = DATABASE()"
+
+
+def check_table_engines(connection: Connection) -> str:
+    engines = connection.exec_driver_sql(_ENGINES).scalars().all()
+    return local_tables_warning(engines, {row[0]: row[1] for row in connection.exec_driver_sql(_TABLES)})
+
+
+def local_tables_warning(engines: Collection[str], tables: Mapping[str, str]) -> str:
+    """Return a warning if an NDB SQL node has non-NDB store tables. ``tables`` maps names to engines."""
+    ours = (name for name in tables if name in METADATA.tables or name.startswith("orchestray_"))
+    local = sorted(name for name in ours if tables[name] != _NDB)
+    if _NDB not in engines or not local:
+        return ""
+    return (
+        f"MySQLOrchestratorTableEngine: the backend is an NDB SQL node, but {len(local)} of the store's "
+        f"tables, such as {local[0]}, exist on that node only, so a node that uses another SQL node would "
+        "elect a second leader: set this key to NDB, and run ALTER TABLE … ENGINE = NDB for each table"
+    )
 
 
 class MySQLDatabase(PooledDatabase[Pool]):

@@ -71,10 +71,7 @@ _TEXTS: dict[int, tuple[type[StoreError], str]] = {
     LOCK_WAIT: (StoreBusyError, "another process kept the store {path} locked for too long ({error})"),
     **dict.fromkeys(
         NOT_READY,
-        (
-            StoreUnavailableError,
-            "the store {path} is currently not part of its cluster's majority ({error})",
-        ),
+        (StoreUnavailableError, "the store {path} is currently not part of its cluster's majority ({error})"),
     ),
     _UNKNOWN_ENGINE: (
         StoreSchemaError,

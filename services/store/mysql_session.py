@@ -17,15 +17,21 @@ import time
 from typing import Any
 
 import pymysql
-from pymysql.constants import CLIENT
+from pymysql.constants import CLIENT, SERVER_STATUS
 
 from services.mysql.connection import tls_context
 from services.store.backend import MySQLBackend
 from services.store.backend_server import BackendServer, identify_server
 from services.store.errors import StoreError
-from services.store.mysql_pipeline import Driver
 
-__all__ = ["LOCK_WAIT_SECONDS", "READER_IDLE_SECONDS", "WRITER_IDLE_SECONDS", "Session", "server_of"]
+__all__ = [
+    "LOCK_WAIT_SECONDS",
+    "READER_IDLE_SECONDS",
+    "WRITER_IDLE_SECONDS",
+    "Driver",
+    "Session",
+    "server_of",
+]
 
 LOCK_WAIT_SECONDS = 2
 """How long a write waits for another process's write."""
@@ -41,6 +47,61 @@ _SETTINGS = (
 )
 _IDS_IN_ORDER = "SET SESSION ndb_autoincrement_prefetch_sz = 1"
 """Without this setting, each SQL node allocates ids from its own range, but journals are read in id order."""
+_PENDING_CHARACTERS_MAX = 256 * 1024
+
+
+class _Cursor(pymysql.cursors.Cursor):
+    lastrowid = 0  # SQLAlchemy reads it after each INSERT, even a deferred one; the store never does
+
+    def execute(self, query: Any, args: Any = None) -> int:
+        driver = self.connection
+        assert isinstance(driver, Driver)
+        if not (driver.may_defer or driver.pending):
+            return super().execute(query, args)
+        text = self.mogrify(query, args) if isinstance(query, str) else query.decode(driver.encoding)
+        driver.pending.append(text)
+        if driver.may_defer and sum(map(len, driver.pending)) < _PENDING_CHARACTERS_MAX:
+            return 0
+        statements, driver.pending = driver.pending, []
+        driver.unfinished = len(statements)
+        super().execute(";".join(statements))
+        for driver.unfinished in range(len(statements) - 1, 0, -1):
+            self.nextset()
+        driver.unfinished = 0
+        return self.rowcount
+
+
+class Driver(pymysql.connections.Connection):
+    """A PyMySQL connection that queues statements in ``pending`` while ``may_defer`` is set.
+
+    After an error, ``unfinished`` counts the failed statement and those that followed it.
+
+    To save round trips, writes with unused results are sent along with the next statement. The server stops
+    at the first error, which the statement that sent the packet raises. `rows.execute_counted` marks the
+    writes whose row count is needed.
+    """
+
+    def __init__(self, **options: Any) -> None:
+        self.may_defer = False
+        self.pending: list[str] = []
+        self.unfinished = 0
+        super().__init__(cursorclass=_Cursor, **options)
+
+    def commit(self) -> None:
+        """Commit the transaction, unless the last packet has already ended it."""
+        assert not self.pending, "COMMIT must be sent as a statement, so that it flushes pending statements"
+        if self.server_status & SERVER_STATUS.SERVER_STATUS_IN_TRANS:  # type: ignore[attr-defined]
+            super().commit()
+
+    def rollback(self) -> None:
+        self.pending = []
+        super().rollback()
+
+    def close(self) -> None:
+        """Close the connection. This is safe to call repeatedly, and on a broken connection."""
+        if self.open:
+            with contextlib.suppress(pymysql.err.Error, OSError):
+                super().close()
 
 
 class Session:

@@ -71,7 +71,6 @@ class ImportStore(StorePart):
 def import_report(
     added: Mapping[str, int], unreadable: Iterable[tuple[str, int]] = (), left: Iterable[str] = ()
 ) -> tuple[str, ...]:
-    """Return report lines that list the imported and the skipped data."""
     names = sorted(KINDS, key=lambda name: KINDS[name].table is not KNOWN_INSTANCES)
     counts = [f"{added[name]} {KINDS[name].what}" for name in names if added.get(name) and KINDS[name].what]
     lines = [f"imported from orchestrator's tables: {', '.join(counts) or 'no new registrations'}"]

@@ -124,7 +124,6 @@ class RecoveryFilter:
         return conditions
 
     def of_cluster(self, table: Table) -> list[ColumnElement[bool]]:
-        """Return the filter's cluster conditions for a table that has the cluster columns."""
         given = {
             "cluster_id": self.cluster_id,
             "cluster_name": self.cluster_name,

@@ -69,10 +69,7 @@ VERSION_TABLE = "orchestray_schema"
 
 METADATA = MetaData()
 
-_BYTEWISE: dict[str, Any] = {
-    "mysql_charset": "utf8mb4",
-    "mysql_collate": "utf8mb4_bin",
-}
+_BYTEWISE: dict[str, Any] = {"mysql_charset": "utf8mb4", "mysql_collate": "utf8mb4_bin"}
 _MARIADB = {key.replace("mysql", "mariadb"): value for key, value in _BYTEWISE.items()}
 _OPTIONS = {**_BYTEWISE, **_MARIADB}
 # Ids are never reused, even after a purge, because operators write them down.

@@ -54,7 +54,6 @@ class TagStore(StorePart):
         return await self._database.read(lambda connection: _read_tags(connection, key))
 
     async def keys_with(self, name: str) -> frozenset[InstanceKey]:
-        """Return the servers that have a tag of this name."""
         statement = select(INSTANCE_TAGS).where(INSTANCE_TAGS.c.name == name)
         return frozenset(await self._read_rows(statement, key_of))
 

@@ -38,7 +38,6 @@ class WitnessStore(StorePart):
         await self._database.write(work)
 
     async def end(self, cluster_id: str) -> None:
-        """Delete the record of a witness that has been restored."""
         statement = delete(SETTINGS).where(SETTINGS.c.name == _PREFIX + cluster_id)
         await self._database.write(lambda connection: connection.execute(statement))
 

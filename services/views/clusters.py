@@ -15,10 +15,9 @@ from services.model.records.recoveries import NOT_MASTER_RECOVERY, Recovery
 from services.model.topology.tree import Cluster
 from services.views.headline import Health
 from services.views.outcomes import is_failover, is_planned
-from services.views.refusals import shorten_message
 from services.views.servers import ServerStatus, StatusContext, effective_lag
 from services.views.succession import FailoverPrediction
-from services.views.words import ShortNames, capitalize_first, format_time_of_day, pluralize
+from services.views.words import ShortNames, capitalize_first, format_time_of_day, pluralize, shorten_message
 
 __all__ = ["ClusterFacts", "State", "cluster_state", "max_lag"]
 
@@ -39,8 +38,6 @@ class State:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterFacts:
-    """The inputs that determine the state of a cluster."""
-
     cluster: Cluster
     servers: Sequence[Instance]
     """The cluster's servers, including old masters that a failover detached."""

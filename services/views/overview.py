@@ -41,8 +41,6 @@ _TIME_SLICE_SECONDS = 0.005
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterLine:
-    """The data that the page displays for one cluster."""
-
     cluster: Cluster
     servers: tuple[Instance, ...]
     """The cluster's servers, including those that a failover detached together with an old master."""
@@ -221,7 +219,6 @@ class OverviewCache:
 
 
 def _recoveries_newest_first(stored: _StoreData) -> list[Recovery]:
-    """Return the stored recoveries and takeovers without duplicates, newest first."""
     by_uid = {recovery.uid: recovery for recovery in (*stored.found.recoveries, *stored.unacknowledged)}
     return sorted(by_uid.values(), key=lambda recovery: -recovery.id)
 

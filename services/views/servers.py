@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
@@ -11,7 +12,6 @@ from services.model.channel import Channel, ThreadState
 from services.model.gtid import GtidSet, GtidSyntaxError
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import NO_KEY, InstanceKey
-from services.views.replication_errors import applier_error, receiver_error
 from services.views.words import capitalize_first, format_duration, format_time_of_day, pluralize
 
 __all__ = [
@@ -22,6 +22,65 @@ __all__ = [
     "queued_transactions",
     "server_status",
 ]
+
+_APPLIER_ERRORS = {
+    1007: "the database already exists",
+    1008: "the database does not exist",
+    1032: "a row is missing",
+    1050: "the table already exists",
+    1051: "the table does not exist",
+    1054: "a column is missing",
+    1062: "duplicate key",
+    1146: "the table does not exist",
+    1205: "lock wait timeout",
+    1213: "deadlock",
+    1236: "its source has purged the binary logs that it needs",
+    1396: "a user already exists, or does not exist",
+    1451: "foreign key violation",
+    1452: "foreign key violation",
+    1594: "its relay log cannot be read",
+    1677: "column type mismatch",
+    1950: "out-of-order GTID",
+    3100: "a replication hook failed",
+}
+_RECEIVER_ERRORS = {
+    1045: "access denied for the replication account",
+    1130: "the host is not allowed to connect",
+    1158: "network error",
+    1236: "the source has purged the binary logs that it needs",
+    1593: "source and replica have the same server_id",
+    2002: "the source is unreachable",
+    2003: "the source is unreachable",
+    2005: "the name of the source does not resolve",
+    2013: "the connection was lost",
+    2026: "TLS connection error",
+    2061: "the account needs TLS or the source's public key",
+    13114: "the source has purged the binary logs that it needs",
+}
+_TABLE = re.compile(r"on table [`'\"]?(?:[^\s.;`'\"]+[`'\"]?\.)?[`'\"]?([^\s.;`'\"]+)")
+_KEY_OF_TABLE = re.compile(r"for key '([^'.]+)\.[^']+'")
+_ERROR_CODE = re.compile(r"(?:Error_code: (?:MY-)?|error )0*(\d{4,5})")
+_UNKNOWN_ERROR = "an error"
+
+
+def applier_error(server: Instance | Channel) -> str:
+    """Summarise the SQL thread's error, such as ``duplicate key in line_items``, or return ""."""
+    return _summarize_error(server.last_sql_error, server.last_sql_errno, _APPLIER_ERRORS)
+
+
+def receiver_error(server: Instance | Channel) -> str:
+    return _summarize_error(server.last_io_error, server.last_io_errno, _RECEIVER_ERRORS)
+
+
+def _summarize_error(text: str, number: int | None, known: dict[int, str]) -> str:
+    if not text:
+        return ""
+    if not number:
+        match = _ERROR_CODE.search(text)
+        number = int(match[1]) if match else 0
+    words = known.get(number, f"error {number}" if number else _UNKNOWN_ERROR)
+    table = _TABLE.search(text) or _KEY_OF_TABLE.search(text)
+    return f"{words} in {table[1]}" if table and number in (1032, 1054, 1062, 1451, 1452, 1677) else words
 
 
 @dataclass(frozen=True, slots=True)
@@ -204,7 +263,6 @@ def _count_gtids(gtids: str) -> int:
 
 
 def link_state(server: Instance, channel: Instance | Channel, about: StatusContext) -> str:
-    """Return the state of the replication link between the server and the channel's source."""
     lag = effective_lag(server)
     runs = (channel.receiver_state, channel.applier_state) == (ThreadState.RUNNING, ThreadState.RUNNING)
     states = (

@@ -12,8 +12,14 @@ from services.model.topology.tree import Cluster, Topology
 from services.planning.plan import FailoverPlan, Refusal
 from services.recovery.failover.outlook import Outlook
 from services.views.expected_times import estimate_failover_ms
-from services.views.refusals import describe_refusal, shorten_message
-from services.views.words import ShortNames, format_duration, format_time_of_day, pluralize
+from services.views.words import (
+    ShortNames,
+    describe_refusal,
+    format_duration,
+    format_time_of_day,
+    pluralize,
+    shorten_message,
+)
 
 __all__ = ["FailoverPrediction", "Protection", "describe_protection", "predict_failover"]
 

@@ -33,9 +33,15 @@ from services.views.outcomes import (
     recovery_state,
     summarize_recovery,
 )
-from services.views.refusals import describe_refusal, shorten_message
 from services.views.steps import step_label
-from services.views.words import ShortNames, capitalize_first, join_words, pluralize
+from services.views.words import (
+    ShortNames,
+    capitalize_first,
+    describe_refusal,
+    join_words,
+    pluralize,
+    shorten_message,
+)
 
 __all__ = ["Timeline", "build_timeline"]
 
@@ -241,7 +247,6 @@ def _planned_steps(journal: Sequence[JournalEntry]) -> list[Step]:
 def _with_ranking(
     steps: tuple[TimelineStep, ...], at: int, decision: RecordedDecision | None, name: ShortNames
 ) -> tuple[TimelineStep, ...]:
-    """Insert the ranking decision between the steps that preceded it and the steps that resulted from it."""
     chosen = decision.candidate if decision is not None else NO_KEY
     text = f"{name(chosen)} ranks first" if chosen != NO_KEY else "Compare the replicas"
     if decision is not None and decision.refusal:

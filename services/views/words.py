@@ -1,4 +1,4 @@
-"""Formats numbers, times, lists and server names for the web page."""
+"""Formats numbers, times, lists, server names and refusals for the web page."""
 
 from __future__ import annotations
 
@@ -10,14 +10,17 @@ from ipaddress import ip_address
 
 from services.model.keys import InstanceKey
 from services.model.plurals import pluralize
+from services.planning.plan import Cause, RankingEntry, RefusalCode
 
 __all__ = [
     "ShortNames",
     "capitalize_first",
+    "describe_refusal",
     "format_duration",
     "format_time_of_day",
     "join_words",
     "pluralize",
+    "shorten_message",
 ]
 
 _SERVER = re.compile(r"([\w.-]+):(\d{1,5})\b")
@@ -99,3 +102,18 @@ def _strip_domain(host: str) -> str:
     except ValueError:
         return host.partition(".")[0] or host
     return host
+
+
+def shorten_message(text: str, name: ShortNames) -> str:
+    """Shorten server names and drop the final period. Never truncate, because the remedy comes last."""
+    return name.within(text).strip().removesuffix(".")
+
+
+def describe_refusal(cause: Cause, ranking: Sequence[RankingEntry], name: ShortNames) -> str:
+    text = cause.text
+    if cause.unreachable:
+        servers = ", ".join(map(name, cause.unreachable))
+        text = f"{servers} cannot be reached and may hold acknowledged writes"
+    elif cause.code is RefusalCode.NO_ELIGIBLE_REPLICA and ranking:
+        text = f"{name(ranking[0].key)} may not be promoted: {ranking[0].reasons[0]}"
+    return shorten_message(text, name)

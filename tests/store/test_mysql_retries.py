@@ -16,7 +16,7 @@ from services.store.mysql_errors import (
     error_number,
     from_mysql,
 )
-from services.store.mysql_retries import ATTEMPTS, CONFLICT_ATTEMPTS, FailedAttempt
+from services.store.mysql_pool import ATTEMPTS, CONFLICT_ATTEMPTS, FailedAttempt
 
 DIRECT = MySQLBackend(host="db", port=3306, database="d", user="u", password=Secret("p"))
 PROXIED = MySQLBackend(

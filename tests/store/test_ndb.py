@@ -12,9 +12,8 @@ from services.store import mysql_migrate
 from services.store.backend import backend_of
 from services.store.errors import StoreError
 from services.store.migrate import run_migrations
-from services.store.mysql import GUARD_TABLE
+from services.store.mysql import GUARD_TABLE, local_tables_warning
 from services.store.mysql_migrate import _connection, prepare_mysql
-from services.store.ndb import local_tables_warning
 from services.store.schema import METADATA
 from services.store.store import Store
 from tests.support.backends.ndb_rules import under_ndb_rules

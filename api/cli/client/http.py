@@ -180,7 +180,6 @@ def _first_ok(apis: Sequence[Api], path: str) -> Api | None:
 
 
 def mask_credentials(url: str) -> str:
-    """Return the URL with its user name and password masked."""
     scheme, separator, rest = url.rpartition("://")
     authority, slash, path = rest.partition("/")
     _, at, host = authority.rpartition("@")

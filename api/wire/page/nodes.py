@@ -1,4 +1,4 @@
-"""JSON types for the nodes view: the current and previous leaders, and each node's polling statistics."""
+"""JSON types for the nodes view, and for the web session on one node."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing_extensions import TypedDict
 
 from api.wire.page.clusters import Tone
 
-__all__ = ["NodeState", "Nodes", "PollMinute", "Term"]
+__all__ = ["NodeState", "Nodes", "PollMinute", "Session", "Term"]
 
 
 class PollMinute(TypedDict):
@@ -51,3 +51,22 @@ class Nodes(TypedDict):
     Nodes: list[NodeState]
     Terms: list[Term]
     """The leadership terms of the last 7 days that this node knows of, oldest first."""
+
+
+class Session(TypedDict):
+    User: str
+    """Empty if the authentication method does not identify users."""
+    MayChange: bool
+    WhyNot: str
+    """The reason why this user is not allowed to make changes."""
+    Node: str
+    Version: str
+    URLPrefix: str
+    """The URL prefix with its leading slash, or an empty string."""
+    Time: str
+    """The current time on the node, in UTC."""
+    ReasonableLagSeconds: int
+    IsAuditKept: bool
+    """False if AuditToBackendDB is disabled, in which case the audit log is empty."""
+    Message: str
+    """The WebMessage setting, which is shown to all users."""

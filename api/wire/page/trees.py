@@ -35,8 +35,6 @@ class GroupState(TypedDict):
 
 
 class ChannelState(TypedDict):
-    """A replication channel of a multi-source replica."""
-
     Name: str
     SourceKey: Key
     Link: Link

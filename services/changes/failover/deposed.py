@@ -83,11 +83,7 @@ async def _stop_events(instance: Instance, session: FencedSession) -> tuple[str,
 
 
 async def _describe_loss(
-    old: Instance,
-    executed: TransactionSet,
-    deposed: DeposedMaster,
-    login: Login,
-    store: Store,
+    old: Instance, executed: TransactionSet, deposed: DeposedMaster, login: Login, store: Store
 ) -> str:
     """Describe exactly which transactions only the old master has (rule 10 in docs/recovery.md)."""
     masters = [

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from enum import Enum
 
 from services.changes.steps.relay_logs import channel_of, start_would_discard
+from services.model.channel import NETWORK_ERRNOS
 from services.model.instance import Instance
-from services.model.network_errors import NETWORK_ERRNOS
 from services.mysql.channels_from_rows import apply_replica_status
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
@@ -35,8 +35,6 @@ _STOP_SECONDS = 10.0
 
 
 class WitnessVerdict(Enum):
-    """A witness's verdict on the master."""
-
     ALIVE = "alive"
     DEAD = "dead"
     UNKNOWN = "unknown"

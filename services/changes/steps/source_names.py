@@ -39,7 +39,6 @@ def configured_source(channel: Row) -> InstanceKey:
 
 
 def source_of(channel: Row, env: Environment) -> InstanceKey:
-    """Return the instance key of the server that a channel replicates from."""
     key = configured_source(channel)
     return env.state.names.get(key, key)
 

@@ -29,8 +29,6 @@ class ProxySQLError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class MonitoredHostgroups:
-    """The hostgroups that ProxySQL's own monitor manages."""
-
     tables: Mapping[int, str]
     """Maps each monitored hostgroup to the table that configures it."""
     pairs: Mapping[int, Hostgroups]

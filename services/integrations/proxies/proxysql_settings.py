@@ -20,12 +20,10 @@ def all_proxies(settings: Settings) -> list[InstanceKey]:
 
 
 def configured_proxies(settings: Settings) -> list[InstanceKey]:
-    """Return the admin addresses of the proxies in one cluster's settings."""
     return _parse_addresses(settings.ProxySQLAdminAddress, settings.ProxySQLAdminPort)
 
 
 def configured_hostgroups(settings: Settings) -> tuple[Hostgroups, ...]:
-    """Return the writer and reader hostgroups in one cluster's settings."""
     if settings.ProxySQLHostgroups:
         pairs = (pair.partition("/") for pair in settings.ProxySQLHostgroups)
         return tuple(Hostgroups(int(writer), int(reader) if reader else None) for writer, _, reader in pairs)

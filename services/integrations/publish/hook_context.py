@@ -79,7 +79,6 @@ class HookContext:
         return {name: value.replace("\0", "") for name, value in variables.items()}
 
     def to_json(self) -> str:
-        """Serialize the context for the recovery journal."""
         values = {entry.name: getattr(self, entry.name) for entry in fields(self)}
         if not self.more:
             del values["more"]  # during an upgrade, a release without this field may resume the recovery

@@ -60,9 +60,7 @@ class KeyValueStore(Protocol):
 
     name: str
 
-    async def read(self, prefix: str) -> Mapping[str, str]:
-        """Return all keys that start with the prefix, with their values."""
-        ...
+    async def read(self, prefix: str) -> Mapping[str, str]: ...
 
     async def write(self, pairs: Mapping[str, str]) -> None:
         """Write all pairs atomically."""

@@ -117,11 +117,7 @@ class _OutputPipe:
 
 
 async def run_shell_script(
-    interpreter: str,
-    text: str,
-    environment: Mapping[str, str],
-    limits: Limits,
-    arguments: Sequence[str] = (),
+    interpreter: str, text: str, environment: Mapping[str, str], limits: Limits, arguments: Sequence[str] = ()
 ) -> ScriptResult:
     """Write the text to a file and run ``<interpreter> <file> <arguments>`` until it exits or times out.
 

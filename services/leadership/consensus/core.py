@@ -59,8 +59,6 @@ _LEADER_AND_CANDIDATE_MESSAGES = (AppendEntries, InstallSnapshot, RequestVote, T
 
 
 class Raft(LeaderElection):
-    """The public interface of one member's raft core."""
-
     def tick(self, now: float) -> None:
         """Run the timers that have expired. Call this again at ``wake_at``; extra calls are harmless."""
         self._advance_clock(now)
@@ -207,7 +205,6 @@ class Raft(LeaderElection):
 
     @property
     def needs_voter_change(self) -> bool:
-        """Return whether the set of voters differs from the configured members."""
         return self._agreed_voters != self.configured
 
     @property

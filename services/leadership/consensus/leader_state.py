@@ -113,7 +113,6 @@ class LeaderState:
         self._heartbeat_due = set(self._progress)
 
     def extend(self, now: float, seconds: float) -> None:
-        """Request a lease extension of ``seconds``, counted from ``now``."""
         self.extended_until = max(self.extended_until, now + seconds)
         if seconds and not self._seq:  # the first replies of the term are delayed by the same latency
             self._started = self.extended_until

@@ -43,7 +43,6 @@ class Inquiries:
 
     @property
     def unanswered(self) -> frozenset[str]:
-        """Return the members that have not replied yet."""
         return self._peers - self._replies.keys()
 
     def all_are_voters(self) -> bool:

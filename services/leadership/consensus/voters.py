@@ -60,7 +60,6 @@ def snapshot_data(lists: dict[ListKind, Members | None], state: bytes) -> bytes:
 
 
 def split_snapshot_data(data: bytes) -> tuple[dict[ListKind, Members | None], bytes]:
-    """Split snapshot data into the membership lists and the state machine's state."""
     lists, start = {}, 0
     for kind in ListKind:
         if data.startswith(kind.value, start + 4):
@@ -94,7 +93,6 @@ class ListHistory:
         )
 
     def add(self, entries: Iterable[Entry]) -> None:
-        """Record the lists contained in newly appended entries."""
         for entry in entries:
             if (members := self._kind.parse(entry.command)) is not None:
                 self._lists.append((entry.index, members))

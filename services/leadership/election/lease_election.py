@@ -136,7 +136,6 @@ class LeaseElection:
         await self.release()
 
     async def run(self) -> None:
-        """Run the election until cancelled."""
         while True:
             await self.step()
             await self.wait()

@@ -43,8 +43,6 @@ _RANDOM_BYTES = 32
 
 
 class _FrameCipher:
-    """Encrypts or decrypts the frames in one direction of a connection."""
-
     def __init__(self, key: bytes) -> None:
         self._cipher = ChaCha20Poly1305(key)
         self._count = 0

@@ -70,7 +70,6 @@ class Peer:
         return self.connected or boottime() - self._reached_at < _RECENTLY_REACHED_SECONDS
 
     async def connect_once(self) -> None:
-        """Attempt one handshake, and then disconnect."""
         try:
             with contextlib.suppress(PeerError, OSError, asyncio.TimeoutError):
                 (await self._connect()).abort()

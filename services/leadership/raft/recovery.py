@@ -32,8 +32,6 @@ detects the locks of terms up to twice this far ahead."""
 
 @dataclass(frozen=True, slots=True)
 class LogSummary:
-    """A summary of the surviving member's log."""
-
     cluster: str
     term: int
     last_index: int

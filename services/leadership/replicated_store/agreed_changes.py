@@ -104,7 +104,6 @@ class Operation:
 
     @property
     def name(self) -> str:
-        """Return the name under which the operation appears in the raft log."""
         called = f"{self.part}.{self.method}"
         return _NAMES_IN_LOGS.get(called, called)
 

@@ -4,14 +4,88 @@ from __future__ import annotations
 
 import inspect
 import json
+import types
+import typing
+from collections.abc import Iterable, Sequence
+from dataclasses import MISSING, fields, is_dataclass
+from enum import Enum
+from functools import cache
 from typing import Any
 
 from services.leadership.replicated_store.agreed_changes import NEWER_OPERATIONS, OPERATIONS, Operation
-from services.leadership.replicated_store.json_values import from_json_value, to_json_value
 
 __all__ = ["UnknownCommandError", "decode", "encode", "needs_upgrade"]
 
 _NEWER_PREFIXES = tuple(f'{{"op":"{name}",'.encode() for name in NEWER_OPERATIONS)
+_SCALAR_TYPES = (str, int, float, bool, type(None))
+
+
+def to_json_value(value: Any) -> Any:
+    """Convert an argument to JSON data.
+
+    Fields with default values are omitted, so adding a field requires no change here.
+    """
+    if isinstance(value, Enum):
+        return value.value
+    if isinstance(value, _SCALAR_TYPES):
+        return value
+    if is_dataclass(value):
+        given = [(field, getattr(value, field.name)) for field in fields(value)]
+        return {
+            field.name: to_json_value(item)
+            for field, item in given
+            if field.default is MISSING or item != field.default
+        }
+    if isinstance(value, (list, tuple, set, frozenset)):
+        return [to_json_value(item) for item in value]
+    if isinstance(value, dict):
+        return {str(key): to_json_value(item) for key, item in value.items()}
+    raise TypeError(f"{type(value).__name__} cannot be encoded for the raft log")
+
+
+def from_json_value(hint: Any, data: Any) -> Any:
+    """Convert JSON data to the type ``hint``, without coercion. Raises TypeError, ValueError or KeyError."""
+    origin, arguments = typing.get_origin(hint), typing.get_args(hint)
+    if origin in (typing.Union, types.UnionType):
+        return _decode_optional(arguments, data)
+    if origin is tuple and arguments[-1:] != (...,):
+        if len(arguments) != len(data):
+            raise ValueError(f"expected {hint}, got {len(data)} values")
+        return tuple(from_json_value(kind, item) for kind, item in zip(arguments, data, strict=True))
+    if origin in (tuple, list, Sequence, Iterable):
+        return tuple(from_json_value(arguments[0], item) for item in _require_list(data))
+    if is_dataclass(hint):
+        hints = _hints(typing.cast(Any, hint))
+        return typing.cast(Any, hint)(
+            **{name: from_json_value(hints[name], item) for name, item in data.items()}
+        )
+    return hint(data) if isinstance(hint, type) and issubclass(hint, Enum) else _decode_scalar(hint, data)
+
+
+def _decode_scalar(hint: Any, data: Any) -> Any:
+    if hint is float and type(data) is int:
+        return float(data)
+    if hint not in _SCALAR_TYPES or type(data) is not hint:
+        raise TypeError(f"expected {hint}, got {type(data).__name__}")
+    return data
+
+
+def _decode_optional(hints: tuple[Any, ...], data: Any) -> Any:
+    if data is None and type(None) in hints:
+        return None
+    (hint,) = (option for option in hints if option is not type(None))
+    return from_json_value(hint, data)
+
+
+def _require_list(data: Any) -> list[Any]:
+    if not isinstance(data, list):
+        raise TypeError(f"expected a list, got {type(data).__name__}")
+    return data
+
+
+@cache
+def _hints(data_class: Any) -> dict[str, Any]:
+    return typing.get_type_hints(data_class)
 
 
 class UnknownCommandError(Exception):

@@ -69,11 +69,7 @@ def dump(connection: Connection, *, history: bool = True, lease: bool = True) ->
             tables[table.name] = {"columns": names, "rows": rows}
     tables[RAFT_NUMBERS.name] = {"columns": ["name", "last"], "rows": _last_ids(connection)}
     keys = select(KNOWN_INSTANCES.c.host, KNOWN_INSTANCES.c.port)
-    return {
-        "format": _FORMAT,
-        "tables": tables,
-        "known": [list(row) for row in connection.execute(keys)],
-    }
+    return {"format": _FORMAT, "tables": tables, "known": [list(row) for row in connection.execute(keys)]}
 
 
 def _last_ids(connection: Connection) -> list[list[Any]]:

@@ -45,8 +45,6 @@ _SNAPSHOT_SECONDS = 60.0  # timeout for dumping or restoring the full state
 
 @dataclass(frozen=True, slots=True)
 class CommandResult:
-    """The return value or exception of a store method."""
-
     value: Any = None
     error: Exception | None = None
 

@@ -24,8 +24,6 @@ __all__ = [
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CandidateRule:
-    """A registered promotion rule of a server."""
-
     key: InstanceKey
     promotion_rule: str  # must, prefer, neutral, prefer_not, must_not
     last_suggested: str

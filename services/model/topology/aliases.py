@@ -97,7 +97,6 @@ def alias_claims(
     suggested: Mapping[InstanceKey, str],
     identities: Iterable[ClusterIdentity],
 ) -> tuple[ClusterClaim, ...]:
-    """Return the alias claim of each cluster, given the suggested alias of each instance."""
     counts: Mapping[InstanceKey, int] = Counter(instance.master_key for instance in known.values())
     by_id = {identity.id: identity for identity in identities}
     return tuple(_build_claim(cluster, known, suggested, by_id, counts) for cluster in clusters)

@@ -21,7 +21,6 @@ class ChangeLog(Generic[K]):
         self._numbers: dict[K, int] = {}  # the last change number of each key, oldest first
 
     def note(self, keys: Iterable[K]) -> None:
-        """Record that the given keys have changed."""
         self.number += 1
         for key in keys:
             self._numbers.pop(key, None)

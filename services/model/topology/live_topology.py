@@ -146,11 +146,7 @@ class LiveTopology:
             if (linked := self._linked.get(key)) is not None and key in linked.places
         }
         changes = TopologyChanges(
-            now=now,
-            instances=changed,
-            gone=placed.gone,
-            clusters=placed.clusters,
-            ended=placed.ended,
+            now=now, instances=changed, gone=placed.gone, clusters=placed.clusters, ended=placed.ended
         )
         self._snapshot = before.after(changes)
         self.instances.note(chain(changed, changes.gone))
@@ -226,8 +222,6 @@ class LiveTopology:
 
 @dataclass(frozen=True, slots=True)
 class _PlacementChanges:
-    """The changes that result from recomputing placements."""
-
     keys: Set[InstanceKey] = frozenset()
     """The servers whose placement has changed."""
     gone: Set[InstanceKey] = frozenset()

@@ -152,7 +152,6 @@ def merge_difference(known: Instance, seen: DeltaReport, *, now: float, utc: str
 
 
 def _timing_fields(known: Instance, latency_seconds: float, began: float, utc: str) -> dict[str, Any]:
-    """Return the timing fields after a successful poll."""
     return {
         "checked_at": max(began, known.checked_at),
         "seen_at": max(began, known.seen_at),

@@ -44,8 +44,6 @@ _MAX_PENDING = 10_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NamePolicy:
-    """The settings for host name resolution."""
-
     method: str = "default"  # none, default, cname, ip
     own_method: str = "none"  # none, default, hostname, @@hostname, report_host, @@report_host
     reject: str = ""  # a regular expression; resolved names that match are not used

@@ -55,14 +55,11 @@ _state = attrgetter(
 
 
 def placement_inputs(instance: Instance) -> tuple[Any, ...]:
-    """Return the values of an instance that affect its placement."""
     return *_state(instance), was_never_polled(instance)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TreePolicy:
-    """The settings that are used to derive the topology."""
-
     instance_poll_seconds: int = 5
     reasonable_replication_lag_seconds: int = 10
     aliases_by_name: tuple[tuple[str, str], ...] = ()
@@ -71,8 +68,6 @@ class TreePolicy:
 
 @dataclass(frozen=True, slots=True)
 class Placement:
-    """The placement of a server in the topology, derived from its links."""
-
     source: InstanceKey | None
     """The known server from which this server replicates."""
     ancestors: frozenset[str]

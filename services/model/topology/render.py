@@ -168,10 +168,7 @@ def _in_display_order(instances: Iterable[Instance]) -> Iterator[tuple[int, Inst
 
 
 def _walk_branch(
-    depth: int,
-    top: Instance,
-    children: Mapping[InstanceKey, Sequence[Instance]],
-    shown: set[InstanceKey],
+    depth: int, top: Instance, children: Mapping[InstanceKey, Sequence[Instance]], shown: set[InstanceKey]
 ) -> Iterator[tuple[int, Instance]]:
     """Yield a server and its descendants. Use a stack, because a chain may exceed the recursion limit."""
     stack = [(depth, top)]

@@ -77,7 +77,6 @@ class Samples:
     def check(
         self, key: InstanceKey, seconds: float, error: str, *, outcome: str = "ok", age_seconds: float = 0.0
     ) -> None:
-        """Record a check that started ``age_seconds`` ago and took ``seconds``."""
         self.totals.poll(outcome, seconds)
         ended = time.time() - max(0.0, age_seconds - seconds)
         self.checks.append(CheckSample(ended, key, seconds, error))

@@ -52,7 +52,6 @@ class Totals:
         self.poll_seconds.add(seconds)
 
     def recovery(self, kind: str, result: str, seconds: float, stages: Mapping[str, float]) -> None:
-        """Record a finished recovery."""
         self.recoveries[kind, result] += 1
         self.recovery_seconds.add(seconds)
         for stage, took in stages.items():

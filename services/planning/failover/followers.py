@@ -8,15 +8,15 @@ from dataclasses import dataclass, replace
 from services.model.durability_policy import is_remote
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
-from services.model.lossless import why_not_lossless
+from services.model.lossless import too_few_acks_warning, why_not_lossless
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord, Protection
 from services.model.rejoin_state import rebuild_advice
-from services.model.topology.merging import has_lossless_settings
+from services.model.topology.merging import LOSSLESS_TIMEOUT_MS, has_lossless_settings
 from services.planning.compatibility import GtidGap, is_older, keeps_relay_log, why_cannot_follow, why_purged
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.candidates import Candidate, StallReason
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, is_receiving
-from services.planning.plan import SemiSync
+from services.planning.plan import SemiSync, Step
 from services.planning.ranking import PromotionOption
 from services.planning.semi_sync.replica_selection import (
     configured_wait_count,
@@ -25,7 +25,14 @@ from services.planning.semi_sync.replica_selection import (
     with_wait_count,
 )
 
-__all__ = ["Followers", "add_downstream_replicas", "is_lossless_failover", "plan_followers"]
+__all__ = [
+    "Followers",
+    "add_downstream_replicas",
+    "blocked_commits_warning",
+    "is_lossless_failover",
+    "plan_followers",
+    "planned_semi_sync",
+]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -217,3 +224,16 @@ def _semi_sync_candidates(replicas: Sequence[Instance]) -> list[Instance]:
         if acknowledges(replica) or (replica.semi_sync_available and not replica.has_several_sources)
     ]
     return sorted(able, key=preference)
+
+
+def blocked_commits_warning(master: InstanceKey, semi_sync: SemiSync | None, replicas: int) -> str:
+    """Return a warning if commits would block indefinitely with this many semi-sync replicas, or else ""."""
+    if semi_sync is None or replicas >= semi_sync.wait_count:
+        return ""
+    if not semi_sync.wait_no_replica or semi_sync.timeout_ms < LOSSLESS_TIMEOUT_MS:
+        return ""
+    return too_few_acks_warning(master, semi_sync.wait_count, replicas)
+
+
+def planned_semi_sync(steps: Sequence[Step]) -> SemiSync | None:
+    return next((step.semi_sync for step in reversed(steps) if step.semi_sync is not None), None)

@@ -40,8 +40,6 @@ _PREFERRED_RULES = frozenset({"must", "prefer"})
 
 @dataclass(frozen=True, slots=True)
 class EarlierRounds:
-    """The results of a repair's earlier planning rounds."""
-
     failed: Mapping[tuple[InstanceKey, InstanceKey], str] = field(default_factory=dict)
     """The reason for each failed move, keyed by replica and attempted source."""
     first: InstanceKey = NO_KEY

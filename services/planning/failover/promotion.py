@@ -12,9 +12,13 @@ from services.model.records.durability_record import NO_RECORD, Protection
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.candidates import Candidate, StallReason
-from services.planning.failover.followers import Followers, is_lossless_failover, plan_followers
+from services.planning.failover.followers import (
+    Followers,
+    blocked_commits_warning,
+    is_lossless_failover,
+    plan_followers,
+)
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
-from services.planning.failover.hanging_writes import blocked_commits_warning
 from services.planning.plan import FailoverPlan, RankingEntry, SemiSync, StepList
 from services.planning.ranking import PromotionOption
 from services.planning.scheduled_events import enable_events_steps, events_warning
@@ -167,13 +171,7 @@ def _add_semi_sync(
         f"enable source-side semi-sync: {semi_sync.wait_point}, wait count {semi_sync.wait_count}, {timeout}"
     )
     steps.add(
-        stage,
-        StepKind.SEMI_SYNC_SOURCE,
-        key,
-        what,
-        semi_sync=semi_sync,
-        undo="disable it",
-        required=required,
+        stage, StepKind.SEMI_SYNC_SOURCE, key, what, semi_sync=semi_sync, undo="disable it", required=required
     )
     # This must precede the first write: a replica does not acknowledge events received without semi-sync.
     own = [

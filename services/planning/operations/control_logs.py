@@ -68,7 +68,6 @@ def _why_log_missing(subject: Subject) -> str:
 
 
 def _source_positions(replica: Instance) -> list[tuple[InstanceKey, BinlogCoordinates]]:
-    """Return the source and the executed position of each of the replica's channels."""
     channels = [(channel.master_key, channel.exec_coordinates) for channel in replica.channels]
     return [(replica.master_key, replica.exec_coordinates), *channels]
 

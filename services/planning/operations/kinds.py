@@ -25,8 +25,6 @@ Planner = Callable[[OperationRequest, Instance, tuple[Instance, ...], OperationP
 
 
 class Hooks(Enum):
-    """The set of hooks that runs before and after an operation."""
-
     NONE = auto()
     GRACEFUL_TAKEOVER = auto()
     FORCED_TAKEOVER = auto()

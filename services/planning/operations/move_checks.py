@@ -142,7 +142,6 @@ class Servers:
         )
 
     def with_source(self, replica: Instance, source: Instance) -> Servers:
-        """Return a copy in which ``replica`` replicates from ``source``."""
         moved = replace(replica, master_key=source.key)
         return Servers({**self._instances, replica.key: moved}.values(), self.policy, self.ignores)
 

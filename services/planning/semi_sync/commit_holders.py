@@ -101,7 +101,6 @@ def after_promotion(as_replica: Instance, failed: Instance) -> Instance:
 
 
 def after_replica_poll(master: Instance, before: Instance, after: Instance, now: float) -> Instance:
-    """Return the master with its departures updated after a poll of a current or former replica."""
     kept = {(departure.key, departure.cause): departure for departure in master.departures}
     absence = kept.pop((after.key, DepartureCause.UNREACHABLE), None)  # Any contact ends the absence.
     new = _detect_departure(master, before, after, absence, now)

@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from enum import Enum
 
+from services.model.channel import NETWORK_ERRNOS
 from services.model.commit_wait import is_waiting_for_ack
 from services.model.durability_policy import (
     DurabilityPolicy,
@@ -23,7 +24,6 @@ from services.model.durability_policy import (
     is_unprotected,
 )
 from services.model.instance import CheckOutcome, Instance, ThreadState
-from services.model.network_errors import NETWORK_ERRNOS
 from services.model.records.cluster_record import Role, WriteState
 from services.model.records.durability_record import HELD, NO_RECORD, DurabilityRecord, Protection
 from services.model.topology.merging import has_lossless_settings

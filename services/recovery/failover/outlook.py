@@ -46,8 +46,6 @@ __all__ = [
 
 
 class Effect(str, Enum):
-    """The effect of an obstacle on a recovery."""
-
     PREVENTS = "prevents"
     DELAYS = "delays"
     ENDANGERS = "endangers"

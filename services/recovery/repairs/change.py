@@ -109,8 +109,6 @@ async def resume_repair(
 
 @dataclass(slots=True)
 class _Progress:
-    """The accumulated results of all rounds of a repair."""
-
     done: list[InstanceKey] = field(default_factory=list)
     failed: dict[tuple[InstanceKey, InstanceKey], str] = field(default_factory=dict)
     """The error of each failed move, keyed by the server and its intended source."""
@@ -208,7 +206,6 @@ def describe_lost_replicas(left: Iterable[tuple[InstanceKey, str]]) -> str:
 
 
 def _summarize(repair: Repair, result: ChangeResult, key: InstanceKey, took: float) -> str:
-    """Summarize the repair in one line for the audit log and the event log."""
     if not result.has_successor:
         return f"the recovery of {key} failed: {result.error or 'nothing could be done'}"
     if not repair.moves_replicas:

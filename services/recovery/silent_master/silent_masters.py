@@ -51,7 +51,6 @@ class SilentMasters:
             self._silences.pop(cluster_id).is_over = True
 
     def why_not(self, view: ClusterView, key: InstanceKey) -> NoRecoveryReason | None:
-        """Return why this master must not be fenced or replaced yet, or None."""
         master, silence = view.instance(key), self._silences.get(view.cluster.id)
         if (
             master is None

@@ -66,7 +66,6 @@ class Witnesses:
         self._restart_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def test(self, cluster_id: str, master: Instance, witness: Witness, wait_seconds: float) -> Report:
-        """Test whether the witness can connect to the master."""
         key = witness.replica.key
         try:
             async with self._session(key) as session:

@@ -10,8 +10,6 @@ from services.store.schema import METADATA, VERSION_TABLE
 assert ResumingImpl.__dialect__ == "mysql"  # importing the class registers it with Alembic
 
 context.configure(
-    connection=context.config.attributes["connection"],
-    target_metadata=METADATA,
-    version_table=VERSION_TABLE,
+    connection=context.config.attributes["connection"], target_metadata=METADATA, version_table=VERSION_TABLE
 )
 context.run_migrations()

@@ -6,8 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from actors.leader import election_events
-from actors.leader.election_events import ElectionEvents
+from actors.leader.election_loop import ElectionEvents
 from actors.leadership import Lead
 from services.leadership.raft.status import CANDIDATE, FOLLOWER, LEADER, MemberStatus
 
@@ -17,7 +16,7 @@ ME = MemberStatus(bind="a:1", advertise="a:1", state=FOLLOWER, leader="b:1")
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> list[float]:
     now = [100.0]
-    monkeypatch.setattr(election_events, "boottime", lambda: now[0])
+    monkeypatch.setattr(election_loop, "boottime", lambda: now[0])
     return now
 
 

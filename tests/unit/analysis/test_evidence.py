@@ -8,8 +8,8 @@ import pytest
 
 from services.analysis import AnalysisPolicy
 from services.analysis.evidence import format_obstacle
+from services.model.channel import NETWORK_ERRNOS
 from services.model.instance import CheckOutcome, ThreadState
-from services.model.network_errors import NETWORK_ERRNOS
 from services.model.topology.tree import ClusterIdentity
 from tests.support.messages import mentions
 from tests.unit.analysis.stories import (

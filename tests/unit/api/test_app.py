@@ -11,8 +11,7 @@ import httpx
 import pytest
 
 from api.app import create_app
-from api.wire.instances import instance_to_wire
-from api.wire.json_writer import JsonWriter
+from api.wire.instances import JsonWriter, instance_to_wire
 from services.config import ConfigurationError
 from services.model.instance import Instance
 from services.model.request_errors import NotLeaderError, RequestUnconfirmedError

@@ -14,8 +14,7 @@ from hypothesis import strategies as st
 from api.replies import JsonText, envelope_json
 from api.wire.codecs import dumps
 from api.wire.instance_cache import InstanceJsonCache
-from api.wire.instances import INSTANCE_JSON, instance_to_wire
-from api.wire.json_writer import JsonWriter
+from api.wire.instances import INSTANCE_JSON, JsonWriter, instance_to_wire
 from services.model.channel import Channel, ChannelTls
 from services.model.commit_wait import CommitWait, WaitCause
 from services.model.coordinates import BinlogCoordinates

@@ -15,9 +15,8 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.reported_replica import ReportedReplica
 from services.mysql.dialect import dialect_for
-from services.mysql.instance_from_answers import DiscoveryPolicy, instance_from_poll
+from services.mysql.instance_from_answers import DiscoveryPolicy, instance_from_poll, registered_replicas
 from services.mysql.poll_queries import Topic, poll_queries
-from services.mysql.replica_discovery import registered_replicas
 from tests.unit.mysql.recorded import ORIGINS, RDS_REPLICA_STATUS, SERVERS, answers_of
 
 MARIADB = frozenset(name for name in SERVERS if name.startswith("MariaDB"))

@@ -7,7 +7,7 @@ from services.model.instance import CheckOutcome, Instance, Observation, ThreadS
 from services.model.keys import InstanceKey
 from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy
-from services.node.unpolled import unpolled_servers
+from services.node.health_warnings import unpolled_servers
 
 UTC = "2026-11-22T20:46:24Z"
 MASTER, REPLICA = InstanceKey("db1", 3306), InstanceKey("db2", 3306)
