@@ -8,10 +8,10 @@ from collections.abc import Sequence
 
 from api.cli.sandbox_options import add_sandbox_options, sandbox_image, sandbox_spec
 from services.host.ports import NoFreePortError
-from services.sandbox.binaries import DEFAULT_KIND, KINDS
 from services.sandbox.describe import server_lines, usage_lines
 from services.sandbox.detached import bring_up, inspect, restart_dead, take_down
 from services.sandbox.errors import SandboxError
+from services.sandbox.kinds import DEFAULT_KIND, KINDS
 from services.sandbox.state import CLIENT_FILE, CONFIGURATION_FILE, state_directory
 
 __all__ = ["run"]

@@ -32,8 +32,8 @@ from api.cli.work_directory import work_directory
 from services.config import ConfigurationError, LoadedConfiguration, Settings, load, settings_for_demo
 from services.host.ports import NoFreePortError
 from services.host.processor_time import LoadAwareDeadline
-from services.sandbox.binaries import DEFAULT_KIND, KINDS, find_server_binary
 from services.sandbox.errors import SandboxError
+from services.sandbox.kinds import DEFAULT_KIND, KINDS, find_server_binary
 
 __all__ = ["run"]
 

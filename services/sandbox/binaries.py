@@ -13,19 +13,15 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from services.sandbox.containers import DEFAULT_IMAGE, find_in_image
 from services.sandbox.errors import BinaryNotFoundError
 from services.sandbox.flavours import MARIADB, MYSQL, Flavour, mysql_flavour
 from services.sandbox.processes import Child, spawn
 
 __all__ = [
-    "DEFAULT_KIND",
-    "KINDS",
     "Mysqld",
     "cache_directory",
     "find_mariadbd",
     "find_mysqld",
-    "find_server_binary",
 ]
 
 _SYSTEM_FOLDERS = ("/usr/sbin", "/usr/local/sbin", "/usr/local/mysql/bin")  # not on every user's PATH
@@ -46,8 +42,6 @@ async def main(prefix, *packages):
     await install(records, prefix, show_progress=False)
 asyncio.run(main(*sys.argv[1:]))
 """
-KINDS = ("mysql", "mariadb", "docker")
-DEFAULT_KIND = "mysql"
 
 
 def install_mysql(version: str, prefix: Path) -> Path:
@@ -275,12 +269,3 @@ def _fetch(target: Path) -> Mysqld | str:
     if done.returncode != 0:
         return f"{_INSTALLER} failed: {' / '.join(done.stderr.strip().splitlines()[-5:])}"
     return _inspect_binary(target / "mysqld", MYSQL)
-
-
-def find_server_binary(kind: str, image: str = DEFAULT_IMAGE, version: str = "") -> Mysqld:
-    """Find the server binary, by ``image`` for docker or else by ``version``. Raises BinaryNotFoundError."""
-    if kind == "docker" and version:
-        raise BinaryNotFoundError("with docker, use --image to choose the version")
-    if kind == "docker":
-        return find_in_image(image)
-    return find_mariadbd(version) if kind == "mariadb" else find_mysqld(version)

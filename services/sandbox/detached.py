@@ -18,10 +18,10 @@ from services.model.keys import InstanceKey
 from services.mysql.column_values import flag
 from services.mysql.dialect import dialect_for, modern_columns
 from services.sandbox.accounts import Account
-from services.sandbox.binaries import find_server_binary
 from services.sandbox.containers import kill_containers
 from services.sandbox.describe import ServerView
 from services.sandbox.errors import SandboxError, SandboxStateError
+from services.sandbox.kinds import find_server_binary
 from services.sandbox.server import START_SECONDS, disown, launch
 from services.sandbox.state import Sandbox, forget, load, save, state_directory
 from services.sandbox.topology import MySQLTopology, TopologySpec, new_folder

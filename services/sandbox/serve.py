@@ -8,8 +8,9 @@ from pathlib import Path
 from typing import Any
 
 from services.model.keys import InstanceKey
-from services.sandbox.binaries import DEFAULT_KIND, Mysqld, find_server_binary
+from services.sandbox.binaries import Mysqld
 from services.sandbox.describe import ServerView, server_lines, usage_lines
+from services.sandbox.kinds import DEFAULT_KIND, find_server_binary
 from services.sandbox.server import MySQLServer
 from services.sandbox.state import healing_settings, settings_for, write_client_options
 from services.sandbox.supervisor import Supervisor

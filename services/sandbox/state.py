@@ -23,9 +23,9 @@ from typing import Any
 from services.host.ports import LOOPBACK
 from services.model.keys import InstanceKey
 from services.sandbox.accounts import SCHEMA, Account, Accounts
-from services.sandbox.binaries import DEFAULT_KIND
 from services.sandbox.errors import SandboxStateError
 from services.sandbox.flavours import FLAVOURS, MARIADB
+from services.sandbox.kinds import DEFAULT_KIND
 from services.sandbox.processes import Process
 from services.sandbox.server import OPTIONS_FILE, PROCESS_FILE
 

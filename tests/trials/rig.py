@@ -13,8 +13,8 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from services.sandbox.accounts import Accounts
-from services.sandbox.binaries import find_server_binary
 from services.sandbox.flavours import MARIADB
+from services.sandbox.kinds import find_server_binary
 from tests.chaos.network import networked
 from tests.chaos.node import ChaosNode
 from tests.support.changes.healing import copy_hook

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from actors.leader import election_loop
 from actors.leader.election_loop import ElectionEvents
 from actors.leadership import Lead
 from services.leadership.raft.status import CANDIDATE, FOLLOWER, LEADER, MemberStatus
