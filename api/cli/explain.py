@@ -26,8 +26,7 @@ def run(words: Sequence[str]) -> int:
     name, *rest = words
     subject_name, option, path = _SUBJECTS[name]
     options = [word for word in rest if word != "--json"]
-    is_missing = not options or options[0].startswith("-")
-    if is_missing:
+    if not options or options[0].startswith("-"):
         print(f"usage: orchestray {name} {subject_name} [--json] [-U URL] …", file=sys.stderr)
         return 0 if options[:1] in (["-h"], ["--help"]) else 2
     subject, *options = options

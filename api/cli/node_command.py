@@ -18,13 +18,13 @@ from pathlib import Path
 from actors.processes.launch import send
 from services.host.dying_child import with_parent_death_signal
 
-__all__ = ["Command", "ForkedCommand", "SubprocessCommand"]
+__all__ = ["PACKAGE_ROOT", "Command", "ForkedCommand", "SubprocessCommand"]
 
 _CONNECT_SECONDS = 5.0
 _MODULE = "api.cli.main"
 _LAUNCH_SCRIPT = "import sys; sys.path[0] = sys.argv.pop(1); from api.cli.main import main; sys.exit(main())"
 """Runs ``orchestray`` with the package root in place of the working directory in ``sys.path``."""
-_PACKAGE_ROOT = Path(__file__).resolve().parents[2]
+PACKAGE_ROOT = Path(__file__).resolve().parents[2]
 
 
 class ForkedCommand:
@@ -69,7 +69,7 @@ class SubprocessCommand:
     def __init__(self, words: Sequence[str], environment: Mapping[str, str], output: int) -> None:
         self._process = subprocess.Popen(
             with_parent_death_signal(
-                signal.SIGKILL, sys.executable, "-c", _LAUNCH_SCRIPT, str(_PACKAGE_ROOT), *words
+                signal.SIGKILL, sys.executable, "-c", _LAUNCH_SCRIPT, str(PACKAGE_ROOT), *words
             ),
             stdin=subprocess.DEVNULL,
             stdout=output,

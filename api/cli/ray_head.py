@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import IO
 
 from actors.processes import head
-from api.cli.node_command import Command, ForkedCommand, SubprocessCommand
+from api.cli.node_command import PACKAGE_ROOT, Command, ForkedCommand, SubprocessCommand
 from services.host.dying_child import with_parent_death_signal
 from services.host.ports import LOOPBACK, free_port
 from services.host.processor_time import LoadAwareDeadline
@@ -59,9 +59,6 @@ _NO_METRICS_SETTINGS = {
     "RAY_task_events_report_interval_ms": "0",
 }
 """Disables the dashboard's metrics, whose collection takes a quarter of an idle actor's CPU time."""
-
-
-_PACKAGE_ROOT = Path(__file__).resolve().parents[2]
 
 
 class HeadFailedError(Exception):
@@ -119,7 +116,7 @@ class RayHead:
                 stdout=output,
                 stderr=subprocess.STDOUT,
                 env=self._environment,
-                cwd=_PACKAGE_ROOT,  # workers must import from here, not from the caller's directory
+                cwd=PACKAGE_ROOT,  # workers must import from here, not from the caller's directory
                 start_new_session=True,
             )
         deadline = LoadAwareDeadline(_START_SECONDS)

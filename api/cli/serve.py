@@ -262,8 +262,7 @@ class _Supervisor:
 def _demo_settings(state: Path) -> dict[str, Any]:
     settings = settings_for_demo(state / "orchestray.db").settings
     names = ("BackendDB", "SQLite3DataFile", "ListenAddress", "RecoverMasterClusterFilters")
-    values = {name: getattr(settings, name) for name in names}
-    return {name: list(value) if isinstance(value, tuple) else value for name, value in values.items()}
+    return {name: getattr(settings, name) for name in names}
 
 
 def _write_settings(path: Path, settings: dict[str, Any]) -> Path:

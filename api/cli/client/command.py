@@ -7,6 +7,7 @@ The path is a template that ``api.cli.client.paths`` fills in. ``{instance}`` an
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any
@@ -17,6 +18,7 @@ from api.cli.client.printers import Printer, no_output
 __all__ = ["HINT", "Command", "Get", "change", "composed", "query"]
 
 HINT = "instance|alias"
+_NEED_BY_PLACEHOLDER = {"hint": HINT, "text": "instance", "to": ""}
 
 Get = Callable[[str], Any]
 """A function that fills in a path template and requests it. It raises ClientError on an error response."""
@@ -43,14 +45,21 @@ class Command:
     """A function that makes the requests and returns the output lines, replacing ``path`` and ``printer``."""
 
 
-def query(names: str, path: str, printer: Printer, needs: str, description: str, **more: Any) -> Command:
-    """Define a read-only command. ``names`` and ``needs`` are space-separated lists."""
+def query(
+    names: str, path: str, printer: Printer, description: str, *, needs: str | None = None, **more: Any
+) -> Command:
+    """Define a read-only command. ``names`` and ``needs`` are space-separated lists.
+
+    By default, the command needs every option in its path, except the optional ``{to}``.
+    """
+    if needs is None:
+        needs = " ".join(_NEED_BY_PLACEHOLDER.get(name, name) for name in re.findall(r"\{(\w+)\}", path))
     return Command(tuple(names.split()), description, path, printer, tuple(needs.split()), **more)
 
 
-def change(names: str, path: str, printer: Printer, needs: str, description: str, **more: Any) -> Command:
-    return query(names, path, printer, needs, description, changes=True, **more)
+def change(names: str, path: str, printer: Printer, description: str, **more: Any) -> Command:
+    return query(names, path, printer, description, changes=True, **more)
 
 
 def composed(names: str, script: Script, needs: str, description: str, **more: Any) -> Command:
-    return query(names, "", no_output, needs, description, script=script, **more)
+    return query(names, "", no_output, description, needs=needs, script=script, **more)

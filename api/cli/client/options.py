@@ -82,25 +82,9 @@ _FIELD_BY_OPTION = {
 }
 
 _LONG_NAMES = {
-    "command": "c",
-    "alias": "a",
-    "owner": "o",
-    "reason": "r",
-    "duration": "u",
-    "promotion-rule": "R",
-    "tag": "t",
-    "pool": "l",
-    "hostname": "H",
-    "binlog": "n",
-    "seconds": "S",
-    "query": "q",
-    "api": "U",
-    "path": "P",
-    "auth": "b",
-    "headers-auth": "e",
-    "uid": "uid",
-    "pattern": "pattern",
-    "config": "config",
+    field.replace("_", "-"): option
+    for option, field in _FIELD_BY_OPTION.items()
+    if field not in ("instance", "destination", "default_port")  # these have only a short option
 }
 
 FLAGS = {

@@ -8,13 +8,12 @@ from api.cli.client.command import change, query
 __all__ = ["RAFT"]
 
 RAFT = (
-    query("raft-leader", "raft-leader", printers.text, "", "Get identity of raft leader", needs_leader=True),
-    query("raft-health", "raft-health", printers.text, "", "Check if this node is part of a raft quorum"),
+    query("raft-leader", "raft-leader", printers.text, "Get identity of raft leader", needs_leader=True),
+    query("raft-health", "raft-health", printers.text, "Check if this node is part of a raft quorum"),
     query(
         "raft-leader-hostname",
         "status",
         printers.details_hostname,
-        "",
         "Get hostname of raft leader",
         needs_leader=True,
     ),
@@ -22,7 +21,6 @@ RAFT = (
         "raft-elect-leader",
         "raft-yield-hint/{hostname}",
         printers.details_text,
-        "hostname",
         "Request a raft election, with a hint (-H) at the host name of the new leader",
     ),
 )

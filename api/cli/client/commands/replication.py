@@ -18,12 +18,11 @@ def _move(
     name: str, description: str, printer: printers.Printer = printers.details_relation, path: str = ""
 ) -> Command:
     """Define a command that moves an instance (-i), or its replicas, to a new source (-d)."""
-    path = f"{path or name}/{{instance}}/{{destination}}"
-    return change(name, path, printer, "instance destination", description)
+    return change(name, f"{path or name}/{{instance}}/{{destination}}", printer, description)
 
 
 def _action(name: str, description: str, printer: printers.Printer = printers.details_instance) -> Command:
-    return change(name, f"{name}/{{instance}}", printer, "instance", description)
+    return change(name, f"{name}/{{instance}}", printer, description)
 
 
 _MOVES = (
@@ -83,28 +82,24 @@ _CONTROL = (
         "purge-binary-logs",
         "purge-binary-logs/{instance}/{binlog}",
         printers.details_instance,
-        "instance binlog",
         "Purge binary logs up to a file (-n)",
     ),
     change(
         "delay-replication",
         "delay-replication/{instance}/{seconds}",
         printers.details_json,
-        "instance seconds",
         "Set the replication delay of a replica, in seconds (-S)",
     ),
     any_change(  # the reply may take a minute
         "master-pos-wait",
         "master-pos-wait/{instance}/{binlog}",
         printers.details_instance,
-        "instance binlog",
         "Wait until a replica has executed up to a position of its source (-n file:position)",
     ),
     query(
         "restart-replica-statements",
         "restart-replica-statements/{instance}?q={query}",
         printers.details_json,
-        "instance query",
         "Output the statements that stop replication, run a query (-q), and restart replication",
     ),
 )
