@@ -9,12 +9,13 @@ from prometheus_client.metrics_core import Metric
 from api.exposition.families import gauge, gauges
 from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.config import Settings
-from services.model.instance import CheckOutcome, Instance
+from services.model.instance import CheckOutcome
 from services.model.topology.tree import Cluster, Topology
 from services.monitoring.policy import MISSED_POLLS
 from services.node.interface import Node
 from services.planning.failover.survival import Outcome
 from services.recovery.failover.outlook import Outlook
+from services.views.servers import effective_lag
 
 __all__ = ["CLUSTERS_MAX", "OTHERS", "REPLICAS_MAX", "cluster_families"]
 
@@ -86,8 +87,8 @@ def _server_metrics(topology: Topology, labels: Mapping[str, str], settings: Set
         for instance in topology.instances_of(cluster):
             if instance.last_check_outcome is CheckOutcome.OK:  # failing servers are polled less often
                 ages[label] = max(ages.get(label, 0.0), topology.now - instance.checked_at)
-            lag = _lag_beyond_delay(instance)
-            if lag is None:
+            lag = effective_lag(instance)
+            if lag is None or not instance.master_key.is_server_address:
                 continue
             replica_lags[label, str(instance.key)] = lag
             if not instance.is_downtimed:
@@ -110,11 +111,3 @@ def _server_metrics(topology: Topology, labels: Mapping[str, str], settings: Set
 def _has_writable_master(cluster: Cluster, topology: Topology) -> float:
     master = topology.instances.get(cluster.master_key)
     return float(master is not None and master.last_check_outcome is CheckOutcome.OK and not master.read_only)
-
-
-def _lag_beyond_delay(instance: Instance) -> float | None:
-    """Return a replica's lag beyond its configured delay, or None if the server is not replicating."""
-    seconds = instance.replication_lag_seconds
-    if seconds is None or not instance.master_key.is_server_address:
-        return None
-    return float(max(0, seconds - instance.sql_delay_seconds))

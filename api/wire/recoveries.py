@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from api.wire import json_types
 from api.wire.analyses import empty_analysis
 from api.wire.clusters import cluster_details_to_wire
-from api.wire.codecs import COMPUTED_TIME, key_to_wire
+from api.wire.codecs import COMPUTED_TIME, KEYS, key_to_wire
 from services.analysis import ClusterDetails
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import (
@@ -29,10 +29,6 @@ __all__ = [
 ]
 
 
-def _keys_to_wire(keys: Iterable[InstanceKey]) -> list[json_types.Key]:
-    return [key_to_wire(key) for key in sorted(keys)]
-
-
 def recovery_to_wire(recovery: Recovery) -> json_types.TopologyRecovery:
     return {
         "Id": recovery.id,
@@ -43,8 +39,8 @@ def recovery_to_wire(recovery: Recovery) -> json_types.TopologyRecovery:
         "SuccessorBinlogCoordinates": None,
         "IsActive": recovery.is_active,
         "IsSuccessful": recovery.is_successful,
-        "LostReplicas": _keys_to_wire(recovery.lost_replicas),
-        "ParticipatingInstanceKeys": _keys_to_wire(recovery.participating_instance_keys),
+        "LostReplicas": KEYS.encode(recovery.lost_replicas),
+        "ParticipatingInstanceKeys": KEYS.encode(recovery.participating_instance_keys),
         "AllErrors": list(recovery.all_errors) or [""],  # orchestrator returns [""] if there are no errors
         "RecoveryStartTimestamp": recovery.recovery_start_timestamp,
         "RecoveryEndTimestamp": COMPUTED_TIME.encode(recovery.recovery_end_timestamp),
@@ -119,8 +115,8 @@ def _entry_to_wire(entry: AnalysisEntry) -> json_types.Analysis:
         "AnalyzedInstanceKey": key_to_wire(entry.analyzed_instance_key),
         "ClusterDetails": cluster_details_to_wire(details),
         "CountReplicas": entry.count_replicas,
-        "Replicas": _keys_to_wire(entry.replicas),
-        "SlaveHosts": _keys_to_wire(entry.replicas),
+        "Replicas": KEYS.encode(entry.replicas),
+        "SlaveHosts": KEYS.encode(entry.replicas),
         "Analysis": entry.analysis,
     }
 

@@ -15,7 +15,6 @@ from api.wire.page.clusters import Successor
 from api.wire.page.named import dataclass_to_wire
 from api.wire.page.states import succession_to_wire
 from services.host.times import seconds_until, utc_now
-from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.durability_record import NO_RECORD
 from services.model.topology.tree import Topology
@@ -31,11 +30,9 @@ from services.views.words import ShortNames
 __all__ = [
     "CandidateRank",
     "ClusterOutlook",
-    "ExpectedLoss",
     "LostReplica",
     "Rehearsal",
     "cluster_outlook_to_wire",
-    "loss_to_wire",
     "lost_replicas_to_wire",
     "ranking_to_wire",
     "rehearsal_to_wire",
@@ -177,7 +174,7 @@ def rehearsal_to_wire(outlook: Outlook, topology: Topology, names: ShortNames) -
         "Analysis": supposed.finding.analysis.value if supposed.finding is not None else "",
         "SuccessorKey": key_to_wire(outlook.successor),
         "Refusal": str(decided) if isinstance(decided, Refusal) else "",
-        "Loss": loss_to_wire(rehearsal.loss if rehearsal is not None else None, supposed.master),
+        "Loss": _loss_to_wire(outlook),
         "HeldBackBy": list(map(_hindrance_to_wire, outlook.hindrances)),
         "Candidates": ranking_to_wire(decided.ranking if decided is not None else ()),
         "LostReplicas": lost_replicas_to_wire(plan.left_out if plan is not None else {}),
@@ -242,12 +239,13 @@ def summary(outlook: Outlook) -> str:
         return f"no recovery: {prevented_by[0].text}{more}{could}"
     if isinstance(decided, Refusal):
         return f"no replica would take over: {decided.reason}"
-    loss = loss_to_wire(rehearsal.loss if rehearsal is not None else None, supposed.master)
     warning = f"; but {decided.warning}" if isinstance(decided, FailoverPlan) and decided.warning else ""
-    return f"{outlook.successor} would take over; lost: {loss['Message']}{warning}"
+    return f"{outlook.successor} would take over; lost: {_loss_to_wire(outlook)['Message']}{warning}"
 
 
-def loss_to_wire(loss: Loss | None, master: Instance | None) -> ExpectedLoss:
+def _loss_to_wire(outlook: Outlook) -> ExpectedLoss:
+    master, rehearsal = outlook.supposed.master, outlook.supposed.rehearsal
+    loss = rehearsal.loss if rehearsal is not None else None
     seen = master.last_seen_timestamp if master is not None else ""
     ago = max(0, int(-seconds_until(seen))) if seen else -1
     return {

@@ -14,9 +14,9 @@ from services.model.keys import InstanceKey
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = ["NOTICED_MS", "estimate_failover_ms", "expected_ms"]
+__all__ = ["estimate_failover_ms", "expected_ms"]
 
-NOTICED_MS = 90
+_NOTICED_MS = 90
 """The time from a crash that closes the server's sockets to the start of recovery. A hang takes longer."""
 _DEFAULT_STEP_MS = 10
 _STEP_MS = {
@@ -48,4 +48,4 @@ def estimate_failover_ms(steps: Sequence[Step], servers: Mapping[InstanceKey, In
     for step in steps:
         if step.stage <= last:
             longest[step.stage] = max(longest[step.stage], expected_ms(step, servers))
-    return NOTICED_MS + sum(longest.values())
+    return _NOTICED_MS + sum(longest.values())

@@ -195,18 +195,15 @@ class OverviewCache:
             if cluster.is_fragment and cluster.id in whole:
                 continue
             outlook = build_outlook(supposed, node.settings, holding)
-            left = fragments[cluster.id] if cluster.id else []
-            recoveries = by_cluster[cluster.id] if cluster.id else []
             lines.append(
                 _build_line(
                     outlook,
                     about,
                     topology=topology,
                     past=node.past,
-                    fragments=left,
-                    recoveries=recoveries,
+                    fragments=fragments[cluster.id],
+                    recoveries=by_cluster[cluster.id] if cluster.id else [],
                     off=next((entry for entry in holding.off if entry.cluster_id == cluster.id != ""), None),
-                    names=names,
                 )
             )
             if time.monotonic() - began > _TIME_SLICE_SECONDS:
@@ -232,7 +229,6 @@ def _build_line(
     fragments: Sequence[Cluster],
     recoveries: Sequence[Recovery],
     off: RecoveriesDisabled | None,
-    names: ShortNames,
 ) -> ClusterLine:
     """Build a cluster's line. ``fragments`` hold the servers that were detached with its old masters."""
     cluster, master = outlook.supposed.cluster, outlook.supposed.master
@@ -246,7 +242,7 @@ def _build_line(
     )
     servers = tuple(sorted(members, key=lambda server: server.key)) if fragments else members
     statuses = {s.key: server_status(s, about, is_old_master=s.key in old_masters) for s in servers}
-    succession = predict_failover(outlook, topology, names, about.now)
+    succession = predict_failover(outlook, topology, about.name, about.now)
     facts = ClusterFacts(
         cluster=cluster,
         servers=servers,
@@ -255,7 +251,7 @@ def _build_line(
         succession=succession,
         recoveries=recoveries,
         about=about,
-        name=names,
+        name=about.name,
     )
     state = cluster_state(facts)
     if state.health is Health.NO_MASTER:

@@ -113,14 +113,13 @@ def describe_for_dialog(
     words = _TAKEOVER if is_takeover else _DIALOGS.get(_ALIASES.get(plan.name, plan.name))
     subject = servers.get(plan.subject)
     target, new = name(plan.subject), name(plan.successor)
-    moved = pluralize(len({step.instance for step in plan.steps}), "replica")
     if words is None:
         words = _DialogTexts(plan.name.replace("-", " ").capitalize() + " of {one}", "Run")
     texts = {
         "one": target,
         "other": name(request.other),
         "new": new,
-        "many": moved,
+        "many": pluralize(len({step.instance for step in plan.steps}), "replica"),
         "queued": _backlog_text(subject),
         "closing": _read_only_impact(subject, target),
         "opening": _writable_impact(subject, target),

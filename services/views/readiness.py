@@ -15,7 +15,7 @@ from services.model.versions import Version
 from services.planning.plan import FailoverPlan, Refusal
 from services.recovery.failover.outlook import Effect, Outlook
 
-__all__ = ["ReadinessIssue", "readiness_issues", "readiness_notes"]
+__all__ = ["readiness_issues", "readiness_notes"]
 
 _FIXES = {
     CheckOutcome.DENIED: "check MySQLTopologyUser and MySQLTopologyPassword, or create the account "

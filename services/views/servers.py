@@ -10,13 +10,15 @@ from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.analysis.severity import Severity
 from services.model.channel import Channel, ThreadState
 from services.model.gtid import GtidSet, GtidSyntaxError
+from services.model.gtid_text import parse_gtids
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import NO_KEY, InstanceKey
-from services.views.words import capitalize_first, format_duration, format_time_of_day, pluralize
+from services.views.words import ShortNames, capitalize_first, format_duration, format_time_of_day, pluralize
 
 __all__ = [
     "ServerStatus",
     "StatusContext",
+    "count_transactions",
     "effective_lag",
     "link_state",
     "queued_transactions",
@@ -60,7 +62,6 @@ _RECEIVER_ERRORS = {
 _TABLE = re.compile(r"on table [`'\"]?(?:[^\s.;`'\"]+[`'\"]?\.)?[`'\"]?([^\s.;`'\"]+)")
 _KEY_OF_TABLE = re.compile(r"for key '([^'.]+)\.[^']+'")
 _ERROR_CODE = re.compile(r"(?:Error_code: (?:MY-)?|error )0*(\d{4,5})")
-_UNKNOWN_ERROR = "an error"
 
 
 def applier_error(server: Instance | Channel) -> str:
@@ -78,7 +79,7 @@ def _summarize_error(text: str, number: int | None, known: dict[int, str]) -> st
     if not number:
         match = _ERROR_CODE.search(text)
         number = int(match[1]) if match else 0
-    words = known.get(number, f"error {number}" if number else _UNKNOWN_ERROR)
+    words = known.get(number, f"error {number}" if number else "an error")
     table = _TABLE.search(text) or _KEY_OF_TABLE.search(text)
     return f"{words} in {table[1]}" if table and number in (1032, 1054, 1062, 1451, 1452, 1677) else words
 
@@ -99,7 +100,7 @@ class ServerStatus:
 class StatusContext:
     """The information, apart from the server's own state, that is needed to determine its status."""
 
-    name: Callable[[InstanceKey], str]
+    name: ShortNames
     now: str = ""
     reasonable_lag_seconds: int = 10
     findings: Mapping[InstanceKey, ReplicationAnalysis] = field(default_factory=dict)
@@ -176,7 +177,7 @@ def _problems(server: Instance, about: StatusContext) -> Iterator[ServerStatus]:
         yield ServerStatus("warn", f"Group member, {state}", f"{name} is {state} in its group.", stops=True)
     yield from _finding_statuses(server, name, about)
     if server.gtid_errant:
-        count = _count_gtids(server.gtid_errant)
+        count = count_transactions(server.gtid_errant, mariadb=False)
         errant = pluralize(count, "errant transaction") if count else "errant transactions"
         yield ServerStatus("warn", errant, f"{name} has {errant}.")
 
@@ -255,9 +256,9 @@ def queued_transactions(server: Instance) -> int | None:
         return None
 
 
-def _count_gtids(gtids: str) -> int:
+def count_transactions(gtids: str, *, mariadb: bool) -> int:
     try:
-        return GtidSet.parse(gtids).count
+        return parse_gtids(gtids, mariadb=mariadb).count if gtids else 0
     except GtidSyntaxError:
         return 0
 

@@ -12,8 +12,6 @@ from api.wire.page.clusters import ClusterState, Standing, Successor, Tone
 from api.wire.page.trees import ChannelState, ServerState
 from services.host.times import utc_now
 from services.model.channel import Channel, ThreadState
-from services.model.gtid import GtidSyntaxError
-from services.model.gtid_text import parse_gtids
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.registrations import RecoveriesDisabled
@@ -24,7 +22,7 @@ from services.store.store import Store
 from services.views.headline import ClusterHealth, build_headline
 from services.views.nodes import node_display_names
 from services.views.overview import ClusterLine, Overview
-from services.views.servers import effective_lag, link_state, queued_transactions
+from services.views.servers import count_transactions, effective_lag, link_state, queued_transactions
 from services.views.succession import FailoverPrediction
 from services.views.words import format_time_of_day
 
@@ -224,7 +222,7 @@ def _server_to_wire(
         "GtidMode": server.gtid_mode
         or ("ON" if server.using_mariadb_gtid or server.gtid_binlog_state else ""),
         "ErrantGtidSet": errant,
-        "CountErrant": _count_transactions(errant, mariadb=server.is_mariadb),
+        "CountErrant": count_transactions(errant, mariadb=server.is_mariadb),
         "PromotionRule": server.promotion_rule,
         "IfMasterDied": place or "Not in line: it does not replicate from the master",
         "Downtime": None,
@@ -280,10 +278,3 @@ def _channel_to_wire(server: Instance, channel: Channel, line: ClusterLine) -> C
         "Error": channel.last_sql_error or channel.last_io_error,
     }
     return cast(ChannelState, wire)
-
-
-def _count_transactions(gtids: str, *, mariadb: bool) -> int:
-    try:
-        return parse_gtids(gtids, mariadb=mariadb).count if gtids else 0
-    except GtidSyntaxError:
-        return 0

@@ -9,9 +9,7 @@ from typing_extensions import TypedDict
 from api.wire.json_types import Key
 from api.wire.page.clusters import Tone
 
-__all__ = [
-    "Acknowledgement", "Evidence", "HookRun", "PlacedServer", "RecoveryTimeline", "TimelineStep", "WayOut",
-]  # fmt: skip
+__all__ = ["Recoveries", "RecoveryTimeline"]
 
 
 class TimelineStep(TypedDict):
