@@ -23,14 +23,7 @@ from api.auth import AuthenticationMiddleware
 from api.client_certificates import ClientCertificateMiddleware
 from api.exposition.requests import RequestCounter
 from api.forwarding import ForwardedRequestMiddleware
-from api.replies import (
-    GZIP_FROM_BYTES,
-    GZIP_LEVEL,
-    internal_server_error,
-    json_reply,
-    mysql_timestamp_format,
-    not_found,
-)
+from api.replies import GZIP_FROM_BYTES, GZIP_LEVEL, json_reply, mysql_timestamp_format, not_found, plain
 from api.routes import (
     audit,
     clusters,
@@ -135,12 +128,12 @@ def create_app(node_behind: Node) -> FastAPI:
         url_prefix=prefix,
         message_prefix=_message_prefix(settings, node_behind.status().hostname),
     )
-    _add_routes(app, settings, prefix)
+    bases = {"", prefix}  # of health checks and metrics; "" is for clients that bypass the proxy
+    _add_routes(app, settings, prefix, bases)
     app.add_exception_handler(HTTPException, _handle_not_found)
     for kind in _REQUEST_ERRORS:
         app.add_exception_handler(kind, _handle_request_error)
     # The middleware added last is the outermost.
-    bases = _monitoring_prefixes(prefix)
     app.add_middleware(
         AuthenticationMiddleware,
         node=node_behind,
@@ -167,7 +160,7 @@ def _status_paths(prefix: str, settings: Settings) -> tuple[str, ...]:
     )
 
 
-def _add_routes(app: FastAPI, settings: Settings, prefix: str) -> None:
+def _add_routes(app: FastAPI, settings: Settings, prefix: str, monitoring_bases: set[str]) -> None:
     status = read_router()
     status_path = settings.StatusEndpoint.rstrip("/")
     if status_path == _STATUS_PATH:
@@ -180,18 +173,13 @@ def _add_routes(app: FastAPI, settings: Settings, prefix: str) -> None:
         ]
     app.include_router(stream.reads, prefix=f"{prefix}/api")
     served += [(prefix, login.reads), (prefix, web.reads)]
-    for base in _monitoring_prefixes(prefix):
+    for base in monitoring_bases:
         served += [(base, health.reads), (base, prometheus.reads), (base, counters.reads)]
     for base, router in served:
         app.include_router(router, prefix=base)
     app.state.api.served = served
     for root in {"/", prefix or "/"}:
         app.add_api_route(root, web.home, methods=["GET", "HEAD"], include_in_schema=False)
-
-
-def _monitoring_prefixes(prefix: str) -> set[str]:
-    """Return the prefixes for health checks and metrics, including "" for clients that bypass the proxy."""
-    return {"", prefix}
 
 
 def _prefix(text: str) -> str:
@@ -269,4 +257,4 @@ class _CompatibilityMiddleware:
             _log.error("request crashed", path=path, traceback=traceback.format_exc())
             if started:
                 raise
-            await internal_server_error()(scope, receive, send)
+            await plain("500 Internal Server Error", 500)(scope, receive, send)

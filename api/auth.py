@@ -14,13 +14,13 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import binascii
 import grp
 import hmac
 import ipaddress
 import pwd
 import time
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from os import getgrouplist
 from urllib.parse import urlsplit
@@ -141,23 +141,24 @@ def _is_auth_disabled(settings: Settings) -> bool:
 
 def _basic_user(settings: Settings, headers: Mapping[str, str]) -> str | None:
     """Return the configured user name if the credentials match, else None. Compares in constant time."""
-    user, password = _basic_credentials(headers) or ("", "")
+    user, password = _basic_credentials(headers)
     user_matches = hmac.compare_digest(_utf8(user), _utf8(settings.HTTPAuthUser))
     password_matches = hmac.compare_digest(_utf8(password), _utf8(settings.HTTPAuthPassword.reveal()))
     has_header = "authorization" in headers
     return settings.HTTPAuthUser if has_header and user_matches and password_matches else None
 
 
-def _basic_credentials(headers: Mapping[str, str]) -> tuple[str, str] | None:
+def _basic_credentials(headers: Mapping[str, str]) -> tuple[str, str]:
+    """Return the user and password, which are both empty if the header is missing or malformed."""
     scheme, _, encoded = headers.get("authorization", "").partition(" ")
     if scheme.lower() != "basic":
-        return None
+        return "", ""
     try:
         decoded = base64.b64decode(encoded.strip(), validate=True).decode("utf-8", "surrogateescape")
-    except (binascii.Error, ValueError):
-        return None
+    except ValueError:
+        return "", ""
     user, colon, password = decoded.partition(":")
-    return (user, password) if colon else None
+    return (user, password) if colon else ("", "")
 
 
 def _utf8(text: str) -> bytes:
@@ -166,7 +167,7 @@ def _utf8(text: str) -> bytes:
 
 def _is_readonly_login(settings: Settings, headers: Mapping[str, str]) -> bool:
     """Check the read-only user's login. As in orchestrator, any password works unless one is configured."""
-    user, password = _basic_credentials(headers) or ("", "")
+    user, password = _basic_credentials(headers)
     secret = settings.HTTPReadOnlyPassword.reveal()
     return user == _READONLY_USER and (not secret or hmac.compare_digest(_utf8(password), _utf8(secret)))
 
@@ -234,10 +235,8 @@ def _unix_groups(user: str) -> frozenset[str]:
         return frozenset()
     names = set()
     for group_id in group_ids:
-        try:
+        with suppress(KeyError):
             names.add(grp.getgrgid(group_id).gr_name)
-        except KeyError:
-            continue
     return frozenset(names)
 
 
@@ -296,6 +295,7 @@ def _parse_host_header(header: str) -> str:
     return header.partition(":")[0]
 
 
+@dataclass(slots=True)
 class AuthenticationMiddleware:
     """Responds with 401 if authentication fails, and otherwise stores ``caller`` in the request state.
 
@@ -304,17 +304,14 @@ class AuthenticationMiddleware:
     ``PrometheusWithoutPassword``.
     """
 
-    def __init__(
-        self, app: ASGIApp, node: Node, *, public: Collection[str], metrics: Collection[str]
-    ) -> None:
-        self._app = app
-        self._node = node
-        self._public = public
-        self._metrics = metrics
+    app: ASGIApp
+    node: Node
+    public: Collection[str]
+    metrics: Collection[str]
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http" or "caller" in scope.get("state", {}):
-            await self._app(scope, receive, send)
+            await self.app(scope, receive, send)
             return
         caller = await self._identify(scope)
         if caller is None:
@@ -326,10 +323,10 @@ class AuthenticationMiddleware:
             await rejected(scope, receive, send)
             return
         scope.setdefault("state", {})["caller"] = caller
-        await self._app(scope, receive, send)
+        await self.app(scope, receive, send)
 
     async def _identify(self, scope: Scope) -> Caller | None:
         path, client = scope["path"], scope.get("client")
-        if path in self._public or (path in self._metrics and self._node.settings.PrometheusWithoutPassword):
+        if path in self.public or (path in self.metrics and self.node.settings.PrometheusWithoutPassword):
             return Caller(may_change=False)
-        return await authenticate(self._node, Headers(scope=scope), client[0] if client else None)
+        return await authenticate(self.node, Headers(scope=scope), client[0] if client else None)

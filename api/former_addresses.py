@@ -35,15 +35,13 @@ def _audit_url(rest: _Segments) -> str:
 
 
 def _recoveries_url(rest: _Segments) -> str:
-    if len(rest) >= 2:
-        kind, value = rest[:2]
-        known = {
-            "uid": _join_path("recovery", value),
-            "id": RECOVERY_BY_ID + quote(value),
-            "cluster": _with_query("recoveries", cluster=value),
-            "alias": _with_query("recoveries", cluster=value),
-        }
-        return known.get(kind, "recoveries")
+    match rest:
+        case ["uid", uid, *_]:
+            return _join_path("recovery", uid)
+        case ["id", number, *_]:
+            return RECOVERY_BY_ID + quote(number)
+        case ["cluster" | "alias", cluster, *_]:
+            return _with_query("recoveries", cluster=cluster)
     return "recoveries"
 
 

@@ -238,13 +238,9 @@ async def read_body(receive: Receive, headers: Headers) -> bytes:
 
 def _replay_body(body: bytes) -> Receive:
     """Return an ASGI ``receive`` callable that replays a body that has already been read."""
-    delivered = False
+    pending: list[Message] = [{"type": "http.request", "body": body, "more_body": False}]
 
     async def receive() -> Message:
-        nonlocal delivered
-        if delivered:
-            return {"type": "http.disconnect"}
-        delivered = True
-        return {"type": "http.request", "body": body, "more_body": False}
+        return pending.pop() if pending else {"type": "http.disconnect"}
 
     return receive

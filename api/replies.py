@@ -29,7 +29,6 @@ __all__ = [
     "cached",
     "envelope",
     "envelope_json",
-    "internal_server_error",
     "json_reply",
     "json_text",
     "mysql_timestamp_format",
@@ -90,10 +89,6 @@ def plain(text: str, status: int = 200) -> Response:
 
 def not_found() -> Response:
     return plain("404 page not found\n", 404)
-
-
-def internal_server_error() -> Response:
-    return plain("500 Internal Server Error", 500)
 
 
 class Body:

@@ -30,7 +30,7 @@ from services.store.recoveries import RecoveryFilter
 from services.views.overview import Overview, OverviewCache
 from services.views.recoveries import load_timeline
 
-__all__ = ["READERS_MAX", "Broadcast", "Reader"]
+__all__ = ["Broadcast"]
 
 READERS_MAX = 200
 _PENDING_EVENTS_MAX = 200
@@ -269,7 +269,5 @@ class Broadcast:
 
 
 def _diff_states(before: Mapping[str, str], present: Mapping[str, str]) -> dict[str, str | None]:
-    changed: dict[str, str | None] = {
-        name: text for name, text in present.items() if before.get(name) != text
-    }
+    changed = {name: text for name, text in present.items() if before.get(name) != text}
     return {**changed, **dict.fromkeys(before.keys() - present.keys())}

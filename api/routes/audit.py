@@ -45,7 +45,7 @@ _RECENT_PAGES = 10
 @route(reads, "audit-recovery", "audit-recovery/:page", reply=_RECOVERIES, query=_UNACKNOWLEDGED)
 async def recoveries(call: ToCall) -> Response:
     """List recoveries, newest first."""
-    return await _recovery_page(call, RecoveryFilter(unacknowledged=call.query("unacknowledged") == "true"))
+    return await _recovery_page(call, RecoveryFilter(unacknowledged=call.flag("unacknowledged")))
 
 
 @route(reads, "audit-recovery/id/:number", reply=_RECOVERIES)
@@ -69,8 +69,8 @@ async def recovery_by_uid(call: ToCall, uid: str) -> Response:
 )
 async def recoveries_of_cluster(call: ToCall, cluster_name: str) -> Response:
     """List the recoveries of a cluster, newest first."""
-    unacked = call.query("unacknowledged") == "true"
-    return await _recovery_page(call, RecoveryFilter(cluster_name=cluster_name, unacknowledged=unacked))
+    criteria = RecoveryFilter(cluster_name=cluster_name, unacknowledged=call.flag("unacknowledged"))
+    return await _recovery_page(call, criteria)
 
 
 @route(
@@ -82,7 +82,7 @@ async def recoveries_of_cluster(call: ToCall, cluster_name: str) -> Response:
 )
 async def recoveries_of_alias(call: ToCall, alias: str) -> Response:
     """List the recoveries of the cluster with this alias, newest first."""
-    unacknowledged = call.query("unacknowledged") == "true"
+    unacknowledged = call.flag("unacknowledged")
     return await _recovery_page(call, RecoveryFilter(cluster_alias=alias, unacknowledged=unacknowledged))
 
 

@@ -126,6 +126,9 @@ class Call:
         assert description is None or name in description.query, f"{name} is not declared"
         return self.request.query_params.get(name, "")
 
+    def flag(self, name: str) -> bool:
+        return self.query(name) == "true"
+
     def ok(self, message: str, details: Any = None) -> Response:
         return envelope("OK", self.api.message_prefix + message, details)
 
@@ -171,6 +174,11 @@ class Call:
             host = host[1:-1]
         find_key = short_name_key if whole or self._is_forwarded else partial_name_key
         return find_key(self.topology, InstanceKey(host, int(port)))
+
+    def optional_key(self, role: str) -> InstanceKey | None:
+        """Resolve the ``:ROLE_host/:ROLE_port`` path parameters, or return None if the path has none."""
+        host = self.param(f"{role}_host")
+        return self.key(host, self.param(f"{role}_port")) if host else None
 
     def server(self, host: str, port: str) -> Instance:
         """Return the instance at ``:host/:port``. Raises BadRequestError if it is unknown."""

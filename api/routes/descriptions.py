@@ -12,13 +12,13 @@ from typing import Any
 
 __all__ = [
     "DESCRIPTIONS",
+    "PATH_PARAMETERS",
     "Bare",
     "Description",
     "Enveloped",
     "Parameter",
     "Reply",
     "list_of",
-    "path_parameter",
 ]
 
 
@@ -58,11 +58,11 @@ def list_of(kind: Any) -> Any:
 
 
 _PORT = {"type": "integer", "minimum": 1, "maximum": 65535}
-_PAGE = {"type": "integer", "minimum": 0}
-_SECONDS = {"type": "integer", "minimum": 0}
+_NATURAL = {"type": "integer", "minimum": 0}
+_ID = {"type": "integer", "minimum": 1}
 _HOST = "host name or address; reads also accept a partial name that matches exactly one known instance"
 
-_PATH_PARAMETERS: Mapping[str, Parameter] = {
+PATH_PARAMETERS: Mapping[str, Parameter] = {
     "host": Parameter(_HOST),
     "port": Parameter("port of the instance", _PORT),
     "new_host": Parameter("host of the server that was promoted"),
@@ -81,10 +81,10 @@ _PATH_PARAMETERS: Mapping[str, Parameter] = {
     "cluster_name": Parameter("name of a cluster: host:port of its master"),
     "alias": Parameter("alias of a cluster"),
     "text": Parameter("text to search for"),
-    "page": Parameter("page number, starting at 0; 20 entries per page", _PAGE),
-    "number": Parameter("id of the entry", {"type": "integer", "minimum": 1}),
+    "page": Parameter("page number, starting at 0; 20 entries per page", _NATURAL),
+    "number": Parameter("id of the entry", _ID),
     "uid": Parameter("UID of the recovery"),
-    "recovery_id": Parameter("id of the recovery", {"type": "integer", "minimum": 1}),
+    "recovery_id": Parameter("id of the recovery", _ID),
     "rule": Parameter(
         "promotion rule", {"type": "string", "enum": ["prefer", "neutral", "prefer_not", "must_not"]}
     ),
@@ -92,7 +92,7 @@ _PATH_PARAMETERS: Mapping[str, Parameter] = {
         "HTTP status to return if this node is not the leader; 404 if missing or invalid",
         {"type": "integer", "minimum": 200, "maximum": 599},
     ),
-    "seconds": Parameter("how many seconds to look back", _SECONDS),
+    "seconds": Parameter("how many seconds to look back", _NATURAL),
     "queue": Parameter("DEFAULT or DEADINSTANCES", {"type": "string", "enum": ["DEFAULT", "DEADINSTANCES"]}),
     "node": Parameter("a raft member, as in RaftNodes"),
     "addr": Parameter("address of a raft member"),
@@ -102,8 +102,8 @@ _PATH_PARAMETERS: Mapping[str, Parameter] = {
     "owner": Parameter("person or program responsible for the change"),
     "reason": Parameter("reason for the change"),
     "duration": Parameter("number and unit: 30s, 10m, 2h, 1d, 1w"),
-    "maintenance_key": Parameter("id of the maintenance entry", {"type": "integer", "minimum": 1}),
-    "hostgroup": Parameter("ProxySQL hostgroup id", {"type": "integer", "minimum": 0}),
+    "maintenance_key": Parameter("id of the maintenance entry", _ID),
+    "hostgroup": Parameter("ProxySQL hostgroup id", _NATURAL),
     "pool": Parameter("name of a pool"),
     "tag_name": Parameter("name of a tag"),
     "tag_value": Parameter("value of a tag"),
@@ -111,19 +111,15 @@ _PATH_PARAMETERS: Mapping[str, Parameter] = {
     "value": Parameter("value of the attribute"),
     "virtual_name": Parameter("host name to use in place of the resolved one"),
     "log_file": Parameter("name of a binary log file"),
-    "log_pos": Parameter("position in the binary log file", {"type": "integer", "minimum": 0}),
+    "log_pos": Parameter("position in the binary log file", _NATURAL),
     "coordinates": Parameter("binary log coordinates, as file:position"),
-    "process": Parameter("id of the connection", {"type": "integer", "minimum": 1}),
+    "process": Parameter("id of the connection", _ID),
     "command": Parameter("name of the command"),
     "target_host": Parameter("host to seed"),
     "source_host": Parameter("host to seed from"),
-    "seed_id": Parameter("id of the seed", {"type": "integer", "minimum": 1}),
+    "seed_id": Parameter("id of the seed", _ID),
 }
-
-
-def path_parameter(name: str) -> Parameter:
-    """Return a path parameter's description, which all routes share. Raises KeyError for an unknown name."""
-    return _PATH_PARAMETERS[name]
+"""The description of each path parameter, which all routes share."""
 
 
 @dataclass(frozen=True, slots=True)

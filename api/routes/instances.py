@@ -5,12 +5,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable
 
 from starlette.responses import Response
 
 from api.replies import JsonText, json_reply
-from api.routes.call import BadRequestError, Call, ToCall
+from api.routes.call import BadRequestError, ToCall
 from api.routes.descriptions import Bare, Enveloped, Parameter, list_of
 from api.routes.routing import change_router, read_router, route
 from api.wire.codecs import key_to_wire
@@ -36,10 +35,6 @@ here = change_router(here=True, audits=False)
 
 _WAIT_SECONDS, _PAUSE_SECONDS = 60.0, 0.2
 """The timeout and polling interval of ``master-pos-wait``."""
-
-
-def _filter_instances(call: Call, matches: Callable[[Instance], bool]) -> list[Instance]:
-    return [instance for instance in call.topology.instances.values() if matches(instance)]
 
 
 @route(reads, "all-instances", reply=Bare(list_of(INSTANCE_TYPE)))
@@ -90,7 +85,7 @@ async def search(call: ToCall) -> Response:
         return server.replication_depth, -len(server.replicas), server.cluster_name, server.key
 
     def build_results() -> JsonText:
-        return call.instances(sorted(_filter_instances(call, matches), key=sort_key))
+        return call.instances(sorted(filter(matches, call.topology.instances.values()), key=sort_key))
 
     return json_reply(build_results()) if folded else call.cached("search", build_results)
 
@@ -109,7 +104,7 @@ async def problems(call: ToCall) -> Response:
             and (not pattern or _matches_like_pattern(candidate.cluster_name, pattern))
         )
 
-    return json_reply(call.instances(_filter_instances(call, matches)))
+    return json_reply(call.instances(filter(matches, call.topology.instances.values())))
 
 
 @route(reads, "downtimed", "downtimed/:hint", reply=Bare(list_of(INSTANCE_TYPE)))
@@ -123,7 +118,7 @@ async def downtimed(call: ToCall) -> Response:
     def sort_key(server: Instance) -> tuple[str, int, InstanceKey]:
         return server.cluster_name, server.replication_depth, server.key
 
-    return json_reply(call.instances(sorted(_filter_instances(call, matches), key=sort_key)))
+    return json_reply(call.instances(sorted(filter(matches, call.topology.instances.values()), key=sort_key)))
 
 
 _LOOKUPS = Lookups("resolve-api", threads=4)

@@ -74,13 +74,9 @@ async def headers(call: ToCall) -> Response:
     for name, value in call.request.headers.items():
         if name != "host":
             shown = "***" if name in _SECRET_HEADERS else value
-            echoed.setdefault(_canonical_header_name(name), []).append(shown)
+            capitalized = "-".join(word.capitalize() for word in name.split("-"))  # as in orchestrator
+            echoed.setdefault(capitalized, []).append(shown)
     return json_reply(echoed)
-
-
-def _canonical_header_name(name: str) -> str:
-    """Capitalize each word of a header name, as orchestrator does."""
-    return "-".join(word.capitalize() for word in name.split("-"))
 
 
 @route(

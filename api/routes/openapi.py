@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from inspect import getdoc
 from typing import Any, Literal
 
@@ -19,7 +19,7 @@ from starlette.responses import Response
 
 from api.replies import json_reply
 from api.routes.call import ToCall
-from api.routes.descriptions import DESCRIPTIONS, Bare, Description, Reply, path_parameter
+from api.routes.descriptions import DESCRIPTIONS, PATH_PARAMETERS, Bare, Description
 from api.routes.routing import read_router, route
 from services.version import VERSION
 
@@ -32,7 +32,6 @@ Served = Sequence[tuple[str, APIRouter]]
 Handler = Callable[..., Any]
 
 _WRITE_NOTE = "Requires write permission."
-_JSON = "application/json"
 _PARAMETER = re.compile(r"{([a-z_]+)(?::segment)?}")
 
 
@@ -48,7 +47,8 @@ async def openapi(call: ToCall) -> Response:
 def document(served: Served, url_prefix: str = "") -> dict[str, Any]:
     """Build the OpenAPI document. Raises KeyError if a route under ``/api`` has no description."""
     routes = list(_api_routes(served, url_prefix))
-    types = {id(kind): kind for *_, description in routes for kind in _reply_types(description.reply)}
+    replies = [description.reply for *_, description in routes]
+    types = {id(kind): kind for reply in replies for kind in (reply.type, *reply.other.values())}
     schemas, components = _build_schemas(types)
     paths = {
         path: {"get": _operation(path.removeprefix(f"{url_prefix}/api/"), handler, description, schemas)}
@@ -93,10 +93,6 @@ def _api_routes(served: Served, url_prefix: str) -> Iterator[tuple[str, Handler,
                 yield path, api_route.endpoint, DESCRIPTIONS[api_route.endpoint]
 
 
-def _reply_types(reply: Reply) -> Iterable[Any]:
-    return [reply.type, *reply.other.values()]
-
-
 def _build_schemas(types: Mapping[int, Any]) -> tuple[dict[int, Any], dict[str, Any]]:
     """Return the JSON Schema of each type, keyed by the type's id, and the components they refer to."""
     mode: Literal["serialization"] = "serialization"
@@ -139,7 +135,7 @@ def _operation(path: str, handler: Handler, description: Description, schemas: M
         "description": "\n\n".join(filter(None, (text, _WRITE_NOTE if description.changes else ""))),
         "tags": [handler.__module__.rpartition(".")[2]],
         "parameters": [
-            *(_parameter_object("path", name, path_parameter(name)) for name in names),
+            *(_parameter_object("path", name, PATH_PARAMETERS[name]) for name in names),
             *(_parameter_object("query", name, parameter) for name, parameter in description.query.items()),
         ],
         "responses": replies,
@@ -160,7 +156,7 @@ def _envelope_schema(details: Any) -> Any:
 
 
 def _response_object(text: str, schema: Any) -> Any:
-    return {"description": text, "content": {_JSON: {"schema": schema}}}
+    return {"description": text, "content": {"application/json": {"schema": schema}}}
 
 
 def _parameter_object(place: str, name: str, parameter: Any) -> Any:

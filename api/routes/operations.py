@@ -62,7 +62,7 @@ def _aliases(name: str) -> tuple[str, ...]:
 
 
 async def _run_operation(call: Call, request: OperationRequest, reply: _Reply) -> Response:
-    dry_run = call.query("dry-run") == "true"
+    dry_run = call.flag("dry-run")
     request = replace(request, plan="" if dry_run else call.query("plan"))
     result = await call.node.operate(request, dry_run=dry_run)
     if not dry_run:
@@ -145,11 +145,9 @@ def _add_route(name: str, path: str, reply: _Reply, type_: Any, what: str, *, pa
 
     async def handler(call: ToCall) -> Response:
         key = call.key(call.param("host"), call.param("port"))
-        below = call.param("below_host") or call.param("sibling_host")
-        below_port = call.param("below_port") or call.param("sibling_port")
-        other = call.key(below, below_port) if below else NO_KEY
+        other = call.optional_key("below") or call.optional_key("sibling") or NO_KEY
         argument = call.query("pattern") if pattern else "".join(map(call.param, _ARGUMENTS))
-        force = forcible and call.query("force") == "true"
+        force = forcible and call.flag("force")
         request = OperationRequest(
             name=name, key=key, other=other, argument=argument, force=force, by=call.owner
         )
@@ -240,8 +238,8 @@ async def rebuild(call: ToCall) -> Response:
         name=REBUILD,
         key=key,
         other=donor,
-        force=call.query("confirm") == "true",
-        argument=ACCEPTS_LOSS if call.query("accept-loss") == "true" else "",
+        force=call.flag("confirm"),
+        argument=ACCEPTS_LOSS if call.flag("accept-loss") else "",
         by=call.owner,
     )
     return await _run_operation(call, request, _rebuild_reply)
@@ -258,17 +256,15 @@ def _takeover_reply(call: Call, request: OperationRequest, result: OperationResu
 
 
 async def _run_takeover(call: Call, name: str, cluster: Cluster) -> Response:
-    host = call.param("designated_host")
-    designated = call.key(host, call.param("designated_port")) if host else NO_KEY
+    designated = call.optional_key("designated") or NO_KEY
     if not cluster.master_key.is_server_address:
         raise BadRequestError(f"No masters found for cluster {cluster.name}")
-    argument = END_TRANSACTIONS if call.query(END_TRANSACTIONS) == "true" else ""
     request = OperationRequest(
         name=name,
         key=cluster.master_key,
         other=designated,
-        argument=argument,
-        force=kind_of(name).is_forced_takeover and call.query(ACCEPT_LOSS) == "true",
+        argument=END_TRANSACTIONS if call.flag(END_TRANSACTIONS) else "",
+        force=kind_of(name).is_forced_takeover and call.flag(ACCEPT_LOSS),
         by=call.owner,
     )
     return await _run_operation(call, request, _takeover_reply)

@@ -40,7 +40,7 @@ async def targets(call: ToCall, host: str, port: str) -> Response:
     line = overview.line_of(cluster) if cluster is not None else None
     if server is None or line is None:
         raise BadRequestError(f"Cannot read instance: {key}")
-    replicas = call.query("replicas") == "true"
+    replicas = call.flag("replicas")
     possible = await list_move_targets(server, line, call.settings, overview.names, replicas=replicas)
     return json_reply({"InstanceKey": dataclass_to_wire(key), "Targets": dataclass_to_wire(possible)})
 

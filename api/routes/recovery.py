@@ -81,34 +81,27 @@ def _analysis_reply(call: Call, suffix: str, matches: Callable[[ReplicationAnaly
 
 
 @route(changes, "recover/:host/:port", reply=Enveloped(Key), query=_SKIP)
-async def recover(call: ToCall, host: str, port: str) -> Response:
+async def recover(call: ToCall) -> Response:
     """Recover from the failure of an instance, and return the promoted server."""
-    return await _recover(call, call.key(host, port), None, skip_hooks=call.query("skipProcesses") == "true")
+    return await _recover(call, skip_hooks=call.flag("skipProcesses"))
 
 
 @route(changes, "recover/:host/:port/:candidate_host/:candidate_port", reply=Enveloped(Key), query=_SKIP)
-async def recover_to(
-    call: ToCall, host: str, port: str, candidate_host: str, candidate_port: str
-) -> Response:
+async def recover_to(call: ToCall) -> Response:
     """Recover from the failure of an instance by promoting the given replica."""
-    candidate = call.key(candidate_host, candidate_port)
-    skip_hooks = call.query("skipProcesses") == "true"
-    return await _recover(call, call.key(host, port), candidate, skip_hooks=skip_hooks)
+    return await _recover(call, skip_hooks=call.flag("skipProcesses"))
 
 
 @route(changes, "recover-lite/:host/:port", reply=Enveloped(Key))
-async def recover_lite(call: ToCall, host: str, port: str) -> Response:
+async def recover_lite(call: ToCall) -> Response:
     """Recover from the failure of an instance without running hooks."""
-    return await _recover(call, call.key(host, port), None, skip_hooks=True)
+    return await _recover(call, skip_hooks=True)
 
 
 @route(changes, "recover-lite/:host/:port/:candidate_host/:candidate_port", reply=Enveloped(Key))
-async def recover_lite_to(
-    call: ToCall, host: str, port: str, candidate_host: str, candidate_port: str
-) -> Response:
+async def recover_lite_to(call: ToCall) -> Response:
     """Recover from the failure of an instance by promoting the given replica, without running hooks."""
-    candidate = call.key(candidate_host, candidate_port)
-    return await _recover(call, call.key(host, port), candidate, skip_hooks=True)
+    return await _recover(call, skip_hooks=True)
 
 
 @route(changes, "make-master/:host/:port", reply=Enveloped(INSTANCE_TYPE))
@@ -123,9 +116,9 @@ async def make_master(call: ToCall, host: str, port: str) -> Response:
     return call.ok(f"Instance {key} now made master", call.wire(promoted))
 
 
-async def _recover(
-    call: Call, key: InstanceKey, candidate: InstanceKey | None, *, skip_hooks: bool
-) -> Response:
+async def _recover(call: Call, *, skip_hooks: bool) -> Response:
+    candidate = call.optional_key("candidate")
+    key = call.key(call.param("host"), call.param("port"))
     try:
         promoted = await call.node.recover(key, candidate=candidate, skip_hooks=skip_hooks, caller=call.owner)
     except UnknownInstanceError as error:

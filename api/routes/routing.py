@@ -40,12 +40,11 @@ class _SegmentConvertor(StringConvertor):
 
 
 register_url_convertor("segment", _SegmentConvertor())
-_REST_OF_PATH = frozenset({"path"})
-"""Parameters that match the rest of the path, including slashes."""
 
 
 def _to_starlette_parameter(match: re.Match[str]) -> str:
-    return f"{{{match[1]}:{'path' if match[1] in _REST_OF_PATH else 'segment'}}}"
+    """``:path`` matches the rest of the path, including slashes. Any other parameter matches one segment."""
+    return "{path:path}" if match[1] == "path" else f"{{{match[1]}:segment}}"
 
 
 async def _authorize_change(call: ToCall) -> None:

@@ -24,33 +24,28 @@ here = change_router(here=True, audits=False)
 
 
 @route(reads, "can-replicate-from/:host/:port/:below_host/:below_port", reply=Enveloped(Key))
-async def can_replicate_from(
-    call: ToCall, host: str, port: str, below_host: str, below_port: str
-) -> Response:
+async def can_replicate_from(call: ToCall) -> Response:
     """Check whether an instance can replicate from another. Returns ``true``, or an error with the reason."""
-    _, source = _check_pair(call, host, port, below_host, below_port)
+    _, source = _check_pair(call)
     return call.ok("true", key_to_wire(source.key))
 
 
 @route(reads, "can-replicate-from-gtid/:host/:port/:below_host/:below_port", reply=Enveloped(Key))
-async def can_replicate_from_by_gtid(
-    call: ToCall, host: str, port: str, below_host: str, below_port: str
-) -> Response:
+async def can_replicate_from_by_gtid(call: ToCall) -> Response:
     """Check whether an instance can replicate from another using GTID. The message is ``true`` or ``false``.
 
     Returns an error if the instance is a master or the two servers are incompatible.
     """
-    replica, source = _check_pair(call, host, port, below_host, below_port)
+    replica, source = _check_pair(call)
     if not replica.is_replica:  # as in orchestrator: a master does not use GTID to replicate
         raise BadRequestError(f"Instances {replica.key}, {source.key} not GTID compatible or not using GTID")
     return call.ok("false" if why_cannot_auto_position(replica, source) else "true", key_to_wire(source.key))
 
 
-def _check_pair(
-    call: Call, host: str, port: str, below_host: str, below_port: str
-) -> tuple[Instance, Instance]:
+def _check_pair(call: Call) -> tuple[Instance, Instance]:
     """Return the replica and source. Raises BadRequestError if either is unknown or they are incompatible."""
-    replica, source = call.server(host, port), call.server(below_host, below_port)
+    replica = call.server(call.param("host"), call.param("port"))
+    source = call.server(call.param("below_host"), call.param("below_port"))
     settings = call.settings
     policy = ReplicationPolicy(
         verify_filters=settings.VerifyReplicationFilters,

@@ -16,6 +16,9 @@ __all__ = ["home", "reads"]
 
 reads = read_router()
 
+_STATIC_SUFFIXES = (".js", ".mjs", ".css", ".svg", ".png", ".map", ".ico")
+"""A missing file with one of these suffixes gets a 404 instead of the page."""
+
 
 @route(reads, "web")
 async def home(call: ToCall) -> Response:
@@ -46,7 +49,7 @@ async def view(call: ToCall) -> Response:
         target = await _recovery_url(call, target.removeprefix(RECOVERY_BY_ID))
     if target:
         return _redirect(call, target)
-    return not_found() if _is_static_file_path(path) else _serve_index(call)
+    return not_found() if path.endswith(_STATIC_SUFFIXES) else _serve_index(call)
 
 
 async def _recovery_url(call: Call, text: str) -> str:
@@ -56,11 +59,6 @@ async def _recovery_url(call: Call, text: str) -> str:
     except (BadRequestError, StoreError):
         return "recoveries"
     return f"recovery/{matches[0].uid}" if matches else "recoveries"
-
-
-def _is_static_file_path(path: str) -> bool:
-    """Return whether the path looks like a static file, which gets a 404 instead of the page if missing."""
-    return path.endswith((".js", ".mjs", ".css", ".svg", ".png", ".map", ".ico"))
 
 
 def _serve_index(call: Call) -> Response:

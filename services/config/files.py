@@ -16,7 +16,7 @@ from typing import Any, NoReturn
 
 from services.config.errors import ConfigurationError
 
-__all__ = ["MAX_FILE_BYTES", "JsonObject", "read_json_object", "read_text"]
+__all__ = ["MAX_FILE_BYTES", "read_json_object", "read_text"]
 
 MAX_FILE_BYTES = 8 * 1024 * 1024
 _MAX_DIGITS = 400

@@ -36,16 +36,13 @@ __all__ = [
     "CheckedText",
     "Choice",
     "DataFile",
-    "Flag",
     "Kind",
     "Map",
     "Number",
-    "PathText",
     "SecretText",
     "TextList",
     "WholeNumber",
     "display_value",
-    "no_check",
     "state_directory",
 ]
 

@@ -25,6 +25,15 @@ _BACKEND_KEY_DESCRIPTIONS = {
     "MySQLOrchestratorUser": "account that has all privileges on the backend database",
 }
 _BACKEND_CERTIFICATE_KEYS = ("MySQLOrchestratorSSLCertFile", "MySQLOrchestratorSSLPrivateKeyFile")
+_FLAG_SYNONYMS = {
+    "DetachLostReplicasAfterMasterFailover": "DetachLostSlavesAfterMasterFailover",
+    "MasterFailoverDetachReplicaMasterHost": "MasterFailoverDetachSlaveMasterHost",
+}
+_SYNONYMS = {
+    "ReplicationLagQuery": "SlaveLagQuery",
+    "PostponeReplicaRecoveryOnLagMinutes": "PostponeSlaveRecoveryOnLagMinutes",
+    **_FLAG_SYNONYMS,
+}
 _UNSUPPORTED_FEATURE_KEYS = (
     "ServeAgentsHttp",
     "AutoPseudoGTID",
@@ -139,16 +148,7 @@ def with_derived_values(s: Settings, given: Collection[str]) -> Settings:
         "ConsulMaxKVsPerTransaction": max(
             _CONSUL_BATCH[0], min(s.ConsulMaxKVsPerTransaction, _CONSUL_BATCH[1])
         ),
-        "ReplicationLagQuery": s.ReplicationLagQuery or s.SlaveLagQuery,
-        "PostponeReplicaRecoveryOnLagMinutes": (
-            s.PostponeReplicaRecoveryOnLagMinutes or s.PostponeSlaveRecoveryOnLagMinutes
-        ),
-        "DetachLostReplicasAfterMasterFailover": (
-            s.DetachLostReplicasAfterMasterFailover or s.DetachLostSlavesAfterMasterFailover
-        ),
-        "MasterFailoverDetachReplicaMasterHost": (
-            s.MasterFailoverDetachReplicaMasterHost or s.MasterFailoverDetachSlaveMasterHost
-        ),
+        **{new: getattr(s, new) or getattr(s, old) for new, old in _SYNONYMS.items()},
     }
     if s.RecoveryPeriodBlockSeconds == 0:  # 0 is not the default, so it was set explicitly
         changes["RecoveryPeriodBlockSeconds"] = 60 * s.RecoveryPeriodBlockMinutes
@@ -192,10 +192,7 @@ def settings_warnings(s: Settings, given: Collection[str]) -> Iterator[tuple[str
                 "set RecoveryPeriodBlockSeconds instead"
             ),
         )
-    for new, old in (
-        ("DetachLostReplicasAfterMasterFailover", "DetachLostSlavesAfterMasterFailover"),
-        ("MasterFailoverDetachReplicaMasterHost", "MasterFailoverDetachSlaveMasterHost"),
-    ):
+    for new, old in _FLAG_SYNONYMS.items():
         if new in given and not getattr(s, new) and getattr(s, old):
             yield new, f"false has no effect while {old} is true; set {old} to false"
     if "DeadInstancePollSecondsMax" in given and s.DeadInstancePollSecondsMax < s.InstancePollSeconds:

@@ -27,7 +27,6 @@ from services.integrations.proxies.proxysql_settings import (
 )
 from services.integrations.publish.current_masters import CurrentMasters
 from services.integrations.publish.host_addresses import HostAddresses
-from services.integrations.publish.masters import PublishedMaster
 from services.model.keys import InstanceKey
 
 __all__ = ["ProxySQL"]
@@ -177,7 +176,5 @@ class ProxySQL:
                     self._claims.setdefault(address, {}).setdefault(groups, []).append(cluster_id)
 
     def _claims_for(self, address: InstanceKey) -> Claims:
-        def masters(ids: list[str]) -> list[PublishedMaster]:
-            return [master for master in map(self._masters.get, ids) if master is not None]
-
-        return {groups: masters(ids) for groups, ids in self._claims.get(address, {}).items()}
+        claims = self._claims.get(address, {})
+        return {groups: list(filter(None, map(self._masters.get, ids))) for groups, ids in claims.items()}

@@ -109,11 +109,7 @@ class ProxySQLKeeper:
             self._context.report(f"{self.name} is in sync with the current masters again")
 
     async def _check_configuration(self) -> None:
-        if (
-            not self._owners
-            or time.monotonic() < self._advice_due
-            or any(map(self._is_held, self._owners.values()))
-        ):
+        if not self._owners or time.monotonic() < self._advice_due or self._holds_clients():
             return
         self._advice_due = time.monotonic() + _ADVICE_SECONDS
         with contextlib.suppress(ProxySQLError):  # `arrange` reports it
@@ -170,10 +166,13 @@ class ProxySQLKeeper:
                 raise ProxySQLError("did not keep the loaded servers: is another program changing them?")
             self._report_writer_changes(current, wanted, owners)
         # Do not save while clients are held: disk I/O would prolong the pause, and a restart should end it.
-        if not self._is_saved and not any(map(self._is_held, self._owners.values())):
+        if not self._is_saved and not self._holds_clients():
             await self._admin.save()
             self._is_saved = True
         return problems
+
+    def _holds_clients(self) -> bool:
+        return any(map(self._is_held, self._owners.values()))
 
     def _is_held(self, cluster_id: str) -> bool:
         return self._context.writers(cluster_id) in (WriterRouting.WAIT, WriterRouting.WAIT_BY_WEIGHT)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import contextlib
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 from urllib.parse import quote
 
@@ -61,8 +62,8 @@ class MultiDataCenterConsul:
     name = "Consul in other data centers"
 
     def __init__(self, url: str, token: str, tls: StoreTls = NO_TLS_FILES) -> None:
-        self._own = Consul(url, token, tls=tls)
-        self._url, self._token, self._tls = url, token, tls
+        self._client_for = partial(Consul, url, token, tls=tls)
+        self._own = self._client_for()
         self._others: dict[str, Consul] = {}
         self._written: dict[str, str] = {}
 
@@ -96,9 +97,7 @@ class MultiDataCenterConsul:
     async def _refresh_data_centers(self) -> None:
         names = await self._own.data_centers()
         names = names if len(names) > 1 else ()
-        self._others = {
-            name: self._others.get(name) or Consul(self._url, self._token, name, self._tls) for name in names
-        }
+        self._others = {name: self._others.get(name) or self._client_for(name) for name in names}
 
     async def close(self) -> None:
         for client in (self._own, *self._others.values()):

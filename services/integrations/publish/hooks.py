@@ -100,9 +100,8 @@ class HookPolicy:
 
     def masked(self, text: str) -> str:
         for secret in self.secrets:
-            if len(secret) < _MIN_SECRET_CHARS:  # such a short secret would match almost any text
-                continue
-            text = text.replace(secret, "***")
+            if len(secret) >= _MIN_SECRET_CHARS:  # a shorter secret would match almost any text
+                text = text.replace(secret, "***")
         return text
 
 

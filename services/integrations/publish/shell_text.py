@@ -131,8 +131,7 @@ _OPENINGS = (
     ("<<", _Quoting.OTHER, "\0"),
     ("(", _Quoting.BARE, ")"),
 )
-_WITHIN_DOUBLE = frozenset({"$((", "$(", "${", "`"})
-_WITHIN_OTHER = frozenset({"${"})
+_OPENINGS_WITHIN = {_Quoting.DOUBLE: {"$((", "$(", "${", "`"}, _Quoting.OTHER: {"${"}}
 
 
 def _scan_token(command: str, at: int, where: _Quoting) -> tuple[int, tuple[_Quoting, str] | None]:
@@ -144,8 +143,6 @@ def _scan_token(command: str, at: int, where: _Quoting) -> tuple[int, tuple[_Quo
     for text, inner, closing in _OPENINGS:
         if not command.startswith(text, at):
             continue
-        opens = {_Quoting.DOUBLE: text in _WITHIN_DOUBLE, _Quoting.OTHER: text in _WITHIN_OTHER}.get(
-            where, True
-        )
+        opens = where is _Quoting.BARE or text in _OPENINGS_WITHIN[where]
         return len(text), (inner, closing) if opens and closing else None
     return 1, None

@@ -32,8 +32,6 @@ _REPLY_BYTES = 300
 _RETRYABLE_STATUSES = frozenset({408, 425, 429})
 """The HTTP status codes below 500 that are worth retrying."""
 
-Report = Callable[[str], None]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WebhookPolicy:
@@ -57,7 +55,7 @@ class WebhookPolicy:
 class Webhooks:
     """Sends webhooks from one event loop, reading ``policy`` per message and reporting dropped messages."""
 
-    def __init__(self, policy: Callable[[], WebhookPolicy], report: Report) -> None:
+    def __init__(self, policy: Callable[[], WebhookPolicy], report: Callable[[str], None]) -> None:
         self._policy = policy
         self._report = report
         self._waiting: dict[str, deque[Incident]] = {}
@@ -87,12 +85,11 @@ class Webhooks:
         began, tries = time.monotonic(), 0
         while True:
             policy = self._policy()  # picks up a URL that was corrected since the last attempt
+            address = policy.address_of(name)
             message = FORMS[name](incident, policy.pagerduty_key)
-            if message is None or not policy.address_of(name):
+            if message is None or not address:
                 return
-            failure, retry_after = await _post(
-                policy.address_of(name), incident.id, encode_body(message), policy
-            )
+            failure, retry_after = await _post(address, incident.id, encode_body(message), policy)
             if not failure:
                 return
             pause = max(retry_after, _PAUSES[min(tries, len(_PAUSES) - 1)])
