@@ -251,6 +251,14 @@ class _RecordUpdate:
             return False
         return not parse_gtids_for(master, master.executed) - transactions_on(server, master)
 
+    def _is_following(self, server: Instance) -> bool:
+        """Return whether the master's new transactions reach the server, through all sources in between."""
+        chain: dict[InstanceKey, Instance] = {}
+        while server.key not in chain and server.key != self._master.key:
+            chain[server.key] = server
+            server = self._topology.instances.get(server.master_key, self._master)
+        return all(link.is_last_check_valid and link.replication_running for link in chain.values())
+
     def _update_history(self, member: Member, server: Instance, *, has_lost: bool) -> Member:
         """Record whether a member has transactions that the master lost before it was made writable."""
         master = self._master
@@ -258,10 +266,9 @@ class _RecordUpdate:
             return member
         extra = transactions_on(server, master) - parse_gtids_for(master, master.executed)
         extra = exclude_originated_on(extra, server, ()) if not server.is_mariadb else extra  # ignore errant
-        is_following = server.is_last_check_valid and server.replication_running
         if member.history is History.DIVERGED and abs(member.diverged_run - server.started_at) <= 1:
             history = History.DIVERGED
-        elif is_following:  # it may have been polled after the master
+        elif self._is_following(server):  # it may have been polled after the master
             history = History.AHEAD if exclude_originated_on(extra, master, ()) else History.SAME
         elif master.is_last_check_valid and extra:
             history = History.DIVERGED
