@@ -276,6 +276,10 @@ class ClusterIdentities:
         successor = find_manual_promotion(old, topology) if old is not None else None
         if record is None or old is None or successor is None or successor in self.deposed_keys:
             return
+        if topology.instances[successor].is_replica:  # orchestray's own promotions pass through this state
+            running = await self._store.journal.open_recoveries()
+            if any(item.recovery.analysis_entry.cluster_id == cluster_id for item in running):
+                return
         own = self._find_by_master(successor)
         if own is None or not (own.alias or own.promoted_at):  # otherwise it is an established cluster
             await self._replace_master(record, old, topology.instances[successor])

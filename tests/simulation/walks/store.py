@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
+from types import SimpleNamespace
 from typing import Any
 
 from services.changes.journal.recovery_record import Decision
@@ -109,7 +110,7 @@ class Store:
     def __init__(self) -> None:
         self.clusters, self.memberships = _Clusters(self), _Memberships()
         self.audit = self.attributes = self.recoveries = _Unread()
-        self.registrations = self
+        self.registrations = self.journal = self
         self.instances: dict[InstanceKey, Instance] = {}
         self.durability: dict[str, dict[InstanceKey, DurabilityRecord]] = {}
         self.downtimes: dict[InstanceKey, Downtime] = {}
@@ -121,6 +122,9 @@ class Store:
         self.open: list[Change] = []
         self.rebuilds: dict[InstanceKey, str] = {}
         """The servers whose data a rebuild has deleted and not yet replaced, with their clusters."""
+
+    async def open_recoveries(self) -> list[SimpleNamespace]:
+        return [SimpleNamespace(recovery=SimpleNamespace(analysis_entry=change)) for change in self.open]
 
     async def end_downtime(self, key: InstanceKey, _audit: object) -> bool:
         return self.downtimes.pop(key, None) is not None
