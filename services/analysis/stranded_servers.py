@@ -77,7 +77,8 @@ def _failed_rebuild_warning(server: Instance, topology: Topology) -> str:
     key, master = server.key, master_of(server, topology)
     has_members = topology.replicas_of(key) or len(server.membership.members) > 1
     if master is None or master.key != key or not has_members:
-        return unfinished_rebuild_advice(server) if is_rebuilding else ""
+        first = rebuild_prerequisite(server, master, topology) if master and master.key != key else ""
+        return unfinished_rebuild_advice(server) + first if is_rebuilding else ""
     commands = []
     if server.has_incomplete_copy:
         commands.append(f"`orchestray -c untag -i {key} --tag {INCOMPLETE_COPY}`")
@@ -137,7 +138,7 @@ def detached_members_warning(facts: Facts, topology: Topology, policy: Durabilit
 def _detached_member_advice(former: Instance, member: Member, master: Instance, topology: Topology) -> str:
     key = former.key
     if former.downtime_reason == REBUILDING:
-        return unfinished_rebuild_advice(former)
+        return unfinished_rebuild_advice(former) + rebuild_prerequisite(former, master, topology)
     if not is_recorded_server(former, member, master.membership):
         command = f"`orchestray -c rebuild -i {key} -d {master.key} --confirm`"
         return f"the former replica {key} has a new identity; if it is empty, {command} makes it a replica"

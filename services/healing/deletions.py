@@ -39,7 +39,14 @@ from services.planning.rejoin.delete_evidence import (
     with_recorded_identity,
     with_reused_gtids,
 )
-from services.planning.rejoin.delete_gate import Condition, DeleteFacts, Verdict, Writes, delete_gate
+from services.planning.rejoin.delete_gate import (
+    Condition,
+    DeleteFacts,
+    Verdict,
+    Writes,
+    delete_gate,
+    why_not_repeat,
+)
 from services.planning.rejoin.rebuild import REBUILD
 from services.planning.rejoin.rejoin import extra_transactions, without_relay_log
 from services.planning.reused_gtids import orphaned_transactions, purged_on
@@ -74,6 +81,8 @@ class Deletion:
     """How the server was separated from its cluster."""
     has_begun: bool = False
     """Whether an earlier attempt passed the delete gate and may already have deleted the data."""
+    approved: str = ""
+    """What that attempt was allowed to delete."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,9 +113,12 @@ class Deletions:
 
     async def decide(self, deletion: Deletion, view: ClusterView, evidence: Evidence) -> Verdict:
         """Run the delete gate on the evidence and the latest polls. Raises ChangeRefusedError on refusal."""
-        verdict = delete_gate(await self._current_facts(deletion, view, evidence.facts))
+        facts = await self._current_facts(deletion, view, evidence.facts)
+        verdict = delete_gate(facts)
         refused = verdict.refused
         if deletion.has_begun:
+            if why := why_not_repeat(facts, deletion.approved):
+                raise ChangeRefusedError(why)
             still_matter = refused.keys() & {Condition.COMPLETE_COPY, Condition.NOT_PAUSED}
             refused = {condition: refused[condition] for condition in still_matter}
         if not refused:

@@ -36,7 +36,7 @@ from services.model.topology.aliases import REBUILDING
 from services.mysql.errors import MySQLError
 from services.mysql.session import MandateOverError
 from services.planning.plan import Plan, Step, in_sequence
-from services.planning.rejoin.delete_gate import Verdict
+from services.planning.rejoin.delete_gate import Verdict, approval
 from services.planning.rejoin.rebuild import REBUILD
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import CopyOptions, DelayOptions
@@ -46,6 +46,7 @@ __all__ = ["REPEATABLE_KIND", "RebuildRun"]
 
 REPEATABLE_KIND = "repeatable"
 """The kind of the journal entry that marks a rebuild that deleted nothing and was not vetoed or cancelled."""
+_APPROVED_KIND = "approved-deletion"
 _MAX_EVIDENCE_AGE_SECONDS = 2.0
 _ATTEMPTS = 3
 _PAUSE_SECONDS = 1.0
@@ -115,7 +116,10 @@ class RebuildRun(Supervisor):
             return await self._fail_without_changes("it was interrupted before it changed any data")
         self._planner.plan = plans[-1]
         accepts_loss = self._step(StepKind.CHECK_REBUILD).options_as(CopyOptions).accepts_loss
-        self._planner.deletion = replace(self._planner.deletion, has_begun=True, accepts_loss=accepts_loss)
+        approved = next((entry.detail for entry in entries if entry.kind == _APPROVED_KIND), "")
+        self._planner.deletion = replace(
+            self._planner.deletion, has_begun=True, accepts_loss=accepts_loss, approved=approved
+        )
         self._is_copied = (StepKind.COPY_DATA, JournalPhase.DONE) in phases
         self._remember_delay(plans[0])
         await self._stop_copy()
@@ -231,6 +235,9 @@ class RebuildRun(Supervisor):
     async def _leave_cluster(self, evidence: Evidence, verdict: Verdict) -> None:
         store, planner, key = self._runner.store, self._planner, self._planner.target
         if not self._has_begun:
+            planner.deletion = replace(planner.deletion, approved=approval(evidence.facts))
+            entry = self._env.entry(_APPROVED_KIND, planner.deletion.approved, phase=JournalPhase.DONE)
+            await self._env.journal.write([entry])
             self.remarks += (f"its extra transactions are saved in {file}" for file in evidence.files)
             for text in (*self.remarks, *verdict.stated.values()):
                 await self._run.journal.note(text)

@@ -9,10 +9,22 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 
+from services.model.gtid_text import parse_gtids
+from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.plurals import pluralize
 from services.model.transactions import TransactionSet
 
-__all__ = ["Condition", "DeleteFacts", "Identity", "Promotion", "Verdict", "Writes", "delete_gate"]
+__all__ = [
+    "Condition",
+    "DeleteFacts",
+    "Identity",
+    "Promotion",
+    "Verdict",
+    "Writes",
+    "approval",
+    "delete_gate",
+    "why_not_repeat",
+]
 
 _TOLERANCE_SECONDS = 1.0
 """The tolerance for comparing times, because binary logs and the store record whole seconds."""
@@ -123,6 +135,28 @@ def delete_gate(facts: DeleteFacts) -> Verdict:
     if Condition.COMPLETE_COPY in failed and not facts.accepts_loss:
         return Verdict({Condition.COMPLETE_COPY: failed.pop(Condition.COMPLETE_COPY)}, failed)
     return Verdict(stated=failed)
+
+
+def why_not_repeat(facts: DeleteFacts, approved: str) -> str:
+    """Return why a copy may not be repeated on the server that is at the target's address now, or "".
+
+    ``approved`` is the `approval` of the first attempt. Data that it did not cover has not been saved.
+    """
+    name, _, extra = approved.rpartition(" ")
+    is_same = name == facts.server.name
+    covered = parse_gtids(extra if is_same else "", mariadb=isinstance(facts.extra, MariadbGtidSet))
+    if new := facts.extra - covered:
+        return (
+            f"it has gained transactions that the master lacks since the rebuild began: {_format_gtids(new)}"
+        )
+    if not is_same and facts.local_tables != ():
+        return "another server has taken its address, and may have tables that the donor lacks"
+    return ""
+
+
+def approval(facts: DeleteFacts) -> str:
+    """Describe, for the journal, the server and the extra transactions that have passed the gate."""
+    return f"{facts.server.name} {facts.extra.single_line()}"
 
 
 def _check_saved(facts: DeleteFacts) -> str:

@@ -256,3 +256,21 @@ def test_an_unmanaged_master_whose_commits_would_wait_is_no_donor_until_the_advi
         assert f"`orchestray -c disable-semi-sync-master -i {master.key}`" in refused.stderr
         assert cluster.client("disable-semi-sync-master", "-i", master.key).returncode == 0
         assert cluster.client("rebuild", "-i", replica.key, "--dry-run").stderr == ""
+
+
+@long
+def test_an_interrupted_clone_is_not_repeated_on_a_stranger_at_the_same_address(mysqld):
+    with healing(mysqld, options=WITH_PROGRESS) as cluster:
+        _, donor, target = cluster.servers
+        cluster.watch().settled()
+        slow_rebuild(cluster, target, donor)
+        target.kill()
+        (target.data_directory / "auto.cnf").unlink()
+        target.options["skip-networking"] = "ON"
+        target.start()
+        target.execute("SET GLOBAL read_only = 0", "CREATE DATABASE other", "CREATE TABLE other.own (id INT)")
+        del target.options["skip-networking"]
+        target.restart()
+        assert ended(cluster)["State"] != "done"
+        assert "since the rebuild began" in str(cluster.operations("rebuild"))
+        assert target.query("SHOW TABLES FROM other")

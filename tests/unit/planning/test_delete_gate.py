@@ -15,7 +15,9 @@ from services.planning.rejoin.delete_gate import (
     Identity,
     Promotion,
     Writes,
+    approval,
     delete_gate,
+    why_not_repeat,
 )
 
 gtids = MariadbGtidSet.parse
@@ -143,3 +145,22 @@ def test_a_restore_of_the_successor_undoes_the_failover(now, is_undone):
 
 def test_every_condition_has_a_case():
     assert {condition for condition, _ in FAULTS} == set(Condition)
+
+
+@pytest.mark.parametrize(
+    ("now", "is_repeated"),
+    [
+        ({}, True),
+        ({"extra": gtids("")}, True),
+        ({"extra": gtids("0-1-11..13")}, False),
+        ({"server": Identity(name="server_id 7", executed=gtids(""))}, False),
+        ({"server": Identity(name="server_id 7", executed=gtids("")), "extra": gtids("")}, True),
+        (
+            {"server": Identity(name="7", executed=gtids("")), "extra": gtids(""), "local_tables": ("a.b",)},
+            False,
+        ),
+    ],
+)
+def test_a_copy_is_repeated_only_over_data_that_the_first_attempt_covered(now, is_repeated):
+    first = replace(CRASHED, server=replace(CRASHED.server, name="server_id 1"))
+    assert (not why_not_repeat(replace(first, **now), approval(first))) is is_repeated
