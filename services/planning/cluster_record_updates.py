@@ -24,6 +24,7 @@ from services.planning.holdings import authored_by, exclude_originated_on
 from services.planning.lost_data import (
     describe_data_loss,
     has_taken_over,
+    in_deleted_domains,
     is_second_writer,
     parse_gtids_for,
     records_of,
@@ -191,7 +192,7 @@ class _RecordUpdate:
             member = self._before.member(replica.key)
             is_intact = member is not None and member.history is History.SAME and not member.orphaned_gtids
             if is_intact and replica.master_key == master.key and replica.last_io_errno in NETWORK_ERRNOS:
-                sent |= transactions_on(replica, master)
+                sent |= transactions_on(replica, master) - in_deleted_domains(replica, master, self._before)
         later = authored_by(master, sent - executed)
         return (executed | later).single_line() if later else master.executed
 

@@ -29,6 +29,7 @@ __all__ = [
     "format_gtids",
     "has_lost_transactions",
     "has_taken_over",
+    "in_deleted_domains",
     "is_recorded_server",
     "is_second_writer",
     "master_before_data_loss",
@@ -143,7 +144,7 @@ def describe_data_loss(
     author = replace(master, server_id=record.server_id or master.server_id)
     for server in servers:
         if server.key != master.key and record.member(server.key) is not None:
-            extra = transactions_on(server, master) - executed - _in_deleted_domains(server, master, record)
+            extra = transactions_on(server, master) - executed - in_deleted_domains(server, master, record)
             if missing := authored_by(author, extra):
                 return (
                     f"it lacks {format_gtids(missing)}, which it had sent to {server.key} before its restart"
@@ -151,7 +152,7 @@ def describe_data_loss(
     return ""
 
 
-def _in_deleted_domains(replica: Instance, master: Instance, record: Membership) -> TransactionSet:
+def in_deleted_domains(replica: Instance, master: Instance, record: Membership) -> TransactionSet:
     """Return the part of a MariaDB replica's position that remains after ``DELETE_DOMAIN_ID``."""
     position = parse_gtids_for(master, replica.gtid_slave_pos)
     in_use = parse_gtids_for(master, f"{record.gtid_set},{master.executed},{replica.gtid_binlog_state}")

@@ -12,7 +12,9 @@ from services.planning.lost_data import (
     has_taken_over,
     is_recorded_server,
     may_succeed_unasked,
+    parse_gtids_for,
     shares_history,
+    transactions_on,
 )
 
 __all__ = ["find_manual_promotion", "why_cannot_follow_promotion"]
@@ -80,7 +82,10 @@ def _promoted_replica(master: Instance, topology: Topology) -> InstanceKey | Non
     if not new.is_last_check_valid or not all(server.read_only for server in others):
         return None
     has_written = has_taken_over(new, member, master) and may_succeed_unasked(new, master)
-    return new.key if has_written and _has_left(new, master) else None
+    # A replica that is behind a reachable master is more likely stopped for repairs.
+    lacking = parse_gtids_for(master, master.executed) - transactions_on(new, master)
+    is_behind = master.is_last_check_valid and lacking
+    return new.key if has_written and _has_left(new, master) and not is_behind else None
 
 
 def _replacement_root(master: Instance, topology: Topology) -> InstanceKey | None:

@@ -140,9 +140,12 @@ def _may_be_lossless(frozen: FrozenCluster) -> bool:
     failed = frozen.failed
     if failed.seen_at or was_never_seen(failed):
         return has_lossless_settings(failed)
-    if not failed.semi_sync_master_enabled:
-        return any(map(acknowledges, (*frozen.reachable, *frozen.unreachable)))
-    return has_lossless_settings(replace(failed, semi_sync_master_wait_no_replica=True))
+    is_enabled = failed.semi_sync_master_enabled or any(
+        map(acknowledges, (*frozen.reachable, *frozen.unreachable))
+    )
+    return has_lossless_settings(
+        replace(failed, semi_sync_master_enabled=is_enabled, semi_sync_master_wait_no_replica=True)
+    )
 
 
 _CAUSE_TEXT = {

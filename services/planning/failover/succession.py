@@ -92,7 +92,9 @@ class SuccessionCheck:
         The semi-sync state of a master that was just promoted by hand does not cover those commits.
         """
         failed = self.frozen.failed
-        lacking = exclude_originated_on(executed_by(failed, like=best.has) - best.has, failed, ())
+        # On MariaDB, a leftover replica position can name transactions that no replica was ever sent.
+        logged = executed_by(replace(failed, gtid_slave_pos=""), like=best.has)
+        lacking = exclude_originated_on(logged - best.has, failed, ())
         for holder in self.frozen.strays if lacking else ():
             is_lossless = self.policy.durability.is_managed or any(
                 map(has_lossless_settings, (failed, holder))

@@ -145,7 +145,7 @@ def why_not_repeat(facts: DeleteFacts, approved: str) -> str:
     name, _, extra = approved.rpartition(" ")
     is_same = name == facts.server.name
     covered = parse_gtids(extra if is_same else "", mariadb=isinstance(facts.extra, MariadbGtidSet))
-    if new := facts.extra - covered:
+    if approved and (new := facts.extra - covered):  # the journal of an earlier release has no approval
         return (
             f"it has gained transactions that the master lacks since the rebuild began: {_format_gtids(new)}"
         )

@@ -484,3 +484,12 @@ def test_the_record_of_a_master_that_a_restore_has_demoted_still_shows_rivals():
     site.set("b", "m:1-5 b:1-3", **DETACHED, read_only=False)
     assert Condition.EXCLUSIVITY in site.fails(WriteReason.REQUEST, "a")
     assert any(f"follow-promotion -i {key('m')} -d {key('b')}" in text for text in site.finding("a").reasons)
+
+
+@pytest.mark.parametrize(("received", "is_followed"), [("m:1-9", True), ("m:1-5", False)])
+def test_a_stopped_writable_replica_replaces_a_reachable_master_only_with_all_its_data(received, is_followed):
+    site = Site("a")
+    site.set("m", "m:1-9")
+    site.set("m", **BOOTED)
+    site.set("a", f"{received} a:1", receiver_state=ThreadState.STOPPED, read_only=False)
+    assert (find_manual_promotion(site["m"], site.topology) == key("a")) is is_followed
