@@ -115,7 +115,9 @@ def _unsafe(seen: Evidence, direct: list[str]) -> Expectation | None:
 def _after_promotion(seen: Evidence, why: str) -> Expectation:
     scenario = seen.scenario
     direct = _survivors(seen, MASTER)
-    promoted = [name for name in direct if name in seen.unaided and seen.unaided[name].writable]
+    # A replica that restarted with the master may be back in time to be promoted.
+    candidates = [*direct, scenario.victim]
+    promoted = [name for name in candidates if name in seen.unaided and seen.unaided[name].writable]
     below = [name for source in promoted for name in _survivors(seen, source)]
     followers = [
         name

@@ -10,7 +10,7 @@ import pytest
 from tests.trials.console import named_command
 from tests.trials.evidence import Command, Evidence, Recovery, Rehearsal, State, Write
 from tests.trials.oracle import Duty, expect
-from tests.trials.scenario import Condition, Fault, Replica, Scenario
+from tests.trials.scenario import Condition, Fault, Replica, Scenario, SecondFailure
 from tests.trials.verdict import Outcome, Verdict, judge
 
 WRITABLE = State(writable=True, lossless=True)
@@ -127,6 +127,14 @@ def test_a_delayed_replica_justifies_a_refusal_only_if_it_is_ahead() -> None:
     level = replace(FAILOVER, scenario=scenario(Condition.DELAYED), unaided=BEFORE)
     assert expect(level).duty is Duty.FAIL_OVER
     assert expect(replace(level, unaided=BEFORE | {"c": replace(OF_M, received=1)})).duty is Duty.MAY_REFUSE
+
+
+@pytest.mark.parametrize(("wait_count", "duty"), [(2, Duty.FAIL_OVER), (3, Duty.PROMOTE)])
+def test_a_promoted_replica_that_restarted_must_commit_if_enough_replicas_remain(
+    wait_count: int, duty: Duty
+) -> None:
+    restarted = scenario(victim="a", second=SecondFailure("restarts", together=True), wait_count=wait_count)
+    assert expect(replace(FAILOVER, scenario=restarted)).duty is duty
 
 
 def test_a_set_up_error_is_no_pass() -> None:
