@@ -60,7 +60,8 @@ def unfinished_promotion_warning(server: Instance, topology: Topology) -> str:
         return ""
     cluster, reset = topology.cluster_of(server.key), f"`orchestray -c reset-replica -i {server.key}`"
     old = topology.instances.get(server.master_key)
-    if cluster is not None and cluster.is_fragment and server.receiver_state is not ThreadState.STOPPED:
+    is_below = server.receiver_state is not ThreadState.STOPPED or (old is not None and old.is_replica)
+    if cluster is not None and cluster.is_fragment and is_below:
         return (
             f"{server.key} is the master of its cluster, but replicates directly or indirectly from the "
             f"deposed master {cluster.master_key}; to keep it as the master, run {reset}"

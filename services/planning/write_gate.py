@@ -24,7 +24,6 @@ from services.planning.lost_data import (
     parse_gtids_for,
     records_of,
     replicas_with_lost_data,
-    shares_history,
     transactions_on,
 )
 from services.planning.plan import Step
@@ -217,9 +216,12 @@ def _check_identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> 
 def _follow_promotion_hint(master: Instance, servers_ahead: Iterable[Instance]) -> str:
     """Suggest follow-promotion if a detached or deposed member has the data that the master lost."""
     roots = [server for server in servers_ahead if server.is_last_check_valid and not server.is_replica]
-    root = next((server for server in roots if shares_history(server, master.membership)), None)
-    if root is None:
+    # The record may describe a stranger that was writable at the master's address.
+    own = parse_gtids_for(master, master.membership.gtid_set) | parse_gtids_for(master, master.executed)
+    related = [root for root in roots if transactions_on(root, master) & own]
+    if not related:
         return ""
+    root = max(related, key=lambda root: (not root.read_only, transactions_on(root, master).count))
     command = _command("follow-promotion", master.key, f"-d {root.key}")
     return f"; to continue with the data of {root.key} instead, run {command}"
 
@@ -349,7 +351,7 @@ def _check_rival_root(
     # A former master heads its own cluster only if it rejoined and was then promoted again.
     leads_again = member.role is Role.MASTER and root.key == member.key == root.membership.master
     left_unseen = member.role is Role.REPLICA and not member.is_detached
-    if not (leads_again or left_unseen) or root.master_key != NO_KEY:
+    if not (leads_again or left_unseen or member.was_promoted) or root.master_key != NO_KEY:
         return None
     # The member may no longer be the root: its former source may have been promoted and then lost its writes.
     holder = known[member.key]

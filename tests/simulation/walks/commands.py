@@ -102,6 +102,7 @@ class Commands:
             case "rejoin":
                 return await self._node.returning.rejoin(host.key)
             case "rebuild":
+                self._give_up_writes_of(host)
                 return await self._node.returning.rebuild(
                     host.key,
                     others[0].key if others else NO_KEY,
@@ -110,6 +111,12 @@ class Commands:
                 )
         self._change(name, host)
         return ""
+
+    def _give_up_writes_of(self, host: Host) -> None:
+        """By having one of two former writers rebuilt, the DBA chooses the other as the master."""
+        writers = [one for one in self._site if one.takes_writes]
+        if host is self._judge.master and len(writers) == 1 and writers[0] is not host:
+            self._judge.made_master(writers[0])
 
     def _change(self, name: str, host: Host) -> None:
         match name:
