@@ -7,7 +7,7 @@ from services.analysis.restored_masters import check_write_gate, is_upstream_of_
 from services.analysis.stranded_servers import broken_replicas_advice
 from services.model.durability_policy import is_pending_writable
 from services.model.instance import Instance, ThreadState
-from services.model.records.cluster_record import Role
+from services.model.records.cluster_record import Role, WriteState
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import LOST_IN_RECOVERY, Topology
 from services.planning.write_gate import WriteReason
@@ -21,7 +21,8 @@ def outage_advice(facts: Facts, topology: Topology) -> str:
     if master.is_downtimed and master.downtime_reason == REBUILDING:
         return ""  # its data is incomplete
     is_lost = master.is_downtimed and master.downtime_reason == LOST_IN_RECOVERY
-    is_lost = is_lost and not is_upstream_of_recorded_master(master, topology)
+    is_promoted = master.membership.writes is WriteState.WRITABLE  # its downtime has not ended yet
+    is_lost = is_lost and not is_promoted and not is_upstream_of_recorded_master(master, topology)
     if facts.is_valid and facts.is_read_only_master and not is_lost and not master.master_key.is_detached:
         return _read_only_advice(master, topology)
     if facts.is_valid:
