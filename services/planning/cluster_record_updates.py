@@ -23,6 +23,7 @@ from services.model.topology.tree import Cluster, Topology
 from services.planning.holdings import authored_by, exclude_originated_on
 from services.planning.lost_data import (
     describe_data_loss,
+    has_replaced,
     has_taken_over,
     in_deleted_domains,
     is_second_writer,
@@ -315,4 +316,11 @@ def stray_members(cluster: Cluster, topology: Topology) -> tuple[Instance, ...]:
         while server is not None and server.cluster_name != cluster.name and server.key not in strays:
             strays[server.key] = server
             server = topology.instances.get(server.master_key)
+    if master is not None and not master.is_last_check_valid:
+        # A restore can bring back a deposed master's old channel, and with it a place in another cluster.
+        suspects = [s for s in topology.instances_of(cluster) if s.is_co_master or s.is_downtimed]
+        for other in topology.clusters if suspects else ():
+            root = topology.instances.get(other.master_key)
+            if root is not None and root is not master and any(has_replaced(root, s) for s in suspects):
+                strays[root.key] = root
     return tuple(strays.values())

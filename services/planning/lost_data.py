@@ -28,6 +28,7 @@ __all__ = [
     "extra_writes_from",
     "format_gtids",
     "has_lost_transactions",
+    "has_replaced",
     "has_taken_over",
     "in_deleted_domains",
     "is_recorded_server",
@@ -72,6 +73,14 @@ def has_taken_over(replica: Instance, member: Member, master: Instance) -> bool:
     was_seen = master.membership.writes is not WriteState.NEVER
     is_new = was_seen and not replica.read_only and not member.is_writable and not replica.in_group
     return (member.was_promoted or is_new) and bool(extra_writes_from(replica, replica, master))
+
+
+def has_replaced(master: Instance, server: Instance) -> bool:
+    """Return whether ``server`` is a former master of the cluster in which ``master`` now accepts writes."""
+    member = master.membership.member(server.key)
+    is_former = member is not None and member.role is Role.MASTER and server.key != master.key
+    is_writer = master.is_last_check_valid and not master.read_only
+    return is_former and is_writer and shares_history(server, master.membership)
 
 
 def has_lost_transactions(before: Instance, after: Instance) -> bool:

@@ -19,6 +19,7 @@ from services.planning.lost_data import (
     describe_data_loss,
     extra_writes_from,
     format_gtids,
+    has_replaced,
     has_taken_over,
     is_recorded_server,
     parse_gtids_for,
@@ -112,6 +113,11 @@ def write_gate(
         objections += _check_identity(master, known)
     for record in records_of(master, known.values()):
         objections += _check_exclusivity(claim, server, with_fields(master, {"membership": record}), known)
+    for other in known.values() if claim is WriteReason.FAILOVER else ():
+        if other.cluster_name != master.cluster_name and has_replaced(other, server):
+            text = f"{server.key} is a former master of the cluster in which {other.key} accepts writes"
+            fix = f"if it belongs to another cluster now, run {_override_command(claim, master)}"
+            objections.append(Objection(Condition.EXCLUSIVITY, text, fix))
     objections += _check_predecessor_role(master, known) if claim.is_promotion else _check_role(claim, master)
     return Verdict(server.key, tuple(objections), override)
 

@@ -148,7 +148,11 @@ def _detect_departure(
         return replace(new, cause=DepartureCause.RELAY_LOG_LOST)
     if after.master_key != master.key or (acknowledges(before) and not acknowledges(after)):
         if after.master_key != master.key and _has_restarted(before, after):  # Its data may have changed.
-            return replace(new, cause=DepartureCause.RECONFIGURED, bound=(absence or new).bound)
+            bound = (absence or new).bound
+            if bound.is_known:  # It may have reconnected, and acknowledged more, before it was moved.
+                seen = _reconfigured_departure(new, master, before, after).bound.gtids
+                bound = replace(bound, gtids=",".join(filter(None, (bound.gtids, seen))))
+            return replace(new, cause=DepartureCause.RECONFIGURED, bound=bound)
         return _reconfigured_departure(new, master, before, after)
     return None
 
