@@ -132,7 +132,9 @@ def _inject_empty_reply(call: Call, request: OperationRequest, result: Operation
     (step,) = result.plan.steps
     target = next((server for server in result.instances if server.key == request.key), None)
     number = GtidSet.parse(step.gtid_set).count
-    message = f"Have injected {number} transactions on cluster master {step.instance}"
+    message = (
+        f"Have injected {number} transactions on cluster master {step.instance}{_warning_suffix(result)}"
+    )
     return call.ok(message, call.wire(target) if target else None)
 
 

@@ -9,15 +9,14 @@ from dataclasses import dataclass, replace
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError
 from services.changes.runner import ChangeRunner
+from services.changes.saved_transactions import SavedTransactions, SaveError, TransactionSaver, report_saved
 from services.changes.steps.replication_account import ReplicationAccount
 from services.healing.failover_history import FailoverRecord, promotions_since, read_failover
 from services.healing.lost_servers import Loss, read_proof
-from services.healing.saved_transactions import SavedTransactions, SaveError, TransactionSaver
 from services.host.times import seconds_until, utc_now
 from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.records.recoveries import AuditEntry
 from services.model.transactions import TransactionSet
 from services.mysql.binlog_gtids import read_binlog_start_gtids
 from services.mysql.catalog import read_catalog
@@ -253,7 +252,7 @@ class Deletions:
             saved = await self._saver.save(
                 server, wanted, failover_uid=uid, directory=directory, login=login(settings), account=account
             )
-            await self._report_saved(saved, target, view)
+            await report_saved(self._runner, saved, target.key, view.cluster.name)
             return saved
 
         async def save_from_target(gtids: TransactionSet) -> None:
@@ -286,17 +285,6 @@ class Deletions:
             )
             facts = replace(facts, saved=wanted, writes=writes)
         return replace(evidence, facts=facts, files=tuple(str(part.path) for part in parts if part.path))
-
-    async def _report_saved(self, saved: SavedTransactions, target: Instance, view: ClusterView) -> None:
-        if saved.path is None:
-            return
-        gtids = str(saved.gtids).replace("\n", "")[:1000]
-        message = f"saved the extra transactions of {target.key} to {saved.path} on {self._runner.hostname}"
-        message += f": {gtids}"
-        await self._store.audit.add(
-            AuditEntry(at=utc_now(), type="save-transactions", instance=target.key, message=message)
-        )
-        self._runner.observer.event("operation", message, target.key, view.cluster.name)
 
     async def _compare_catalogs(
         self, evidence: Evidence, deletion: Deletion, view: ClusterView, donor_key: InstanceKey

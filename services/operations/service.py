@@ -5,12 +5,16 @@ from __future__ import annotations
 import asyncio
 import time
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 
 from services.changes.cluster_view import ClusterView
 from services.changes.environments import dry_run_environment
 from services.changes.errors import ChangeRefusedError, ClusterLockedError
 from services.changes.runner import ActiveChange
+from services.changes.saved_transactions import SaveError, TransactionSaver, report_saved
+from services.host.timeouts import wait_for
+from services.model.gtid import GtidSet
 from services.mysql.session import Mandate
 from services.operations.forced_failover import is_failover, rehearse_forced_failover, replace_dead_master
 from services.operations.operation_change import AlreadyDoneError, OperationChange, ViewOf, resume_operation
@@ -18,6 +22,8 @@ from services.planning.operations.kinds import Driver
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
 from services.planning.plan import PLAN_CHANGED, Plan
+from services.planning.step_kinds import StepKind
+from services.policies.polling import login
 from services.policies.recovery import promotion_policy
 from services.recovery.coordinator import Coordinator
 
@@ -26,6 +32,8 @@ __all__ = ["OperationService"]
 _LOCK_SECONDS = 5.0
 """How long an operation waits for the cluster lock before it is refused."""
 _POLL_SECONDS = 0.05
+_SAVE_SECONDS = 20.0
+_HIDE_ERRANT = (StepKind.INJECT_EMPTY, StepKind.FORGET_ERRANT)
 
 
 class OperationService:
@@ -53,14 +61,31 @@ class OperationService:
             finally:
                 await env.sessions.close()
         elif change.plan.steps:
+            unsaved = await self._save_errant(change)
             with suppress(AlreadyDoneError):
                 recovery = await (await self._start_when_unlocked(change, mandate)).result()
+                plan = replace(change.plan, warning="; ".join(filter(None, (change.plan.warning, unsaved))))
                 shown = {request.key, *change.plan.servers}
                 instances = tuple(server for server in change.view.instances if server.key in shown)
                 return OperationResult(
-                    plan=change.plan, recovery=recovery, failures=change.failures, instances=instances
+                    plan=plan, recovery=recovery, failures=change.failures, instances=instances
                 )
         return OperationResult(plan=change.plan, failures=change.failures)
+
+    async def _save_errant(self, change: OperationChange) -> str:
+        """Save the errant transactions that a plan hides from later rebuilds. Return a warning on failure."""
+        hidden = (step.gtid_set for step in change.plan.steps if step.kind in _HIDE_ERRANT)
+        server, settings = change.view.instance(change.subject), self._runner.settings_of(change.view)
+        if server is None or not (errant := GtidSet.parse(",".join(hidden))):
+            return ""
+        directory, saver = settings.saved_transactions_directory(), TransactionSaver()
+        try:
+            saving = saver.save(server, errant, directory=directory, login=login(settings))
+            saved = await wait_for(saving, _SAVE_SECONDS)
+        except (SaveError, asyncio.TimeoutError) as error:
+            return f"the errant transactions were not saved: {str(error) or 'it took too long'}"
+        await report_saved(self._runner, saved, server.key, change.view.cluster.name)
+        return ""
 
     async def run_planned(
         self, request: OperationRequest, draft: Plan, view: ClusterView, view_of: ViewOf, mandate: Mandate

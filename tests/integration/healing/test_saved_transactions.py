@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from services.changes import saved_transactions
+from services.changes.saved_transactions import SaveError, TransactionSaver
 from services.changes.steps.replication_account import ReplicationAccount
-from services.healing import saved_transactions
-from services.healing.saved_transactions import SaveError, TransactionSaver
 from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance
 from services.mysql.connection import Login

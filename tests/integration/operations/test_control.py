@@ -247,6 +247,16 @@ async def test_errant_transactions_are_forgotten(operate: Operated) -> None:
     wait_until(lambda: follows(replica, master) and executed(replica) == executed(master))
 
 
+@pytest.mark.parametrize("name", ["gtid-errant-inject-empty", "gtid-errant-reset-master"])
+async def test_errant_rows_are_saved_before_their_gtids_are_hidden(operate: Operated, name: str) -> None:
+    _, replica, _ = operate.servers
+    insert = "INSERT INTO app.t VALUES (1, 'the only copy')"
+    replica.execute("SET GLOBAL super_read_only = 0", insert, "SET GLOBAL super_read_only = 1")
+    assert not (await operate(name, replica)).plan.warning
+    (file,) = operate.node.settings.saved_transactions_directory().iterdir()
+    assert b"the only copy" in file.read_bytes()
+
+
 def _errant(server: MySQLServer, number: int) -> None:
     """So many transactions that only this server has, and one with a tag."""
     each = (("BEGIN", "COMMIT", "SET GTID_NEXT = AUTOMATIC") for _ in range(number))

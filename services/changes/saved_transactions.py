@@ -1,4 +1,4 @@
-"""Saves the transactions that a rebuild would delete to a binary log file on the leader's host."""
+"""Saves the transactions that only one server has to a binary log file on the leader's host."""
 
 from __future__ import annotations
 
@@ -12,9 +12,12 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from services.changes.runner import ChangeRunner
 from services.changes.steps.replication_account import ReplicationAccount
 from services.host.times import utc_now
 from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import AuditEntry
 from services.model.transactions import TransactionSet
 from services.mysql.binlog_dump import DumpError, DumpResult, dump_transactions, prepare_dump
 from services.mysql.connection import Connection, Login
@@ -22,7 +25,7 @@ from services.mysql.errors import ConnectError, MySQLError
 from services.mysql.privileges import SHOW_GRANTS, is_granted
 from services.planning.rejoin.delete_evidence import has_restarted_since
 
-__all__ = ["SaveError", "SavedTransactions", "TransactionSaver"]
+__all__ = ["SaveError", "SavedTransactions", "TransactionSaver", "report_saved"]
 
 _MAX_BYTES = 256 * 2**20
 _CONNECT_SECONDS = 5.0
@@ -76,10 +79,10 @@ class TransactionSaver:
         server: Instance,
         wanted: TransactionSet,
         *,
-        failover_uid: str,
         directory: Path | None,
         login: Login,
-        account: ReplicationAccount | None,
+        failover_uid: str = "",
+        account: ReplicationAccount | None = None,
     ) -> SavedTransactions:
         """Save transactions to a new file, or only read them if ``directory`` is None. Raises SaveError."""
         path = None
@@ -100,6 +103,17 @@ class TransactionSaver:
         if path is not None:
             self._saved.append(saved)
         return saved
+
+
+async def report_saved(
+    runner: ChangeRunner, saved: SavedTransactions, key: InstanceKey, cluster: str
+) -> None:
+    if saved.path is not None:
+        gtids = saved.gtids.single_line()[:1000]
+        message = f"saved the extra transactions of {key} to {saved.path} on {runner.hostname}: {gtids}"
+        entry = AuditEntry(at=utc_now(), type="save-transactions", instance=key, message=message)
+        await runner.store.audit.add(entry)
+        runner.observer.event("operation", message, key, cluster)
 
 
 _Accounts = tuple[Login, ReplicationAccount | None]
