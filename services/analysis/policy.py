@@ -5,21 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from services.model.addresses import match_nothing
 from services.model.durability_policy import UNMANAGED, DurabilityPolicy
 
 __all__ = ["AnalysisPolicy"]
 
 
-def _match_no_cluster(_name: str, _alias: str) -> bool:
-    return False
-
-
 def _unmanaged_policy(_name: str, _alias: str) -> DurabilityPolicy:
     return UNMANAGED
-
-
-def _match_no_host(_hostname: str) -> bool:
-    return False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,12 +28,12 @@ class AnalysisPolicy:
     reduce_analysis_count: bool = True
     enforce_exact_semi_sync: bool = False
     recover_non_writeable_master: bool = False
-    ignores_hostname: Callable[[str], bool] = _match_no_host
+    ignores_hostname: Callable[[str], bool] = match_nothing
     """Returns whether findings about the given host are ignored (``RecoveryIgnoreHostnameFilters``)."""
-    recovers_master: Callable[[str, str], bool] = _match_no_cluster
+    recovers_master: Callable[[str, str], bool] = match_nothing
     """Returns whether the cluster with the given name and alias has automatic master recovery."""
-    recovers_intermediate_master: Callable[[str, str], bool] = _match_no_cluster
-    reports_deposed: Callable[[str, str], bool] = _match_no_cluster
+    recovers_intermediate_master: Callable[[str, str], bool] = match_nothing
+    reports_deposed: Callable[[str, str], bool] = match_nothing
     """Returns whether a reachable deposed master is reported in the given cluster (``RejoinPolicy``)."""
     returns_replicas: bool = False
     """Whether any cluster automatically re-points replicas that missed a failover (``RejoinPolicy``)."""

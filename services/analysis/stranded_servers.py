@@ -5,6 +5,7 @@ from __future__ import annotations
 from services.analysis.facts import Facts
 from services.analysis.restored_masters import check_write_gate
 from services.model.durability_policy import DurabilityPolicy, is_pending_writable
+from services.model.gtid_text import format_gtids
 from services.model.instance import Instance, ThreadState
 from services.model.records.cluster_record import History, Member, Role
 from services.model.rejoin_state import (
@@ -23,7 +24,7 @@ from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.merging import has_lossless_settings
 from services.model.topology.tree import Topology
 from services.planning.holdings import exclude_originated_on
-from services.planning.lost_data import format_gtids, is_recorded_server, parse_gtids_for, transactions_on
+from services.planning.lost_data import is_recorded_server, parse_gtids_for, transactions_on
 from services.planning.reused_gtids import why_cannot_catch_up
 from services.planning.write_gate import WriteReason
 

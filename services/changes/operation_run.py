@@ -19,6 +19,7 @@ from services.changes.results import ChangeResult
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.relay_logs import channel_of
 from services.changes.steps.source_names import alias_map
+from services.integrations.publish.processes import never_stop
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalEntry, JournalPhase
@@ -34,14 +35,10 @@ _ROLLBACK_KIND = "rollback"
 _NOT_ATOMIC = frozenset({StepKind.RESTART_RECEIVER, StepKind.RELEASE_WRITES, StepKind.CLOSE})
 
 
-def _never_stop() -> str:
-    return ""
-
-
 class OperationRun(Supervisor):
     """Executes a plan, and rolls it back if ``stop_reason`` is non-empty before a stage or during a wait."""
 
-    def __init__(self, env: Environment, stop_reason: Callable[[], str] = _never_stop) -> None:
+    def __init__(self, env: Environment, stop_reason: Callable[[], str] = never_stop) -> None:
         self._env = env
         self._executor = Executor(replace(env, supervisor=self))
         self._stop_reason = stop_reason
@@ -162,7 +159,7 @@ class OperationRun(Supervisor):
 
     async def _finish_takeover(self, plan: Plan, switch: Step) -> ChangeResult:
         """Record the new master and run the remaining steps. Failures are reported but not rolled back."""
-        env, old, new, self._stop_reason = self._env, switch.source, switch.instance, _never_stop
+        env, old, new, self._stop_reason = self._env, switch.source, switch.instance, never_stop
         await env.journal.note(f"{new} has replaced {old}")
         await (env.cluster.depose if old in plan.left_out else env.cluster.hand_over)(old, new)
         failures: dict[InstanceKey, str] = {}
@@ -188,7 +185,7 @@ class OperationRun(Supervisor):
         if self.plan is not None and kind_of(self.plan.name).is_policy_change:
             await self._executor.flush()  # stopping after any step is safe, but undoing a step may not be
             return ChangeResult(errors=(why,))
-        self._stop_reason, before = _never_stop, self._env.state.before
+        self._stop_reason, before = never_stop, self._env.state.before
         await self._executor.flush([self._env.entry(_ROLLBACK_KIND, why)])
         moved = (before[step.instance] for step in self._begun if step.kind in (*MOVING, StepKind.SWITCH))
         sources = sorted({server.master_key for server in moved if server.master_key.is_server_address})

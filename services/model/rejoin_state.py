@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from services.model.gtid import GtidSyntaxError
-from services.model.gtid_text import parse_gtids
+from services.model.gtid_text import format_gtids, parse_gtids
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet
@@ -30,7 +30,6 @@ __all__ = [
     "why_not_comparable",
 ]
 
-_MAX_GTID_CHARACTERS = 1000
 _CANNOT_READ_BINLOG = frozenset({1236, 13114})
 
 
@@ -134,7 +133,7 @@ def why_gtid_state_incomplete(had: TransactionSet, ours: TransactionSet, theirs:
     """
     lacking = (had & theirs) - ours
     if lacking:
-        return f"its GTID state is missing the previously executed transactions {_format_gtids(lacking)}"
+        return f"its GTID state is missing the previously executed transactions {format_gtids(lacking)}"
     return "" if ours or not (had or theirs) else "its executed GTID set is empty"
 
 
@@ -156,9 +155,7 @@ def rejoin_advice(deposed: Instance, master: Instance) -> str:
         command = f"`orchestray -c rejoin -i {key}`"
         return f"{key} has no transaction that {new} lacks: {command} makes it a replica of {new}"
     choices = _extra_transactions_advice(key, new, deposed)
-    return (
-        f"{key} has {pluralize(own.count, 'transaction')} that {new} lacks: {_format_gtids(own)}; {choices}"
-    )
+    return f"{key} has {pluralize(own.count, 'transaction')} that {new} lacks: {format_gtids(own)}; {choices}"
 
 
 def _why_rebuild_needed(deposed: Instance, master: Instance) -> str:
@@ -175,11 +172,6 @@ def is_restored_master(server: Instance, master: Instance) -> bool:
     """Return whether a former master has lost transactions, and has not replicated since."""
     member = master.membership.member(server.key)
     return member is not None and member.role is Role.MASTER and member.was_restored
-
-
-def _format_gtids(own: TransactionSet) -> str:
-    text = own.single_line()
-    return text if len(text) <= _MAX_GTID_CHARACTERS else f"{text[:_MAX_GTID_CHARACTERS]}…"
 
 
 def _extra_transactions_advice(key: InstanceKey, new: InstanceKey, deposed: Instance) -> str:

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from services.analysis import AnalysisPolicy
+from services.model.addresses import match_nothing
 from services.model.classification import ClassificationPolicy
 from services.model.keys import InstanceKey
 from services.model.topology.name_table import NamePolicy
@@ -21,14 +22,6 @@ MISSED_POLLS = 3
 _REPORT_DELAY_SECONDS = 1.0  # from the end of a poll until its report is merged
 
 
-def _match_no_host(_key: InstanceKey) -> bool:
-    return False
-
-
-def _match_no_user(_user: str) -> bool:
-    return False
-
-
 def _never_absent(_name: str, _alias: str) -> float:
     return 0.0
 
@@ -39,11 +32,11 @@ class InventoryPolicy:
     analysis: AnalysisPolicy = field(default_factory=AnalysisPolicy)
     classification: ClassificationPolicy = field(default_factory=ClassificationPolicy)
     poll_seconds: float = 5.0
-    ignores_host: HostFilter = _match_no_host
-    ignores_replica: HostFilter = _match_no_host
-    ignores_master: HostFilter = _match_no_host
+    ignores_host: HostFilter = match_nothing
+    ignores_replica: HostFilter = match_nothing
+    ignores_master: HostFilter = match_nothing
     names: NamePolicy = field(default_factory=NamePolicy)
-    ignores_user: UserFilter = _match_no_user
+    ignores_user: UserFilter = match_nothing
     """Matches the replication users whose servers are dropped from the inventory."""
     logs_ignored_users: bool = True
     absent_seconds: Callable[[str, str], float] = _never_absent

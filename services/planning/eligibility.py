@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from services.model.addresses import match_nothing
 from services.model.durability_policy import UNMANAGED, DurabilityPolicy
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
@@ -16,7 +17,6 @@ from services.planning.compatibility import ReplicationPolicy
 
 __all__ = [
     "PromotionPolicy",
-    "ignore_none",
     "promotion_bans",
     "promotion_rule_rank",
     "replicates_by_gtid",
@@ -26,15 +26,11 @@ __all__ = [
 _RULES = ("must", "prefer", "neutral", "prefer_not", "must_not")
 
 
-def ignore_none(_key: InstanceKey) -> bool:
-    return False
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PromotionPolicy:
     """The settings that control a promotion. They have the same meaning as in orchestrator."""
 
-    ignores: Callable[[InstanceKey], bool] = ignore_none
+    ignores: Callable[[InstanceKey], bool] = match_nothing
     """Returns whether a server matches ``PromotionIgnoreHostnameFilters``."""
     prevent_cross_data_center: bool = False
     prevent_cross_region: bool = False

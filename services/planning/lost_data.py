@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from services.model.gtid import GtidSyntaxError
-from services.model.gtid_text import parse_gtids
+from services.model.gtid_text import format_gtids, parse_gtids
 from services.model.instance import Instance
 from services.model.instance_fields import with_fields
 from services.model.mariadb_gtid import MariadbGtidSet
@@ -26,7 +26,6 @@ __all__ = [
     "clear_error_1236",
     "describe_data_loss",
     "extra_writes_from",
-    "format_gtids",
     "has_lost_transactions",
     "has_replaced",
     "has_taken_over",
@@ -42,7 +41,6 @@ __all__ = [
     "transactions_on",
 ]
 
-_MAX_GTID_TEXT_LENGTH = 300
 _REFUSED_BY_SOURCE = 1236
 
 
@@ -97,11 +95,6 @@ def is_second_writer(server: Instance, member: Member, master: Instance) -> bool
     is_root = member.is_unconfirmed and not server.read_only and not server.replication_running
     is_member = is_root and is_recorded_server(server, member, master.membership)
     return is_member and bool(extra_writes_from(server, server, master))
-
-
-def format_gtids(transactions: TransactionSet) -> str:
-    text = transactions.single_line()
-    return text if len(text) <= _MAX_GTID_TEXT_LENGTH else f"{text[:_MAX_GTID_TEXT_LENGTH]}…"
 
 
 def records_of(root: Instance, servers: Iterable[Instance]) -> list[Membership]:

@@ -9,13 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
+from services.model.gtid_text import format_gtids
 from services.model.instance import Instance
 from services.model.records.cluster_record import Member, Membership
 from services.model.rejoin_state import is_restored_master
 from services.model.topology.aliases import REBUILDING
 from services.model.transactions import TransactionSet
 from services.planning.holdings import authored_by, exclude_originated_on
-from services.planning.lost_data import format_gtids, parse_gtids_for, transactions_on
+from services.planning.lost_data import parse_gtids_for, transactions_on
 
 __all__ = [
     "orphaned_transactions",

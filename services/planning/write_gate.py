@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Any
 
+from services.model.gtid_text import format_gtids
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY, InstanceKey
@@ -18,7 +19,6 @@ from services.model.records.cluster_record import ClusterKind, Member, Role, Wri
 from services.planning.lost_data import (
     describe_data_loss,
     extra_writes_from,
-    format_gtids,
     has_replaced,
     has_taken_over,
     is_recorded_server,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from services.model.gtid_text import format_gtids
 from services.model.instance import Instance
 from services.model.log_prefix import LogPrefix
 from services.model.records.cluster_record import ClusterKind, History, Role, WriteState
@@ -16,7 +17,6 @@ from services.planning.holdings import authored_by, exclude_originated_on, execu
 from services.planning.lost_data import (
     clear_error_1236,
     describe_data_loss,
-    format_gtids,
     master_before_data_loss,
     parse_gtids_for,
     replicas_with_lost_data,

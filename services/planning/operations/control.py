@@ -17,7 +17,7 @@ from services.planning.write_gate import Verdict, WriteReason, write_gate
 __all__ = ["CONTROLS", "Control", "make_writable_steps", "plan_control"]
 
 
-def _no_warning(_subject: Subject) -> str:
+def _no_objection(_subject: Subject) -> str:
     return ""
 
 
@@ -35,7 +35,7 @@ class Control:
     checks: tuple[str, ...] = ()
     """The preconditions that are known to hold when ``why_not`` returns an empty string."""
     notes: Callable[[Subject], tuple[str, ...]] = _no_notes
-    warning: Callable[[Subject], str] = _no_warning
+    warning: Callable[[Subject], str] = _no_objection
 
 
 def plan_control(name: str, subject: Subject) -> Plan | Refusal:
@@ -63,10 +63,6 @@ def _why_unreachable(instance: Instance) -> str:
         return ""
     words = instance.last_check_outcome.orchestrator_error_text
     return f"it is unreachable{f' ({words})' if words else ''}: {instance.last_check_error}"
-
-
-def _no_precondition(_subject: Subject) -> str:
-    return ""
 
 
 def _read_only_steps(subject: Subject) -> tuple[Step, ...]:
@@ -139,7 +135,7 @@ CONTROLS: Mapping[str, Control] = {
     ),
     "reset-replica": Control(
         "Reset the replication settings of an instance",
-        _no_precondition,
+        _no_objection,
         _replication.reset,
         notes=_replication.reset_notes,
     ),
@@ -154,16 +150,16 @@ CONTROLS: Mapping[str, Control] = {
         "Reapply the replication credentials of a replica", _why_not_replica, _replication.change_credentials
     ),
     "enable-semi-sync-master": Control(
-        "Enable source-side semi-sync", _no_precondition, _replication.semi_sync_source_on
+        "Enable source-side semi-sync", _no_objection, _replication.semi_sync_source_on
     ),
     "disable-semi-sync-master": Control(
-        "Disable source-side semi-sync", _no_precondition, _replication.semi_sync_source_off
+        "Disable source-side semi-sync", _no_objection, _replication.semi_sync_source_off
     ),
     "enable-semi-sync-replica": Control(
-        "Enable replica-side semi-sync", _no_precondition, _replication.semi_sync_replica_on
+        "Enable replica-side semi-sync", _no_objection, _replication.semi_sync_replica_on
     ),
     "disable-semi-sync-replica": Control(
-        "Disable replica-side semi-sync", _no_precondition, _replication.semi_sync_replica_off
+        "Disable replica-side semi-sync", _no_objection, _replication.semi_sync_replica_off
     ),
     "enable-gtid": Control(
         "Switch a replica to GTID",
@@ -202,7 +198,7 @@ CONTROLS: Mapping[str, Control] = {
         notes=control_logs.purge_notes,
     ),
     "kill-query": Control("Kill the query of a connection", _why_invalid_connection_id, _kill_query),
-    "set-read-only": Control("Set an instance read-only", _no_precondition, _read_only_steps),
+    "set-read-only": Control("Set an instance read-only", _no_objection, _read_only_steps),
     "set-writeable": Control(
         "Make an instance writable", _why_fenced, _writable_steps, warning=_gate_warning
     ),

@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 
+from services.model.addresses import match_nothing
 from services.model.gtid import GtidSyntaxError
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
@@ -20,7 +21,6 @@ from services.planning.compatibility import (
     why_cannot_auto_position,
     why_cannot_follow,
 )
-from services.planning.eligibility import ignore_none
 from services.planning.step_kinds import StepKind
 
 __all__ = ["MoveRefusedError", "Servers", "check_co_master"]
@@ -40,7 +40,7 @@ class Servers:
         self,
         instances: Iterable[Instance],
         policy: ReplicationPolicy,
-        ignores: Callable[[InstanceKey], bool] = ignore_none,
+        ignores: Callable[[InstanceKey], bool] = match_nothing,
     ) -> None:
         self._instances = {server.key: server for server in instances}
         self.policy = policy

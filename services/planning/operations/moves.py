@@ -7,10 +7,10 @@ from dataclasses import dataclass, replace
 from functools import partial
 from itertools import count
 
+from services.model.addresses import match_nothing
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.planning.compatibility import ReplicationPolicy, uses_gtid
-from services.planning.eligibility import ignore_none
 from services.planning.operations.move_checks import MoveRefusedError, Servers, check_co_master
 from services.planning.operations.regrouping import most_advanced_replica
 from services.planning.plan import Plan, Refusal, Step
@@ -237,7 +237,7 @@ def plan_move(
     request: MoveRequest,
     instances: Iterable[Instance],
     policy: ReplicationPolicy,
-    ignores: Callable[[InstanceKey], bool] = ignore_none,
+    ignores: Callable[[InstanceKey], bool] = match_nothing,
 ) -> Plan | Refusal:
     """Plan a move. ``ignores`` returns whether a server matches ``PromotionIgnoreHostnameFilters``."""
     try:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 
-from services.model.gtid_text import parse_gtids
+from services.model.gtid_text import format_gtids, parse_gtids
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.plurals import pluralize
 from services.model.transactions import TransactionSet
@@ -147,7 +147,7 @@ def why_not_repeat(facts: DeleteFacts, approved: str) -> str:
     covered = parse_gtids(extra if is_same else "", mariadb=isinstance(facts.extra, MariadbGtidSet))
     if approved and (new := facts.extra - covered):  # the journal of an earlier release has no approval
         return (
-            f"it has gained transactions that the master lacks since the rebuild began: {_format_gtids(new)}"
+            f"it has gained transactions that the master lacks since the rebuild began: {format_gtids(new)}"
         )
     if not is_same and facts.local_tables != ():
         return "another server has taken its address, and may have tables that the donor lacks"
@@ -175,7 +175,7 @@ def _check_recorded_server(facts: DeleteFacts) -> str:
         return f"it is not the recorded server: it is {server.name}, but {recorded.name} was recorded"
     # A crash may remove transactions that no replica received, so compare only those that the master has.
     if forgotten := (recorded.executed & facts.master_executed) - server.executed:
-        return f"it was restored or reset: it no longer has {_format_gtids(forgotten)}"
+        return f"it was restored or reset: it no longer has {format_gtids(forgotten)}"
     if recorded.executed and not server.executed & facts.master_executed:
         return "it has no transaction in common with the master"
     return ""
@@ -184,7 +184,7 @@ def _check_recorded_server(facts: DeleteFacts) -> str:
 def _check_unacknowledged(facts: DeleteFacts) -> str:
     doubt = _why_possibly_acknowledged(facts) if facts.extra else ""
     if facts.reused:
-        doubt = f"the master may have reused the GTIDs {_format_gtids(facts.reused)}"
+        doubt = f"the master may have reused the GTIDs {format_gtids(facts.reused)}"
     return f"its extra transactions may have been acknowledged ({doubt})" if doubt else ""
 
 
@@ -193,7 +193,7 @@ def _why_possibly_acknowledged(facts: DeleteFacts) -> str:
     if facts.blocked is None:
         return facts.why_not_blocked or "they are not known to come from a failed master"
     if later := facts.extra - facts.blocked:
-        return f"{_format_gtids(later)} may have been written after the failover"
+        return f"{format_gtids(later)} may have been written after the failover"
     if writes is None:
         return "it is unknown when they were written"
     if writes.seconds_after_failover > _TOLERANCE_SECONDS and _subtract(facts.extra, facts.seen_waiting):
@@ -252,10 +252,6 @@ def _check_not_paused(facts: DeleteFacts) -> str:
 
 def _subtract(transactions: TransactionSet, known: TransactionSet | None) -> TransactionSet:
     return transactions if known is None else transactions - known
-
-
-def _format_gtids(transactions: TransactionSet) -> str:
-    return transactions.single_line()[:1000]
 
 
 _CHECKS: Mapping[Condition, Callable[[DeleteFacts], str]] = {

@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
+from services.model.addresses import match_nothing
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.planning.compatibility import ReplicationPolicy
-from services.planning.eligibility import ignore_none
 from services.planning.failover.orphans import (
     NO_ROUNDS,
     EarlierRounds,
@@ -39,7 +39,7 @@ def intermediate(**facts: Any) -> Instance:
     return replica("x", **{**DEAD, **facts})
 
 
-def servers(*instances: Instance, ignores: Any = ignore_none) -> Servers:
+def servers(*instances: Instance, ignores: Any = match_nothing) -> Servers:
     return Servers(instances, ReplicationPolicy(), ignores)
 
 
