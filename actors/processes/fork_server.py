@@ -60,8 +60,7 @@ class _ForkRequest:
 
 def serve(listener: socket.socket, owner: int) -> None:
     """Fork for each request until process ``owner`` exits. Each child also returns, after its command."""
-    request = _accept_and_fork(listener, owner)
-    if request is not None:
+    if request := _accept_and_fork(listener, owner):
         _run_command(request)
 
 

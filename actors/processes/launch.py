@@ -37,7 +37,7 @@ def main() -> None:
     command = [os.environ[WORKER_VARIABLE], *sys.argv[1:]]
     raylet = next(word for word in command if word.startswith(_RAYLET_OPTION)).removeprefix(_RAYLET_OPTION)
     path = os.environ.get(SOCKET_VARIABLE) or f"{os.path.dirname(raylet)}/forks"
-    os.environ[RAYLET_VARIABLE] = str(os.getppid())
+    os.environ[RAYLET_VARIABLE] = str(os.getppid())  # read once: the parent changes if the raylet dies
     problem = "the fork server exited"
     for _ in range(_TRIES):
         try:
@@ -110,7 +110,6 @@ def _connect(path: str) -> socket.socket:
 
 def _start_server(listener: socket.socket) -> None:
     """Start the fork server as a daemon in its own session, because it is not a Ray worker."""
-    raylet = os.getppid()
     if os.fork() == 0:
         try:
             os.setsid()
@@ -119,7 +118,7 @@ def _start_server(listener: socket.socket) -> None:
                 os.dup2(devnull, 0)
                 os.dup2(devnull, 1)  # stdout belongs to the worker; only stderr is shared
                 os.set_inheritable(listener.fileno(), True)
-                words = [f"{_HERE}/fork_server.py", str(listener.fileno()), str(raylet)]
+                words = [f"{_HERE}/fork_server.py", str(listener.fileno()), os.environ[RAYLET_VARIABLE]]
                 os.execv(sys.executable, [*_PYTHON, *words])
         finally:
             os._exit(0)

@@ -113,7 +113,7 @@ def test_a_server_that_was_killed_is_replaced(start: Start) -> None:
 @pytest.mark.long
 def test_after_an_upgrade_workers_run_the_new_version(start: Start, source: Path) -> None:
     server = start()["server"]
-    module = source / "services" / "topology" / "tree.py"
+    module = source / "services" / "model" / "topology" / "tree.py"
     module.write_text(module.read_text() + "\n")
     again = start()
     assert again["is_forked"]
@@ -141,3 +141,24 @@ def test_the_server_ends_with_its_raylet(tmp_path: Path) -> None:
     )
     server = json.loads(done.stdout)["server"]
     wait_until(lambda: not _lives(server), 10)
+
+
+@pytest.mark.long
+def test_a_launcher_that_outlives_its_raylet_leaves_no_server(tmp_path: Path) -> None:
+    (tmp_path / "worker.py").write_text(WORKER)
+    with socket.socket(socket.AF_UNIX) as dying_server:
+        dying_server.bind(f"{tmp_path}/forks")
+        dying_server.listen()
+        dying_server.settimeout(20)
+        launcher = f"{sys.executable} {ROOT}/actors/processes/launch.py --raylet-name={tmp_path}/raylet"
+        raylet = subprocess.Popen(
+            ["sh", "-c", f"{launcher}; true"],
+            stdout=subprocess.PIPE,
+            env={**os.environ, WORKER_VARIABLE: f"{tmp_path}/worker.py", "MARK": ""},
+        )
+        request, _ = dying_server.accept()
+        raylet.kill()
+        raylet.wait()
+    request.close()
+    output, _ = raylet.communicate(timeout=60)
+    assert not json.loads(output)["is_forked"]
