@@ -137,6 +137,22 @@ class Preparation:
         threads = "REPLICA" if self._cluster.is_mariadb else "REPLICA SQL_THREAD"
         self._cluster.execute(name, f"STOP {threads}", statement, f"START {threads}")
 
+    def _remove_delay(self, name: str) -> None:
+        """Remove the delay but keep the relay log, whose events the source may have purged."""
+        change = "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 0"
+        if self._cluster.is_mariadb:  # with GTID, any change discards the relay log
+            self._cluster.execute(name, "STOP REPLICA")
+            with self._cluster[name].root() as connection, connection.cursor() as cursor:
+                cursor.execute("SHOW SLAVE STATUS")
+                status = cursor.fetchone()
+            if status["Relay_Master_Log_File"] and status["Read_Master_Log_Pos"] > 4:
+                change += (
+                    ", MASTER_USE_GTID = no, MASTER_LOG_FILE = '{Master_Log_File}'"
+                    ", MASTER_LOG_POS = {Read_Master_Log_Pos}, RELAY_LOG_FILE = '{Relay_Log_File}'"
+                    ", RELAY_LOG_POS = {Relay_Log_Pos}"
+                ).format(**status)
+        self._reconfigure(name, change)
+
     def _write_on_replica(self, name: str, *statements: str) -> None:
         if not self._cluster.is_mariadb:  # read_only stays on, which keeps the clients out
             statements = ("SET GLOBAL super_read_only = 0", *statements, "SET GLOBAL super_read_only = 1")
@@ -185,7 +201,7 @@ class Preparation:
         for name in names:
             condition = self._scenario.condition_of(name)
             if condition is Condition.DELAYED:
-                self._reconfigure(name, "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 0")
+                self._remove_delay(name)
             if condition is Condition.SQL_BROKEN:
                 self._write_on_replica(name, "SET sql_log_bin = 0", "DELETE FROM app.conflict")
             if condition in (Condition.SQL_BROKEN, Condition.SQL_STOPPED):
