@@ -119,19 +119,22 @@ def _has_stayed_down(then: Instance, now: Instance) -> bool:
 def may_have_lost_relay_log(
     frozen: FrozenCluster, restarted: Collection[InstanceKey], master_executed: TransactionSet
 ) -> bool:
-    """Return whether a replica may have lost transactions that it had acknowledged to the failed master.
+    """Return whether a confirmed commit may have been lost together with a replica's relay log.
 
-    ``restarted`` are the replicas that started after that master's last poll.
+    ``restarted`` are the replicas that started after the failed master's last poll.
     """
+    failed, record = with_latest_departures(frozen), frozen.failed.durability
+    departed = [one for one in failed.departures if not has_reached_position(master_executed, one.bound)]
+    lost = {one.key for one in departed if one.cause is DepartureCause.RELAY_LOG_LOST}
     for replica in frozen.reachable:
-        has_acknowledged = acknowledges(replica) or replica.key in frozen.failed.durability.replicas
+        has_acknowledged = acknowledges(replica) or replica.key in record.replicas
         if replica.key in restarted and replica.restart_may_lose_relay_log and has_acknowledged:
-            return True
-    return any(
-        departure.cause is DepartureCause.RELAY_LOG_LOST
-        and not has_reached_position(master_executed, departure.bound)
-        for departure in with_latest_departures(frozen).departures
-    )
+            lost.add(replica.key)
+    # Each commit reached as many replicas as the wait count, so it survives if fewer are unaccounted for.
+    missing = lost | {one.key for one in departed} | {one.key for one in frozen.unreachable}
+    unknown = clients_of(failed, (*frozen.reachable, *frozen.unreachable)).unknown
+    copies = min(failed.semi_sync_master_wait_count, record.wait_count) if record.is_protected else 1
+    return bool(lost) and len(missing) + unknown >= copies
 
 
 def with_reused_gtids(

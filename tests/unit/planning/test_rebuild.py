@@ -10,6 +10,7 @@ from services.model.gtid import GtidSet
 from services.model.instance import CheckOutcome, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.departure import Departure, DepartureCause, Position
+from services.model.records.durability_record import DurabilityRecord, Protection
 from services.model.reported_replica import ReportedReplica
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.eligibility import PromotionPolicy, promotion_bans
@@ -167,6 +168,30 @@ def test_a_replica_may_have_lost_its_relay_log(facts, departures, expected):
     )
     restarted = [key("a")] if facts["uptime_seconds"] < 30 else []
     assert may_have_lost_relay_log(frozen, restarted, GtidSet.parse(transactions("m:1-5"))) is expected
+
+
+@pytest.mark.parametrize(
+    ("wait_count", "recorded_count", "restarted", "unreachable", "expected"),
+    [
+        (2, 2, "a", "", False),
+        (2, 2, "ab", "", True),
+        (2, 2, "a", "c", True),
+        (1, 2, "a", "", True),
+        (2, 1, "a", "", True),
+    ],
+)
+def test_a_commit_survives_the_loss_of_fewer_relay_logs_than_the_wait_count(
+    wait_count, recorded_count, restarted, unreachable, expected
+):
+    record = DurabilityRecord(protection=Protection.PROTECTED, wait_count=recorded_count)
+    frozen = FrozenCluster(
+        cluster_id="c",
+        failed=replace(CRASHED, semi_sync_master_wait_count=wait_count, durability=record),
+        reachable=tuple(acknowledging(name, sync_relay_log=10_000) for name in "ab"),
+        unreachable=tuple(map(acknowledging, unreachable)),
+    )
+    executed = GtidSet.parse(transactions("m:1-5"))
+    assert may_have_lost_relay_log(frozen, list(map(key, restarted)), executed) is expected
 
 
 @pytest.mark.parametrize(
