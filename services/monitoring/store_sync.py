@@ -97,6 +97,7 @@ class StoreSync:
         self._writer.queue.start()
 
     async def close(self) -> None:
+        await self.save_memberships()
         await self._writer.queue.close()
         await self._store.close()
 
