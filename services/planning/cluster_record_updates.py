@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from services.model.channel import NETWORK_ERRNOS
-from services.model.instance import Instance
+from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.cluster_record import (
     SEMI_SYNC_FIELDS,
@@ -56,7 +56,11 @@ def update_cluster_record(
     if cluster is None or was_never_polled(master):
         return record, {}
     if record.master != master.key:
-        record = _with_master(swap_orphans_on_promotion(record, master), master, former_role)
+        old = topology.instances.get(record.master) or Instance(key=record.master)
+        record = _with_master(swap_orphans_on_promotion(record, master), master, old, former_role)
+    source = record.member(master.master_key) if master.receiver_state is ThreadState.STOPPED else None
+    if record.kind is ClusterKind.STANDBY and source is not None and source.role is Role.MASTER:
+        return record, {}  # a successor was polled before its channel to the old master was removed
     if cluster.master_key != master.key:  # now a replica, so a channel reset must not make it writable
         demoted = replace(_master_of(record), role=Role.GROUP_MEMBER if master.in_group else Role.REPLICA)
         is_switch = record.member(cluster.master_key) is not None  # see `find_manual_promotion`
@@ -85,7 +89,7 @@ def _with_member(record: Membership, member: Member) -> Membership:
     return replace(record, members=tuple(sorted((*others, member), key=lambda entry: entry.key)))
 
 
-def _with_master(record: Membership, master: Instance, former_role: Role) -> Membership:
+def _with_master(record: Membership, master: Instance, old: Instance, former_role: Role) -> Membership:
     if record.master in master.also_known_as:  # it was only renamed
         return _with_member(replace(record, master=master.key), replace(_master_of(record), key=master.key))
     if not record.members:
@@ -95,8 +99,11 @@ def _with_master(record: Membership, master: Instance, former_role: Role) -> Mem
     else:
         kind = record.kind
         role = Role.MASTER if kind is ClusterKind.STANDBY else Role.REPLICA
-        if _master_of(record).role is Role.REPLICA:  # a deposed master is not a rival, even if never writable
-            record = _with_member(record, replace(_master_of(record), role=Role.MASTER))
+        # A former master is not a rival, even if it was never writable, or its last poll still shows it so.
+        former = replace(_master_of(record), is_writable=not old.read_only and old.is_last_check_valid)
+        record = _with_member(
+            record, replace(former, role=Role.MASTER) if former.role is Role.REPLICA else former
+        )
     # In the store of an earlier release, the durability record shows that the master was once writable.
     was_writable = not record.members and master.durability.is_protected and master.durability.started_at
     new = Membership(

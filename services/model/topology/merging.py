@@ -11,6 +11,7 @@ from services.model.instance import CheckOutcome, Instance, Observation, ThreadS
 from services.model.instance_fields import FIELD_NAMES, with_fields
 from services.model.keys import NO_KEY
 from services.model.poll_reports import DeltaReport
+from services.model.records.cluster_record import ClusterKind
 from services.model.records.departure import NO_POSITION
 
 __all__ = ["LOSSLESS_TIMEOUT_MS", "as_promoted", "has_lossless_settings", "merge", "merge_difference"]
@@ -43,10 +44,11 @@ def as_promoted(successor: Instance, failed: Instance | None) -> Instance:
     If it fails before its next poll, it must not be mistaken for a replica. It inherits the semi-sync
     settings of the failed master (rule 11 in docs/recovery.md).
     """
+    is_standby = failed is not None and failed.membership.kind is ClusterKind.STANDBY
     master = replace(
         successor,
-        read_only=False,
-        super_read_only=False,
+        read_only=is_standby,
+        super_read_only=is_standby and successor.super_read_only,
         master_key=NO_KEY,
         source_host="",
         master_uuid="",

@@ -6,10 +6,11 @@ import pytest
 
 from services.analysis import AnalysisCode
 from services.model.durability_policy import DurabilityPolicy
-from services.model.instance import Instance, ThreadState
+from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.records.cluster_record import (
     NO_MEMBERSHIP,
     SEMI_SYNC_FIELDS,
+    ClusterKind,
     History,
     Member,
     Membership,
@@ -371,3 +372,29 @@ def test_the_successor_of_a_master_known_only_from_its_record_stays_lossless():
 
     plan = stories.plan_of(unpolled, stories.replica("a"), stories.replica("b"))
     assert all(step.semi_sync is None for step in plan.steps), "semi-sync was disabled after the backup"
+
+
+def test_a_poll_from_before_a_takeover_does_not_make_the_old_master_a_rival():
+    site = Site()
+    site.set("m", "m:1-9")
+    site.inventory.promoted(key("a"), key("m"))
+    site.identify("a", "m")
+    site.inventory.findings(site.now)
+    site.now += 1
+    refused = Observation(key=key("a"), outcome=CheckOutcome.REFUSED)
+    site.inventory.observe([refused], now=site.now, utc="2026-11-23T08:00:00Z")
+    site.inventory.findings(site.now)
+    assert not site["a"].membership.member(key("m")).was_promoted
+
+
+def test_the_successor_of_a_standby_is_recorded_as_its_read_only_master():
+    site = Site(read_only=True)
+    site.kill("m")
+    site.inventory.promoted(key("a"), key("m"))
+    site.identify("a", "m")
+    site.inventory.findings(site.now)
+    site.set("a", receiver_state=ThreadState.STOPPED)  # polled before its channel was removed
+    site.set("a", **DETACHED)
+    record = site["a"].membership
+    assert (record.kind, record.writes) == (ClusterKind.STANDBY, WriteState.NEVER)
+    assert site.fails(WriteReason.REQUEST, "a") == set()
