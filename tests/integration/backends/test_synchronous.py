@@ -283,7 +283,9 @@ def test_a_database_that_is_cut_off_makes_its_node_step_down(setup: Setup, seats
                 await store.close()
             return ""
 
-        with pytest.raises(StoreUnavailableError, match="not part of its cluster's majority"):
+        with pytest.raises(
+            StoreUnavailableError, match=r"outside the primary component|not an online member"
+        ):
             asyncio.run(told())
         assert cluster.members_seen_by(cluster.servers[int(taken.node)]) == SIZE - 1
     finally:

@@ -125,7 +125,10 @@ def test_a_master_that_another_tool_replaced_is_fenced_and_never_published(
         node = make_node({**settings, "RecoverMasterClusterFilters": []})
         if learns_by == "observing":
             node.start().wait_settled(old, [new, other])
-            node.api(f"set-cluster-alias/{old.key}?alias=shop")
+            alias = f"set-cluster-alias/{old.key}?alias=shop"  # refused until the cluster has an ID
+            wait_until(
+                lambda: node.answers(alias, 5) or node.answers("master/shop", 5), 20, lambda: node.said
+            )
         old.kill()
         promote_by_hand(topology, new, other)
         if learns_by == "import":

@@ -126,6 +126,7 @@ def test_a_promotion_that_a_replica_missed_is_followed_on_request(program):
         cluster.until(lambda: command in cluster.findings(old))
         assert "is a replica" in cluster.client("follow-promotion", "-i", old.key, "-d", absent.key).stderr
         run(cluster, *command.split())
+        run(cluster, "rejoin", "-i", absent.key)  # or it stays below the old master, if that rejoins first
         run(cluster, "enable-global-recoveries")
         assert cluster.settled() is new
         cluster.until(lambda: rows <= rows_of(old) & rows_of(absent))

@@ -112,7 +112,7 @@ def test_a_master_that_was_restored_while_no_node_ran_is_replaced(program):
         master, *replicas = cluster.servers
         backed_up(cluster, [master])
         cluster.watch(DurabilityPolicy="unmanaged", RejoinPolicy="none", RecoverNonWriteableMaster=True)
-        cluster.until(lambda: cluster.rehearsal(master).get("SuccessorKey"))
+        cluster.await_record()
         cluster.node.stop()
         rows = commit(master)
         cluster.synchronise()
@@ -161,7 +161,7 @@ def test_a_master_is_replaced_as_usual_after_a_switch_by_hand(program):
         for one in (old, other):
             follow(cluster, one, new)
         assert cluster.settled() is new
-        assert cluster.node.api("master/shop")["Key"]["Port"] == new.port
+        assert cluster.until(lambda: cluster.node.answers("master/shop", 5))["Key"]["Port"] == new.port
         cluster.write()
         new.kill()
         cluster.resume()

@@ -276,7 +276,10 @@ def test_the_recommended_setup_works_as_documented(program):
             one.options = dict(documented)
             one.restart()
         keys = re.search(r'(?: {4}"(?:Durability|Rejoin|RecoveryPeriod).*\n)+', page)[0]
-        old = cluster.watch(**json.loads(f"{{{keys}}}")).settled()
+        cluster.watch(**json.loads(f"{{{keys}}}"))
+        assert "-c set-writeable -i MASTER" in page
+        assert cluster.client("set-writeable", "-i", cluster.servers[0].key).returncode == 0
+        old = cluster.settled()
         cluster.write()
         cluster.supervise()
         old.signal_kill()

@@ -28,6 +28,13 @@ def refusal(cluster, target, *more):
 
 
 def slow_rebuild(cluster, target, donor):
+    """CLONE checks its bandwidth only every 100 ms, in which it can copy an almost empty server."""
+    cluster.master().execute(
+        "CREATE TABLE app.ballast (id SERIAL, payload LONGBLOB)",
+        *["INSERT INTO app.ballast (payload) VALUES (REPEAT('x', 8 << 20))"] * 16,
+        timeout_seconds=30,
+    )
+    cluster.synchronise()
     target.execute("SET GLOBAL clone_max_data_bandwidth = 1, GLOBAL clone_max_concurrency = 1")
     uid = cluster.client("rebuild", "-i", target.key, "-d", donor.key, "--confirm").stdout.split()[-1]
     cluster.until(lambda: "% of" in cluster.client("operation", "--uid", uid).stdout)

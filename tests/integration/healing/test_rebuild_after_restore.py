@@ -36,6 +36,7 @@ def test_a_replica_that_is_ahead_of_a_restored_master_is_saved(program, tmp_path
         insert(master, 2, 3, 4)
         cluster.synchronise()
         cluster.watch(DurabilityPolicy="unmanaged", SavedTransactionsDirectory=str(tmp_path))
+        cluster.await_record()
         cluster.node.api(f"begin-downtime/{master.host}/{master.port}/dba/restore/1h")
         replica.execute(replica.flavour.to_dialect("STOP REPLICA"))
 

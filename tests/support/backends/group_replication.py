@@ -16,6 +16,7 @@ from tests.support.mysql.servers import StandaloneServer, wait_until
 
 __all__ = ["GroupReplication"]
 
+_READ_ONLY = "SELECT 1 FROM DUAL WHERE @@super_read_only"
 _MEMBERS = "performance_schema.replication_group_members"
 _OPTIONS: dict[str, str | None] = {
     "performance-schema": "ON",
@@ -115,7 +116,9 @@ class GroupReplication(SynchronousCluster):
         self._found(first)
 
     def is_member(self, server: StandaloneServer) -> bool:
-        return self._own(server, "member_state") == "ONLINE"
+        """A new primary is shown ONLINE a moment before it becomes writable."""
+        is_opening = self._own(server, "member_role") == "PRIMARY" and _rows(server, _READ_ONLY)
+        return self._own(server, "member_state") == "ONLINE" and not is_opening
 
     def is_primary(self, server: StandaloneServer) -> bool:
         return self.is_member(server) and self._own(server, "member_role") == "PRIMARY"

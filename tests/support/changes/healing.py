@@ -7,6 +7,7 @@ import itertools
 import os
 import shutil
 import socket
+import sqlite3
 import threading
 import time
 from pathlib import Path
@@ -144,6 +145,19 @@ class Healing:
         if is_new:
             self.node.wait_instances(self.topology.servers)
         return self
+
+    def await_record(self):
+        """Wait until the node has stored a cluster record, which takes a second or two after discovery."""
+
+        def is_stored():
+            with contextlib.closing(
+                sqlite3.connect(f"file:{self.node.database}?mode=ro", uri=True)
+            ) as database:
+                return database.execute(
+                    """SELECT 1 FROM settings WHERE value LIKE '%"writes":"writable"%'"""
+                ).fetchall()
+
+        self.until(is_stored)
 
     @contextlib.contextmanager
     def node_down(self):

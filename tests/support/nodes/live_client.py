@@ -69,7 +69,7 @@ REFUSED_COMMANDS = {
 """Those that are refused, with the reason, where all is well."""
 
 
-_REFUSAL = re.compile(r"\b(not|no|cannot be rebuilt|SQL thread is running)\b")
+_REFUSAL = re.compile(r"\b(not|no|unknown|cannot be rebuilt|SQL thread is running)\b")
 _STOPS = (("STOP", "IO"), ("STOP", "SQL"))
 _STARTS = (("START", "SQL"), ("START", "IO"))
 
