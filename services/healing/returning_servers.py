@@ -39,7 +39,7 @@ from services.mysql.session import Mandate
 from services.operations.service import OperationService
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
-from services.planning.rejoin.delete_evidence import manual_changes
+from services.planning.rejoin.delete_evidence import manual_changes, special_replica_reasons
 from services.planning.rejoin.rebuild import REBUILD
 from services.planning.rejoin.rejoin import REJOIN, extra_transactions, stranded_replicas, without_relay_log
 from services.policies.polling import login
@@ -188,6 +188,7 @@ class ReturningServers:
                 raise RebuildPausedError(f"{'; '.join(pauses)}; {advice}")
             extra = extra_transactions(server, master)
             if policy == "rebuild" and (extra or purged or needs_purged_logs(server, master)):
+                await self._release_old_master(server, master, view, mandate)
                 try:
                     await self._delete_and_rejoin(server, master, view, loss, mandate)
                 except ChangeRefusedError as error:
@@ -201,6 +202,23 @@ class ReturningServers:
                 return True
         await self._report_once(advice, server.key, view.cluster.name)
         return False
+
+    async def _release_old_master(
+        self, replica: Instance, master: Instance, view: ClusterView, mandate: Mandate
+    ) -> None:
+        """Detach a replica that awaits a DBA, if it prevents the rebuild that blocked commits depend on."""
+        is_blocked = master.semi_sync_master_enabled and not master.semi_sync_master_clients
+        # Otherwise detaching would apply transactions that the DBA holds back.
+        is_harmless = replica.replication_running and (
+            replica.using_oracle_gtid or not replica.sql_delay_seconds
+        )
+        is_wanted = self._runner.settings_of(view).DetachLostReplicasAfterMasterFailover and is_harmless
+        is_in_way = (
+            special_replica_reasons(replica) and replica.master_key in await self._runner.deposed_masters()
+        )
+        if is_blocked and is_wanted and is_in_way:
+            request = OperationRequest(name="detach-replica", key=replica.key, by=BY_POLICY)
+            await self._operations.run(request, mandate, partial(self._observer.fresh_view_of, replica.key))
 
     async def _delete_and_rejoin(
         self, server: Instance, master: Instance, view: ClusterView, loss: Loss, mandate: Mandate

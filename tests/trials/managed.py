@@ -94,7 +94,7 @@ def left_to_dba(seen: Evidence) -> set[str]:
     left |= {one.name for one in scenario.replicas if one.source in left}
     left &= set(stranded(seen))
     # A server that still has replicas is not rebuilt.
-    return left | {source for name in left for source in seen.chain(name)}
+    return left | {source for name in left for source in seen.chain(name) if source in seen.after}
 
 
 def unhealed(seen: Evidence) -> Iterator[str]:
