@@ -14,6 +14,7 @@ __all__ = [
     "RecoveryInterruptedError",
     "ServerFailedError",
     "StepFailedError",
+    "StillReadOnlyError",
 ]
 
 
@@ -32,6 +33,10 @@ class StepFailedError(ExecutionError):
 
 class ServerFailedError(StepFailedError):
     """Raised when the server rejects a statement, or the connection to it fails."""
+
+
+class StillReadOnlyError(ServerFailedError):
+    """Raised when a server fails before the statement that would make it writable was sent."""
 
 
 class NoProgressError(StepFailedError):

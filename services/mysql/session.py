@@ -47,6 +47,8 @@ _CLOCK_SECONDS = 1.0
 """How long a reading of the server's clock stays valid, in addition to `_CLOCK_ROUND_TRIPS` round trips."""
 _WRITABLE_CLOCK_SECONDS = 0.25
 """The stricter limit on the reading's age for the statement that makes the server writable."""
+_RESPONSE_SECONDS = 0.002
+"""A server that fails after its last response may have become writable, which blocks other promotions."""
 _CLOCK_ROUND_TRIPS = 4
 _GUARD_FAILED = 1242  # the guard fails by provoking "Subquery returns more than 1 row"
 _LOCK_WAIT_SECONDS = 3.0
@@ -338,9 +340,9 @@ class FencedSession:
             await self._read_clock(timeout)
 
     async def prepare_set_writable(self, *, timeout: float) -> None:
-        """Refresh the clock reading for ``set_writable``. A LostError here leaves the server unchanged."""
+        """Check that the server still responds, by reading its clock. A LostError here changes nothing."""
         async with self._exclusive_use():
-            await self._server_deadline(timeout, max_age=_WRITABLE_CLOCK_SECONDS)
+            await self._server_deadline(timeout, max_age=_RESPONSE_SECONDS)
 
     async def _read_clock(self, timeout: float) -> None:
         self._set_clock((await self._connection.query(f"SELECT {_SERVER_TIME}", timeout=timeout))[0][0])

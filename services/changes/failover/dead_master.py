@@ -31,6 +31,7 @@ from services.changes.step_errors import (
     RecoveryInterruptedError,
     ServerFailedError,
     StepFailedError,
+    StillReadOnlyError,
 )
 from services.changes.steps.source_names import alias_map
 from services.model.instance import Instance, ThreadState
@@ -282,7 +283,7 @@ class DeadMasterRecovery(Supervisor):
         try:
             failures = await self._executor.run([step for step in plan.steps if step.stage <= opening])
         except StepFailedError as error:
-            if error.step.kind is not StepKind.OPEN:
+            if error.step.kind is not StepKind.OPEN or isinstance(error, StillReadOnlyError):
                 raise
             # The statement may have taken effect. Only a new session, which kills this one, can find out.
             unknown = f"it is unknown whether {plan.successor} is writable: {error}"

@@ -7,7 +7,7 @@ from functools import partial
 
 from services.changes.environment import Environment
 from services.changes.journal.recovery_record import remark
-from services.changes.step_errors import MasterReachableError, StepFailedError
+from services.changes.step_errors import MasterReachableError, StepFailedError, StillReadOnlyError
 from services.changes.steps.actions import implements
 from services.changes.steps.appliers import stop_both_threads
 from services.changes.steps.by_position import check_binlog_end
@@ -218,6 +218,16 @@ async def depose(step: Step, env: Environment) -> None:
 
 @implements(StepKind.OPEN)
 async def make_writable(step: Step, env: Environment) -> None:
+    try:
+        session = await _responsive_session(step, env)
+    except MySQLError as error:
+        raise StillReadOnlyError(step, error.reason) from None
+    for key in env.state.ahead.with_opening:
+        env.state.ahead.channels[key] = asyncio.ensure_future(_prefetch_channel(key, env))
+    await session.set_writable(step=str(step.number), timeout=env.timing.statement)
+
+
+async def _responsive_session(step: Step, env: Environment) -> FencedSession:
     session = await env.sessions.on(step.instance)
     try:
         await session.prepare_set_writable(timeout=env.timing.statement)
@@ -225,10 +235,8 @@ async def make_writable(step: Step, env: Environment) -> None:
         if error.timed_out:
             raise
         # The server drops the session if this process pauses for 1 s. Reconnecting fails under a newer term.
-        session = await env.sessions.on(step.instance)
-    for key in env.state.ahead.with_opening:
-        env.state.ahead.channels[key] = asyncio.ensure_future(_prefetch_channel(key, env))
-    await session.set_writable(step=str(step.number), timeout=env.timing.statement)
+        return await env.sessions.on(step.instance)
+    return session
 
 
 async def _prefetch_channel(key: InstanceKey, env: Environment) -> ChannelState | None:

@@ -407,6 +407,27 @@ async def test_every_changing_statement_says_which_term_and_step_it_belongs_to(
 # A candidate that hangs when it is to be opened
 
 
+async def test_a_candidate_that_hangs_before_its_opening_is_passed_over(make_topology: MakeTopology) -> None:
+    world = World(make_topology(replicas=2))
+    world.create_table()
+    world.write(1)
+    await world.look()
+    chosen, other = world.replicas
+    world.register(chosen, promotion_rule="prefer")
+    world.master.kill()
+
+    async def hang() -> None:
+        chosen.pause()
+        await asyncio.sleep(0.05)
+
+    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, hang)
+    try:
+        outcome = await world.recover()
+    finally:
+        chosen.resume()
+    assert outcome.successor == other.key and world.writable() == [other]
+
+
 async def test_a_candidate_that_hangs_at_its_opening_and_wakes_gets_no_rival_and_is_none(
     make_topology: MakeTopology, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -420,11 +441,15 @@ async def test_a_candidate_that_hangs_at_its_opening_and_wakes_gets_no_rival_and
     world.master.kill()
     before = world.state()
 
-    async def hang() -> None:
+    prepare = FencedSession.prepare_set_writable
+
+    async def hang(session: FencedSession, *, timeout: float) -> None:
+        monkeypatch.setattr(FencedSession, "prepare_set_writable", prepare)
+        await prepare(session, timeout=timeout)
         chosen.pause()
         world.mandate.seconds = 0.2  # a later term begins only after this lease has ended
 
-    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, hang)
+    monkeypatch.setattr(FencedSession, "prepare_set_writable", hang)
     with pytest.raises(RecoveryInterruptedError, match=r"unknown whether .* is writable"):
         await world.recover()
     with pytest.raises(RecoveryInterruptedError, match="may already be writable"):
