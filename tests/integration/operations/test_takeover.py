@@ -165,11 +165,12 @@ async def test_a_leader_that_dies_while_nobody_is_writable(world: World, client:
 
     async def hold_back() -> None:
         candidate.execute("STOP REPLICA SQL_THREAD")
+        # Without a transaction that the candidate has yet to apply, the switch would succeed.
+        world.master.execute("INSERT INTO app.t VALUES (98)")
 
     world.journal.at(StepKind.SWITCH, JournalPhase.INTENT, hold_back)
     taking = asyncio.ensure_future(take_over(world, candidate.key))
-    while world.writable():  # noqa: ASYNC110 - another server is awaited
-        await asyncio.sleep(0.01)
+    await asyncio.to_thread(wait_until, lambda: not world.writable(), describe="the master is read-only")
     world.mandate.seconds = 0
     with pytest.raises((ExecutionError, MandateOverError)):
         await taking
