@@ -18,7 +18,7 @@ from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.candidates import Candidate, assess
 from services.planning.failover.frozen_cluster import FrozenCluster, is_stop_deferred, with_recorded_semi_sync
 from services.planning.failover.loss import describe_known_loss
-from services.planning.failover.promotion import build_promotion_plan
+from services.planning.failover.promotion import build_promotion_plan, unblock_appliers
 from services.planning.failover.refusals import (
     accept_loss_advice,
     check_abandoned_backlog,
@@ -29,7 +29,7 @@ from services.planning.failover.refusals import (
 )
 from services.planning.failover.succession import SuccessionCheck
 from services.planning.holdings import empty_set_for
-from services.planning.plan import Cause, FailoverPlan, Refusal, RefusalCode, Step
+from services.planning.plan import Cause, FailoverPlan, Refusal, RefusalCode, Step, StepList
 from services.planning.ranking import PromotionOption, may_run_applier, rank
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ApplierOptions
@@ -81,20 +81,13 @@ def plan_drain(frozen: FrozenCluster, policy: PromotionPolicy, *, first_step: in
         return None
     candidates = assess(frozen.failed, frozen.reachable, policy)
     able = [candidate for candidate in candidates if may_run_applier(candidate, candidates, policy)]
-    steps = tuple(
-        Step(
-            number=number,
-            stage=1,
-            kind=StepKind.DRAIN,
-            instance=replica.key,
-            by_position=True,
-            required=False,
-            what="apply its relay log up to the last complete transaction",
-        )
-        for number, replica in enumerate(able, start=first_step)
-    )
+    steps, what = StepList(first_step), "apply its relay log up to the last complete transaction"
+    steps.add_stage(unblock_appliers([replica for replica in able if replica.unapplied_transactions]))
+    stage = next(steps.stages)
+    for replica in able:
+        steps.add(stage, StepKind.DRAIN, replica.key, what, by_position=True, required=False)
     return FailoverPlan(
-        cluster_id=frozen.cluster_id, subject=frozen.failed.key, successor=NO_KEY, steps=steps
+        cluster_id=frozen.cluster_id, subject=frozen.failed.key, successor=NO_KEY, steps=tuple(steps.made)
     )
 
 

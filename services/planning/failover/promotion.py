@@ -19,7 +19,7 @@ from services.planning.failover.followers import (
     plan_followers,
 )
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
-from services.planning.plan import FailoverPlan, RankingEntry, SemiSync, StepList
+from services.planning.plan import FailoverPlan, RankingEntry, SemiSync, Step, StepList
 from services.planning.ranking import PromotionOption
 from services.planning.scheduled_events import enable_events_steps, events_warning
 from services.planning.semi_sync.replica_selection import record_durability_step
@@ -27,7 +27,7 @@ from services.planning.step_kinds import StepKind
 from services.planning.step_options import ApplierOptions, RepointOptions, SemiSyncOptions, Threads
 from services.planning.write_gate import Verdict
 
-__all__ = ["build_promotion_plan"]
+__all__ = ["build_promotion_plan", "unblock_appliers"]
 
 
 def build_promotion_plan(
@@ -126,8 +126,29 @@ def _add_final_steps(
         steps.add(next(stages), StepKind.DETACH, key, what, source=failed, required=False)
 
 
+def unblock_appliers(replicas: Sequence[Candidate]) -> list[Step]:
+    """Plan to disable source-side semi-sync where the SQL thread waits for replicas that do not exist.
+
+    Writable servers are left alone, because there it could confirm waiting commits to clients.
+    """
+    what = "disable source-side semi-sync, which blocks its SQL thread"
+    kind = StepKind.SEMI_SYNC_SOURCE_OFF
+    return [
+        Step(number=0, stage=0, kind=kind, instance=server.key, what=what, required=False)
+        for server in (replica.instance for replica in replicas)
+        if server.semi_sync_master_enabled
+        and server.semi_sync_master_status
+        and server.read_only
+        and server.semi_sync_master_clients < max(1, server.semi_sync_master_wait_count)
+    ]
+
+
 def _add_catch_up(steps: StepList, option: PromotionOption, failed: InstanceKey) -> None:
-    chosen, key, stage = option.candidate, option.candidate.key, next(steps.stages)
+    chosen, key = option.candidate, option.candidate.key
+    applying = [replica for replica in option.holders if replica.unapplied_transactions]
+    applying += [chosen] if option.holders or (chosen.unapplied_transactions and option.applies) else []
+    steps.add_stage(unblock_appliers(applying))
+    stage = next(steps.stages)
     is_held_back = not chosen.can_apply_relay_log or chosen.instance.sql_delay_seconds > 0
     if chosen.unapplied_transactions and not option.applies:
         what = f"stop its SQL thread; {chosen.unapplied_transactions} in its relay log will not be applied"

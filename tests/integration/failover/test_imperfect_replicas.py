@@ -80,6 +80,24 @@ async def test_a_stopped_sql_thread_stays_stopped(world):
     assert world.has_table(stopped)
 
 
+async def test_an_sql_thread_that_waits_for_semi_sync_replicas_is_unblocked(world):
+    """Source-side semi-sync is often enabled in an option file that all servers share."""
+    for replica in world.replicas:
+        replica.execute(
+            f"SET GLOBAL {semi_sync(replica, 'source_timeout')} = 1000000000",
+            f"SET GLOBAL {semi_sync(replica, 'source_enabled')} = 1",
+        )
+    for row in range(1, 41):
+        world.master.execute(f"INSERT INTO app.t VALUES ({row})")
+    await_received(world, *world.replicas)
+    await kill_master(world)
+    outcome = await world.recover()
+    assert outcome.errors == ()
+    (new,) = world.writable()
+    assert world.rows(new) == set(range(1, 41))
+    new.execute("INSERT INTO app.t VALUES (41)", timeout_seconds=5)
+
+
 async def test_a_downtimed_replica_is_passed_over(world):
     downtimed, other = sorted(world.replicas, key=lambda one: one.key)
     world.write(1)
