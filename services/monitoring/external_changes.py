@@ -96,6 +96,8 @@ def is_reinstated(topology: Topology, deposed: InstanceKey, successor: InstanceK
         return False
     if old.downtime_reason == REBUILDING or not has_rejoined(topology, successor, deposed):
         return False
+    if topology.instances[successor].executed and not old.executed:  # it was reinstalled, not restored
+        return False
     comparable = (
         replica for replica in topology.replicas_of(successor) if not why_not_comparable(replica, old)
     )

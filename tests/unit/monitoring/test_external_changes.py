@@ -169,3 +169,10 @@ async def test_a_deposed_master_is_reinstated_once_its_successor_replicates_from
     expected = (OLD, []) if receiver is ThreadState.RUNNING else (NEW, [OLD])
     assert (await node.master(), await node.deposed()) == expected
     assert node.store_sync.clusters.deposed_keys == set(expected[1])
+
+
+async def test_an_empty_server_at_the_address_of_a_deposed_master_is_not_reinstated(node: Node) -> None:
+    await node.start()
+    empty = replace(master(OLD), read_only=True, executed_gtid_set="")
+    await node.see(empty, replace(replica(NEW), executed_gtid_set="00000000-0000-0000-0000-000000000001:1-9"))
+    assert (await node.master(), await node.deposed()) == (NEW, [OLD])
