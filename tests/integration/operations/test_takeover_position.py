@@ -30,6 +30,7 @@ async def test_one_that_fails_and_one_that_succeeds(world: World) -> None:
 
     async def hold_back() -> None:
         new.execute("STOP REPLICA SQL_THREAD")
+        old.execute("CREATE DATABASE unapplied")
 
     with writing(world.topology.servers, world.topology.accounts.application) as client:
         wait_until(lambda: len(client.acknowledged_at) > 50)

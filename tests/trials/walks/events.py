@@ -338,8 +338,10 @@ class Events:
 
     def _declare_complete(self, *names: str) -> None:
         """The DBA has replaced a possibly incomplete copy, and removes its tag as the manual says."""
-        for name in names if self._site.walk.schema == "MyISAM" else ():
-            self._operator.order(f"untag -i {self._site[name].key} --tag incomplete-copy")
+        tagged = self._operator.incomplete_copies()
+        for key in (str(self._site[name].key) for name in names):
+            if key in tagged:
+                self._operator.order(f"untag -i {key} --tag incomplete-copy")
 
     def _return_address(self, name: str) -> None:
         with suppress(GivenUpError):

@@ -114,6 +114,9 @@ class Operator:
     def is_node_busy(self) -> bool:
         return any(one["State"] == "running" for one in self._ask("operations"))
 
+    def incomplete_copies(self) -> set[str]:
+        return {str(key_of(one)) for one in self._ask("tagged?tag=incomplete-copy")}
+
     def hook_targets(self) -> set[str]:
         """Return the servers whose data a rebuild hook is replacing."""
         targets = set()
@@ -151,12 +154,26 @@ class Operator:
         tried = []
         for command in wanted:
             succeeded, output = self.run(command)
+            if not succeeded and self._drop_databases(command, output):
+                succeeded, output = self.run(command)
             tried.append(Command(time.monotonic(), self.console.with_names(command), output))
             self._refused.add(command)
             if succeeded:
                 self._refused = {command}
                 break
         return tried
+
+    def _drop_databases(self, command: str, refusal: str) -> bool:
+        """Drop the databases that a refused rebuild names, if they are on a server that he has emptied."""
+        site, target = self._site, self._target(command)
+        named = re.search(r"drop them first \((.+?)\)", refusal)
+        if named is None or target in site.strangers or site.observer.copies([target]):
+            return False
+        site.note(f"on {target}: drop {named[1]}")
+        site.as_admin(
+            target, "SET SESSION sql_log_bin = 0", *(f"DROP DATABASE `{one}`" for one in named[1].split(", "))
+        )
+        return True
 
     def forget_refusals(self) -> None:
         self._refused.clear()

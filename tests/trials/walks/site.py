@@ -118,9 +118,9 @@ class Site(Cluster):
     def _add_unlogged_table(self, name: str) -> None:
         if self.walk.schema == "binlog filter":
             grant = f"GRANT ALL ON {rows.UNLOGGED} TO '{self.accounts.application.user}'@'%'"
-            self._as_admin(name, "SET sql_log_bin = 0", *rows.create(rows.UNLOGGED), grant)
+            self.as_admin(name, "SET sql_log_bin = 0", *rows.create(rows.UNLOGGED), grant)
 
-    def _as_admin(self, name: str, *statements: str) -> None:
+    def as_admin(self, name: str, *statements: str) -> None:
         if not self.is_mariadb and self[name].variable("super_read_only") == "1":
             statements = ("SET GLOBAL super_read_only = 0", *statements, "SET GLOBAL super_read_only = 1")
         self[name].execute(*statements)
@@ -286,7 +286,7 @@ class Site(Cluster):
         try:
             self._first_start(name)
             self._add_unlogged_table(name)
-            self._as_admin(name, *statements)
+            self.as_admin(name, *statements)
         finally:
             server.kill()
             server.options = options
