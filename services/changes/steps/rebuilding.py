@@ -38,7 +38,7 @@ _MUST_MATCH = (
     "@@global.character_set_server, @@global.collation_server"
 )
 _SYSTEM_SCHEMAS = frozenset({"mysql", "sys", "information_schema", "performance_schema"})
-_SHOW_ALL_SCHEMAS = ("SHOW DATABASES", "SELECT", "EVENT")
+_SHOW_ALL_SCHEMAS = ("SHOW DATABASES", "SHOW VIEW", "SELECT", "EVENT")
 _RESTART_MARKER = "restart-pending.invalid:1"
 """A dummy entry in clone_valid_donor_list. Only a restart removes it, so its absence proves a restart."""
 
@@ -96,7 +96,7 @@ async def _check_empty(step: Step, env: Environment) -> None:
     if not any(is_granted(name, grants) for name in _SHOW_ALL_SCHEMAS):
         raise StepFailedError(
             step,
-            f"cannot check whether {step.instance} is empty: grant SHOW DATABASES ON *.* to orchestray's "
+            f"cannot check whether {step.instance} is empty: grant SHOW VIEW ON *.* to orchestray's "
             "account on it",
         )
 

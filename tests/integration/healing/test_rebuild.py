@@ -118,8 +118,8 @@ def test_refusals_and_an_empty_server(mysqld):
                 *account_statements(cluster.topology.accounts, flavour.grants), "CREATE DATABASE precious"
             )
             request = new, "-d", first.key, "--confirm"
-            assert "grant SHOW DATABASES" in refusal(cluster, *request)
-            new.execute("GRANT SHOW DATABASES ON *.* TO orchestray")
+            assert "grant SHOW VIEW" in refusal(cluster, *request)
+            new.execute("GRANT SHOW VIEW ON *.* TO orchestray")
             assert "precious" in refusal(cluster, *request)
             new.execute("DROP DATABASE precious")
             told = refusal(cluster, *request)
