@@ -59,6 +59,8 @@ class Moment:
     """The servers that are down or hung."""
     split_off: frozenset[str] = frozenset()
     """The servers that the DBA has taken out of replication."""
+    incomplete: frozenset[str] = frozenset()
+    """The servers that lack the rows of the MyISAM table, so that rule 1 forbids promoting them."""
     is_hindered: bool = False
     """A partition, a pause or a running operation applies, or the node is down."""
 

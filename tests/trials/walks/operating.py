@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import time
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
@@ -13,7 +14,9 @@ from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import START_SECONDS, key_of
 from tests.trials.console import Console, give_cpu_share, named_commands
 from tests.trials.evidence import Command
+from tests.trials.walks import rows
 from tests.trials.walks.evidence import Moment
+from tests.trials.walks.observer import UNREACHABLE
 from tests.trials.walks.site import Site
 
 _API_SECONDS = 5
@@ -108,8 +111,16 @@ class Operator:
             committing=frozenset(site.clients.committing(since)),
             absent=frozenset(site.servers.keys() - states.keys() | site.strangers),
             split_off=frozenset(site.split_off),
+            incomplete=self._emptied(states),
             is_hindered=bool(site.cuts or self.pauses or not self.is_node_up or self.is_node_busy()),
         )
+
+    def _emptied(self, names: Iterable[str]) -> frozenset[str]:
+        found = {}
+        for name in names if self._site.walk.schema == "MyISAM" else ():
+            with suppress(*UNREACHABLE):
+                found[name] = rows.in_tables(self._site[name], [rows.MYISAM])
+        return frozenset(name for name, held in found.items() if not held and any(found.values()))
 
     def is_node_busy(self) -> bool:
         return any(one["State"] == "running" for one in self._ask("operations"))

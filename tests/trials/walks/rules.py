@@ -124,6 +124,7 @@ def is_sound(moment: Moment, *, is_managed: bool) -> bool:
         is_protected(moment, is_managed=is_managed)
         and not moment.is_hindered
         and not moment.absent
+        and any(one.source == master and name not in moment.incomplete for name, one in moment.states.items())
         and all(
             (one.io_running and one.sql_running) != (name == master or name in moment.split_off)
             for name, one in moment.states.items()
