@@ -96,13 +96,18 @@ class Observer:
             by = "DBA" if " set-writeable " in command else "orchestray"
         else:
             by = "forced" if " force-" in command else "orchestray"
-        deadline = time.monotonic() + _EFFECT_SECONDS
-        while time.monotonic() < deadline:
+        logged_at, logged = time.monotonic(), rows.in_logs(server, "binlog") | self._rows[name]
+        while time.monotonic() < logged_at + _EFFECT_SECONDS:
             with suppress(*UNREACHABLE):
                 if server.variable("read_only") in ("0", "OFF"):
                     self.promoted(name, by)
                     return
             time.sleep(0.02)
+        recent = (one for one in self._clients.writes if one.server == name and one.sent > logged_at - 0.5)
+        if first := min((one.sent for one in recent if one.acknowledged), default=0.0):
+            self._seen.promotions.append(Promotion(first, name, by, logged, self.cut_off))
+            self._note(f"{name} was made writable ({by}), and went down after its first commits")
+            return
         self._note(f"orchestray tried to make {name} writable, but it was never seen so")
 
     # Who removed a row
