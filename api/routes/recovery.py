@@ -266,6 +266,11 @@ async def enable_recoveries(call: ToCall, hint: str) -> Response:
     cluster = _registered_cluster(call, hint)
     request = SwitchRecoveriesOn(cluster_id=cluster.id, cluster=cluster.name, by=call.by)
     was_off = await call.node.register(request)
+    if not was_off and (former := await _paused_former_cluster(call, cluster.master_key)):
+        raise RefusedError(
+            f"{cluster.master_key} has left cluster {former.name}, whose recoveries are still disabled: "
+            f"enable them with `orchestray -c enable-recoveries -i {former.master_key}`"
+        )
     text = "Enabled recoveries" if was_off else "Recoveries were already enabled"
     return call.ok(f"{text} for cluster {cluster.name}", cluster.name)
 
@@ -276,6 +281,17 @@ async def disable_recoveries(call: ToCall, hint: str) -> Response:
     cluster = _registered_cluster(call, hint)
     await call.node.register(replace(_disable_request(call), cluster_id=cluster.id, cluster=cluster.name))
     return call.ok(f"Disabled recoveries for cluster {cluster.name}", cluster.name)
+
+
+async def _paused_former_cluster(call: Call, key: InstanceKey) -> Cluster | None:
+    """Return the cluster that the server was a member of until recently, if its recoveries are disabled."""
+    paused = {switch.cluster_id for switch in await call.node.store.registrations.recoveries_off(utc_now())}
+    for cluster in call.topology.clusters:
+        master = call.topology.instances.get(cluster.master_key) if cluster.id in paused - {""} else None
+        member = master.membership.member(key) if master is not None else None
+        if member is not None and not member.has_left and key not in cluster.instance_keys:
+            return cluster
+    return None
 
 
 def _registered_cluster(call: Call, hint: str) -> Cluster:

@@ -182,3 +182,15 @@ def test_the_old_master_rejoins_a_successor_whose_binary_logs_were_reset(mariadb
         assert cluster.settled() is seeded
         rows |= commit(seeded)
         cluster.until(lambda: rows <= rows_of(second))
+
+
+def test_enabling_recoveries_through_a_server_that_was_split_off_names_its_cluster(mariadbd):
+    with healing(mariadbd) as cluster:
+        master, replica = cluster.watch().settled(), cluster.servers[1]
+        run(cluster, "disable-recoveries", "-i", replica.key, "-r", "upgrade")
+        detach(replica)
+        cluster.until(lambda: len(cluster.node.api("clusters")) == 2)
+        command = f"enable-recoveries -i {master.key}"
+        cluster.until(lambda: command in cluster.client("enable-recoveries", "-i", replica.key).stderr)
+        run(cluster, *command.split())
+        run(cluster, "enable-recoveries", "-i", replica.key)

@@ -88,7 +88,9 @@ class Operator:
 
     def end_pause(self, words: str) -> None:
         if self.is_node_up:
-            self.order(words)
+            succeeded, output = self.run(f"orchestray -c {words}")
+            for command in () if succeeded else named_commands(output):
+                self.run(command)
             self.pauses -= 1
         else:
             self._postponed.append(words)
