@@ -95,6 +95,7 @@ async def test_an_sql_thread_that_waits_for_semi_sync_replicas_is_unblocked(worl
     assert outcome.errors == ()
     (new,) = world.writable()
     assert world.rows(new) == set(range(1, 41))
+    assert new.variable(semi_sync(new, "source_enabled")) == "1"
     new.execute("INSERT INTO app.t VALUES (41)", timeout_seconds=5)
 
 

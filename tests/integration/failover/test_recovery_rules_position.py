@@ -241,3 +241,20 @@ async def test_a_replica_is_detached_at_its_place(world: World) -> None:
     (detached,) = replica.query("SHOW REPLICA STATUS")
     assert detached["Source_Host"] == f"//{world.master.host}"
     assert _executed(replica) == end
+
+
+@pytest.mark.long
+async def test_an_sql_thread_that_waits_for_semi_sync_replicas_is_unblocked(world: World) -> None:
+    for replica in world.replicas:
+        replica.execute(
+            "SET GLOBAL rpl_semi_sync_source_timeout = 1000000000",
+            "SET GLOBAL rpl_semi_sync_source_enabled = 1",
+        )
+    world.master.execute(*(f"INSERT INTO app.t VALUES ({row})" for row in range(1, 41)))
+    _await_received(world)
+    await world.look()
+    world.master.kill()
+    outcome = await world.recover()
+    assert outcome.errors == ()
+    (new,) = world.writable()
+    assert world.rows(new) == set(range(1, 41))
