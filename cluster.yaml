@@ -6,8 +6,9 @@
 #   ray dashboard cluster.yaml              then http://127.0.0.1:8265, with the token
 #   ray exec cluster.yaml 'orchestray down --ray-address 10.0.0.11:6380' && ray down cluster.yaml
 #
-# Needs ssh and rsync here and on the head, Python >= 3.10 with venv everywhere. The head reaches the workers by
-# ssh, with a copy of the key. Nothing restarts what is started like this: for a head that is restarted when
+# Needs ssh and rsync here and on the head, and Python >= 3.10 with venv everywhere. Ray requires the same Python
+# on all hosts, including its patch version. The head reaches the workers by ssh, with a copy of the key.
+# Nothing restarts what is started like this: for a head that is restarted when
 # it is killed, use the systemd units in deploy/systemd (docs/ray-cluster.md).
 
 cluster_name: orchestray
@@ -27,14 +28,19 @@ max_workers: 2
 
 file_mounts:
   ~/.ray/auth_token: ~/.ray/auth_token
-  ~/orchestray.conf.json: orchestray.conf.json
   ~/orchestray-src: .
 rsync_exclude: [".git", ".venv", "build", "*.egg-info", "__pycache__", ".*_cache"]
 
+# Workers copy ~/orchestray-src from the head. The configuration is moved out of it, so that they get no password,
+# and the head's Ray version is added, so that they install the same one.
 setup_commands:
+  - &hide test ! -e ~/orchestray-src/orchestray.conf.json || mv ~/orchestray-src/orchestray.conf.json ~
+  - touch ~/orchestray-src/ray-version.txt
   - test -x ~/orchestray/bin/pip || python3 -m venv ~/orchestray
-  - ~/orchestray/bin/pip install --quiet --disable-pip-version-check ~/orchestray-src
+  - ~/orchestray/bin/pip install --quiet --disable-pip-version-check -c ~/orchestray-src/ray-version.txt ~/orchestray-src
   - grep -qs orchestray/bin ~/.bashrc || echo 'export PATH=~/orchestray/bin:$PATH' >>~/.bashrc
+head_setup_commands:
+  - ~/orchestray/bin/pip list --disable-pip-version-check --format=freeze | grep '^ray==' >~/orchestray-src/ray-version.txt
 
 # `ray stop` would end every Ray on the host. This ends only the processes that were started from here, found by
 # their open files. (Ray's agents hide their command line, and outlive a worker whose head is gone.)
@@ -46,6 +52,7 @@ setup_commands:
 # metadata services nor its usage collector.
 head_start_ray_commands:
   - &stop "ours() { find /proc/[0-9]*/fd -lname '*/orchestray/ray/session_*' 2>/dev/null | cut -d/ -f3 | sort -u; }; ours | xargs -r kill; for i in $(seq 50); do test -n \"$(ours)\" || break; sleep 0.2; done; ours | xargs -r kill -KILL || true"
+  - *hide # `ray up --restart-only` skips the setup commands
   - rm -f ~/orchestray/ray/ray_current_cluster
   - >-
     RAY_AUTH_MODE=token RAY_enable_autoscaler_v2=0

@@ -5,7 +5,7 @@
 
 x-node: &node
   image: orchestray
-  build: .
+  pull_policy: never # orc-1 builds it
   init: true # reaps what Ray leaves
   restart: unless-stopped
   stop_grace_period: 20s
@@ -18,6 +18,8 @@ x-node: &node
 services:
   orc-1:
     <<: *node
+    build: .
+    pull_policy: build
     command: &command
       [serve, --config, /etc/orchestray/orchestray.conf.json, --config, /etc/orchestray/node.json]
     ports: ["127.0.0.1:3001:3000"]

@@ -19,6 +19,7 @@ __all__ = [
     "head_options",
     "is_gateway",
     "is_probe",
+    "pinned_to",
     "probe_options",
 ]
 
@@ -41,23 +42,24 @@ def head_options(name: str) -> dict[str, Any]:
         "max_restarts": -1,
         "max_task_retries": 0,
         "num_cpus": 0,
-        "resources": {"node:__internal_head__": 0.001},
+        "resources": {"node:__internal_head__": 0.0001},
     }
 
 
-def _options_for_node(name: str, node_id: str, *, soft: bool) -> dict[str, Any]:
-    options = head_options(name)
-    del options["resources"]
-    if node_id:
-        from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
+def pinned_to(node_id: str) -> dict[str, Any]:
+    """Return the options for running on one Ray node. Ray ignores a soft affinity without resources."""
+    from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-        options["scheduling_strategy"] = NodeAffinitySchedulingStrategy(node_id, soft=soft)
-    return options
+    return {
+        "num_cpus": 0,
+        "resources": {},
+        "scheduling_strategy": NodeAffinitySchedulingStrategy(node_id, soft=False),
+    }
 
 
 def probe_options(name: str, node_id: str = "") -> dict[str, Any]:
-    """Return the options for a probe on the given Ray node. Ray moves the probe if that node is lost."""
-    return _options_for_node(name, node_id, soft=True)
+    """Return the options for a probe on a worker, with which it dies, or by default on the head."""
+    return head_options(name) | (pinned_to(node_id) if node_id else {})
 
 
 def gateway_name(address: str) -> str:
@@ -67,7 +69,7 @@ def gateway_name(address: str) -> str:
 
 def gateway_options(name: str, node_id: str = "") -> dict[str, Any]:
     """Return the options for a gateway pinned to a Ray node (default: the head). It dies with that node."""
-    options = _options_for_node(name, node_id, soft=False) if node_id else head_options(name)
+    options = probe_options(name, node_id)
     return {**options, "max_concurrency": 1000, "concurrency_groups": {LEASE_GROUP: 1}}
 
 
@@ -76,4 +78,4 @@ def is_gateway(name: str) -> bool:
 
 
 def is_probe(name: str) -> bool:
-    return name.startswith(("probe:", "probe-pack:"))
+    return name.startswith(("probe:", "probe-pack:", "probe-fallback:"))

@@ -62,6 +62,7 @@ class TopologyClient(ActorClient["TopologyActor"]):
 
     # for gateways
     snapshot = _topology(lambda topology: topology.snapshot, seconds=2.0)
+    listener_files = _topology(lambda topology: topology.listener_files, seconds=2.0)
     discover = _topology(lambda topology: topology.discover, seconds=20.0)
     refresh = _topology(lambda topology: topology.refresh, seconds=20.0)
     locate_errant = _topology(lambda topology: topology.locate_errant, seconds=90.0)
@@ -114,6 +115,7 @@ class GatewayClient(ActorClient["Gateway"]):
     stop = _gateway(lambda gateway: gateway.stop, seconds=8.0)
     push = _gateway(lambda gateway: gateway.push, seconds=2.0)
     lead = _gateway(lambda gateway: gateway.lead, seconds=2.0)
+    heartbeat = _gateway(lambda gateway: gateway.heartbeat, seconds=0.5)
     hangs = _gateway(lambda gateway: gateway.hangs, seconds=2.0)
     read = _gateway(lambda gateway: gateway.read, seconds=10.0)
     reload = _gateway(lambda gateway: gateway.reload, seconds=8.0)

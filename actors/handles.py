@@ -26,7 +26,7 @@ from ray.exceptions import (
     RayTaskError,
 )
 
-from actors.actor_names import LEASE_GROUP, NAMESPACE
+from actors.actor_names import LEASE_GROUP, NAMESPACE, pinned_to
 from services.host.timeouts import wait_for
 from services.model.request_errors import NodeError, RequestUnconfirmedError, UnavailableError
 
@@ -37,6 +37,7 @@ __all__ = [
     "best_effort",
     "call_ray",
     "create",
+    "import_error_on",
     "in_lease_group",
     "kill_actor",
     "kill_actor_and_wait",
@@ -44,6 +45,7 @@ __all__ = [
 ]
 
 _GCS_SECONDS = 5.0  # timeout for looking up, creating or killing an actor
+_IMPORT_SECONDS = 60.0
 _THREADS = ThreadPoolExecutor(max_workers=8, thread_name_prefix="ask-ray")
 """Threads reserved for calls to Ray, so that a hung Ray head does not block any other work."""
 
@@ -147,6 +149,24 @@ async def create(
     groups = options.pop("concurrency_groups", None)  # Ray accepts them only with the class
     remote = ray.remote(concurrency_groups=groups)(actor_class).options(**options)
     await call_ray(partial(remote.remote, *arguments, **named), f"start {options['name']}")
+
+
+async def import_error_on(node_id: str, module: str) -> str:
+    """Return why a Ray node cannot import a module, or "" if it can. Raises UnavailableError."""
+
+    def try_import() -> str:  # a nested function is sent by value, so it runs without orchestray
+        try:
+            __import__(module)
+        except Exception as error:
+            return str(error) or type(error).__name__
+        return ""
+
+    task = ray.remote(max_calls=1, max_retries=0)(try_import).options(**pinned_to(node_id))
+    reference = await call_ray(task.remote, "start a task")
+    try:
+        return str(await wait_for(asyncio.wrap_future(reference.future()), _IMPORT_SECONDS))
+    except (asyncio.TimeoutError, RayError) as error:
+        raise UnavailableError(f"a task failed on Ray node {node_id}: {error}") from None
 
 
 async def list_actor_names() -> list[str]:

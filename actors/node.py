@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -26,6 +27,7 @@ from actors.actor_names import (
 from actors.clients import GatewayClient, LeaderClient, TopologyClient
 from actors.handles import ActorClient, best_effort, create, kill_actor, list_actor_names
 from actors.predecessor import await_predecessor
+from actors.ray_nodes import RayNode, live_nodes, own_node_id, ray_nodes
 from actors.spec import Configuration, NodeSpec
 from actors.tasks import StartFailure
 from services.config import Settings, load
@@ -81,12 +83,26 @@ async def up(
     deadline = LoadAwareDeadline(ready_seconds)
     missing = set(_SINGLETONS) - set(await _retry(list_actor_names, deadline))
     if missing:
+        _require_head(live_nodes(await _retry(ray_nodes, deadline)))
         spec = NodeSpec.make(settings.node_directory(), strict)
         if len(missing) == len(_SINGLETONS):
             imported = await _prepare(spec, files, settings)
         await _retry(partial(_create, missing, spec), deadline)
     await _await_ready(deadline)
     return imported
+
+
+def _require_head(nodes: tuple[RayNode, ...]) -> None:
+    """Refuse to continue on another host, because the actors read the node directory on the head."""
+    for head in (node for node in nodes if node.is_head and node.id != own_node_id()):
+        try:
+            family = socket.AF_INET6 if ":" in head.address else socket.AF_INET
+            with socket.socket(family) as local:
+                local.bind((head.address, 0))
+        except OSError:
+            raise NodeNotReadyError(
+                f"this host is a Ray worker: run `orchestray up` on {head.address}"
+            ) from None
 
 
 async def _retry(call: Callable[[], Awaitable[T]], deadline: LoadAwareDeadline) -> T:

@@ -13,7 +13,7 @@ import contextlib
 import os
 import time
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 import structlog
 
@@ -22,12 +22,14 @@ from actors.logs import configure_logging
 from actors.probe_figures import PUBLISHED_SECONDS, ProbeMetrics, metrics_enabled
 from actors.ray_nodes import own_node_id
 from actors.tasks import Periodic, retry_until_started
+from services.host.tls_files import install_copies
 from services.model.instance import Observation
 from services.model.keys import InstanceKey
 from services.model.poll_reports import ChangeLevel
 from services.model.request_errors import NodeError
 from services.monitoring.transport.report_exchange import ReportSender, encode_reports
 from services.mysql.connection import Login
+from services.mysql.last_addresses import LastAddress
 from services.mysql.watcher import DEAD_AT_ONCE, Watcher, WatchPolicy
 
 __all__ = ["Assignment", "Place", "Probe"]
@@ -52,6 +54,10 @@ class Assignment:
     keys: tuple[InstanceKey, ...]
     deposed: frozenset[InstanceKey] = frozenset()
     number: int = 0
+    files: dict[str, bytes] = field(default_factory=dict, repr=False)
+    """The contents of the login's TLS files, which a worker may lack."""
+    handed_over: dict[InstanceKey, LastAddress] = field(default_factory=dict)
+    """The servers that another probe has just stopped covering, so that their first check is urgent."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +109,7 @@ class Probe:
         before = self._assigned
         changed = before is None or (before.login, before.policy) != (assignment.login, assignment.policy)
         self._assigned = assignment
+        install_copies(assignment.files)
         if changed:
             self._lane = asyncio.Semaphore(assignment.policy.dead_at_once or DEAD_AT_ONCE)
         wanted = set(assignment.keys)
@@ -118,6 +125,8 @@ class Probe:
                 self._watchers[key] = Watcher(
                     key, assignment.login, assignment.policy, self._report, self._lane
                 )
+                if key in assignment.handed_over:
+                    self._watchers[key].take_over(assignment.handed_over[key])
                 self._watchers[key].start()
             self._watchers[key].align(phase)
             self._watchers[key].set_fast_reconnect(key in assignment.deposed)
@@ -169,7 +178,9 @@ class Probe:
                 continue
             number = self._assigned.number if self._assigned is not None else 0
             try:
-                lacking = await self._topology.report(self._name, encode_reports(reports), number)
+                lacking = await self._topology.report(
+                    self._name, encode_reports(reports), number, self._place.ray_node
+                )
             except Exception as error:
                 self._reports.failed()
                 self._due.set()

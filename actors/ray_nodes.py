@@ -16,6 +16,7 @@ import ray
 from actors.handles import call_ray
 from actors.probe_room import ProbeCapacity
 from actors.processes.launch import RAYLET_VARIABLE
+from actors.ray_versions import has_known_internals
 from services.host.signals import signal_if
 
 __all__ = [
@@ -82,13 +83,13 @@ def kill_abandoned_raylet(listed: Iterable[Listed]) -> bool:
 
 def host_probe_capacity() -> ProbeCapacity:
     """Return the probe capacity of this host or container, based on the limits that Ray detects."""
-    try:
+    if has_known_internals():
         from ray._common.utils import get_system_memory
         from ray._private.utils import get_num_cpus
 
         processors = get_num_cpus(override_docker_cpu_warning=True, truncate=False)
         memory = get_system_memory()
-    except (ImportError, TypeError):  # these functions are private to Ray and may change
+    else:
         processors = len(os.sched_getaffinity(0))
         memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     return ProbeCapacity.of_host(processors, memory / 2**20)
@@ -106,7 +107,7 @@ def least_loaded_node(nodes: Sequence[RayNode], placed: Mapping[str, str]) -> Ra
 def probes_to_move(nodes: Sequence[RayNode], placed: Mapping[str, str], most: int) -> tuple[str, ...]:
     """Return up to ``most`` probes to move so that probe counts per Ray node differ by at most one.
 
-    Probes on unknown or dead Ray nodes are ignored, because Ray moves them itself.
+    Probes on unknown or dead Ray nodes are ignored, because they are started again anyway.
     """
     ids = {node.id for node in nodes}
     placement = {name: place for name, place in placed.items() if place in ids}

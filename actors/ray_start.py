@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import contextlib
 import os
-import sys
 from pathlib import Path
 from typing import Any
 
 from actors.processes import dashboard, launch
 from actors.processes.launch import WORKER_VARIABLE
+from actors.ray_versions import has_known_internals
 
-__all__ = ["lighten"]
+__all__ = ["guard", "lighten"]
 
 _NICENESS = 10
 _AGENT_OPTION = "--runtime_env_agent_command="
@@ -27,13 +27,22 @@ def lighten(parameters: Any, head: bool) -> None:
     The Ray client server is disabled: it is unused, takes 1.5 s of CPU time to start, and ``ray start`` has
     no option to omit it. The dashboard and its dozen processes run at a lower priority.
     """
-    try:
+    guard(parameters, head)
+    if has_known_internals():
         _fork_workers(parameters)
-        _prevent_outside_contact(parameters)
         if head:
             _trim_head_processes(parameters)
+
+
+def guard(parameters: Any, head: bool) -> None:
+    """Apply only the guard against outside contact. Ray has no public interface for it."""
+    os.environ.setdefault(
+        "RAY_GRAFANA_HOST", "DISABLED"
+    )  # Ray's default, localhost:3000, is orchestray's API
+    try:
+        _prevent_outside_contact(parameters)
     except (ImportError, AttributeError) as error:
-        print(f"orchestray: startup optimisations do not support this Ray version: {error}", file=sys.stderr)  # noqa: T201
+        dashboard.warn_unguarded(error)
 
 
 def _trim_head_processes(parameters: Any) -> None:
@@ -67,8 +76,11 @@ def _prevent_outside_contact(parameters: Any) -> None:
     def start_wrapped(words: list[str], process_type: str, *arguments: Any, **named: Any) -> Any:
         # Ray starts this process even with --include-dashboard=false.
         if process_type == ray_constants.PROCESS_TYPE_DASHBOARD:
-            script = [Path(word).name for word in words].index("dashboard.py")
-            words = [*words[:script], dashboard.__file__, *words[script:]]
+            try:
+                script = [Path(word).name for word in words].index("dashboard.py")
+                words = [*words[:script], dashboard.__file__, *words[script:]]
+            except ValueError as error:
+                dashboard.warn_unguarded(error)
         words = [word.replace(_AGENT_OPTION, local_agent) for word in words]
         return start(words, process_type, *arguments, **named)
 

@@ -27,6 +27,7 @@ from services.config import (
     load,
     needs_restart,
 )
+from services.config.credentials import Credentials, read_credentials
 from services.host.clock import boot_id
 
 __all__ = ["Configuration", "NodeSpec"]
@@ -101,6 +102,13 @@ class Configuration:
             kept += ("RaftSecret",)
         settings = replace(loaded.settings, **{name: getattr(self._started, name) for name in kept})
         self.loaded = replace(loaded, settings=settings)
+
+    def read_credentials_files(self) -> tuple[Credentials, ...]:
+        """Read the current contents of the servers' credentials files. Raises ConfigurationError."""
+        settings = self.settings
+        by_host = (entry.get("File") for entry in settings.MySQLTopologyCredentialsByHost.values())
+        paths = filter(None, (settings.MySQLTopologyCredentialsConfigFile, *by_host))
+        return tuple(read_credentials(Path(path)) for path in paths)
 
     def reload(
         self, extra: str = "", check: Callable[[Settings], None] = lambda settings: None

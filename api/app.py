@@ -24,6 +24,7 @@ from api.client_certificates import ClientCertificateMiddleware
 from api.exposition.requests import RequestCounter
 from api.forwarding import ForwardedRequestMiddleware
 from api.replies import GZIP_FROM_BYTES, GZIP_LEVEL, json_reply, mysql_timestamp_format, not_found, plain
+from api.request_limits import BodyTooLargeError, refuse_oversized
 from api.routes import (
     audit,
     clusters,
@@ -111,6 +112,7 @@ _REQUEST_ERRORS = (
     StoreError,
 )
 """The exceptions whose message is returned in an ``ERROR`` envelope."""
+_STATUS_BY_ERROR: dict[type[Exception], int] = {BodyTooLargeError: 413, TooManyChangesError: 429}
 
 
 def create_app(node_behind: Node) -> FastAPI:
@@ -224,7 +226,7 @@ async def _handle_request_error(request: Request, error: Exception) -> Response:
         body["ErrorCode"] = "still-running"
     elif PLAN_CHANGED in str(error):
         body["ErrorCode"] = "plan-changed"
-    return json_reply(body, 429 if isinstance(error, TooManyChangesError) else 500)
+    return json_reply(body, _STATUS_BY_ERROR.get(type(error), 500))
 
 
 class _CompatibilityMiddleware:
@@ -238,6 +240,9 @@ class _CompatibilityMiddleware:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
             await self._app(scope, receive, send)
+            return
+        if (refusal := refuse_oversized(scope)) is not None:
+            await refusal(scope, receive, send)
             return
         path = scope["path"]
         if len(path) > 1 and path.endswith("/"):

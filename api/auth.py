@@ -105,7 +105,7 @@ def why_change_denied(
         return "Unauthorized"
     if caller.front:  # the forwarding node has done the remaining checks
         return ""
-    if _is_auth_disabled(settings):
+    if not settings.has_authentication:
         if not _is_local(peer, headers):
             return f"Unauthorized: no authentication is configured; {_ENABLE_AUTH_HINT}"
         host = _parse_host_header(headers.get("host", ""))
@@ -129,11 +129,6 @@ def why_read_only(settings: Settings, caller: Caller) -> str:
         f"the request has no {settings.AuthUserHeader} header from a trusted proxy: go through the proxy, "
         "or send the header (-e) from an address in AuthProxies"
     )
-
-
-def _is_auth_disabled(settings: Settings) -> bool:
-    method = settings.AuthenticationMethod
-    return method == "" or (method == "basic" and not (settings.HTTPAuthUser or settings.HTTPAuthPassword))
 
 
 # basic, multi

@@ -22,6 +22,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from api.auth import Caller
 from api.replies import envelope, json_reply
+from api.request_limits import MAX_BODY_BYTES, BodyTooLargeError
 from services.host.clock import boottime
 from services.leadership.forwarding.challenges import Challenges
 from services.leadership.forwarding.client import (
@@ -43,7 +44,7 @@ from services.leadership.forwarding.signing import (
     verify,
 )
 from services.leadership.forwarding.tls import peer_tls_context
-from services.model.request_errors import NodeError, NotLeaderError, RefusedError, UnavailableError
+from services.model.request_errors import NodeError, NotLeaderError, RefusedError
 from services.node.interface import Node
 from services.node.status import LeaderInfo
 
@@ -56,7 +57,6 @@ __all__ = [
     "wait_for_leadership",
 ]
 
-_BODY_BYTES_MAX = 1024 * 1024
 _CHECK_SECONDS = 0.8
 """The timeout for ``routed-leader-check``. Clients wait only one second for the response."""
 ELECTION_SECONDS = 5.0
@@ -221,7 +221,7 @@ def _raw_path(scope: Scope) -> str:
 
 
 async def read_body(receive: Receive, headers: Headers) -> bytes:
-    """Read the request body. Raises UnavailableError if it exceeds the size limit."""
+    """Read the request body. Raises BodyTooLargeError if it exceeds the size limit."""
     if headers.get("content-length", "0") == "0" and "transfer-encoding" not in headers:
         return b""
     parts, length, more = [], 0, True
@@ -229,8 +229,8 @@ async def read_body(receive: Receive, headers: Headers) -> bytes:
         message = await receive()
         part: bytes = message.get("body", b"")
         length += len(part)
-        if length > _BODY_BYTES_MAX:
-            raise UnavailableError(f"nothing was done: the request body exceeds {_BODY_BYTES_MAX} bytes")
+        if length > MAX_BODY_BYTES:
+            raise BodyTooLargeError
         parts.append(part)
         more = message.get("more_body", False)
     return b"".join(parts)

@@ -23,6 +23,9 @@ from services.store.sqlite import SQLiteDatabase
 from tests.support.backends.pairs import WITH_PAIR, Pair
 from tests.support.mysql.servers import Stage, StandaloneServer, remove_folders_of_killed_runs
 
+# A stray call would otherwise start a default Ray, without the guard against outside contact.
+os.environ["RAY_ENABLE_AUTO_CONNECT"] = "0"
+
 pytest.register_assert_rewrite("tests.support.changes.recovery_world")  # its assertions are many tests'
 
 # The duration of an example depends on the load of the machine, so it must not fail a test.

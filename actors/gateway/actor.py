@@ -22,9 +22,16 @@ import structlog
 from actors.actor_names import GATEWAY, GATEWAY_LOCK
 from actors.clients import TopologyClient
 from actors.gateway.api_node import ApiNode
-from actors.gateway.on_worker import follow_leader, head_store_proxy, listen_endpoint
+from actors.gateway.on_worker import (
+    copy_listener_files,
+    follow_leader,
+    head_store_proxy,
+    listen_endpoint,
+    refusing_when_stale,
+    with_listener_files,
+)
 from actors.gateway.push import Push
-from actors.handles import in_lease_group
+from actors.handles import best_effort, in_lease_group
 from actors.leadership import Lead, LeaderClock
 from actors.logs import configure_logging
 from actors.ray_nodes import kill_abandoned_raylet, ray_nodes
@@ -49,6 +56,7 @@ APPLICATION = "api.app:create_app"
 """The application factory, which takes a `Node`. It is loaded by name, so actors need not import the API."""
 
 _BIND_RETRY_SECONDS = 0.1
+_FILES_SECONDS = 10.0
 _BACKLOG = 512
 _RAYLET_CHECK_SECONDS = 5.0
 _TICK_SECONDS = 1.0  # maximum age of the Date header in responses
@@ -90,7 +98,7 @@ class Gateway:
         else:  # on a worker node, the bound port serves as the lock
             configuration = (await self._first_snapshot()).configuration
             assert configuration is not None, "the first push is complete"
-            settings = configuration.settings
+            settings = await with_listener_files(configuration.settings)
             listening = await self._bind_api(settings, *listen_endpoint(settings, self._location))
         with listening:
             # By the time Topology returns a snapshot, it has initialized a SQLite store.
@@ -98,6 +106,8 @@ class Gateway:
             self._node = node = await self._create_api_node(snapshot, settings)
             module, _, factory = APPLICATION.partition(":")
             application = getattr(importlib.import_module(module), factory)(node)
+            if self._name != GATEWAY:
+                application = refusing_when_stale(application, node)
             config = uvicorn.Config(
                 application,
                 loop="none",
@@ -139,6 +149,8 @@ class Gateway:
         self._periodic = Periodic()
         self._periodic.run(partial(follow_leader, self._name, clock))
         self._periodic.every(_RAYLET_CHECK_SECONDS, self._watch_own_ray_node)
+        if settings.UseSSL:
+            self._periodic.every(_FILES_SECONDS, lambda: best_effort(copy_listener_files()))
         return ApiNode(self._spec, self._name, snapshot, head_store_proxy(), clock)
 
     @staticmethod
@@ -193,6 +205,10 @@ class Gateway:
     async def lead(self, lead: Lead) -> None:
         """Update the election state. A separate thread keeps HTTP load from delaying lease renewals."""
         self._require_node().lead(lead)
+
+    @in_lease_group
+    async def heartbeat(self) -> None:
+        """Show that this Ray node is alive. A separate thread keeps HTTP load from delaying the reply."""
 
     async def read(self, part: str, method: str, arguments: tuple[Any, ...], named: dict[str, Any]) -> Any:
         """Call a `Store` method on behalf of a worker node's gateway. Raises StoreError."""

@@ -21,6 +21,7 @@ from actors.leadership import Lead, LeaderClock
 from actors.spec import NodeSpec
 from services.analysis import ReplicationAnalysis
 from services.analysis.changelog import AnalysisChangelog
+from services.analysis.readers import ReadVerdicts
 from services.config import Secret, Settings
 from services.host.clock import boottime
 from services.host.times import utc_now
@@ -134,13 +135,21 @@ class ApiNode:
     def global_recoveries_enabled(self) -> bool:
         return self._shown.recoveries_enabled
 
+    @property
+    def readers(self) -> ReadVerdicts:
+        return self._shown.readers
+
     async def close(self) -> None:
         if isinstance(self.store, Store):
             await self.store.close()
 
+    @property
+    def state_age_seconds(self) -> float:
+        return boottime() - self._pushed_at
+
     def status(self) -> NodeStatus:
         problems = []
-        silent = boottime() - self._pushed_at
+        silent = self.state_age_seconds
         if silent > STALE_SECONDS:
             problems.append(f"no news from the topology actor for {silent:.0f} s")
         if self._shown.store_error:

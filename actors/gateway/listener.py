@@ -20,13 +20,12 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from services.config import Settings
 from services.host.tls_files import current_context, file_stamp
+from services.model.request_errors import MAX_HEAD_BYTES
 
 __all__ = ["enable_certificate_reload", "listener_options"]
 
 _WAIT_SECONDS = 10.0
 _READ_SECONDS = 30
-_HEAD_BYTES = 256 * 1024
-"""The size limit for a request head. It is large because one URL lists all members of a pool."""
 _CONNECTIONS_MAX = 2000
 _OPEN_FILES_MAX = 65_536
 
@@ -40,7 +39,7 @@ def listener_options(settings: Settings) -> dict[str, Any]:
         certificate_file = settings.SSLCertFile if settings.UseMutualTLS else ""
 
     options: dict[str, Any] = {"http": ListenerConnection, "ws": "none"}
-    options["h11_max_incomplete_event_size"] = _HEAD_BYTES
+    options["h11_max_incomplete_event_size"] = MAX_HEAD_BYTES
     if settings.UseSSL:
         options |= {"ssl_certfile": settings.SSLCertFile, "ssl_keyfile": settings.SSLPrivateKeyFile or None}
     if settings.UseMutualTLS:

@@ -1,23 +1,38 @@
-"""The listen address, store access and clock for gateways on worker nodes, which lack the head's files."""
+"""What gateways need on worker nodes, which lack the head's files and can lose contact with it."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any, cast
 
-from actors.clients import GatewayClient, LeaderClient
+from starlette.responses import JSONResponse
+from starlette.types import ASGIApp, Receive, Scope, Send
+
+from actors.clients import GatewayClient, LeaderClient, TopologyClient
+from actors.gateway.api_node import ApiNode
 from actors.leadership import LeaderClock
 from services.config import Settings
 from services.host.clock import boottime
+from services.host.tls_files import install_copies, local_path
 from services.model.request_errors import NodeError
 from services.store.errors import StoreUnavailableError
 from services.store.store import Store
 
-__all__ = ["follow_leader", "head_store_proxy", "listen_endpoint"]
+__all__ = [
+    "copy_listener_files",
+    "follow_leader",
+    "head_store_proxy",
+    "listen_endpoint",
+    "refusing_when_stale",
+    "with_listener_files",
+]
 
 _CLOCK_SECONDS = 1.0
+_STALE_SECONDS = 3.0  # Topology pushes about once a second
+_SELF_REPORTS = ("leader-check", "health", "status")
 _WILDCARD_HOSTS = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - only compared with the configured address
 _LOOPBACK_HOSTS = frozenset({"localhost", "127.0.0.1", "::1"})
 
@@ -71,3 +86,33 @@ async def follow_leader(name: str, clock: LeaderClock) -> None:
         with contextlib.suppress(NodeError):
             clock.measured(sent_at, await leader.follow(name))
         await asyncio.sleep(_CLOCK_SECONDS)
+
+
+async def copy_listener_files() -> None:
+    install_copies(await TopologyClient().listener_files())
+
+
+async def with_listener_files(settings: Settings) -> Settings:
+    """Return the settings with TLS paths that this process can read. Raises NodeError."""
+    if settings.UseSSL:
+        await copy_listener_files()
+    return replace(
+        settings,
+        SSLCertFile=local_path(settings.SSLCertFile),
+        SSLPrivateKeyFile=local_path(settings.SSLPrivateKeyFile),
+        SSLCAFile=local_path(settings.SSLCAFile),
+    )
+
+
+def refusing_when_stale(application: ASGIApp, node: ApiNode) -> ASGIApp:
+    """Refuse API requests while the head is silent, because it may have replaced a master meanwhile."""
+
+    async def guarded(scope: Scope, receive: Receive, send: Send) -> None:
+        route = scope.get("path", "").partition("/api/")[2]
+        if node.state_age_seconds < _STALE_SECONDS or not route or route.startswith(_SELF_REPORTS):
+            await application(scope, receive, send)
+            return
+        message = "this Ray worker has lost contact with its head: ask the head or another worker"
+        await JSONResponse({"Code": "ERROR", "Message": message, "Details": None}, 503)(scope, receive, send)
+
+    return guarded

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from actors.events import EventRecord
 from services.analysis import ReplicationAnalysis
+from services.analysis.readers import ReadVerdicts
 from services.analysis.report import sort_findings
 from services.config import LoadedConfiguration
 from services.model.keys import InstanceKey
@@ -42,6 +43,8 @@ class Push:
     store_error: str
     warnings: tuple[str, ...] = ()
     """The warnings from `services.node.health_warnings`."""
+    readers: ReadVerdicts | None = None
+    """The verdicts, or None if they are unchanged since the base push."""
     events: tuple[EventRecord, ...] = ()
     measured: Samples | None = None
     """The samples collected since the previous push."""
@@ -61,6 +64,7 @@ class GatewayState:
     recoveries_enabled: bool
     store_error: str
     warnings: tuple[str, ...]
+    readers: ReadVerdicts
 
 
 def apply_push(push: Push, before: GatewayState | None) -> GatewayState | None:
@@ -89,6 +93,7 @@ def apply_push(push: Push, before: GatewayState | None) -> GatewayState | None:
         recoveries_enabled=push.recoveries_enabled,
         store_error=push.store_error,
         warnings=push.warnings,
+        readers=before.readers if before is not None and push.readers is None else push.readers or {},
     )
 
 

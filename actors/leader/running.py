@@ -176,6 +176,7 @@ class RunningLeader:
     async def stop(self) -> None:
         """Release the lease, so that another node can take over at once. Stop the periodic tasks first."""
         await self._incidents.stop()
+        await self.publishing.webhooks.stop()
         await self.coordinator.stop()
         if self._member_views is not None:
             await self._member_views.stop()

@@ -24,6 +24,7 @@ from actors.topology.findings import view_of
 from actors.topology.running import RunningTopology
 from services.changes.cluster_view import ClusterView
 from services.host.process_lock import ProcessLock
+from services.host.tls_files import read_copies
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.request_errors import UnavailableError, UnknownInstanceError
@@ -84,14 +85,16 @@ class TopologyActor:
         """Return the assignment for a newly started probe, or None if the probe is not currently needed."""
         return self._running.servers.polling.probes.assignment_of(name, place)
 
-    async def report(self, name: str, reports: bytes, number: int) -> tuple[InstanceKey, ...]:
+    async def report(self, name: str, reports: bytes, number: int, node_id: str) -> tuple[InstanceKey, ...]:
         """Merge a probe's encoded reports, and return the servers for which it must send a full report.
 
-        ``number`` identifies the probe's assignment. Merging the same report twice has no effect.
+        ``number`` identifies the probe's assignment, and ``node_id`` its Ray node. The call is idempotent.
         """
         servers = self._running.servers
         servers.polling.probes.reported(name, number)
-        changes, lacking = servers.merge(decode_reports(reports))
+        changes, lacking = servers.merge(
+            servers.polling.probes.accept(name, node_id, decode_reports(reports))
+        )
         await servers.handle_changes(changes)
         return lacking
 
@@ -119,7 +122,7 @@ class TopologyActor:
         """Record a promotion, so that the cluster's identity follows the new master."""
         running = self._running
         running.servers.store_sync.clusters.promoted(cluster_id, failed, successor)
-        running.findings.forget_reported()
+        running.findings.forget_clusters(str(failed), str(successor))
         running.gateways.changed()
 
     async def witnessed(self, master: InstanceKey, failed: bool = True) -> None:
@@ -193,6 +196,11 @@ class TopologyActor:
         running = self._running
         running.servers.inventory.findings(time.monotonic())  # a client may be reading its own change
         return running.gateways.snapshot(gateway, number if run == self._run else 0)
+
+    async def listener_files(self) -> dict[str, bytes]:
+        """Return the TLS files of the HTTP API, for a gateway on a worker."""
+        settings = self._running.settings
+        return read_copies((settings.SSLCertFile, settings.SSLPrivateKeyFile, settings.SSLCAFile))
 
     async def discover(self, key: InstanceKey, background: bool) -> Instance | None:
         return await self._running.servers.discover(key, background)

@@ -31,6 +31,8 @@ __all__ = ["Findings", "view_of"]
 
 _REMIND_SECONDS = 0.9  # interval for repeating unresolved problems to the Leader
 _REMIND_IDLE_SECONDS = 10.0  # the interval once a failure is this old and the Leader can do nothing more
+_MANY_CLUSTERS = 30
+_REMIND_REFUSED_SECONDS = 3.9  # among that many clusters, for a failure that the Leader has declined
 _NO_PROBLEM = "NoProblem"
 _GAP_SECONDS = 3.0
 _UNCOVERED_SECONDS = 10.0
@@ -87,6 +89,7 @@ class Findings:
         self._event = event
         self._urgent: dict[str, tuple[float, _Urgent]] = {}  # by cluster: time and content of last report
         self._urgent_since: dict[str, float] = {}
+        self._reminded_at = 0.0
         self._codes: dict[InstanceKey, str] = {}
         self._semi_sync = Debouncer(_GAP_SECONDS)
         self._waiting: set[str] = set()  # clusters with a change that has not lasted long enough yet
@@ -99,6 +102,12 @@ class Findings:
         self._urgent.clear()
         self._reported = -1
 
+    def forget_clusters(self, *names: str) -> None:
+        """Force a full report of these clusters only. Reporting all of them is slow in a large fleet."""
+        for name in names:
+            self._urgent.pop(name, None)
+            self._waiting.add(name)
+
     def remind(self, cluster: str) -> None:
         """Report this cluster's problems with the next analysis, even if they have not changed."""
         if cluster in self._urgent:
@@ -107,13 +116,17 @@ class Findings:
     def report(self, inventory: Inventory) -> None:
         """Report each cluster that needs action to the Leader, immediately and then every second."""
         now = time.monotonic()
+        # In a mass failure, analyses follow each other too quickly to revisit every affected cluster.
+        if remind := len(self._urgent) < _MANY_CLUSTERS or now - self._reminded_at >= _REMIND_SECONDS:
+            self._reminded_at = now
         findings, topology = inventory.findings(now), inventory.topology(now)
         self._report_excluded_clusters(topology, inventory.policy.analysis, now)
         changed = findings.clusters.since(self._reported)
         self._reported = findings.clusters.number
         if changed is None:
             changed = [cluster.name for cluster in topology.clusters]
-        for name in {*changed, *self._urgent, *self._waiting}:
+        due = [name for name in self._urgent if remind or not self._urgent[name][0]]
+        for name in {*changed, *due, *self._waiting}:
             cluster = topology.cluster_by_name(name)
             if cluster is None:
                 self._urgent.pop(name, None)
@@ -156,7 +169,11 @@ class Findings:
         if urgent != reported:
             self._urgent_since[cluster.name] = now
         is_old = now - self._urgent_since.get(cluster.name, now) > _REMIND_IDLE_SECONDS
-        pause = _REMIND_IDLE_SECONDS if is_old and can_wait.issuperset(urgent) else _REMIND_SECONDS
+        is_busy, pause = len(self._urgent) >= _MANY_CLUSTERS, _REMIND_SECONDS
+        if (is_old or is_busy) and can_wait.issuperset(urgent):
+            pause = _REMIND_IDLE_SECONDS
+        elif is_old and is_busy and cluster.master_key in self.not_acted_upon:
+            pause = _REMIND_REFUSED_SECONDS
         if urgent == reported and (not urgent or now - reported_at < pause):
             return
         self._urgent[cluster.name] = (now, urgent)
@@ -241,7 +258,9 @@ class Findings:
     async def _send_to_leader(self, view: ClusterView) -> None:
         with contextlib.suppress(NodeError):
             reasons = await self._leader.consider(packed(view))
-            others = {key: why for key, why in self.not_acted_upon.items() if view.instance(key) is None}
+            others = dict(self.not_acted_upon)
+            for server in view.instances:
+                others.pop(server.key, None)
             self.not_acted_upon = {**others, **dict(reasons)}
 
 

@@ -6,12 +6,12 @@ import contextlib
 import secrets
 
 from actors.clients import LeaderClient
+from services.analysis.readers import ReaderTracker, ReadVerdicts
 from services.config import Settings
-from services.integrations.proxies.proxysql_settings import uses_proxysql
 from services.integrations.publish.masters import PublishedMaster, masters_to_publish
 from services.model.request_errors import NodeError
 from services.model.topology.tree import Topology
-from services.policies.integrations import publishes_masters
+from services.policies.integrations import publishes_masters, routes_reads
 
 __all__ = ["MasterReports"]
 
@@ -22,15 +22,26 @@ class MasterReports:
     def __init__(self) -> None:
         self.problems: tuple[str, ...] = ()
         """The problems that the Leader has with publishing masters."""
+        self.readers: ReadVerdicts = {}
+        self._tracker = ReaderTracker()
         self._leader = LeaderClient()
         self._masters: tuple[PublishedMaster, ...] = ()
         self._version = ""
 
+    def update_readers(self, topology: Topology, settings: Settings) -> bool:
+        """Decide again which servers may serve reads, and return whether that has changed."""
+        if not routes_reads(settings):
+            return False
+        readers = self._tracker.update(topology, settings.ReasonableReplicationLagSeconds)
+        if has_changed := readers != self.readers:
+            self.readers = readers
+        return has_changed
+
     async def send(self, topology: Topology, settings: Settings) -> None:
-        if not publishes_masters(settings) and not uses_proxysql(settings):
+        if not publishes_masters(settings) and not routes_reads(settings):
             self.problems = ()
             return
-        masters = masters_to_publish(topology, with_servers=uses_proxysql(settings))
+        masters = masters_to_publish(topology, self.readers if routes_reads(settings) else None)
         with contextlib.suppress(NodeError):
             problems = await self._leader.masters(self._version, None) if masters == self._masters else None
             if problems is None:

@@ -73,7 +73,7 @@ class NodeSupervisor:
         if kill_abandoned_raylet(listed):
             message = "Ray declared this host dead: its raylet was killed so that all its actors restart"
             self._event("supervision", message, NO_KEY, "")
-        nodes = live_nodes(listed)
+        nodes, has_changed = await self._polling.probes.found(live_nodes(listed))
         self._gateways.found(nodes)
-        if self._polling.probes.found(nodes):
+        if has_changed:
             await self._polling.arrange()

@@ -13,11 +13,13 @@ from actors.ray_nodes import host_probe_capacity, live_nodes, ray_nodes
 from actors.topology.probe_set import ProbeSet
 from services.config import Settings
 from services.host.times import utc_now
+from services.host.tls_files import read_copies
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import ReportEvent
 from services.model.request_errors import NodeError
 from services.monitoring.inventory import Inventory
 from services.monitoring.store_sync import StoreSync
+from services.mysql.last_addresses import LastAddress
 from services.mysql.watcher import WatchPolicy
 from services.node.health_warnings import unpolled_keys, unpolled_servers
 from services.policies.polling import login, watch_policy
@@ -53,14 +55,23 @@ class Polling:
         most = self._settings().ProbeActorsMax
         return ProbeCapacity(own=most, shared=most) if most else self._host_capacity
 
-    def _assignment(self, keys: tuple[InstanceKey, ...]) -> Assignment:
+    def _assignment(self, keys: tuple[InstanceKey, ...], is_fallback: bool) -> Assignment:
         deposed = self._store_sync.clusters.deposed_to_recheck(utc_now()) & frozenset(keys)
-        return Assignment(login(self._settings()), self._policy(), keys, deposed)
+        account = login(self._settings())
+        known = filter(None, map(self._inventory.instances.get, keys if is_fallback else ()))
+        return Assignment(
+            account,
+            self._policy(),
+            keys,
+            deposed,
+            files=read_copies(account.tls.paths if account.tls else ()),
+            handed_over={server.key: LastAddress.of(server) for server in known},
+        )
 
     async def adopt(self) -> None:
         """Adopt the running probes and poll all servers, because the age of stored state is unknown."""
         with contextlib.suppress(NodeError):
-            self.probes.found(live_nodes(await ray_nodes()))
+            await self.probes.found(live_nodes(await ray_nodes()))
         await self.probes.kill_leftover_probes(self._inventory.watched, self._capacity())
         await self.arrange()
         await self.probes.poll(self._inventory.watched, burst=False)

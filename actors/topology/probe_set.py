@@ -3,8 +3,8 @@
 An assignment is a desired state. Every report includes the number of the assignment that the probe is using,
 and the current assignment is resent until the numbers match.
 
-Probes are spread evenly over the Ray nodes. When a Ray node dies, Ray restarts its probes elsewhere. When a
-Ray node joins, probes are moved to it a few at a time.
+Probes are spread evenly over the Ray nodes. They die with their worker and are started again elsewhere. When
+a worker joins, probes move to it a few at a time. Meanwhile the fallback probe polls their servers.
 """
 
 from __future__ import annotations
@@ -12,9 +12,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+from collections import defaultdict
 from collections.abc import Callable, Iterable
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 from itertools import count
 
 import structlog
@@ -22,40 +23,43 @@ import structlog
 from actors.actor_names import gateway_name, is_probe, probe_options
 from actors.clients import GatewayClient, ProbeClient
 from actors.handles import create, kill_actor, kill_actor_and_wait, list_actor_names
+from actors.packed import packed
 from actors.probe import Assignment, Place, Probe
 from actors.probe_room import ProbeCapacity
-from actors.ray_nodes import RayNode, least_loaded_node, own_node_id, probes_to_move
+from actors.ray_nodes import RayNode, own_node_id
 from actors.supervision import StartupTracker, supervise_actor
+from actors.topology.probe_hosts import ProbeHosts
+from actors.topology.workers import Workers
 from services.host.processor_time import is_process_hung
 from services.model.keys import InstanceKey
 from services.model.request_errors import NodeError
+from services.monitoring.transport.fallback_polls import FallbackPolls
+from services.monitoring.transport.report_exchange import Sent
 
 __all__ = ["ProbeSet"]
 
-_MOVE_BATCH_SIZE = 4  # while a probe moves, its servers are not polled for about a second
-_STABLE_SECONDS = 5.0  # a Ray node with less uptime may be in a restart loop
-_LOST_NODE_GRACE_SECONDS = 60.0
-"""A lost Ray node still counts as capacity for this long, so that its restart does not reassign servers."""
+_FALLBACK = "probe-fallback:head"
 _HANDOVER_SECONDS = 30.0
 _log = structlog.get_logger(__name__)
 
 
-def _labelled_probe_class(label: str) -> type[Probe]:
-    """Return a `Probe` subclass whose name includes the label.
+def _labelled_probe_class(name: str) -> type[Probe]:
+    """Return a `Probe` subclass whose name includes its servers.
 
     Ray's actor list (``/api/v0/actors``) shows the class name; only the detailed view shows ``__repr__``.
     """
-    return type(f"Probe({label})", (Probe,), {"__module__": Probe.__module__, "__doc__": Probe.__doc__})
+    title = "FallbackProbe" if name == _FALLBACK else f"Probe({name.partition(':')[2]})"
+    return type(title, (Probe,), {"__module__": Probe.__module__, "__doc__": Probe.__doc__})
 
 
 class ProbeSet:
-    """The probes of a node. ``assignment`` builds a probe's assignment from its server keys.
+    """The probes of a node. ``assignment`` takes a probe's servers, and whether it is the fallback.
 
     Failed calls are retried later: ``watch`` handles probes that have stopped reporting, and
     ``resend_outdated`` handles probes with an outdated assignment.
     """
 
-    def __init__(self, assignment: Callable[[tuple[InstanceKey, ...]], Assignment]) -> None:
+    def __init__(self, assignment: Callable[[tuple[InstanceKey, ...], bool], Assignment]) -> None:
         self._assignment = assignment
         self._watched: dict[str, tuple[InstanceKey, ...]] = {}
         self._numbers = count(time.time_ns())  # higher than the numbers of any earlier Topology run
@@ -67,12 +71,18 @@ class ProbeSet:
         self._reported_at: dict[str, float] = {}
         self._started: dict[str, StartupTracker] = {}
         self._leaving: dict[str, tuple[float, frozenset[InstanceKey]]] = {}
-        self._nodes: tuple[RayNode, ...] = ()
-        self._since: dict[str, float] = {}  # by Ray node id: when the node was first seen
-        self._seen_at: dict[str, float] = {}  # by Ray node address: when the node was last seen
-        self._places: dict[str, str] = {}  # by probe name: the id of its Ray node
+        self._workers = Workers(self._cover_node)
+        self._hosts = ProbeHosts(self._workers.is_trusted)
+        self._had_workers = False
+        self._fallback = FallbackPolls()
+        self._fallback_changed = asyncio.Event()
+        self._probe_of: dict[InstanceKey, str] = {}
         self._processes: dict[str, Place] = {}
         self._arranging = asyncio.Lock()
+
+    @cached_property
+    def _head_id(self) -> str:
+        return own_node_id()
 
     def assignment_of(self, name: str, place: Place) -> Assignment | None:
         """Record a newly started probe's location and return its assignment, or None if it is not needed."""
@@ -82,33 +92,32 @@ class ProbeSet:
         return self._current_assignment(name)
 
     def _record_location(self, name: str, place: Place) -> None:
-        self._places[name], self._processes[name] = place.ray_node, place
+        self._processes[name] = place
+        if name != _FALLBACK:
+            self._hosts.places[name] = place.ray_node
 
     def _current_assignment(self, name: str) -> Assignment:
         """Return a probe's current assignment, with a new number if the assignment has changed."""
-        wanted, known = self._assignment(self._watched[name]), self._wanted.get(name)
+        keys = tuple(sorted(self._fallback.keys)) if name == _FALLBACK else self._watched[name]
+        wanted, known = self._assignment(keys, name == _FALLBACK), self._wanted.get(name)
         if known is None or known != replace(wanted, number=known.number):
             known = self._wanted[name] = replace(wanted, number=next(self._numbers))
         return known
 
     # starting and stopping probes
 
-    def found(self, nodes: tuple[RayNode, ...]) -> bool:
-        """Update the list of live Ray nodes, and return whether the capacity for probes has changed."""
-        before, now = self._host_count, time.monotonic()
-        known = self._since
-        first_seen = now if known else now - _STABLE_SECONDS  # nodes found at startup count as stable
-        self._since = {node.id: known.get(node.id, first_seen) for node in nodes}
-        self._nodes = tuple(node for node in nodes if now - self._since[node.id] >= _STABLE_SECONDS)
-        self._seen_at.update({node.address: now for node in self._nodes})
-        for address, seen_at in list(self._seen_at.items()):
-            if now - seen_at > _LOST_NODE_GRACE_SECONDS:
-                del self._seen_at[address]
-        return self._host_count != before
+    async def found(self, live: tuple[RayNode, ...]) -> tuple[tuple[RayNode, ...], bool]:
+        """Take the live Ray nodes. Return the usable ones, and whether to `arrange` the probes again."""
+        usable = await self._workers.admit(live)
+        is_first_worker = len(live) > 1 and not self._had_workers
+        self._had_workers |= is_first_worker
+        return usable, self._hosts.found(usable) or is_first_worker
 
-    @property
-    def _host_count(self) -> int:
-        return max(1, len(self._seen_at))
+    def _plan(self, keys: Iterable[InstanceKey], room: ProbeCapacity) -> dict[str, tuple[InstanceKey, ...]]:
+        wanted = room.assignments(keys, self._hosts.count)
+        if self._had_workers:
+            wanted[_FALLBACK] = ()
+        return wanted
 
     async def arrange(self, keys: Iterable[InstanceKey], room: ProbeCapacity) -> None:
         """Start and kill probes so that exactly the given servers are polled.
@@ -116,10 +125,12 @@ class ProbeSet:
         When servers are reassigned, their previous probes keep running until the new probes report.
         """
         async with self._arranging:
-            wanted = room.assignments(keys, self._host_count)
+            wanted = self._plan(keys, room)
             changed = [name for name, watched in wanted.items() if self._watched.get(name) != watched]
             ended = self._retire(wanted)
             self._watched = wanted
+            self._probe_of = {key: name for name, watched in wanted.items() for key in watched}
+            self._fallback.keep(self._probe_of)
             await asyncio.gather(
                 *(self._kill(name) for name in ended), *(self._start(name) for name in changed)
             )
@@ -140,7 +151,7 @@ class ProbeSet:
             if watched & still_polled:
                 self._leaving[name] = time.monotonic(), watched
             else:
-                self._places.pop(name, None)
+                self._hosts.places.pop(name, None)
                 ended.append(name)
         for name in wanted:
             self._leaving.pop(name, None)
@@ -155,12 +166,12 @@ class ProbeSet:
         for name, (since, watched) in list(self._leaving.items()):
             if not watched & waiting or now - since > _HANDOVER_SECONDS:
                 del self._leaving[name]
-                self._places.pop(name, None)
+                self._hosts.places.pop(name, None)
                 await self._kill(name)
 
     async def kill_leftover_probes(self, keys: Iterable[InstanceKey], room: ProbeCapacity) -> None:
         """Kill unneeded probes left over from an earlier Topology run."""
-        wanted = room.assignments(keys, self._host_count)
+        wanted = self._plan(keys, room)
         with contextlib.suppress(NodeError):
             unwanted = [name for name in await list_actor_names() if is_probe(name) and name not in wanted]
             await asyncio.gather(*(self._kill(name) for name in unwanted))
@@ -176,28 +187,16 @@ class ProbeSet:
         self._reported_at[name] = time.monotonic()
         self._started[name] = StartupTracker()
         self._clients.setdefault(name, ProbeClient(name))
-        place = self._choose_node(name)
+        place = "" if name == _FALLBACK else self._hosts.choose(name)
         try:
-            label = name.partition(":")[2]
-            await create(_labelled_probe_class(label), probe_options(name, place), name, label)
+            label = "fallback" if name == _FALLBACK else name.partition(":")[2]
+            await create(_labelled_probe_class(name), probe_options(name, place), name, label)
         except NodeError as error:
             _log.warning("failed to start a probe", probe=name, reason=str(error))
         if name not in self._watched:
             self._reported_at.pop(name, None)
             self._clients.pop(name, None)
             await self._kill(name)
-
-    def _choose_node(self, name: str) -> str:
-        """Choose a Ray node for the probe and return its id, or "" if there are fewer than two nodes."""
-        if len(self._nodes) < 2:
-            return ""
-        ids = {node.id for node in self._nodes}
-        if self._places.get(name) not in ids:
-            others = {other: place for other, place in self._places.items() if other != name}
-            node = least_loaded_node(self._nodes, others)
-            assert node is not None
-            self._places[name] = node.id
-        return self._places[name]
 
     @staticmethod
     async def _kill(name: str) -> None:
@@ -207,6 +206,7 @@ class ProbeSet:
             _log.warning("failed to kill a probe", probe=name, reason=str(error))
 
     async def kill_all(self) -> None:
+        self._workers.stop()
         names = (*self._watched, *self._leaving)
         await asyncio.gather(*(kill_actor(name) for name in names), return_exceptions=True)
 
@@ -214,10 +214,10 @@ class ProbeSet:
 
     async def renew(self, keys: Iterable[InstanceKey] | None = None) -> None:
         """Resend the assignments of the probes that poll the given servers, or of all probes by default."""
-        wanted = None if keys is None else set(keys)
-        await self._assign(
-            [name for name, watched in self._watched.items() if wanted is None or wanted & set(watched)]
-        )
+        await self._assign(list(self._watched) if keys is None else set(map(self._poller_of, keys)))
+
+    def _poller_of(self, key: InstanceKey) -> str:
+        return _FALLBACK if key in self._fallback else self._probe_of.get(key, "")
 
     async def _assign(self, names: Iterable[str]) -> None:
         await asyncio.gather(*map(self._assign_one, names))
@@ -229,10 +229,12 @@ class ProbeSet:
         self._assigning.add(name)
         try:
             wanted = self._current_assignment(name)
-            place = await client.assign(wanted)
+            place = await client.assign(packed(wanted))
             if name in self._watched:
                 self._record_location(name, place)
                 self._numbers_in_use[name] = wanted.number
+                if name == _FALLBACK:  # it has nothing to report while it is idle
+                    self.reported(name, wanted.number)
         except NodeError as error:  # `resend_outdated` or `watch` retries it
             _log.info("failed to send an assignment to a probe", probe=name, reason=str(error))
         finally:
@@ -240,14 +242,52 @@ class ProbeSet:
 
     async def poll(self, keys: Iterable[InstanceKey], *, burst: bool, light: bool = False) -> None:
         """Poll the given servers immediately. See `Watcher.check_now` for ``burst`` and ``light``."""
-        wanted = set(keys)
-        calls = []
-        for name, watched in self._watched.items():
-            probe_keys = [key for key in watched if key in wanted]
-            client = self._clients.get(name)
-            if probe_keys and client is not None:
-                calls.append(client.poll(probe_keys, burst, light))
+        by_probe: defaultdict[str, list[InstanceKey]] = defaultdict(list)
+        for key in set(keys):
+            by_probe[self._poller_of(key)].append(key)
+        calls = (
+            self._clients[name].poll(by_probe[name], burst, light)
+            for name in by_probe
+            if name in self._clients
+        )
         await asyncio.gather(*calls, return_exceptions=True)
+
+    # the fallback probe
+
+    def accept(self, name: str, node_id: str, reports: list[Sent]) -> list[Sent]:
+        """Return the reports that count, of those that a probe has sent from the given Ray node."""
+        fallback, now = self._fallback, time.monotonic()
+        if name == _FALLBACK:
+            return fallback.from_fallback(reports, now)
+        if node_id == self._head_id:
+            return fallback.from_head(reports)
+        worker, is_trusted = self._workers.address_of(node_id), self._workers.is_trusted(node_id)
+        accepted = fallback.from_worker(worker, reports, now, is_trusted=is_trusted)
+        if len(accepted) < len(reports):
+            self._fallback_changed.set()
+        return accepted
+
+    def _cover_node(self, node_id: str) -> None:
+        for name, place in self._hosts.places.items():
+            if place == node_id:
+                self._cover(name)
+
+    def _cover(self, name: str) -> None:
+        self._fallback.cover(self._watched.get(name, ()))
+        self._fallback_changed.set()
+
+    async def update_fallback(self) -> None:
+        """Send new servers to the fallback probe at once, forever. `resend_outdated` removes the old ones."""
+        while True:
+            await self._fallback_changed.wait()
+            self._fallback_changed.clear()
+            while _FALLBACK in self._assigning:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+            if _FALLBACK in self._watched and self._is_outdated(_FALLBACK):
+                await self._assign_one(_FALLBACK)
+
+    def warnings(self) -> list[str]:
+        return [*self._workers.warnings(), *self._fallback.warnings()]
 
     # liveness
 
@@ -261,8 +301,10 @@ class ProbeSet:
             self._started[name].worked = True
 
     async def resend_outdated(self) -> None:
-        in_use = self._numbers_in_use.items()
-        await self._assign([name for name, used in in_use if used != self._current_assignment(name).number])
+        await self._assign(list(filter(self._is_outdated, self._numbers_in_use)))
+
+    def _is_outdated(self, name: str) -> bool:
+        return self._numbers_in_use.get(name) != self._current_assignment(name).number
 
     async def watch(self, silence_seconds: float, patience: float) -> None:
         """Check probes that have been silent for ``silence_seconds``, then rebalance across the Ray nodes.
@@ -297,11 +339,9 @@ class ProbeSet:
         place = self._processes.get(name)
         if place is None:
             return False
-        if place.ray_node == own_node_id():
+        if place.ray_node == self._head_id:
             return await is_process_hung(place.pid)
-        address = next((node.address for node in self._nodes if node.id == place.ray_node), None)
-        if address is None:
-            return False
+        address = self._workers.address_of(place.ray_node)
         try:
             return await GatewayClient(gateway_name(address)).hangs(place.pid)
         except NodeError:
@@ -322,19 +362,20 @@ class ProbeSet:
 
     async def _rebalance(self) -> None:
         async with self._arranging:
-            if len(self._nodes) < 2 or not all(map(self._has_reported, self._watched)):
+            if not all(map(self._has_reported, self._watched)):
                 return
-            moved = probes_to_move(self._nodes, self._places, _MOVE_BATCH_SIZE)
+            moved = self._hosts.surplus()
             if moved:
                 _log.info("probes move to other Ray nodes", probes=moved)
             await asyncio.gather(*(self._move(name) for name in moved))
 
     async def _move(self, name: str) -> None:
+        self._cover(name)
         self._started.pop(name, None)
         try:
             await kill_actor_and_wait(name)
         except NodeError as error:
             _log.warning("failed to move a probe", probe=name, reason=str(error))
             return
-        self._places.pop(name, None)
+        self._hosts.places.pop(name, None)
         await self._start(name)  # does nothing if the probe is being retired

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from actors.events import EventRecord
 from actors.gateway.push import Push
 from services.analysis.live_analysis import LiveAnalysis
+from services.analysis.readers import ReadVerdicts
 from services.config import LoadedConfiguration
 from services.model.keys import InstanceKey
 from services.model.topology.change_log import ChangeLog
@@ -30,6 +31,7 @@ class State:
     recoveries_enabled: bool
     store_error: str
     warnings: tuple[str, ...]
+    readers: ReadVerdicts
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +42,7 @@ class _SentState:
     configuration: LoadedConfiguration
     instances: int
     clusters: int
+    readers: ReadVerdicts
 
 
 class PushBuilder:
@@ -59,7 +62,7 @@ class PushBuilder:
         state, number, base = self._state(), next(self._numbers), self._sent.get(self._confirmed)
         instances, clusters = state.changed_instances, state.findings.clusters
         self._sent[number] = _SentState(
-            state.topology, state.configuration, instances.number, clusters.number
+            state.topology, state.configuration, instances.number, clusters.number, state.readers
         )
         while len(self._sent) > _SENT_STATES_MAX:
             del self._sent[next(iter(self._sent))]
@@ -75,6 +78,7 @@ class PushBuilder:
             recoveries_enabled=state.recoveries_enabled,
             store_error=state.store_error,
             warnings=state.warnings,
+            readers=state.readers,
             events=events,
             measured=measured,
         )
@@ -83,6 +87,7 @@ class PushBuilder:
         return replace(
             complete,
             base=self._confirmed,
+            readers=None if base.readers is state.readers else state.readers,
             topology=difference(base.topology, state.topology, keys),
             findings={name: state.findings.of(name) for name in names},
             configuration=None if base.configuration is state.configuration else state.configuration,

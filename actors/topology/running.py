@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import time
 from functools import partial
@@ -21,8 +22,10 @@ from actors.topology.node_supervisor import NodeSupervisor
 from actors.topology.pushes import State
 from actors.topology.standby_replicas import StandbyReplicas
 from services.config import ConfigurationError, Settings, changed_keys
+from services.config.credentials import Credentials
 from services.host.times import utc_now
 from services.leadership.replicated_store.store import Propose, make_replicated_store
+from services.model.instance import CheckOutcome
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.request_errors import NodeError, RefusedError, RequestUnconfirmedError, UnavailableError
 from services.monitoring.fast_polling import FastPollSelector
@@ -30,9 +33,10 @@ from services.monitoring.inventory import Inventory
 from services.monitoring.store_sync import StoreSync
 from services.node.health_warnings import collect_warnings
 from services.node.log_copies import LogForwarder
+from services.node.login_checks import LoginChecks
 from services.node.recovery_totals import RecoveryTotals
 from services.node.startup_checks import refuse_unusable_raft_files
-from services.policies.polling import inventory_policy
+from services.policies.polling import inventory_policy, login
 from services.registrations.topology_snapshots import PeriodicSnapshots
 from services.store.backend import backend_of
 from services.store.errors import StoreError, StoreTimeoutError, StoreUnavailableError
@@ -53,6 +57,9 @@ class RunningTopology:
         self._warnings: tuple[str, ...] = ()
         self._undecided = FastPollSelector()
         self._masters = MasterReports()
+        self._logins = LoginChecks()
+        self._credentials: tuple[Credentials, ...] = ()
+        self._credentials_error = ""
         self._standby = StandbyReplicas()
         self._configuration = configuration
         self._periodic = periodic
@@ -102,10 +109,13 @@ class RunningTopology:
         self._update_warnings()
         self.gateways.changed()
         self._periodic.spawn(servers.polling.adopt())
+        self._periodic.run(servers.polling.probes.update_fallback)
         every(1.0, self._tick)
         every(1.0, self._report_masters)
         every(2.0, lambda: self._standby.send(servers.now(), self.settings))
         every(1.0, self._copy_audit)
+        every(2.0, self._follow_credentials_files)
+        every(4.0, self._check_logins)
         every(0.5, servers.keep_names)
         every(60.0, servers.forget_unseen)
         every(60.0, partial(servers.take_snapshots, PeriodicSnapshots(time.monotonic())))
@@ -139,6 +149,8 @@ class RunningTopology:
         self._periodic.spawn(servers.store_sync.save_memberships())
 
     async def _report_masters(self) -> None:
+        if self._masters.update_readers(self.servers.now(), self.settings):
+            self.gateways.changed()
         await self._masters.send(self.servers.now(), self.settings)
 
     async def _poll_undecided(self) -> None:
@@ -187,15 +199,18 @@ class RunningTopology:
             recoveries_enabled=store_sync.recoveries_enabled,
             store_error=store_sync.last_error,
             warnings=self._warnings,
+            readers=self._masters.readers,
         )
 
     def _update_warnings(self) -> None:
         own = collect_warnings(self.servers.inventory, self.settings, time.monotonic())
         self._warnings = (
             *own,
+            *self.servers.polling.probes.warnings(),
             *self._masters.problems,
             *self._copies.problems,
-            *filter(None, [self.servers.store_sync.warning]),
+            *self._logins.warnings(),
+            *filter(None, [self._credentials_error, self.servers.store_sync.warning]),
         )
 
     async def reload(self, extra: str) -> tuple[str, ...]:
@@ -210,13 +225,38 @@ class RunningTopology:
         changed = ", ".join(changed_keys(before, self.settings)) or "nothing"
         waiting = f"; restart required for: {', '.join(pending)}" if pending else ""
         self.event("reload", f"configuration reloaded, changed: {changed}{waiting}", NO_KEY, "")
+        await self._apply_settings()
+        return pending
+
+    async def _check_logins(self) -> None:
+        inventory = self.servers.inventory
+        up = [
+            key for key in inventory.watched if inventory.instances[key].last_check_outcome is CheckOutcome.OK
+        ]
+        await self._logins.run(up, login(self.settings))
+
+    async def _follow_credentials_files(self) -> None:
+        """Apply changed credentials files. Other edits of the configuration still wait for a reload."""
+        try:
+            credentials = await asyncio.to_thread(self._configuration.read_credentials_files)
+            before = self.settings
+            if credentials != self._credentials:
+                self._configuration.adopt()
+        except ConfigurationError as error:
+            self._credentials_error = f"the previous credentials stay in use: {error}"
+            return
+        self._credentials, self._credentials_error = credentials, ""
+        if self.settings is not before and (changed := changed_keys(before, self.settings)):
+            self.event("reload", f"credentials reloaded, changed: {', '.join(changed)}", NO_KEY, "")
+            await self._apply_settings()
+
+    async def _apply_settings(self) -> None:
         servers = self.servers
         servers.inventory.policy = inventory_policy(self.settings, self._spec.hostname, self._spec.token)
         servers.add_seeds()
         self._supervisor.reloaded()
         await servers.polling.arrange()
         await servers.polling.probes.renew()
-        return pending
 
 
 def _proposer_through(leader: LeaderClient) -> Propose:

@@ -13,16 +13,21 @@ from pathlib import Path
 from typing import Any
 
 from api.wire.rehearsals import cluster_outlook_to_wire
+from services.analysis import AnalysisCode
 from services.config import ConfigurationError, Settings, load, settings_for
 from services.model.cluster import Cluster
+from services.model.escaping import one_line
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.monitoring.inventory import Inventory
 from services.mysql.catalog import read_catalog
 from services.mysql.errors import MySQLError
+from services.node.health_warnings import access_warnings
+from services.node.setup_survey import SetupPlan, read_setup_plan
 from services.node.startup_checks import refuse_unsupported
 from services.node.survey import survey
 from services.planning.rejoin.copy_checks import SHOW_TABLES_GRANT
+from services.planning.setup.model import Action, SetupStep
 from services.policies.polling import login
 from services.recovery.failover.outlook import RecoveryBlockers, build_outlook, simulate_master_failure
 from services.views.readiness import readiness_issues, readiness_notes
@@ -45,7 +50,11 @@ def run(words: Sequence[str]) -> int:
     parser.add_argument("servers", nargs="*", metavar="HOST:PORT", help="seeds to add to DiscoverySeeds")
     args = parser.parse_args(words)
     report = _build_report(args.config, args.servers)
-    sys.stdout.write(f"{json.dumps(report, indent=2)}\n" if args.json else "\n".join([*_as_text(report), ""]))
+    sys.stdout.write(
+        f"{json.dumps(report, indent=2)}\n"
+        if args.json
+        else "\n".join([*map(one_line, _as_text(report)), ""])
+    )
     return 1 if report["CountProblems"] else 0
 
 
@@ -63,6 +72,7 @@ def _build_report(files: list[str] | None, servers: Sequence[str]) -> dict[str, 
         errors = str(error).splitlines()
     else:
         inventory = asyncio.run(survey(replace(settings, ObserveOnly=True), seeds))
+        warnings += access_warnings(inventory, settings, time.monotonic())
         clusters = list(_cluster_reports(inventory, settings))
         if not clusters:
             errors = ["the discovery filters exclude every seed" if seeds else _NO_SEEDS]
@@ -81,16 +91,40 @@ def _cluster_reports(inventory: Inventory, settings: Settings) -> Iterator[dict[
         summary: dict[str, Any] = {**cluster_outlook_to_wire(outlook)}
         if master is None or not master.seen_at:
             summary["Summary"] = "unknown, because the master cannot be read"
+        elif master.missing_grant and outlook.supposed.rehearsal is None:
+            summary["Summary"] = "unknown, because the account lacks privileges"
         elif master.is_group_member:
             summary["Summary"] = "the replication group elects its own primary"
+        plan = SetupPlan()
+        codes = {code for finding in findings.of(cluster.name) for code, _ in finding.advice}
+        if AnalysisCode.EXTERNAL_SOURCE in codes:  # the real master may look like a replica
+            plan = SetupPlan(limit="a problem with an external source remains")
+        elif master is not None:
+            effective = settings_for(settings, cluster.name, cluster.alias)
+            plan = asyncio.run(read_setup_plan(master, topology.instances_of(cluster), effective))
         yield {
             **summary,
-            "Problems": [{"Message": gap.message, "Fixes": list(gap.fixes)} for gap in gaps],
+            "Problems": [
+                {"Message": gap.message, "Fixes": list(gap.fixes), "IsPlanned": gap.is_planned}
+                for gap in gaps
+            ],
+            "Plan": [_step_to_wire(step) for step in plan.steps],
+            "PlanLimit": plan.limit,
             "Notes": [
                 *readiness_notes(outlook, topology),
                 *asyncio.run(_rebuild_notes(cluster, master, settings)),
             ],
         }
+
+
+def _step_to_wire(step: SetupStep) -> dict[str, Any]:
+    return {
+        "Action": step.action.value,
+        "Text": step.text,
+        "Servers": [str(key) for key in step.servers],
+        "Lines": list(step.lines),
+        "Expected": step.expected,
+    }
 
 
 async def _rebuild_notes(cluster: Cluster, master: Instance | None, settings: Settings) -> list[str]:
@@ -124,10 +158,24 @@ def _as_text(report: dict[str, Any]) -> Iterator[str]:
         yield f"  if the master died: {cluster['Summary']}"
         for problem in cluster["Problems"]:
             yield f"  problem: {problem['Message']}"
-            yield from (f"    fix: {fix}" for fix in problem["Fixes"])
+            is_planned = problem["IsPlanned"] and (cluster["Plan"] or cluster["PlanLimit"])
+            yield from (f"    fix: {fix}" for fix in (["see the plan"] if is_planned else problem["Fixes"]))
         yield from (f"  note: {note}" for note in cluster["Notes"])
+        yield from _plan_lines(cluster)
         yield ""
     count = report["CountProblems"]
     yield f"{pluralize(count, 'problem')}." if count else "No problems."
     if report["Clusters"]:
-        yield ("Registered downtimes and promotion rules are not included: see `orchestray -c outlook`.")
+        yield "Registered downtimes and promotion rules are not included: a running node's outlook has them."
+
+
+def _plan_lines(cluster: dict[str, Any]) -> Iterator[str]:
+    if cluster["Plan"]:
+        yield "  plan: follow it in this order, as an administrator, one server at a time"
+    for number, step in enumerate(cluster["Plan"], 1):
+        where = f"on {', '.join(step['Servers'])}: " if step["Servers"] else ""
+        yield f"    {number}. {where}{step['Text']}"
+        end = "" if step["Action"] == Action.OPTIONS.value else ";"
+        yield from (f"         {line}{end}" for line in step["Lines"])
+    if cluster["PlanLimit"] and any(problem["IsPlanned"] for problem in cluster["Problems"]):
+        yield f"  plan: none for the settings (docs/servers.md) while {cluster['PlanLimit']}"

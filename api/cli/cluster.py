@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import contextlib
 import os
 import socket
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from pathlib import Path
 
 from services.config import ConfigurationError
 from services.model.request_errors import NodeError
 
 __all__ = ["run"]
 
+_CONNECT_SECONDS = 10.0
 _READY_AFTER_RESTART_SECONDS = 150.0
 """Allows for a Ray head restarting on a busy host. If ``up`` times out, systemd restarts the head again."""
 
@@ -25,17 +28,21 @@ def run(argv: Sequence[str]) -> int:
         arguments = _parser().parse_args(argv)
     except SystemExit as stop:  # argparse has printed the reason
         return int(stop.code or 0)
-    os.environ.setdefault("RAY_AUTH_MODE", "token")  # Ray reads this variable only once, on import
+    # Ray reads this variable only once, on import. A cluster without authentication ignores a token.
+    os.environ.setdefault("RAY_AUTH_MODE", "token" if _has_token() else "disabled")
+    os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")  # older versions print a tip about GPUs
     from actors import node
 
     address = arguments.ray_address
-    if getattr(arguments, "wait", 0):
-        _await_ray(address, arguments.wait)
+    if not _await_ray(address, getattr(arguments, "wait", 0)):
+        return _fail(
+            f"no Ray cluster at {address}: start one with `ray start --head`, or correct --ray-address"
+        )
     try:
-        node.connect(address)
-    except (ConnectionError, ValueError, RuntimeError) as error:
-        reason = " ".join(str(error).split())
-        return _fail(f"no Ray cluster at {address}: {reason} (does RAY_AUTH_TOKEN match the cluster's?)")
+        with _without_output():
+            node.connect(address)
+    except Exception as error:  # Ray's types depend on its version
+        return _fail(_connect_error(address, error))
     try:
         return _run_subcommand(arguments)
     except (ConfigurationError, NodeError, node.NodeNotReadyError) as error:
@@ -63,17 +70,48 @@ def _run_subcommand(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _await_ray(address: str, seconds: float) -> None:
-    """Wait until Ray's port accepts connections. On timeout, return and let ``connect`` report the error."""
+def _has_token() -> bool:
+    in_environment = os.environ.get("RAY_AUTH_TOKEN") or os.environ.get("RAY_AUTH_TOKEN_PATH")
+    return bool(in_environment) or os.access(Path.home() / ".ray" / "auth_token", os.R_OK)
+
+
+@contextlib.contextmanager
+def _without_output() -> Iterator[None]:
+    """Hide the line that Ray's native code prints for each failed attempt to connect."""
+    sys.stdout.flush()
+    saved = os.dup(1)
+    try:
+        with Path(os.devnull).open("wb") as sink:
+            os.dup2(sink.fileno(), 1)
+        yield
+    finally:
+        os.dup2(saved, 1)
+        os.close(saved)
+
+
+def _connect_error(address: str, error: Exception) -> str:
+    reason = " ".join(str(error if str(error) else error.__context__ or type(error).__name__).split())
+    if "token" in f"{reason} {error.__context__}".lower():
+        return (
+            f"Ray at {address} requires its token: set RAY_AUTH_TOKEN to the output of `ray get-auth-token`"
+        )
+    return (
+        f"cannot use Ray at {address} ({reason}): run this on the head, in the Python environment of its Ray"
+    )
+
+
+def _await_ray(address: str, seconds: float) -> bool:
+    """Return whether Ray's port accepts a connection in time. An address without a port is left to Ray."""
     host, _, port = address.rpartition(":")
-    deadline = time.monotonic() + seconds
-    while time.monotonic() < deadline and port.isdigit():
-        try:
+    deadline = time.monotonic() + max(seconds, _CONNECT_SECONDS)
+    while port.isdigit():
+        with contextlib.suppress(OSError, OverflowError):
             socket.create_connection((host.strip("[]"), int(port)), timeout=1.0).close()
-        except OSError:
-            time.sleep(0.05)
-        else:
-            return
+            break
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(0.05)
+    return True
 
 
 def _fail(text: str) -> int:
@@ -96,7 +134,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     commands = parser.add_subparsers(dest="command", required=True, metavar="up|down|status|reload")
     for name, text in (
-        ("up", "start the actors, or adopt running ones, and wait until they are ready"),
+        ("up", "on the Ray head: start the actors, or adopt running ones, and wait until they are ready"),
         ("down", "stop the actors and release the lease"),
         ("status", "show the state of the actors; exit status 1 if any is unhealthy"),
         ("reload", "reload the configuration; if it is invalid, nothing changes"),

@@ -13,11 +13,13 @@ from typing import Any
 
 from api.cli.client.http import Api, mask_credentials, parse_endpoint
 from api.cli.client.options import ClientError
+from services.model.escaping import one_line
 
 __all__ = ["differences", "run"]
 
 Instance = Mapping[str, Any]
 
+_LOST = "lost-in-recovery"  # only the tool that ran the failover sets this downtime
 _COMPARED_PROPERTIES: Mapping[str, Callable[[Instance], object]] = {
     "source": lambda instance: _address(instance["MasterKey"]),
     "cluster": lambda instance: instance["SuggestedClusterAlias"] or instance["ClusterName"],
@@ -26,7 +28,7 @@ _COMPARED_PROPERTIES: Mapping[str, Callable[[Instance], object]] = {
     "read-only": lambda instance: instance["ReadOnly"],
     "IO thread running": lambda instance: instance["ReplicationIOThreadRuning"],
     "SQL thread running": lambda instance: instance["ReplicationSQLThreadRuning"],
-    "downtimed": lambda instance: instance["IsDowntimed"],
+    "downtimed": lambda instance: instance["IsDowntimed"] and instance.get("DowntimeReason") != _LOST,
     "promotion rule": lambda instance: instance["PromotionRule"] or "neutral",
     "data center": lambda instance: instance["DataCenter"],
 }
@@ -56,7 +58,7 @@ def run(words: Sequence[str]) -> int:
         print(f"orchestray: {error}", file=sys.stderr)
         return 2
     for line in lines:
-        print(line)
+        print(one_line(line))
     print(
         f"{len(lines) or 'no'} difference{'' if len(lines) == 1 else 's'} from {mask_credentials(there.url)}"
     )

@@ -19,11 +19,17 @@ _orchestray() {{
     case ${{COMP_WORDS[COMP_CWORD-1]}} in
         -c|--command) choices="{commands}" ;;
         help) choices="{commands} {subcommands}" ;;
+        sandbox) choices="up down status restart" ;;
+        raft) choices="status add remove replace recover" ;;
+        completion) choices="bash zsh" ;;
         -R|--promotion-rule) choices="prefer neutral prefer_not must_not" ;;
         *) if [ "$COMP_CWORD" = 1 ]; then choices="{subcommands} help -c --version"
            elif [[ $word = -* && ${{COMP_WORDS[1]}} = -* ]]; then choices="{options}"
            elif [[ $word = -* ]]; then
-             choices=$("$1" "${{COMP_WORDS[1]}}" --help 2>&1 | grep -oE -- '--[a-z-]+')
+             local verb=
+             [[ ${{COMP_WORDS[2]}} = -* ]] || verb=${{COMP_WORDS[2]}}
+             choices=$("${{COMP_WORDS[0]}}" "${{COMP_WORDS[1]}}" ${{verb:+"$verb"}} --help 2>&1 |
+                 grep -oE -- '--[a-z-]+' | sort -u)
            fi ;;
     esac
     COMPREPLY=($(compgen -W "$choices" -- "$word"))

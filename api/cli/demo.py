@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import contextlib
 import http.client
+import threading
 import time
 from collections.abc import Mapping
 from typing import Any
 
 from api.cli.own_node import LocalNodeClient
 from services.config import Settings
+from services.model.keys import InstanceKey
 
 __all__ = ["DemoSummary"]
 
 _QUIET_SECONDS = 1.5
+_LOSSLESS_SECONDS = 20.0
 _REPLY_SECONDS = 2.0
 
 
@@ -24,6 +27,16 @@ class DemoSummary:
         self._node, self._url = LocalNodeClient(settings), settings.own_url
         self._due: float | None = None
         self._summarized_uids: set[str] = set()
+
+    def await_lossless(self, master: InstanceKey, stop: threading.Event) -> bool:
+        """Wait until the policy has made a failover lossless, and return whether it has."""
+        deadline = time.monotonic() + _LOSSLESS_SECONDS
+        while time.monotonic() < deadline and not stop.wait(0.2):
+            with contextlib.suppress(OSError, ValueError, http.client.HTTPException):
+                loss = self._node.get(f"api/v2/clusters/{master}/rehearsal", _REPLY_SECONDS)["Loss"]
+                if loss and loss["IsLossless"]:
+                    return True
+        return False
 
     def event(self, event: Mapping[str, Any]) -> None:
         if self._due is not None or event["Kind"] == "recovery":

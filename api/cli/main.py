@@ -40,7 +40,8 @@ Other commands:
   health                              check that the local node is up
   completion                          print a script for shell completion
 
-`orchestray help COMMAND` explains one command. `orchestray --version` prints the version."""
+`orchestray help COMMAND` explains one command. `orchestray --version` prints the version.
+A usage error exits with 2. Client commands (-c) exit with 1 for any error, as orchestrator-client does."""
 
 SUBCOMMANDS = {
     "access-token": "api.cli.access_token",
@@ -75,7 +76,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         words = [words[1], "--help"] if words[1] in SUBCOMMANDS else ["-c", words[1], "--help"]
     if words in ([], ["-h"], ["help"]) or words[0] == "--help":
         print(_OVERVIEW)
-        return 0 if words else 1
+        return 0 if words else 2
     command = words[0]
     if command == "--version":
         from services.version import VERSION
@@ -88,7 +89,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         return 1
     if command not in SUBCOMMANDS and not command.startswith("-"):
         print(f"orchestray: unknown command {command!r}{_suggest_command(command)}", file=sys.stderr)
-        return 1
+        return 2
     module = SUBCOMMANDS.get(command, "api.cli.client.main")
     keeps_name = module in _MULTI_COMMAND_MODULES or command not in SUBCOMMANDS
     status: int = importlib.import_module(module).run(words if keeps_name else words[1:])

@@ -12,9 +12,11 @@ import os
 import socket
 import sys
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import Any
 
+from api.cli.client.commands import COMMANDS
 from services.version import VERSION
 
 __all__ = ["run"]
@@ -39,6 +41,19 @@ _CLIENT_OPTIONS = {
     "promotion-rule": "-R", "pool": "-l", "t": "-t", "tag": "-t", "hostname": "-H", "binlog": "-n",
     "pattern": "--pattern", "statement": "-q",
 }  # fmt: skip
+
+_DIFFERENCES: dict[str, dict[str, Any]] = {
+    "clusters-alias": {
+        "printer": lambda rows: (f"{row['ClusterName']}\t{row['ClusterAlias']}" for row in rows)
+    },
+    "check-global-recoveries": {
+        "printer": lambda reply: [
+            f"OK: Global recoveries disabled: {'true' if reply['Details'] == 'disabled' else 'false'}"
+        ]
+    },
+    "restart-replica-statements": {"needs": ("instance",)},
+}
+"""Where the ``orchestrator`` program differs from orchestrator-client."""
 
 
 class _UsageError(Exception):
@@ -91,8 +106,16 @@ def _run_client(line: _CommandLine, options: dict[str, str]) -> int:
     from api.cli.client import main as client
     from services.config import ConfigurationError, load
 
-    if line.switches.get("noop") == "true":
-        line.client.append("--dry-run")
+    name = client.current_name(options.get("-c", ""))
+    command = COMMANDS.get(name)
+    if command is not None and "pattern" not in (*command.flags, *command.needs):
+        line.client += ["--pattern", ""]  # orchestrator ignores it too
+    if line.switches.get("noop", "false") not in ("false", "f", "0"):
+        if command is None or command.plans:
+            line.client.append("--dry-run")
+        elif command.changes:
+            print(f"orchestrator: -noop: {name} was not run", file=sys.stderr)
+            return 0
     if line.switches.get("skip-unresolve") == "true":
         print("orchestrator: -skip-unresolve has no effect: registered host names are used", file=sys.stderr)
     if line.configuration:
@@ -114,13 +137,12 @@ def _run_client(line: _CommandLine, options: dict[str, str]) -> int:
         ):
             os.environ["ORCHESTRATOR_AUTH_USER"] = settings.HTTPAuthUser
             os.environ["ORCHESTRATOR_AUTH_PASSWORD"] = settings.HTTPAuthPassword.reveal()
-    return max(client.run([*line.client, *instance]) for instance in _instance_arguments(options))
+    commands = {**COMMANDS, **{name: replace(COMMANDS[name], **own) for name, own in _DIFFERENCES.items()}}
+    return max(client.run([*line.client, *instance], commands) for instance in _instance_arguments(options))
 
 
 def _instance_arguments(options: dict[str, str]) -> list[list[str]]:
     """Return the extra arguments for each run: one run per host in ``-i``, which defaults to this host."""
-    from api.cli.client.commands import COMMANDS
-
     name, given = options.get("-c", ""), options.get("-i", "")
     if name in ("submit-pool-instances", "search"):  # these take -i as a single string
         return [[]]

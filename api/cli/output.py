@@ -9,6 +9,7 @@ from datetime import datetime, timezone
 from typing import Any
 
 from services.config import Settings
+from services.model.escaping import one_line
 
 __all__ = ["Output"]
 
@@ -37,7 +38,9 @@ class Output:
         if key.get("Hostname"):
             line["instance"] = f"{key['Hostname']}:{key['Port']}"
         line |= {name.lower(): event[name] for name in ("Cluster", "Recovery") if event.get(name)}
-        self._print(line, f"{at[11:19]} {kind:<10} {message}")
+        self._print(line, f"{at[11:19]} {kind:<10} {one_line(message)}")
 
     def _print(self, line: Mapping[str, str], text: str) -> None:
-        print(json.dumps(line, ensure_ascii=False) if self._as_json else text, flush=True)
+        # One write, because two threads print.
+        sys.stdout.write(f"{json.dumps(line, ensure_ascii=False) if self._as_json else text}\n")
+        sys.stdout.flush()

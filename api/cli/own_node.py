@@ -75,7 +75,7 @@ class LocalNodeClient:
             except (OSError, ValueError, http.client.HTTPException):
                 time.sleep(0.5)
                 continue
-            for event in events:
-                last_seq = event["Seq"]
+            last_seq = events[-1]["Seq"] if events else last_seq
+            for event in sorted(events, key=lambda event: event["At"]):  # they come from several actors
                 handle(event)
             time.sleep(0.05)

@@ -155,14 +155,13 @@ class _Supervisor:
                 self._start_actors(self._head, loaded)
             if self._stop.is_set():
                 return 0
+            for warning in self._head.guard_warnings():
+                self._output.say(warning)
             self._output.say(f"serving {url}  (Ctrl-C stops everything)")
             if self._head.dashboard_url:
                 dashboard, token = self._head.dashboard_url, self._head.token_file
                 hint = f"to print it: cat {quote(str(token))}"
                 self._output.say(f"Ray dashboard {dashboard}, token in {token} ({hint})")
-            if self._sandbox is not None:
-                for line in self._sandbox.describe():
-                    self._output.say(line)
             return self._watch(self._head, settings)
 
     def _start_actors(self, head: RayHead, loaded: LoadedConfiguration) -> None:
@@ -225,6 +224,13 @@ class _Supervisor:
 
         node = LocalNodeClient(settings)
         threading.Thread(target=node.follow_events, args=(print_event,), name="narrator", daemon=True).start()
+        if self._sandbox is not None:
+            if self._sandbox.topology.spec.self_healing and not summary.await_lossless(
+                self._sandbox.seed, self._stop
+            ):
+                self._output.say("warning: semi-sync is not on yet, so a failover can lose writes")
+            for line in self._sandbox.describe():
+                self._output.say(line)
         while not self._stop.wait(_WATCH_SECONDS):
             for line in summary.lines():
                 self._output.say(line)

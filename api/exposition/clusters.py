@@ -52,7 +52,7 @@ def _loss_outcome_metric(outlooks: Collection[Outlook], labels: Mapping[str, str
         for loss in outlook.survival
         if servers <= REPLICAS_MAX or loss.outcome is Outcome.NEEDS_HUMAN
     }
-    help_text = "1 for the predicted outcome of losing a server or data centre now."
+    help_text = "1 for the predicted outcome of losing a server or data center now."
     return gauges("orchestray_loss_outcome", help_text, ("cluster", "kind", "lost", "outcome"), outcomes)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+from contextlib import suppress
 
 from starlette.responses import Response
 
@@ -26,6 +27,7 @@ from services.model.coordinates import (
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.request_errors import UnknownInstanceError
+from services.store.errors import StoreError
 
 __all__ = ["changes", "here", "reads"]
 
@@ -60,13 +62,20 @@ async def instance_replicas(call: ToCall, host: str, port: str) -> Response:
     "search/:text",
     "search",
     reply=Bare(list_of(INSTANCE_TYPE)),
-    query={"s": Parameter("text to search for; if empty, all instances match")},
+    query={
+        "tags": Parameter("true: search the tags too"),
+        "s": Parameter("text to search for; if empty, all instances match"),
+    },
 )
 async def search(call: ToCall) -> Response:
     """Search instances by part of their name, version or cluster, or by exact server id or port."""
     # orchestrator-client ends the text with an encoded newline.
     text = (call.param("text") or call.query("s")).strip()
     folded = text.casefold()
+    tagged = set()
+    with suppress(StoreError):  # names are still found
+        tags = await call.node.store.tags.tags() if call.flag("tags") else ()
+        tagged = {tag.key for tag in tags if folded in f"{tag.name}={tag.value}".casefold()}
 
     def matches(candidate: Instance) -> bool:
         texts = (
@@ -76,10 +85,8 @@ async def search(call: ToCall) -> Response:
             candidate.version_comment,
             candidate.suggested_cluster_alias,
         )
-        return any(folded in field.casefold() for field in texts) or text in (
-            str(candidate.server_id),
-            str(candidate.key.port),
-        )
+        is_exact = text in (str(candidate.server_id), str(candidate.key.port))
+        return is_exact or candidate.key in tagged or any(folded in field.casefold() for field in texts)
 
     def sort_key(server: Instance) -> tuple[int, int, str, InstanceKey]:
         return server.replication_depth, -len(server.replicas), server.cluster_name, server.key

@@ -45,7 +45,10 @@ _DRY_RUN = {
     "plan": Parameter("Id of a plan from a dry run: the request is refused if the plan has changed"),
 }
 _FORCE = {
-    "force": Parameter("true: run even if a replica needs the purged logs or semi-sync would block commits")
+    "force": Parameter(
+        "true: run even if a replica needs the purged logs, semi-sync would block commits, or the source of "
+        "a standby is writable or ahead"
+    )
 }
 _PATTERN = {"pattern": Parameter("regular expression: include only replicas whose host:port matches")}
 

@@ -21,8 +21,8 @@ from services.model.keys import InstanceKey, host_and_port
 from services.recovery.failover.outlook import build_outlook, simulate_master_failure
 from services.recovery.failover.outlooks import MANY_SERVERS
 from services.store.recoveries import RecoveryFilter
-from services.views.outcomes import describe_aftermath
 from services.views.overview import read_recovery_blockers
+from services.views.recoveries import load_aftermath
 from services.views.rehearsal import with_failed_servers
 from services.views.timeline import build_timeline
 
@@ -90,6 +90,6 @@ async def recovery(call: ToCall, uid: str) -> Response:
         journal,
         messages,
         names,
-        sequel=describe_aftermath(matches[0], call.topology, names),
+        sequel=await load_aftermath(store, matches[0], call.topology, names),
     )
     return json_reply(explanation_to_wire(matches[0], explained, messages, timeline))

@@ -14,8 +14,11 @@ const NAMES = /((?:[A-Za-z0-9_]+[-.])+[A-Za-z0-9_]*\d[A-Za-z0-9_]*)/;
 const TIMES = /\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\dZ?/g;
 const short = (/** @type {string} */ text) => `${day(parse(text)) === 'Today' ? '' : `${day(parse(text))} `}${clock(parse(text))}`;
 
-/** @param {{ text: string }} props */
-export const Named = ({ text }) => html`${text.replace(USUAL_PORT, '').replace(TIMES, short).split(NAMES).map((part, i) => (i % 2 && part.length < 36 ? html`<span class="name">${part}</span>` : part))}`;
+/** A message from the node. Commands between backticks stay exact, so that they can be copied. @param {{ text: string }} props */
+export const Named = ({ text }) => html`${text.split(/`(orchestray [^`]+)`/).map((part, i) => (i % 2 ? html`<code>${part}</code>` : prose(part)))}`;
+
+/** @param {string} text */
+const prose = (text) => html`${text.replace(USUAL_PORT, '').replace(TIMES, short).split(NAMES).map((part, i) => (i % 2 && part.length < 36 ? html`<span class="name">${part}</span>` : part))}`;
 
 /** A time in UTC; its title says it in the reader's own zone. @param {{ at: number | string, seconds?: boolean, withDay?: boolean }} props */
 export function Time({ at, seconds = true, withDay = false }) {

@@ -14,7 +14,7 @@ interface Session {
 
 interface Standing {
   Time: string; Node: string; ActingNode: string; Term: number; IsHealthy: boolean; Error: string; Warnings: string[];
-  RecoveriesEnabled: boolean; RecoveriesOff: string; CountUnacknowledged: number; Tone: Tone;
+  RecoveriesEnabled: boolean; RecoveriesOff: string; CountUnacknowledged: number; RunningOperations: string[]; Tone: Tone;
   Headline: string; HeadlineClusters: string[]; Detail: string; Title: string;
 }
 
@@ -39,7 +39,7 @@ interface ServerState {
   IsReadOnly: boolean; Version: string; Flavor: string; DataCenter: string; Region: string; Environment: string;
   HasBinlog: boolean; BinlogFormat: string; IsSemiSync: boolean; GtidMode: string; ErrantGtidSet: string; CountErrant: number;
   PromotionRule: string; IfMasterDied: string; Downtime: { Owner: string; Reason: string; EndsAt: string } | null;
-  Maintenance: string; Tags: string[]; Pools: string[]; Channels: { Name: string; SourceKey: InstanceKey; Link: LinkState; LagSeconds: number | null; Error: string }[];
+  Maintenance: string; Tags: string[]; Pools: string[]; ExternalSources: InstanceKey[]; Channels: { Name: string; SourceKey: InstanceKey; Link: LinkState; LagSeconds: number | null; Error: string }[];
   Group: { Name: string; Role: string; State: string; IsSinglePrimary: boolean } | null;
   Moving: { ExecutedGtidSet: string; BinlogCoordinates: string; UptimeSeconds: number | null; LastSeen: string };
 }

@@ -71,6 +71,7 @@ def main() -> None:
     failover.add_argument("--clusters", type=int, default=20, metavar="N", help="of --kind many (20)")
     failover.add_argument("--profile", type=Path, metavar="FOLDER", help="of --kind many: profile the actors")
     failover.add_argument("--how", choices=("kill", "stop"), default="kill", help="SIGKILL or SIGSTOP (kill)")
+    failover.add_argument("--wait", type=int, default=3, metavar="N", help="UnresponsiveMasterSeconds (3)")
     failover.add_argument("--flavour", choices=("mysql", "mariadb"), default="mysql")
     failover.add_argument("--replica-net-timeout", type=int, metavar="N", help="of all servers (60)")
     failover.add_argument("--rounds", type=int, default=10, metavar="N")
@@ -117,6 +118,7 @@ def one_round(
         folder,
         {
             "InstancePollSeconds": arguments.poll_seconds,
+            "UnresponsiveMasterSeconds": arguments.wait,
             "MySQLTopologyUser": account.user,
             "MySQLTopologyPassword": account.password,
             "DiscoverySeeds": [str(topology.master.key)],

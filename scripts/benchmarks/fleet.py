@@ -18,6 +18,7 @@ import tempfile
 import time
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -41,6 +42,9 @@ _MEMORY_MIB = 1536.0
 _REPLY_MS = 50.0
 _FAILOVER_SECONDS = 0.3
 _APART_SECONDS = 0.2
+_DETECTED_SECONDS = 8.0
+_STORM_SECONDS = 15.0
+_ROUTING_MS = 100.0
 _WORST = 5
 _LINES = 60
 _FREQUENT = ("check", "watching")
@@ -148,6 +152,7 @@ class Run:
     def measure(self) -> None:
         try:
             self._find_all()
+            self._rest()
             self._have_some_die()
             if self._arguments.profile:
                 actors = {pid: use.kind for pid, use in uses(self._service.pid).items() if use.is_actor}
@@ -194,13 +199,38 @@ class Run:
     def _have_some_die(self) -> None:
         if not self._arguments.dead:
             return
+        master = self._real[0].master.key if self._real else self._fleet.masters[0]
+        paths = {"leader-check": "leader-check", "master": f"master/{master}"}
+        address = self._service.url.removeprefix("http://")
         self._deaths = self._fleet.die(self._arguments.dead / 100)
         died = time.perf_counter()
-        total, _ = self._seen()
-        wanted = total, total - len(self._deaths)
-        seen = wait_for("the dead", lambda: self._seen() == wanted, 1.0, _KNOWN_SECONDS)
-        self._row(f"{len(self._deaths)} die: until all are seen as dead, s", f"{seen - died:.1f}")
-        time.sleep(min(30.0, self._arguments.seconds))
+        with ThreadPoolExecutor(1) as pool:
+            reading = pool.submit(read_for, address, paths, _STORM_SECONDS, 0.02)
+            seen = wait_for("the dead", lambda: self._deaths.keys() <= self._dead(), 0.5, _KNOWN_SECONDS)
+        missed = f"under {_DETECTED_SECONDS:g}" if seen - died > _DETECTED_SECONDS else ""
+        self._row(
+            f"{len(self._deaths)} die: until all are seen as dead, s", f"{seen - died:.1f}", missed=missed
+        )
+        for name, taken in reading.result()[0].items():
+            late = quantile(sorted(taken), 0.99)
+            missed = f"under {_ROUTING_MS:g}" if late > _ROUTING_MS else ""
+            self._row(f"    {name} meanwhile, ms: 99 %", f"{late:.0f}", missed=missed)
+        wrong = len(self._dead() - self._deaths.keys())
+        self._row("    living servers seen as dead afterwards", str(wrong), missed="0" if wrong else "")
+        time.sleep(min(15.0, self._arguments.seconds))
+
+    def _dead(self) -> set[str]:
+        problems = self._service.get("problems")
+        assert isinstance(problems, list)
+        return {"{Hostname}:{Port}".format(**one["Key"]) for one in problems if not one["IsLastCheckValid"]}
+
+    def _rest(self) -> None:
+        """What the node costs while all servers live."""
+        seconds = min(30, self._arguments.seconds)
+        time.sleep(seconds)  # it is still storing the new servers
+        used = processor_seconds(self._service.pid)
+        time.sleep(seconds)
+        self._row("CPU at rest, cores", f"{(processor_seconds(self._service.pid) - used) / seconds:.2f}")
 
     def _watch(self) -> None:
         """What a quiet time costs."""

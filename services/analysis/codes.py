@@ -78,6 +78,10 @@ class AnalysisCode(str, Enum):
     DETACHED_MEMBER = "DetachedMemberStructureWarning"
     SECOND_WRITER = "SecondWriterStructureWarning"
     MASTER_LOST_DATA = "MasterLostDataStructureWarning"
+    DUPLICATE_SERVER_ID = "DuplicateServerIdStructureWarning"
+    EXTERNAL_SOURCE = "ExternalSourceStructureWarning"
+    GROUP_QUORUM_LOST = "GroupQuorumLostStructureWarning"
+    GROUP_MEMBER_OFFLINE = "GroupMemberOfflineStructureWarning"
     DEPOSED_MASTER = "DeposedMasterStructureWarning"
 
     def __str__(self) -> str:

@@ -21,7 +21,7 @@ from services.analysis.codes import Evidence, RecoveryKind
 from services.analysis.facts import Facts, receiver_in_network_error
 from services.analysis.problems import Problem
 from services.model.instance import Instance, ThreadState
-from services.model.plurals import name_list
+from services.model.plurals import name_list, pluralize
 
 __all__ = ["Verdict", "evaluate_evidence", "format_obstacle"]
 
@@ -61,9 +61,12 @@ def _missing_evidence(problem: Problem, facts: Facts) -> Iterator[str]:
         yield from _missing_death_evidence(facts)
     if facts.failed_witness:
         return
+    reachable = [replica for replica in facts.replicas if replica.is_last_check_valid]
     if not _failing_replicas(facts):
-        yield "no replica's IO thread reports a network error, and no witness test failed"
-    reachable = (replica for replica in facts.replicas if replica.is_last_check_valid)
+        if reachable and all(replica.receiver_state is ThreadState.STOPPED for replica in reachable):
+            yield "replication is stopped on every reachable replica, so none can confirm the failure"
+        else:
+            yield "no replica has reported a network error that confirms the failure"
     if receiving := [replica for replica in reachable if replica.receiver_state is ThreadState.RUNNING]:
         yield f"the IO thread is still connected on {_format_names(receiving)}"
 
@@ -94,16 +97,23 @@ def _observations(facts: Facts) -> Iterator[str]:
         error = instance.last_check_error or f"last check {instance.last_check_outcome.value}"
         yield f"{instance.key}: {error}"
     if facts.count_replicas:
-        yield (
-            f"replicas: {facts.count_replicas}, valid {facts.count_valid},"
-            f" replicating {facts.count_replicating}, failing to connect {facts.count_failing}"
-        )
+        yield _describe_replicas(facts)
     if failing := _failing_replicas(facts):
         errnos = sorted({replica.last_io_errno for replica in failing if replica.last_io_errno is not None})
         shown = f" ({', '.join(map(str, errnos))})" if errnos else ""
         yield f"IO thread reports a network error{shown}: {_format_names(failing)}"
     if facts.failed_witness:
         yield "a replica whose IO thread was restarted as a test could not connect"
+
+
+def _describe_replicas(facts: Facts) -> str:
+    verb = "is" if 1 in (facts.count_valid, facts.count_replicas) else "are"
+    parts = [f"{facts.count_valid} of {pluralize(facts.count_replicas, 'replica')} {verb} reachable"]
+    if facts.count_replicating:
+        parts.append(pluralize(facts.count_replicating, "is replicating", "are replicating"))
+    if facts.count_failing:
+        parts.append(f"{facts.count_failing} cannot connect to it")
+    return ", and ".join(filter(None, (", ".join(parts[:-1]), parts[-1])))
 
 
 def _format_names(instances: list[Instance]) -> str:

@@ -105,7 +105,7 @@ class Facts:
     def is_read_only_master(self) -> bool:
         """Whether the master is read-only. A co-master must be the root, with no writable peer reachable."""
         if not self.instance.is_co_master:
-            return self.is_master and self.instance.read_only
+            return self.is_master and self.instance.read_only and not self.instance.is_standby
         others = (peer for peer in self.replicas if peer.is_co_master and peer.is_last_check_valid)
         is_top = self.instance.replication_depth == 0
         return is_top and self.instance.read_only and all(peer.read_only for peer in others)
@@ -166,7 +166,7 @@ def collect_facts(
         replicas=replicas,
         is_master=_is_master(instance),
         is_co_master=instance.is_co_master or any(replica.is_co_master for replica in replicas),
-        is_group_member=instance.is_group_member,
+        is_group_member=instance.is_group_member or instance.follows_group_primary,
         is_binlog_server=instance.is_binlog_server,
         is_valid=instance.is_last_check_valid,
         answers_with_error=outcome.has_replied and outcome is not CheckOutcome.OK,
@@ -218,7 +218,7 @@ def _is_master(instance: Instance) -> bool:
     """Return whether the server has no source and is not a Group Replication secondary."""
     belongs_to_group = bool(instance.replication_group_name)
     may_be = not belongs_to_group or instance.replication_group_member_role == "PRIMARY"
-    return may_be and not instance.master_key.is_server_address
+    return may_be and not instance.follows_group_primary and not instance.master_key.is_server_address
 
 
 def _is_replicating(replica: Instance) -> bool:

@@ -3,7 +3,13 @@
 from __future__ import annotations
 
 from services.analysis.codes import AnalysisCode
+from services.analysis.external_sources import (
+    external_channel_warning,
+    filter_advice,
+    undeclared_source_warning,
+)
 from services.analysis.facts import Facts
+from services.analysis.groups import lost_quorum_warning, offline_member_warning
 from services.analysis.outages import read_only_ring_warning, unfinished_promotion_warning
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.restored_masters import lost_data_warning
@@ -14,6 +20,7 @@ from services.analysis.semi_sync import (
     unmet_policy_warning,
     unprotected_master_warning,
 )
+from services.analysis.server_ids import duplicate_server_id_warning
 from services.analysis.stranded_servers import (
     detached_members_warning,
     lost_replica_warning,
@@ -21,7 +28,7 @@ from services.analysis.stranded_servers import (
     rebuild_prerequisite,
 )
 from services.analysis.structure import lacks_gtid
-from services.model.durability_policy import UNMANAGED, is_pending_writable
+from services.model.durability_policy import UNMANAGED, is_master_in_service
 from services.model.instance import Instance
 from services.model.rejoin_state import rebuild_advice, rejoin_advice
 from services.model.topology.aliases import REBUILDING
@@ -42,13 +49,24 @@ def collect_warnings(facts: Facts, topology: Topology, policy: AnalysisPolicy) -
         policy.durability(cluster.name, cluster.alias) if cluster is not None and is_master else UNMANAGED
     )
     is_managed = durability.is_managed and facts.is_valid
+    is_left = cluster is not None and cluster.is_fragment
     deposed = _deposed_master_warning(instance, topology, policy)
+    undeclared = undeclared_source_warning(facts, topology) if is_live else ""
     messages = {
         AnalysisCode.NO_FAILOVER_SUPPORT: _gtid_warning(facts) if is_live else "",
         AnalysisCode.MISSING_PRIVILEGES: _privilege_warning(instance, topology, policy),
-        AnalysisCode.SEMI_SYNC_NOT_LOSSLESS: semi_sync_gap(facts) if is_live and not is_managed else "",
-        AnalysisCode.WRITABLE_REPLICA: _writable_replica_warning(instance, topology, policy),
+        AnalysisCode.SEMI_SYNC_NOT_LOSSLESS: semi_sync_gap(facts)
+        if is_live and not (is_managed or is_left)
+        else "",
+        AnalysisCode.GROUP_QUORUM_LOST: lost_quorum_warning(instance),
+        AnalysisCode.GROUP_MEMBER_OFFLINE: offline_member_warning(instance) if is_live else "",
+        AnalysisCode.EXTERNAL_SOURCE: undeclared
+        or (external_channel_warning(facts, policy) if is_master or instance.in_group else ""),
+        AnalysisCode.WRITABLE_REPLICA: ""
+        if undeclared
+        else _writable_replica_warning(instance, topology, policy),
         AnalysisCode.DEPOSED_MASTER: deposed,
+        AnalysisCode.DUPLICATE_SERVER_ID: duplicate_server_id_warning(facts) if is_live else "",
         AnalysisCode.LOST_REPLICA: (
             unfinished_promotion_warning(instance, topology) or lost_replica_warning(instance, topology)
         )
@@ -66,7 +84,7 @@ def collect_warnings(facts: Facts, topology: Topology, policy: AnalysisPolicy) -
         AnalysisCode.SECOND_WRITER: second_writer_warning(instance, topology) if is_master else "",
         AnalysisCode.MASTER_LOST_DATA: lost_data_warning(facts) if is_master else "",
         AnalysisCode.APPLIER_BLOCKED: blocked_applier_warning(facts) if is_live and not is_master else "",
-        AnalysisCode.EVENTS_ON_REPLICA: "" if is_master else _events_warning(instance),
+        AnalysisCode.EVENTS_ON_REPLICA: "" if is_master or instance.in_group else _events_warning(instance),
     }
     return {code: text for code, text in messages.items() if text}
 
@@ -124,7 +142,7 @@ def _writable_replica_warning(instance: Instance, topology: Topology, policy: An
     return (
         f"{instance.key} is a replica and is writable: set it read-only (`orchestray -c set-read-only -i "
         f"{instance.key}`), and put read_only = ON in its option file"
-    )
+    ) + (f"; but {filter_advice(instance)}" if topology.replicas_of(instance.key) else "")
 
 
 def _deposed_master_warning(instance: Instance, topology: Topology, policy: AnalysisPolicy) -> str:
@@ -142,7 +160,7 @@ def _deposed_master_warning(instance: Instance, topology: Topology, policy: Anal
     cluster = topology.cluster_of(master.key)
     if not is_needed and not (cluster and policy.reports_deposed(cluster.name, cluster.alias)):
         return ""
-    is_in_doubt = master.read_only and (not is_pending_writable(master) or describe_data_loss(master, ()))
+    is_in_doubt = master.read_only and (not is_master_in_service(master) or describe_data_loss(master, ()))
     if (is_in_doubt or was_never_polled(master)) and instance.downtime_reason != REBUILDING:
         return f"{instance.key} is deposed, and can rejoin once its cluster has a writable master"
     rebuild = rebuild_advice(instance)

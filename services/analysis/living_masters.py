@@ -103,6 +103,9 @@ _RULES = (
         lambda f: (
             f"{_waiters_text(f)} for a semi-sync replica: check the replicas' disks and network, or "
             "enable semi-sync on another one"
+            if f.count_valid
+            else f"{_waiters_text(f)} for a semi-sync replica: start one, or commit unprotected: "
+            f"`orchestray -c disable-semi-sync-master -i {f.instance.key}`"
         ),
     ),
     _Rule(

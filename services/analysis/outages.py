@@ -8,6 +8,7 @@ from services.analysis.stranded_servers import broken_replicas_advice
 from services.model.durability_policy import is_pending_writable
 from services.model.instance import Instance, ThreadState
 from services.model.records.cluster_record import Role, WriteState
+from services.model.rejoin_state import is_refused_by_source
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import LOST_IN_RECOVERY, Topology
 from services.planning.write_gate import WriteReason
@@ -42,7 +43,26 @@ def outage_advice(facts: Facts, topology: Topology) -> str:
     return f"if it is really down, run `orchestray -c force-master-failover -i {master.key}`"
 
 
+def _master_of_former_cluster(server: Instance, topology: Topology) -> Instance | None:
+    """Return the master of the cluster that a detached replica came from, if it is still in service."""
+    own = server.membership.member(server.key)
+    if own is None or own.role is not Role.REPLICA:
+        return None
+    for cluster in topology.clusters:
+        master = topology.instances.get(cluster.master_key)
+        if master is None or master.key == server.key or not master.is_last_check_valid:
+            continue
+        if (not master.read_only or master.durability.is_held) and master.membership.member(server.key):
+            return master
+    return None
+
+
 def _read_only_advice(master: Instance, topology: Topology) -> str:
+    if writer := _master_of_former_cluster(master, topology):
+        return (
+            f"{master.key} stays read-only: it was a replica, and {writer.key} is still the master of that "
+            "cluster; point it to a source again, and use set-writeable only to start a separate cluster"
+        )
     if refusal := check_write_gate(WriteReason.REQUEST, master, topology).refusal:
         return f"{master.key} stays read-only: {refusal}"
     if is_pending_writable(master):
@@ -62,7 +82,7 @@ def unfinished_promotion_warning(server: Instance, topology: Topology) -> str:
     cluster, reset = topology.cluster_of(server.key), f"`orchestray -c reset-replica -i {server.key}`"
     old = topology.instances.get(server.master_key)
     is_below = server.receiver_state is not ThreadState.STOPPED or (old is not None and old.is_replica)
-    if cluster is not None and cluster.is_fragment and is_below:
+    if cluster is not None and cluster.is_fragment and (is_below or is_refused_by_source(server)):
         return (
             f"{server.key} is the master of its cluster, but replicates directly or indirectly from the "
             f"deposed master {cluster.master_key}; to keep it as the master, run {reset}"

@@ -7,12 +7,17 @@ from dataclasses import dataclass
 
 from services.model.addresses import match_nothing
 from services.model.durability_policy import UNMANAGED, DurabilityPolicy
+from services.model.keys import InstanceKey
 
 __all__ = ["AnalysisPolicy"]
 
 
 def _unmanaged_policy(_name: str, _alias: str) -> DurabilityPolicy:
     return UNMANAGED
+
+
+def _no_user(_key: InstanceKey) -> str:
+    return ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,6 +33,8 @@ class AnalysisPolicy:
     reduce_analysis_count: bool = True
     enforce_exact_semi_sync: bool = False
     recover_non_writeable_master: bool = False
+    configured_user: Callable[[InstanceKey], str] = _no_user
+    """Returns the user for which the configuration has a password on a server."""
     ignores_hostname: Callable[[str], bool] = match_nothing
     """Returns whether findings about the given host are ignored (``RecoveryIgnoreHostnameFilters``)."""
     recovers_master: Callable[[str, str], bool] = match_nothing

@@ -10,6 +10,7 @@ from services.analysis.codes import AnalysisCode, Emergency, RecoveryKind
 from services.analysis.evidence import evaluate_evidence, format_obstacle
 from services.analysis.facts import Facts, collect_facts
 from services.analysis.gaps import collect_warnings
+from services.analysis.groups import with_stale_replicas
 from services.analysis.living_masters import refine_problem
 from services.analysis.outages import outage_advice
 from services.analysis.policy import AnalysisPolicy
@@ -204,7 +205,7 @@ def analyze_instances(
         if policy.reduce_analysis_count and not gaps and _can_skip_analysis(facts):
             continue
         problem, structure = refine_problem(match_problem(facts), facts), structure_problems_of(facts)
-        problem = with_write_gate(problem, facts, topology)
+        problem = with_stale_replicas(with_write_gate(problem, facts, topology), facts, topology)
         if instance.is_downtimed and instance.downtime_reason == REBUILDING and not replicas:
             # During the copy, the server has no source and restarts, so it looks like a failed master.
             problem, structure = NO_PROBLEM, ()

@@ -17,6 +17,7 @@ from services.model.plurals import pluralize
 from services.model.topology.merging import has_lossless_settings
 
 __all__ = [
+    "POLICY_PENDING",
     "blocked_applier_warning",
     "blocked_commits_warning",
     "semi_sync_gap",
@@ -25,6 +26,11 @@ __all__ = [
 ]
 
 _DEFAULT_TIMEOUT_MS = 10_000
+
+POLICY_PENDING = (
+    "the policy is applied once a replica has caught up, unless it is paused by a downtime, by "
+    "maintenance, or because recoveries are disabled"
+)
 
 
 def semi_sync_gap(facts: Facts) -> str:
@@ -110,13 +116,17 @@ def unprotected_master_warning(master: Instance) -> str:
 
 def unmet_policy_warning(master: Instance, replicas: Sequence[Instance], policy: DurabilityPolicy) -> str:
     """Explain why the durability policy is not met and how to fix it. Return "" if it is met."""
-    why = _why_impossible(master, replicas, policy) or _why_pending(master, replicas, policy)
+    if master.is_group_member:
+        kind = "a Galera node" if master.is_galera_node else "a Group Replication member"
+        why = f"it is {kind}; set the policy to unmanaged for this cluster"
+    else:
+        why = _why_impossible(master, replicas, policy) or _why_pending(master, replicas, policy)
     return f"DurabilityPolicy {policy.name} is not met for {master.key}: {why}" if why else ""
 
 
 def _why_impossible(master: Instance, replicas: Sequence[Instance], policy: DurabilityPolicy) -> str:
-    if master.is_group_member:
-        return "it is a Group Replication member; set the policy to unmanaged for this cluster"
+    if master.has_innodb_binlog:
+        return "binlog_storage_engine = innodb has no lossless semi-sync; remove that option or the policy"
     if not master.semi_sync_available:
         return "it lacks the semi-sync plugins; load the source and the replica plugin on every server"
     eligible = [replica for replica in replicas if not why_cannot_acknowledge(replica, policy)]
@@ -126,10 +136,10 @@ def _why_impossible(master: Instance, replicas: Sequence[Instance], policy: Dura
         )
         return f"no replica is eligible for semi-sync ({reasons or 'it has no replicas'}); add or fix one"
     if policy.is_cross_zone and not master.data_center:
-        return "its data centre is unknown; set DataCenterPattern or DetectDataCenterQuery"
+        return "its data center is unknown; set DataCenterPattern or DetectDataCenterQuery"
     if policy.is_cross_zone and not any(is_remote(replica, master) for replica in eligible):
         return (
-            f"no replica outside data centre {master.data_center} is eligible for semi-sync; add one, or set "
+            f"no replica outside data center {master.data_center} is eligible for semi-sync; add one, or set "
             "the policy to lossless"
         )
     return ""
@@ -140,17 +150,14 @@ def _why_pending(master: Instance, replicas: Sequence[Instance], policy: Durabil
     if is_unprotected(master):
         return ""  # reported separately, by `unprotected`
     if not record.is_protected:
-        return (
-            "the policy is applied once a replica has caught up, unless it is paused by a downtime, by "
-            "maintenance, or because recoveries are disabled"
-        )
+        return POLICY_PENDING
     if record.full_count:
         return (
             f"its wait count is {record.wait_count} until {record.full_count} replicas can acknowledge again"
         )
     for replica in replicas:
         is_local = policy.is_cross_zone and not is_remote(replica, master)
-        why = "is in the master's data centre" if is_local else why_cannot_acknowledge(replica, policy)
+        why = "is in the master's data center" if is_local else why_cannot_acknowledge(replica, policy)
         if why and replica.is_last_check_valid and replica.semi_sync_replica_status:
             return f"{replica.key} {why}, and acknowledges until a suitable replica replaces it"
     return ""

@@ -41,6 +41,10 @@ _SERIOUS_WARNINGS = frozenset(
         AnalysisCode.DURABILITY_POLICY_NOT_MET,
         AnalysisCode.APPLIER_BLOCKED,
         AnalysisCode.EVENTS_ON_REPLICA,
+        AnalysisCode.DUPLICATE_SERVER_ID,
+        AnalysisCode.EXTERNAL_SOURCE,
+        AnalysisCode.GROUP_QUORUM_LOST,
+        AnalysisCode.GROUP_MEMBER_OFFLINE,
     }
 )
 

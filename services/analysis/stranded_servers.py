@@ -16,6 +16,7 @@ from services.model.rejoin_state import (
     rebuild_advice,
     rebuild_command,
     reused_gtids,
+    skipped_transactions,
     unfinished_rebuild_advice,
     why_not_comparable,
 )
@@ -24,7 +25,12 @@ from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.merging import has_lossless_settings
 from services.model.topology.tree import Topology
 from services.planning.holdings import exclude_originated_on
-from services.planning.lost_data import is_recorded_server, parse_gtids_for, transactions_on
+from services.planning.lost_data import (
+    describe_data_loss,
+    is_recorded_server,
+    parse_gtids_for,
+    transactions_on,
+)
 from services.planning.reused_gtids import why_cannot_catch_up
 from services.planning.write_gate import WriteReason
 
@@ -52,8 +58,10 @@ def lost_replica_warning(server: Instance, topology: Topology) -> str:
     """Warn about a server whose replication was broken by a failover, by its source or by a rebuild."""
     if unfinished := _failed_rebuild_warning(server, topology):
         return unfinished
-    if not server.is_last_check_valid or not server.is_replica or server.replication_running:
+    if not server.is_last_check_valid or not server.is_replica:
         return ""
+    if server.replication_running:
+        return _skipped_transactions_warning(server, topology)
     is_lost = server.is_downtimed and server.downtime_reason == LOST_IN_RECOVERY
     if not is_lost and not is_refused_by_source(server):
         return ""
@@ -64,10 +72,22 @@ def lost_replica_warning(server: Instance, topology: Topology) -> str:
         advice = ""
     else:
         advice = _rejoin_advice(server, master, topology)
-    if not is_lost:
-        return advice
     lost = f"{server.key} was lost in a failover and serves stale data"
-    return f"{lost}; {advice or 'it can rejoin once its cluster has a writable master'}"
+    return (
+        f"{lost}; {advice or 'it can rejoin once its cluster has a writable master'}" if is_lost else advice
+    )
+
+
+def _skipped_transactions_warning(replica: Instance, topology: Topology) -> str:
+    master = master_of(replica, topology)
+    # A writable one may have been the master at its last poll. It is reported for being writable instead.
+    skipped = skipped_transactions(replica, master) if master is not None and replica.read_only else ""
+    if master is None or not skipped or _may_be_replaced(master, topology):
+        return ""
+    return (
+        f"{replica.key} lacks {skipped}, which it skips because they carry its own server_id: "
+        f"{rebuild_advice(replica)}{rebuild_prerequisite(replica, master, topology)}"
+    )
 
 
 def _failed_rebuild_warning(server: Instance, topology: Topology) -> str:
@@ -97,6 +117,8 @@ def _may_be_replaced(master: Instance, topology: Topology) -> bool:
         return True
     if not master.read_only or master.durability.is_held:
         return False
+    if master.is_standby:
+        return bool(describe_data_loss(master, ()))
     return (
         not is_pending_writable(master)
         or not check_write_gate(WriteReason.RESTARTED, master, topology).is_granted

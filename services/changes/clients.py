@@ -25,8 +25,19 @@ class Clients(Protocol):
         """
         ...
 
+    def draining_reader(
+        self, cluster_id: str, server: InstanceKey, note: Callable[[str], Awaitable[None]]
+    ) -> AbstractAsyncContextManager[None]:
+        """On exit, wait until the readers have left a server that the block has marked as being rebuilt."""
+        ...
+
 
 class _WithoutProxy:
+    def draining_reader(
+        self, cluster_id: str, server: InstanceKey, note: Callable[[str], Awaitable[None]]
+    ) -> AbstractAsyncContextManager[None]:
+        return nullcontext()
+
     def kept_from_failed(self, cluster_id: str) -> AbstractContextManager[None]:
         return nullcontext()
 

@@ -137,6 +137,7 @@ class ChangeState:
     """The values that steps saved with ``Environment.decide`` before changing a server, by step number."""
     same: dict[tuple[InstanceKey, InstanceKey], asyncio.Task[bool | None]] = field(default_factory=dict)
     """Caches whether two endpoints are the same server."""
+    external_accounts: dict[InstanceKey, ReplicationAccount] = field(default_factory=dict)
     ahead: ReadAhead = field(default_factory=ReadAhead)
 
 

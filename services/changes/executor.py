@@ -18,7 +18,7 @@ from services.changes.step_errors import ServerFailedError, StepFailedError
 from services.changes.steps.actions import load_actions
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalEntry, JournalPhase
-from services.mysql.errors import LostError, MySQLError
+from services.mysql.errors import ConnectError, LostError, MySQLError
 from services.planning.plan import Step, stages_of
 from services.planning.rollback import plan_rollback
 from services.planning.step_kinds import NOT_REPEATED, StepKind
@@ -34,6 +34,8 @@ _READ_STEPS = frozenset({StepKind.VERIFY})
 _RETRIED_AFTER_DISCONNECT = frozenset(StepKind) - {StepKind.OPEN} - NOT_REPEATED
 """OPEN (make writable) is not retried, because a lost session may mean that another term has taken over."""
 
+_RETRIED_AT_THE_END = frozenset({StepKind.FORGET_SOURCE, StepKind.ATTACH_EXTERNAL})
+"""A new master often stalls when its clients arrive, and nothing else would correct its channels later."""
 _MAX_REPORTED_STEPS = 5
 
 
@@ -47,6 +49,7 @@ class Executor:
 
     def __init__(self, env: Environment) -> None:
         self._env = env
+        self._postponed: list[tuple[Step, str]] = []
         self._outcomes: list[JournalEntry] = []
         self.failures: dict[InstanceKey, str] = {}
         """The reason for each server whose optional step failed in the last ``run``, even if that raised."""
@@ -56,9 +59,13 @@ class Executor:
 
         Raises StepFailedError, MandateOverError or a journal error, in which case later stages are not run.
         """
-        self.failures = {}
+        self.failures, self._postponed = {}, []
         for stage in stages_of(steps):
             await self._run_stage(stage)
+        for step, reason in tuple(self._postponed):
+            if self.failures.get(step.instance) == reason:
+                del self.failures[step.instance]
+                await self._run_stage([step])
         return self.failures
 
     async def run_nested(self, steps: Sequence[Step], timing: Timing) -> None:
@@ -85,6 +92,8 @@ class Executor:
                 fatal = fatal or self._as_step_failure(step, result)
             else:
                 self.failures[step.instance] = _error_text(step, result)
+                if step.kind in _RETRIED_AT_THE_END and isinstance(result, (ConnectError, LostError)):
+                    self._postponed.append((step, self.failures[step.instance]))
         if fatal is not None:
             await self.flush()
             raise fatal

@@ -21,13 +21,14 @@ from services.changes.steps.relay_logs import channel_of
 from services.changes.steps.source_names import alias_map
 from services.integrations.publish.processes import never_stop
 from services.model.instance import Instance
-from services.model.keys import InstanceKey
+from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.mysql.errors import ConnectError, LostError, MySQLError
 from services.planning.operations.kinds import kind_of
 from services.planning.plan import Plan, Step, stages_of
 from services.planning.semi_sync.blocking_check import first_shortage
 from services.planning.step_kinds import MOVING, NOT_REPEATED, StepKind
+from services.planning.step_options import SwitchOptions
 
 __all__ = ["OperationRun"]
 
@@ -108,6 +109,8 @@ class OperationRun(Supervisor):
         """
         if await self._env.cluster.is_master(switch.instance):
             return True
+        if switch.options_as(SwitchOptions).stays_read_only:
+            return False
         is_read_only = await self._is_read_only(switch.instance)  # also kills the earlier term's session
         return bool(await self._is_read_only(switch.source)) if is_read_only is None else not is_read_only
 
@@ -147,7 +150,8 @@ class OperationRun(Supervisor):
                 outcome = await self._finish_takeover(plan, switch)
                 return replace(outcome, failures=failures | outcome.failures)
         await self._executor.flush()
-        return ChangeResult(failures=failures)
+        is_elected = any(step.kind is StepKind.SET_GROUP_PRIMARY for step in plan.steps)
+        return ChangeResult(successor=plan.successor if is_elected else NO_KEY, failures=failures)
 
     async def during_switch(self) -> None:
         assert self.plan is not None and self.plan.switch is not None

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import re
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from services.changes.journal.explanation import RecordedDecision, StoredExplanation
 from services.changes.journal.facts import Fact
 from services.host.times import seconds_between
 from services.model.records.notes import NoteCode
+from services.model.records.recoveries import RecoveryStep
 from services.planning.failover.followers import planned_semi_sync
 from services.planning.failover.frozen_cluster import acknowledges
 from services.planning.failover.loss import estimate_loss
@@ -16,18 +18,31 @@ from services.planning.step_kinds import StepKind
 
 __all__ = ["LossEstimate", "detection_seconds", "lost_by", "outage_seconds"]
 
+# The recovery has ended by then, so the comparison is stored only as a line of its audit trail.
+_FOUND_ON_RETURN = re.compile(
+    r"is deposed and reachable again: .*?it has (\d+) transactions? that \S+ lacks: ([^;]+)"
+)
+
 
 @dataclass(frozen=True, slots=True)
 class LossEstimate:
     at_least: int = 0
     is_none: bool = False
     """Whether it is proven that no acknowledged write was lost."""
+    transactions: str = ""
+    is_exact: bool = False
 
 
-def lost_by(decision: RecordedDecision) -> LossEstimate:
+def lost_by(decision: RecordedDecision, messages: Iterable[RecoveryStep] = ()) -> LossEstimate:
+    """Estimate a failover's loss. ``messages`` has the exact loss once the old master has returned."""
     loss = estimate_loss(decision.frozen.failed, decision.frozen.reachable, decision.abandoned)
     is_doubtful = decision.policy.forced or loss.unprotected or not loss.is_known
-    return LossEstimate(loss.at_least, not loss.at_least and not is_doubtful)
+    if not loss.at_least and not is_doubtful:
+        return LossEstimate(is_none=True)
+    for line in messages:
+        if (found := _FOUND_ON_RETURN.search(line.message)) and int(found[1]) >= loss.at_least:
+            return LossEstimate(int(found[1]), transactions=found[2], is_exact=True)
+    return LossEstimate(loss.at_least, transactions=loss.transactions)
 
 
 def detection_seconds(started_at: str, explained: StoredExplanation, facts: Sequence[Fact]) -> float:

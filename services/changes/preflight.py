@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.appliers import check_applier_not_blocked
 from services.changes.steps.blocking_sessions import blocking_sessions
+from services.changes.steps.external_channels import check_can_move
 from services.changes.steps.following import copy_channel
 from services.changes.steps.moving import check_source_caught_up, wait_until_source_has
 from services.changes.steps.relay_logs import executed_on
 from services.changes.steps.replication_account import NO_ACCOUNT, ReplicationAccount, read_account
+from services.changes.steps.standby_checks import compare_with_sources
 from services.changes.steps.takeover_checks import predict_takeover
 from services.model.abilities import Ability
 from services.model.instance import CheckOutcome, Instance, ThreadState
@@ -25,11 +27,12 @@ from services.planning.plan import Plan, Step
 from services.planning.step_kinds import FOLLOWING, MOVING, StepKind
 from services.planning.step_options import RejoinOptions, TakeoverOptions
 
-__all__ = ["Forecast", "preflight"]
+__all__ = ["Forecast", "preflight", "steps_that_may_hang"]
 
 _SCHEDULER_HINT = (
     "; or run SET GLOBAL event_scheduler = OFF there, because scheduled events can write despite read_only"
 )
+_EXTERNAL = (StepKind.DETACH_EXTERNAL, StepKind.CHECK_STANDBY)
 _NEED_APPLIER = frozenset(
     {
         StepKind.SWITCH, StepKind.MOVE_BELOW, StepKind.MOVE_UP, StepKind.RESTART_APPLIER,
@@ -93,7 +96,7 @@ class AccountChecks:
         return await self._logins[key, account]
 
     async def _log_in(self, key: InstanceKey, account: ReplicationAccount) -> str | None:
-        login = replace(self._env.login, user=account.user, password=account.password)
+        login = self._env.login.with_account(account.user, account.password)
         timeout = self._env.timing.statement
         try:
             connection = await Connection.open(key, login, timeout=timeout)
@@ -122,9 +125,36 @@ async def preflight(env: Environment, plan: Plan, cluster: Sequence[Instance], *
     checks = _Checks(env, plan, cluster, dry_run=dry_run)
     last_check = [step for step in plan.steps if step.kind is StepKind.CHECK_TAKEOVER][1:]
     steps = [step for step in plan.steps if step not in last_check]
+    # These switch the channel of a shared session, so they cannot run alongside other checks.
+    external = {step: await checks.why_it_fails(step) for step in steps if step.kind in _EXTERNAL}
+    steps = [step for step in steps if step not in external]
     reasons = await asyncio.gather(*map(checks.why_it_fails, steps))
-    failures = {step: why for step, why in zip(steps, reasons, strict=True) if why}
-    return Forecast(failures, tuple(sorted(checks.accounts.notes)))
+    failures = {step: why for step, why in (*external.items(), *zip(steps, reasons, strict=True)) if why}
+    return Forecast(failures, (*checks.notes, *sorted(checks.accounts.notes)))
+
+
+def steps_that_may_hang(plan: Plan, cluster: Sequence[Instance]) -> set[Step]:
+    """Return the steps that need an SQL thread which may be waiting for semi-sync replicas of its own.
+
+    Removing a channel kills an SQL thread that waits for a lock, but KILL cannot end a semi-sync wait.
+    """
+    unblocked = {step.instance for step in plan.steps if step.kind is StepKind.SEMI_SYNC_SOURCE_OFF}
+    waiting = {
+        server.key: server
+        for server in cluster
+        if server.semi_sync_master_status and server.semi_sync_master_clients < server.required_ack_count
+    }
+    return {
+        step
+        for step in plan.steps
+        if step.instance in waiting
+        and step.instance not in unblocked
+        and (step.kind is StepKind.EXECUTE_RETRIEVED or _needs_applier(step, waiting[step.instance]))
+    }
+
+
+def _needs_applier(step: Step, server: Instance) -> bool:
+    return step.kind in _NEED_APPLIER or (step.kind is StepKind.MOVE and server.is_mariadb)
 
 
 class _Checks:
@@ -132,8 +162,10 @@ class _Checks:
         self._env, self._servers, self._dry_run = env, {server.key: server for server in cluster}, dry_run
         # These servers may only catch up while the plan runs.
         self._catching_up = {step.instance for step in plan.steps if step.kind in (*MOVING, StepKind.SWITCH)}
+        self._may_hang = steps_that_may_hang(plan, cluster)
         self._grants: dict[InstanceKey, list[Row]] = {}
         self.accounts = AccountChecks(env)
+        self.notes: list[str] = []
 
     async def why_it_fails(self, step: Step) -> str:
         try:
@@ -142,6 +174,10 @@ class _Checks:
             await self._check_account(step)
             if step.kind is StepKind.CHECK_TAKEOVER and self._dry_run:
                 await predict_takeover(step, self._env)
+            elif step.kind is StepKind.DETACH_EXTERNAL:
+                await check_can_move(step, self._env)
+            elif step.kind is StepKind.CHECK_STANDBY:
+                self.notes += await compare_with_sources(step, self._env, dry_run=True)
         except StepFailedError as error:
             return error.reason
         except MySQLError as error:
@@ -164,11 +200,12 @@ class _Checks:
 
     async def _check_appliers(self, step: Step) -> None:
         server, is_move = self._servers[step.instance], step.kind is StepKind.MOVE
-        if step.kind in _NEED_APPLIER or (is_move and server.is_mariadb):
-            await check_applier_not_blocked(step, await self._env.sessions.on(step.instance))
+        session = await self._env.sessions.on(step.instance)
+        await check_applier_not_blocked(
+            step, session, by_lock=_needs_applier(step, server), by_semi_sync=step in self._may_hang
+        )
         if step.source in self._catching_up:
             return
-        session = await self._env.sessions.on(step.instance)
         if is_move and step.source != server.master_key:
             await check_source_caught_up(step, self._env, session)
         elif step.kind is StepKind.FOLLOW and server.is_mariadb and not step.by_position:

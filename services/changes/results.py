@@ -28,6 +28,7 @@ class ChangeResult:
     """A warning that explains why the successor cannot commit, and how to fix it."""
     abandoned: str = ""
     """Transactions that the successor lacks although they may have been acknowledged."""
+    consequences: tuple[str, ...] = ()
 
     @property
     def error(self) -> str:

@@ -9,7 +9,7 @@ import secrets
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 
 from services.changes.runner import ChangeRunner
@@ -165,7 +165,7 @@ async def _dump(
         if account is not None and not is_granted("REPLICATION SLAVE", grants):
             await connection.close()
             try:
-                login = replace(login, user=account.user, password=account.password)
+                login = login.with_account(account.user, account.password)
                 connection = await Connection.open(server.key, login, timeout=_CONNECT_SECONDS)
             except ConnectError:
                 raise DumpError("GRANT REPLICATION SLAVE ON *.* to orchestray's account") from None

@@ -32,6 +32,7 @@ class Credentials:
     user: str | None = None
     password: str | None = field(default=None, repr=False)
     warnings: tuple[str, ...] = field(default=(), compare=False)
+    second_password: str | None = field(default=None, repr=False)
 
 
 def read_credentials(path: Path) -> Credentials:
@@ -42,8 +43,8 @@ def read_credentials(path: Path) -> Credentials:
         written = _BEFORE_COMMENT.match(line)
         assert written is not None
         name, equals, value = written[0].partition("=")
-        name = name.strip().lower().removeprefix("loose-").removeprefix("loose_")
-        if name not in ("user", "password"):
+        name = name.strip().lower().replace("_", "-").removeprefix("loose-")
+        if name not in ("user", "password", "second-password"):
             continue
         if not equals:
             raise ConfigurationError([f"{place}: the {name} has no value; write {name} = VALUE"])
@@ -54,7 +55,9 @@ def read_credentials(path: Path) -> Credentials:
         values[name] = _unquote(value.strip())
     if not values:
         raise ConfigurationError([f"{path}: has neither user nor password under [client]; add them"])
-    return Credentials(values.get("user"), values.get("password"), tuple(warnings))
+    return Credentials(
+        values.get("user"), values.get("password"), tuple(warnings), values.get("second-password")
+    )
 
 
 def _client_lines(path: Path, read: list[Path]) -> Iterator[tuple[str, str]]:

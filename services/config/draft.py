@@ -32,6 +32,7 @@ _CREDENTIALS = (
     ("MySQLOrchestratorCredentialsConfigFile", "MySQLOrchestratorUser", "MySQLOrchestratorPassword"),
     ("MySQLTopologyCredentialsConfigFile", "MySQLTopologyUser", "MySQLTopologyPassword"),
 )
+_BY_HOST = "MySQLTopologyCredentialsByHost"
 _OWN = frozenset(key.name for key in OWN_KEYS) - OF_THE_FORK
 
 
@@ -186,12 +187,41 @@ class SettingsBuilder:
                 self._set(path, user_key, credentials.user)
             if credentials.password is not None:
                 self._set(path, password_key, credentials.password)
+            if credentials.second_password is not None and user_key == "MySQLTopologyUser":
+                self._set(path, "MySQLTopologySecondPassword", credentials.second_password)
+
+    def _resolve_host_account(self, entry: FrozenMap[Any], variables: Mapping[str, str]) -> FrozenMap[Any]:
+        """Apply an account's option file and its ``${NAME}`` references. Raises ConfigurationError."""
+        values = dict(entry)
+        if path := entry.get("File"):
+            read = read_credentials(Path(path))
+            self.warnings += read.warnings
+            passwords = {"Password": read.password, "SecondPassword": read.second_password}
+            values |= {name: Secret(text) for name, text in passwords.items() if text is not None}
+            values |= {"User": read.user} if read.user else {}
+        for name, value in values.items():
+            if isinstance(value, Secret) and (match := _VARIABLE.fullmatch(value.reveal())):
+                if match[1] not in variables:
+                    raise ConfigurationError([_unset_variable(match[1])])
+                values[name] = Secret(variables[match[1]])
+        return FrozenMap(values)
+
+    def _resolve_host_accounts(self, variables: Mapping[str, str]) -> None:
+        try:
+            if accounts := self._values.get(_BY_HOST):
+                self._values[_BY_HOST] = FrozenMap(
+                    {host: self._resolve_host_account(entry, variables) for host, entry in accounts.items()}
+                )
+        except ConfigurationError as error:
+            for problem in error.problems:
+                self._add_problem(self._origin(_BY_HOST), _BY_HOST, problem)
 
     def expand_secrets(self, env: Mapping[str, str]) -> None:
         """Resolve secrets of the form ``${NAME}`` from ``EnvironmentFile``, or else from ``env``."""
         in_file = self._read_environment_file()
         if in_file is None:
             return
+        self._resolve_host_accounts({**env, **in_file})
         for name, value in self._values.items():
             match = _VARIABLE.fullmatch(value.reveal()) if isinstance(value, Secret) else None
             if match is None or name in self._faulty:
@@ -209,10 +239,7 @@ class SettingsBuilder:
                 )
                 self._warn(f"{self._origin(name)}: {name}: {text}; remove the key")
             else:
-                text = (
-                    f"the environment variable {display_value(variable)} is not set; set it for the service"
-                )
-                self._add_problem(self._origin(name), name, text)
+                self._add_problem(self._origin(name), name, _unset_variable(variable))
 
     def _read_environment_file(self) -> dict[str, str] | None:
         path = self._values.get("EnvironmentFile")
@@ -247,6 +274,10 @@ class SettingsBuilder:
         """Return the sources that set these keys, or "defaults" if none did."""
         origins = dict.fromkeys(self._origins[name] for name in names if name in self._origins)
         return " and ".join(origins) or "defaults"
+
+
+def _unset_variable(variable: str) -> str:
+    return f"the environment variable {display_value(variable)} is not set; set it for the service"
 
 
 def _display_name(name: str) -> str:

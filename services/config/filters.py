@@ -19,8 +19,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from services.config.errors import IgnoredValueError
-from services.model.addresses import is_address
-from services.model.keys import InstanceKey
+from services.model.addresses import endpoint_matches, hostname_matches, is_address
 
 __all__ = [
     "check_cluster_filter",
@@ -57,16 +56,6 @@ _POSIX_CLASSES = {
 def cluster_matches(filters: Iterable[str], name: str, alias: str) -> bool:
     """Return whether any filter matches the cluster with this name and alias ("" if it has no alias)."""
     return any(_match_specificity(entry, name, alias) for entry in filters)
-
-
-def endpoint_matches(filters: Iterable[str], key: InstanceKey) -> bool:
-    """Return whether any host filter matches the server's ``hostname:port``."""
-    return any(_host_entry_matches(entry, key.hostname, f"{key.hostname}:{key.port}") for entry in filters)
-
-
-def hostname_matches(filters: Iterable[str], hostname: str) -> bool:
-    """Return whether any host filter matches the host name without a port."""
-    return any(_host_entry_matches(entry, hostname, hostname) for entry in filters)
 
 
 def hold_down_milliseconds(default: int, by_cluster: Mapping[str, int], name: str, alias: str) -> int:
@@ -142,9 +131,3 @@ def _match_specificity(entry: str, name: str, alias: str) -> int:
     if entry.startswith(_ALIAS_PATTERN):
         return 2 if re.search(entry.removeprefix(_ALIAS_PATTERN), alias) else 0
     return 2 if re.search(entry, name) else 0
-
-
-def _host_entry_matches(entry: str, hostname: str, text: str) -> bool:
-    if is_address(entry):
-        return entry == hostname
-    return bool(entry) and re.search(entry, text) is not None

@@ -42,6 +42,12 @@ class KeyValueKeys(RecoveryKeys):
     KVClusterMasterPrefix: str = key(
         TEXT, "mysql/master", "each master is published under `<prefix>/<alias>`", group="Key-value stores"
     )
+    PublishReaders: bool = key(
+        FLAG,
+        False,
+        "publish the [readers](publishing.md#readers) too, and report their changes to `WebhookURL`",
+        own=True,
+    )
     ConsulAddress: str = key(TEXT, "", "address of Consul, such as `host:8500`", restart=True)
     ConsulScheme: str = key(
         Choice("http", "https", others_mean="http"),
@@ -68,7 +74,7 @@ class KeyValueKeys(RecoveryKeys):
     ConsulMaxKVsPerTransaction: int = key(
         WholeNumber(-(2**31)), 5, "keys per transaction, 5 to 64", never=_ONE_TRANSACTION
     )
-    ConsulCrossDataCenterDistribution: bool = key(FLAG, False, "write to all data centres", restart=True)
+    ConsulCrossDataCenterDistribution: bool = key(FLAG, False, "write to all data centers", restart=True)
     ZkAddress: str = key(
         TEXT, "", "ZooKeeper addresses, as `host:2181,host:2181`; needs `orchestray[zookeeper]`", restart=True
     )

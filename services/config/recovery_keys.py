@@ -174,7 +174,7 @@ class RecoveryKeys(TopologyKeys):
         Choice("unmanaged", "lossless", "cross-zone"),
         "unmanaged",
         "`lossless`: orchestray enables and maintains semi-sync, and makes a restarted master writable; "
-        "`cross-zone`: the same, but only replicas outside the master's data centre acknowledge",
+        "`cross-zone`: the same, but only replicas outside the master's data center acknowledge",
         own=True,
     )
     OnLastReplicaLost: str = key(
@@ -205,7 +205,7 @@ class RecoveryKeys(TopologyKeys):
     )
     PromotionIgnoreHostnameFilters: tuple[str, ...] = key(HOST_FILTERS, (), "servers that are not promoted")
     PreventCrossDataCenterMasterFailover: bool = key(
-        FLAG, False, "promote only in the data centre of the failed master"
+        FLAG, False, "promote only in the data center of the failed master"
     )
     PreventCrossRegionMasterFailover: bool = key(FLAG, False, "promote only in the failed master's region")
     FailMasterPromotionOnLagMinutes: int = key(

@@ -52,6 +52,12 @@ class Settings(UnsupportedKeys):
         return f"Settings({', '.join(f'{name}={getattr(self, name)!r}' for name in changed)})"
 
     @property
+    def has_authentication(self) -> bool:
+        if self.AuthenticationMethod == "basic":
+            return bool(self.HTTPAuthUser or self.HTTPAuthPassword)
+        return bool(self.AuthenticationMethod)
+
+    @property
     def uses_sqlite(self) -> bool:
         return self.BackendDB == "sqlite"
 

@@ -5,10 +5,12 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Any
 
 from services.config.addresses import check_endpoint
 from services.config.errors import IgnoredValueError, InvalidValueError
-from services.config.filters import check_pattern
+from services.config.filters import check_host_filter, check_pattern
+from services.config.host_credentials import HostCredentials
 from services.config.keys import UNSUPPORTED, key
 from services.config.kinds import (
     FLAG,
@@ -52,6 +54,7 @@ _PATTERN = CheckedText(check_pattern)
 _LOCATION_PATTERN = CheckedText(_check_location_pattern)
 _PACKET = WholeNumber(-1, signed=True)
 _NO_ENTRIES: FrozenMap[str] = FrozenMap()
+_NO_ACCOUNTS: FrozenMap[FrozenMap[Any]] = FrozenMap()
 _RESOLVE = Choice("none", "default", "cname", "ip", others_mean="none")
 _RESOLVE_MYSQL = Choice(
     "", "none", "default", "hostname", "@@hostname", "report_host", "@@report_host", others_mean="none"
@@ -66,6 +69,15 @@ class TopologyKeys(ServiceKeys):
     MySQLTopologyPassword: Secret = key(SECRET, NO_SECRET, "password of `MySQLTopologyUser`")
     MySQLTopologyCredentialsConfigFile: str = key(
         PATH, "", "option file with the user and password under `[client]`"
+    )
+    MySQLTopologySecondPassword: Secret = key(
+        SECRET, NO_SECRET, "tried if `MySQLTopologyPassword` is refused, for rotations", own=True
+    )
+    MySQLTopologyCredentialsByHost: FrozenMap[FrozenMap[Any]] = key(
+        Map(HostCredentials(), check_host_filter),
+        _NO_ACCOUNTS,
+        "maps host filters to other accounts: `User`, `Password`, `SecondPassword`, or an option `File`",
+        own=True,
     )
     MySQLTopologyUseMutualTLS: bool = key(FLAG, False, "use TLS with every server")
     MySQLTopologyUseMixedTLS: bool = key(FLAG, True, "use TLS with servers that require it")
@@ -112,6 +124,9 @@ class TopologyKeys(ServiceKeys):
     )
     DiscoveryIgnoreMasterHostnameFilters: tuple[str, ...] = key(
         HOST_FILTERS, (), "sources that are not discovered through their replicas"
+    )
+    ExternalSourceFilters: tuple[str, ...] = key(
+        HOST_FILTERS, (), "sources outside the clusters, which are neither polled nor changed", own=True
     )
     DiscoveryIgnoreReplicationUsernameFilters: tuple[str, ...] = key(
         _PATTERNS, (), "ignore servers whose replication user matches one of these patterns"
@@ -161,7 +176,7 @@ class TopologyKeys(ServiceKeys):
     DetectPromotionRuleQuery: str = key(
         TEXT, "", "query for the promotion rule: `prefer`, `neutral`, `prefer_not` or `must_not`"
     )
-    DetectDataCenterQuery: str = key(TEXT, "", "query for the data centre; overrides `DataCenterPattern`")
+    DetectDataCenterQuery: str = key(TEXT, "", "query for the data center; overrides `DataCenterPattern`")
     DetectRegionQuery: str = key(TEXT, "", "query for the region; overrides `RegionPattern`")
     DetectPhysicalEnvironmentQuery: str = key(
         TEXT, "", "query for the environment; overrides `PhysicalEnvironmentPattern`"
@@ -169,7 +184,7 @@ class TopologyKeys(ServiceKeys):
     DetectSemiSyncEnforcedQuery: str = key(TEXT, "", "query for the semi-sync priority; 0: asynchronous")
     DetectPseudoGTIDQuery: str = key(TEXT, "", "query that returns 1 if Pseudo-GTID is used; display only")
     DataCenterPattern: str = key(
-        _LOCATION_PATTERN, "", "pattern whose first group extracts the data centre from the host name"
+        _LOCATION_PATTERN, "", "pattern whose first group extracts the data center from the host name"
     )
     RegionPattern: str = key(
         _LOCATION_PATTERN, "", "pattern whose first group extracts the region from the host name"

@@ -25,6 +25,7 @@ from services.mysql.errors import MySQLError
 from services.operations.progress import requested_by
 from services.planning.rejoin.copy_checks import (
     clone_problems,
+    empty_donor_problems,
     local_tables,
     physical_copy_problems,
     uncloned_tables,
@@ -34,6 +35,7 @@ from services.planning.rejoin.delete_evidence import (
     identity_of,
     manual_changes,
     operator_pauses,
+    shares_origin,
     special_replica_reasons,
     with_recorded_identity,
     with_reused_gtids,
@@ -304,9 +306,11 @@ class Deletions:
             if by_clone
             else physical_copy_problems(target, donor)
         )
-        facts = replace(
-            evidence.facts, local_tables=local_tables(target, donor), copy_problems=tuple(problems)
-        )
+        facts = evidence.facts
+        is_related = shares_origin(facts, *_target_and_master(deletion, view))
+        is_member = facts.recorded is not None and facts.recorded.name == facts.server.name
+        empty = () if is_related else empty_donor_problems(target, donor, is_member=is_member)
+        facts = replace(facts, local_tables=local_tables(target, donor), copy_problems=(*empty, *problems))
         return replace(evidence, facts=facts, uncloned=uncloned)
 
 

@@ -154,7 +154,9 @@ class RebuildRun(Supervisor):
                 await self._prepare()
             await self._await_donor()  # the new plan may use a different donor
             async with self._donors.reserve_donor(self._planner.plan.successor, self._env.mandate):
-                await self._pass_delete_gate()
+                cluster_id, target = self._planner.cluster_id, self._planner.target
+                async with self._runner.clients.draining_reader(cluster_id, target, self._run.journal.note):
+                    await self._pass_delete_gate()
                 self._no_failover_at = time.monotonic()
                 await self._run_steps([self._step(StepKind.COPY_DATA)])
             self._is_copied = True

@@ -1,21 +1,47 @@
-"""Reloads TLS contexts when their files change, so that a certificate can be replaced without a restart."""
+"""Provides TLS files: reloads contexts when the files change, and holds copies on hosts that lack them."""
 
 from __future__ import annotations
 
+import contextlib
+import os
 import ssl
 from collections.abc import Callable, Hashable, Iterable
 from pathlib import Path
 
-__all__ = ["current_context", "file_stamp"]
+__all__ = ["current_context", "file_stamp", "install_copies", "local_path", "read_copies"]
 
 Stamp = tuple[int, int, int] | None
 _contexts: dict[Hashable, tuple[list[Stamp], ssl.SSLContext]] = {}
+_copies: dict[str, Path] = {}
+
+
+def read_copies(files: Iterable[str]) -> dict[str, bytes]:
+    """Return the contents of the readable files, for `install_copies` on another host."""
+    copies = {}
+    for file in filter(None, files):
+        with contextlib.suppress(OSError):
+            copies[file] = Path(file).read_bytes()
+    return copies
+
+
+def install_copies(copies: dict[str, bytes]) -> None:
+    """Hold the files that this host lacks in memory, so that no private key is written to its disk."""
+    for file, content in copies.items():
+        if file not in _copies and not os.access(file, os.R_OK):
+            _copies[file] = Path(f"/proc/self/fd/{os.memfd_create('tls')}")
+        if file in _copies and _copies[file].read_bytes() != content:
+            _copies[file].write_bytes(content)
+
+
+def local_path(file: str) -> str:
+    """Return the path at which this process can read a configured file."""
+    return str(_copies.get(file, file))
 
 
 def file_stamp(file: str) -> Stamp:
     """Return a value that changes when the file is written or replaced; None if it cannot be read."""
     try:
-        stat = Path(file).stat()
+        stat = Path(local_path(file)).stat()
     except OSError:
         return None
     return stat.st_ino, stat.st_size, stat.st_mtime_ns

@@ -12,10 +12,20 @@ from functools import total_ordering
 
 from services.model.fast_pickle import fast_pickle
 
-__all__ = ["NO_COORDINATES", "BinlogCoordinates", "IncomparableCoordinatesError", "InvalidCoordinatesError"]
+__all__ = [
+    "INNODB_BINLOG_SUFFIX",
+    "NO_COORDINATES",
+    "BinlogCoordinates",
+    "IncomparableCoordinatesError",
+    "InvalidCoordinatesError",
+]
 
 _MAX_POSITION = 2**63 - 1
-_NUMBERED_FILE = re.compile(r"(?P<base>.+)\.(?P<number>[0-9]{1,19})", re.DOTALL)
+INNODB_BINLOG_SUFFIX = ".ibb"
+"""MariaDB's InnoDB-based binary logs are named ``binlog-000001.ibb``, and most event offsets are 0."""
+_NUMBERED_FILE = re.compile(
+    r"(?P<base>.+)(?:\.|(?P<innodb>-))(?P<number>[0-9]{1,19})(?(innodb)\.ibb)", re.DOTALL
+)
 _POSITION = re.compile(r"[0-9]{1,19}")
 
 

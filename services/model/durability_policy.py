@@ -15,6 +15,7 @@ __all__ = [
     "DurabilityPolicy",
     "has_restarted",
     "is_excluded_from_automation",
+    "is_master_in_service",
     "is_pending_writable",
     "is_remote",
     "is_unprotected",
@@ -47,7 +48,7 @@ class DurabilityPolicy:
         return self.name == "cross-zone"
 
     def requires_remote_ack(self, master: Instance) -> bool:
-        """Return whether commits must block rather than be acknowledged in the master's data centre."""
+        """Return whether commits must block rather than be acknowledged in the master's data center."""
         record = master.durability
         return self.is_cross_zone and not self.may_continue and record.is_protected and record.is_cross_zone
 
@@ -73,7 +74,7 @@ def why_cannot_acknowledge(replica: Instance, policy: DurabilityPolicy) -> str:
 
 
 def is_remote(replica: Instance, master: Instance) -> bool:
-    """Return whether the replica is known to be in a different data centre from the master."""
+    """Return whether the replica is known to be in a different data center from the master."""
     return bool(master.data_center) and replica.data_center not in ("", master.data_center)
 
 
@@ -101,3 +102,8 @@ def is_pending_writable(master: Instance) -> bool:
     return master.durability.is_held or (
         master.membership.writes is WriteState.WRITABLE and has_restarted(master)
     )
+
+
+def is_master_in_service(master: Instance) -> bool:
+    """Return whether servers may join the master: it is writable, will be, or is a standby master."""
+    return not master.read_only or master.is_standby or is_pending_writable(master)

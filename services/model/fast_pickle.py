@@ -1,36 +1,62 @@
-"""Faster pickling for data classes that actors exchange in large numbers.
+"""Faster pickling and construction for frozen data classes that actors exchange in large numbers.
 
-By default, unpickling a frozen data class with slots looks up its fields for every object. That takes 40
-microseconds per instance, or 40 ms for 1,000 servers, and blocks each gateway several times a second. This
-module looks up the fields once per class.
+A frozen data class sets each field through ``object.__setattr__``, and looks up its fields for every object
+that it unpickles. The functions generated here fill a mutable class with the same slots instead, and then
+change the object's class.
 """
 
 from __future__ import annotations
 
-from dataclasses import fields
-from operator import attrgetter
+from dataclasses import MISSING, fields
 from typing import Any, TypeVar
 
 __all__ = ["fast_pickle"]
 
 T = TypeVar("T")
 
+_SOURCE = """
+def __reduce__(self):
+    return _restore, ({attributes},)
+
+def _restore(*values):
+    self = _new(_Draft)
+    {attributes}, = values
+    self.__class__ = _Kind
+    return self
+
+def __init__(self, {parameters}):
+    _set(self, "__class__", _Draft)
+    {assignments}
+    self.__class__ = _Kind
+"""
+_MIN_FIELDS_FOR_INIT = 6  # with fewer, changing the class costs more than it saves
+
 
 def fast_pickle(kind: type[T]) -> type[T]:
-    """Speed up pickling of a frozen data class with slots and at least 2 fields. Use above ``@dataclass``."""
-    names = [field.name for field in fields(kind)]  # type: ignore[arg-type]
-    assert len(names) > 1  # attrgetter returns no tuple for a single name
-    values_of = attrgetter(*names)
-    setters = [getattr(kind, name).__set__ for name in names]  # slot descriptors bypass the frozen check
-
-    def getstate(self: T) -> tuple[Any, ...]:
-        values: tuple[Any, ...] = values_of(self)
-        return values
-
-    def setstate(self: T, values: tuple[Any, ...]) -> None:
-        for put, value in zip(setters, values, strict=True):
-            put(self, value)
-
-    kind.__getstate__ = getstate  # type: ignore[attr-defined]
-    kind.__setstate__ = setstate  # type: ignore[attr-defined]
+    """Speed up a frozen data class that has slots and no subclasses. Use it above ``@dataclass``."""
+    target: Any = kind
+    own = fields(target)
+    names = [field.name for field in own]
+    keywords = [field.name for field in own if field.kw_only]
+    parameters = [*(name for name in names if name not in keywords), *["*"] * bool(keywords), *keywords]
+    scope: dict[str, Any] = {
+        "__name__": kind.__module__,
+        "_new": object.__new__,
+        "_set": object.__setattr__,
+        "_Kind": kind,
+        "_Draft": type("_Draft", (), {"__slots__": tuple(names)}),
+    }
+    source = _SOURCE.format(
+        attributes=", ".join(f"self.{name}" for name in names),
+        parameters=", ".join(parameters),
+        assignments="; ".join(f"self.{name} = {name}" for name in names),
+    )
+    exec(source, scope)  # noqa: S102 - the source contains only our own field names
+    scope["_restore"].__qualname__ = f"{kind.__qualname__}._restore"  # pickle finds it by this name
+    target._restore, target.__reduce__ = staticmethod(scope["_restore"]), scope["__reduce__"]
+    is_plain = all(field.init and field.default_factory is MISSING for field in own)
+    if is_plain and len(own) >= _MIN_FIELDS_FOR_INIT and not hasattr(kind, "__post_init__"):
+        for name in ("__defaults__", "__kwdefaults__", "__annotations__", "__qualname__"):
+            setattr(scope["__init__"], name, getattr(target.__init__, name))
+        target.__init__ = scope["__init__"]
     return kind

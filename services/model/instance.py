@@ -10,10 +10,11 @@ from enum import Enum
 
 from services.model.channel import GROUP_CHANNELS, NO_TLS, Channel, ChannelTls, ThreadState
 from services.model.commit_wait import CommitWait
-from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
+from services.model.coordinates import INNODB_BINLOG_SUFFIX, NO_COORDINATES, BinlogCoordinates
+from services.model.external_channel import ExternalChannel
 from services.model.fast_pickle import fast_pickle
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.records.cluster_record import NO_MEMBERSHIP, Membership
+from services.model.records.cluster_record import NO_MEMBERSHIP, ClusterKind, Membership, WriteState
 from services.model.records.departure import NO_POSITION, Departure, Position
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord
 from services.model.reported_replica import ReportedReplica
@@ -87,6 +88,8 @@ class Instance:
     instance_alias: str = ""
     reported_hostname: str = ""  # @@hostname
     reported_host: str = ""  # @@report_host
+    ip_address: str = ""  # at which it was polled, if its key is a host name
+    is_polled_over_tls: bool = False
     uptime_seconds: int = 0
     started_at: int = 0  # Unix time, by the server's clock
     server_id: int = 0
@@ -110,11 +113,15 @@ class Instance:
     relay_log_recovery: bool = False
     sync_relay_log: int | None = None
     sync_binlog: int | None = None
+    accepts_newer_source: bool = True  # replica_allow_higher_version_source
     replicas: tuple[InstanceKey, ...] = ()  # as listed by this server; may include undiscovered replicas
     registered_replicas: tuple[ReportedReplica, ...] = ()  # the replicas' ids, as listed by this server
+    unlisted_replicas: int = 0  # GTID dump threads beyond those
 
     channels: tuple[Channel, ...] = ()
     """All replication channels, in the order in which the server lists them."""
+    external_channels: tuple[ExternalChannel, ...] = ()
+    """The channels of a server whose sources are all external. It is a master, with no ``channels``."""
 
     # the channel that the API shows: the last one if there are several, as in orchestrator
     channel_name: str = ""
@@ -174,7 +181,7 @@ class Instance:
     scheduled_events: tuple[ScheduledEvent, ...] = ()  # the enabled events that are visible to the account
     sees_all_events: bool = False  # the account has the EVENT privilege, or no event is enabled
 
-    # group replication
+    # Group Replication and Galera
     replication_group_name: str = ""
     replication_group_is_single_primary: bool = False
     replication_group_member_state: str = ""
@@ -183,7 +190,10 @@ class Instance:
     replication_group_primary_key: InstanceKey = NO_KEY
     group_state: str = ""
     """The Group Replication member state, in any mode. It is OFFLINE if a group is only configured."""
+    configured_group: str = ""  # group_replication_group_name, which outlasts the membership
+    has_group_quorum: bool = True
     is_galera_node: bool = False
+    galera_gtid_domain: int | None = None  # set if wsrep_gtid_mode gives all nodes the same GTIDs
 
     lacking_privileges: str = ""
     """The privileges that orchestray's account lacks for a recovery, followed by the GRANT that adds them."""
@@ -311,6 +321,30 @@ class Instance:
         return self.is_galera_node or self.is_group_member or self.group_state not in ("", "OFFLINE")
 
     @property
+    def serves_group(self) -> bool:
+        """Return whether the server is a reachable, online member of a group that has a quorum."""
+        is_up = self.last_check_outcome is CheckOutcome.OK or self.is_last_check_valid
+        return is_up and self.replication_group_member_state == "ONLINE" and self.has_group_quorum
+
+    @property
+    def follows_group_primary(self) -> bool:
+        """Return whether the topology shows the server below the primary of its group."""
+        return bool(self.replication_group_name) and self.replication_group_primary_key not in (
+            NO_KEY,
+            self.key,
+        )
+
+    @property
+    def is_standby(self) -> bool:
+        """Return whether the server is a master that is read-only on purpose, with an external source."""
+        record = self.membership
+        if not self.read_only or self.is_replica or not (self.external_channels or record.external_channels):
+            return False
+        return record.kind is ClusterKind.STANDBY or not (
+            record.writes is WriteState.WRITABLE or self.durability.is_held
+        )
+
+    @property
     def supports_oracle_gtid(self) -> bool:
         return self.gtid_mode not in ("", "OFF")
 
@@ -363,10 +397,16 @@ class Instance:
         return self.restart_discards_relay_log or self.sync_relay_log not in (None, 1)
 
     @property
+    def has_innodb_binlog(self) -> bool:
+        """Return whether MariaDB runs with ``binlog_storage_engine = innodb``."""
+        return self.self_coordinates.log_file.endswith(INNODB_BINLOG_SUFFIX)
+
+    @property
     def is_mariadb(self) -> bool:
         return "mariadb" in self.version.lower()
 
 
+@fast_pickle
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Observation:
     """The result of one poll of a server, which a probe reports to the Topology actor.

@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import fields
-from itertools import compress
-from operator import attrgetter, is_not
 from typing import Any
 
 from services.model.instance import Instance
@@ -16,24 +14,33 @@ from services.model.instance import Instance
 __all__ = ["FIELD_NAMES", "Changed", "changed_fields", "with_changed_fields", "with_fields"]
 
 FIELD_NAMES = tuple(field.name for field in fields(Instance))
-_INDEXES = range(len(FIELD_NAMES))
-_values = attrgetter(*FIELD_NAMES)
 
 _Draft: Any = type("_Draft", (), {"__slots__": FIELD_NAMES})
 """A mutable class with the fields of `Instance`. A copy has this class until it is frozen."""
 
 
-def _make_copier() -> Callable[[Instance], Any]:
-    """Generate the copy function from source code, as ``dataclass`` does. A loop is six times slower."""
-    lines = [f"    draft.{name} = instance.{name}" for name in FIELD_NAMES]
-    source = "\n".join(["def copy(instance):", "    draft = new(Draft)", *lines, "    return draft"])
+def _generate(parameters: str, lines: list[str]) -> Callable[..., Any]:
+    """Generate a function from source code, as ``dataclass`` does. A loop is several times slower."""
     names: dict[str, Any] = {"new": object.__new__, "Draft": _Draft}
-    exec(source, names)  # noqa: S102 - the source contains only our own field names
-    copier: Callable[[Instance], Any] = names["copy"]
-    return copier
+    exec("\n    ".join([f"def generated({parameters}):", *lines]), names)  # noqa: S102 - only our field names
+    function: Callable[..., Any] = names["generated"]
+    return function
 
 
-_copy = _make_copier()
+_copy = _generate(
+    "instance",
+    ["draft = new(Draft)", *(f"draft.{name} = instance.{name}" for name in FIELD_NAMES), "return draft"],
+)
+# Most equal values are identical objects, which need no comparison.
+_COMPARISON = "if a.{1} is not b.{1} and a.{1} != b.{1}: changed.append(({0}, b.{1}))"
+_compare = _generate(
+    "a, b",
+    [
+        "changed = []",
+        *(_COMPARISON.format(*field) for field in enumerate(FIELD_NAMES)),
+        "return tuple(changed)",
+    ],
+)
 
 Changed = tuple[tuple[int, Any], ...]
 """Pairs of a field index and the field's new value."""
@@ -47,10 +54,8 @@ def with_fields(instance: Instance, changes: Mapping[str, Any]) -> Instance:
 
 
 def changed_fields(before: Instance, after: Instance) -> Changed:
-    old, new = _values(before), _values(after)
-    # Most equal values are identical objects, which need no comparison.
-    others = compress(_INDEXES, map(is_not, old, new))
-    return tuple((number, new[number]) for number in others if old[number] != new[number])
+    changed: Changed = _compare(before, after)
+    return changed
 
 
 def with_changed_fields(instance: Instance, changes: Changed) -> Instance:

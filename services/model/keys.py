@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import lru_cache
 from ipaddress import IPv6Address
 
-from services.model.fast_pickle import fast_pickle
-
-__all__ = ["NO_KEY", "InstanceKey", "InvalidInstanceKeyError", "host_and_port", "same_host"]
+__all__ = ["NO_KEY", "InstanceKey", "InvalidInstanceKeyError", "host_and_port", "same_host", "shared_key"]
 
 _MAX_DIGITS = 18
 """The most digits that a port may have. ``int()`` raises an error for strings of thousands of digits."""
@@ -19,7 +18,6 @@ class InvalidInstanceKeyError(ValueError):
     """Raised when a string is not a valid instance key."""
 
 
-@fast_pickle
 @dataclass(frozen=True, slots=True, order=True)
 class InstanceKey:
     """The address of a MySQL server. Keys sort by host name and then by port, as the API lists them."""
@@ -29,6 +27,9 @@ class InstanceKey:
 
     def __str__(self) -> str:
         return f"{self.hostname}:{self.port}"
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return shared_key, (self.hostname, self.port)
 
     @classmethod
     def parse(cls, text: str, default_port: int = 3306) -> InstanceKey:
@@ -56,6 +57,12 @@ class InstanceKey:
     def is_server_address(self) -> bool:
         """Return whether the key is a real address: not empty, detached, or ``_`` (replication was reset)."""
         return self.hostname not in ("", "_") and not self.is_detached and self.port != 0
+
+
+@lru_cache(maxsize=65_536)
+def shared_key(hostname: str, port: int) -> InstanceKey:
+    """Return the same object for equal keys, so that dictionaries find it without calling ``__eq__``."""
+    return InstanceKey(hostname, port)
 
 
 def host_and_port(text: str) -> tuple[str, str]:

@@ -37,6 +37,9 @@ def why_not_lossless(master: Instance) -> str:
 def unsafe_settings(master: Instance) -> Iterator[UnsafeSetting]:
     """Yield the settings that were not lossless at the master's last poll, most serious first."""
     names, put = master.semi_sync_source_names, "SET PERSIST" if master.can_persist else "SET GLOBAL"
+    if master.has_innodb_binlog:
+        yield UnsafeSetting("binlog_storage_engine is innodb, which does not support lossless semi-sync")
+        return
     if not master.semi_sync_master_enabled:
         # Do not persist this setting: the server would hang after restarting as a replica.
         yield UnsafeSetting(f"{names.source_enabled} is OFF", f"SET GLOBAL {names.source_enabled} = ON")

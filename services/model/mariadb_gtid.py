@@ -19,6 +19,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
+from functools import lru_cache
 from itertools import groupby
 from typing import ClassVar, NamedTuple
 
@@ -49,6 +50,7 @@ class MariadbGtidSet(TransactionSet):
     _runs: tuple[tuple[MariadbSource, Bounds], ...]
 
     @classmethod
+    @lru_cache(maxsize=64)  # the servers of a cluster are compared with the same few states
     def parse(cls, text: str) -> MariadbGtidSet:
         """Parse a state, a position or ``str()`` output; "" is the empty set. Raises GtidSyntaxError."""
         if len(text) > _MAX_TEXT_LENGTH:
@@ -69,6 +71,12 @@ class MariadbGtidSet(TransactionSet):
         """
         at = cls.parse(position)
         known = dict(history._runs)
+        if (
+            len(known) == len(at._runs) == 1
+            and at._runs[0][0] in known
+            and at._runs[0][1] == (1, at._runs[0][1][-1])
+        ):
+            return at  # only one server has ever written
         before: dict[MariadbSource, Bounds] = {}
         for source, bounds in at._runs:
             if source not in known and source.server not in masters:

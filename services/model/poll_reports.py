@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, fields
 from enum import IntEnum
-from itertools import compress
-from operator import attrgetter, is_not
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 from services.model.channel import Channel
 from services.model.fast_pickle import fast_pickle
 from services.model.instance import Instance, Observation
+from services.model.instance_fields import changed_fields
 
 __all__ = ["MOVING_FIELDS", "ChangeLevel", "Changes", "DeltaReport", "FullReport", "Report", "difference"]
 
@@ -34,8 +34,6 @@ MOVING_FIELDS = _MOVING_IN_CHANNELS | {
 _NAMES = tuple(field.name for field in fields(Instance))
 _UPTIME, _CHANNELS = _NAMES.index("uptime_seconds"), _NAMES.index("channels")
 _MOVING = frozenset(map(_NAMES.index, MOVING_FIELDS))
-_INDEXES = range(len(_NAMES))
-_VALUES = attrgetter(*_NAMES)
 _CHANNEL_STATE = attrgetter(
     *(field.name for field in fields(Channel) if field.name not in _MOVING_IN_CHANNELS)
 )
@@ -84,25 +82,17 @@ def difference(before: Observation, after: Observation) -> tuple[ChangeLevel, Ch
     old, new = before.instance, after.instance
     if old is None or new is None:
         return (ChangeLevel.NOTHING, ()) if old is new else None
-    old_values, new_values = _VALUES(old), _VALUES(new)
-    # Most equal values are identical objects, which need no comparison.
-    changed = [
-        number
-        for number in compress(_INDEXES, map(is_not, old_values, new_values))
-        if old_values[number] != new_values[number]
-        and (number != _UPTIME or new.uptime_seconds < old.uptime_seconds)
-    ]
+    changed = changed_fields(old, new)
+    if new.uptime_seconds > old.uptime_seconds:
+        changed = tuple(change for change in changed if change[0] != _UPTIME)
     if not changed:
         return ChangeLevel.NOTHING, ()
     is_moving = all(
         (number in _MOVING and number != _UPTIME)
         or (number == _CHANNELS and _only_positions_changed(old.channels, new.channels))
-        for number in changed
+        for number, _ in changed
     )
-    return (
-        ChangeLevel.MOVED if is_moving else ChangeLevel.STATE,
-        tuple((number, new_values[number]) for number in changed),
-    )
+    return ChangeLevel.MOVED if is_moving else ChangeLevel.STATE, changed
 
 
 def _only_positions_changed(old: Sequence[Channel], new: Sequence[Channel]) -> bool:

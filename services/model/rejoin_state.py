@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from services.model.gtid import GtidSyntaxError
+from services.model.gtid import GtidSet, GtidSyntaxError
 from services.model.gtid_text import format_gtids, parse_gtids
 from services.model.instance import Instance
-from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.plurals import pluralize
 from services.model.records.cluster_record import Role
@@ -24,6 +23,7 @@ __all__ = [
     "rebuild_command",
     "rejoin_advice",
     "reused_gtids",
+    "skipped_transactions",
     "transactions_missing_on_successor",
     "unfinished_rebuild_advice",
     "why_gtid_state_incomplete",
@@ -154,7 +154,7 @@ def rejoin_advice(deposed: Instance, master: Instance) -> str:
     if not own:
         command = f"`orchestray -c rejoin -i {key}`"
         return f"{key} has no transaction that {new} lacks: {command} makes it a replica of {new}"
-    choices = _extra_transactions_advice(key, new, deposed)
+    choices = _extra_transactions_advice(deposed, master)
     return f"{key} has {pluralize(own.count, 'transaction')} that {new} lacks: {format_gtids(own)}; {choices}"
 
 
@@ -164,8 +164,32 @@ def _why_rebuild_needed(deposed: Instance, master: Instance) -> str:
         return f"needs binary logs that {master.key} has purged"
     if master.executed and not deposed.executed:
         return "has no transactions, so it may have been reinstalled"
-    is_restored = is_restored_master(deposed, master)
+    is_restored = is_restored_master(deposed, master) or _lacks_own_transactions(deposed, master)
     return "was restored or reset, and would skip the transactions that it wrote" if is_restored else ""
+
+
+def skipped_transactions(server: Instance, master: Instance) -> str:
+    """Return the GTIDs that a server lacks and cannot replicate, as they carry its own server_id."""
+    may_write = not server.read_only and (server.is_co_master or not server.is_replica)
+    if may_write or server.server_id == master.server_id or why_not_comparable(server, master):
+        return ""
+    skipped: TransactionSet = GtidSet.EMPTY
+    if not server.is_mariadb and (uuids := master.membership.uuids_of(server.server_id)):
+        written: TransactionSet = GtidSet.parse(master.executed_gtid_set).only(uuids)
+        skipped = written - executed_or_retrieved(server)
+    elif f"-{server.server_id}-" in server.gtid_binlog_state:
+        # Its position passes over skipped events. A missing entry proves nothing, as a reset removes it.
+        ours, theirs = (MariadbGtidSet.parse(host.gtid_binlog_state) for host in (server, master))
+        own = ours - ours.without([server.server_id])
+        skipped = (theirs - theirs.without([server.server_id])).in_domains_of(own) - own
+    return format_gtids(skipped) if skipped else ""
+
+
+def _lacks_own_transactions(server: Instance, master: Instance) -> bool:
+    lacking = parse_gtids(master.executed, mariadb=master.is_mariadb) - executed_or_retrieved(server)
+    if isinstance(lacking, MariadbGtidSet):
+        return lacking != lacking.without([server.server_id])
+    return bool(skipped_transactions(server, master))
 
 
 def is_restored_master(server: Instance, master: Instance) -> bool:
@@ -174,8 +198,11 @@ def is_restored_master(server: Instance, master: Instance) -> bool:
     return member is not None and member.role is Role.MASTER and member.was_restored
 
 
-def _extra_transactions_advice(key: InstanceKey, new: InstanceKey, deposed: Instance) -> str:
-    if deposed.is_mariadb or deposed.is_replica:
+def _extra_transactions_advice(deposed: Instance, master: Instance) -> str:
+    """List the choices. Changing GTID sets is offered only if the server could rejoin afterwards."""
+    key, new = deposed.key, master.key
+    needs_rebuild = reused_gtids(deposed, master) or _why_rebuild_needed(deposed, master)
+    if deposed.is_mariadb or deposed.is_replica or needs_rebuild:
         return f"save any that you need, then {rebuild_advice(deposed)}"
     return (
         f"save any that you need, then {rebuild_advice(deposed)}, or remove them from its GTID set "

@@ -5,6 +5,7 @@ from __future__ import annotations
 from services.model.keys import InstanceKey
 
 __all__ = [
+    "MAX_HEAD_BYTES",
     "NodeError",
     "NotLeaderError",
     "OperationRunningError",
@@ -14,6 +15,9 @@ __all__ = [
     "UnknownClusterError",
     "UnknownInstanceError",
 ]
+
+MAX_HEAD_BYTES = 256 * 1024
+"""The limit for the URL and headers. It is large because one URL lists all members of a pool."""
 
 
 class NodeError(Exception):

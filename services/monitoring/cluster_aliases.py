@@ -89,11 +89,23 @@ def _alias_of(cluster: Cluster, topology: Topology, kept: str) -> str:
 def alias_conflicts(topology: Topology) -> tuple[str, ...]:
     """Return a warning for each alias that is suggested for more than one cluster."""
     contested: dict[str, list[str]] = {}
+    owners = {cluster.alias: cluster for cluster in topology.clusters}
     for cluster in topology.clusters:
-        if cluster.contested_alias:
+        if cluster.contested_alias and _are_separate(cluster, owners[cluster.contested_alias], topology):
             contested.setdefault(cluster.contested_alias, []).append(cluster.name)
-    owners = {cluster.alias: cluster.name for cluster in topology.clusters}
-    return tuple(_conflict_message(alias, owners[alias], names) for alias, names in contested.items())
+    return tuple(_conflict_message(alias, owners[alias].name, names) for alias, names in contested.items())
+
+
+def _are_separate(one: Cluster, other: Cluster, topology: Topology) -> bool:
+    """Return False for the parts of one cluster, as seen during discovery or another tool's failover."""
+    first, second = (topology.instances.get(cluster.master_key) for cluster in (one, other))
+    if first is None or second is None:
+        return False
+    return all(
+        old.is_last_check_valid
+        and (new.former_master_key != old.key or (not old.read_only and old.seen_at > new.detached_at))
+        for old, new in ((first, second), (second, first))
+    )
 
 
 def _conflict_message(alias: str, owner: str, names: list[str]) -> str:

@@ -266,7 +266,11 @@ class ClusterIdentities:
         for cluster in topology.clusters:
             record = self._records.get(cluster.id)
             master = find_new_master(topology, cluster, record.master_key) if record is not None else None
-            if record is not None and master is not None and master not in self.deposed_keys:
+            if record is None or master is None or master in self.deposed_keys:
+                continue
+            # The topology may predate a promotion, whose record must survive to fence the old master.
+            owner = self._find_by_master(master)
+            if owner is None or not any(deposed.cluster_id == owner.id for deposed in self._deposed):
                 await self._change_master(record, master)
 
     async def _record_manual_promotion(self, cluster_id: str, topology: Topology) -> None:
@@ -340,6 +344,8 @@ class ClusterIdentities:
             or record.promoted_at
         ):
             return False
+        if topology.instances[record.master_key].follows_group_primary:
+            return True
         is_leaf = not topology.replicas_of(record.master_key)
         return is_leaf and has_rejoined(topology, record.master_key, cluster.master_key)
 
@@ -374,6 +380,8 @@ class ClusterIdentities:
         self._publish()
         await self._end_lost_downtime(master)
         message = f"{master} is the new master; the old master {record.master_key} is now its replica"
+        if (known := self._inventory.instances.get(master)) is not None and known.in_group:
+            message = f"{master} is the primary of its group, in place of {record.master_key}"
         await self._store.audit.add(AuditEntry(at=now, type="cluster", instance=master, message=message))
         self._event("cluster", message, master, str(master))
 

@@ -14,7 +14,7 @@ from services.model.topology.deadlines import Deadlines
 from services.model.topology.tree import Topology
 from services.monitoring.known_instances import KnownInstances
 from services.planning.cluster_record_updates import Pending, mark_restored, update_cluster_record
-from services.planning.lost_data import has_lost_transactions
+from services.planning.lost_data import has_lost_transactions, has_only_dropped_extra, may_be_in_errant_reset
 
 __all__ = ["MembershipTracker"]
 
@@ -35,6 +35,7 @@ class MembershipTracker:
         self._pending: dict[str, Pending] = {}
         self._stale: set[str] = set()
         self._polled: set[InstanceKey] = set()
+        self._before_reset: dict[InstanceKey, Instance] = {}
         self._gtids_due = Deadlines()
         self._log_number = -1
         self._pending_at = 0.0
@@ -47,9 +48,15 @@ class MembershipTracker:
     def polled(self, before: Instance, after: Instance) -> None:
         """Mark a server as polled, and compare its last two polls to detect a restore from backup."""
         self._polled.add(after.key)
+        if after.key in self._before_reset:
+            before = self._before_reset.pop(after.key)
+        elif may_be_in_errant_reset(before, after):
+            self._before_reset[after.key] = before
+            return
         if has_lost_transactions(before, after):
             for cluster_id, record in list(self.records.items()):
-                if (changed := mark_restored(record, after.key)) is not record:
+                changed = mark_restored(record, after.key)
+                if changed is not record and not has_only_dropped_extra(before, after, record):
                     self._put(cluster_id, changed)
                     self.unsaved[cluster_id] = None
 

@@ -139,7 +139,15 @@ def _was_left_for(servers: Mapping[InstanceKey, Instance], master: Instance, oth
 
 
 def find_new_master(topology: Topology, cluster: Cluster, master: InstanceKey) -> InstanceKey | None:
-    if _was_demoted(topology, cluster, master):
+    root, recorded = topology.instances.get(cluster.master_key), topology.instances.get(master)
+    is_elected = (
+        root
+        and recorded
+        and recorded.follows_group_primary
+        and root.serves_group
+        and root.key == recorded.replication_group_primary_key
+    )
+    if is_elected or _was_demoted(topology, cluster, master):
         return cluster.master_key
     return _writable_co_master(topology, master) if cluster.master_key == master else None
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Sequence
 from dataclasses import replace
+from functools import lru_cache
 from typing import Any
 
 from services.model.channel import GROUP_CHANNELS, Channel, ChannelTls, ThreadState, channel_fields
 from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.model.instance import Instance
 from services.model.instance_fields import with_fields
-from services.model.keys import NO_KEY, InstanceKey
+from services.model.keys import NO_KEY, shared_key
 from services.mysql.column_values import flag, strip_newlines, text
 from services.mysql.connection import Row
 from services.mysql.dialect import modern_columns
@@ -35,6 +36,18 @@ _FILTERS = (
     "Replicate_Do_Domain_Ids",  # MariaDB: the position also advances over filtered events
     "Replicate_Ignore_Domain_Ids",
     "Replicate_Rewrite_DB",  # reported by MariaDB 10.11 and later
+)
+_TLS_COLUMNS = (
+    "Source_SSL_CA_File",
+    "Source_SSL_CA_Path",
+    "Source_SSL_Cert",
+    "Source_SSL_Cipher",
+    "Source_SSL_Crl",
+    "Source_SSL_Crlpath",
+    "Source_SSL_Key",
+    "Source_SSL_Verify_Server_Cert",
+    "Source_TLS_Version",
+    "Source_public_key_path",
 )
 _BLANK = Instance(key=NO_KEY)
 _NO_CHANNEL: dict[str, Any] = {name: getattr(_BLANK, name) for name in channel_fields(Channel())}
@@ -77,7 +90,7 @@ def channel_from_row(row: Row, own_id: int | None = None) -> Channel:
     filters = format_filter_rules(row, (*_FILTERS, *by_server))
     return Channel(
         name=_channel_name(row),
-        master_key=InstanceKey(str(row["Source_Host"]), int(row["Source_Port"])),
+        master_key=shared_key(str(row["Source_Host"]), int(row["Source_Port"])),
         source_host=str(row["Source_Host"]),
         master_uuid=str(row.get("Source_UUID", "No")),
         master_server_id=int(row.get("Source_Server_Id") or 0),
@@ -101,18 +114,24 @@ def channel_from_row(row: Row, own_id: int | None = None) -> Channel:
         sql_delay_seconds=int(row.get("SQL_Delay") or 0),
         allow_tls=row.get("Source_SSL_Allowed") == "Yes",
         get_source_public_key=_optional_flag(row, "Get_Source_public_key"),
-        tls=ChannelTls(
-            ca_file=text(row.get("Source_SSL_CA_File")),
-            ca_path=text(row.get("Source_SSL_CA_Path")),
-            certificate=text(row.get("Source_SSL_Cert")),
-            cipher=text(row.get("Source_SSL_Cipher")),
-            crl_file=text(row.get("Source_SSL_Crl")),
-            crl_path=text(row.get("Source_SSL_Crlpath")),
-            private_key=text(row.get("Source_SSL_Key")),
-            verify_server_certificate=_optional_flag(row, "Source_SSL_Verify_Server_Cert"),
-            tls_version=text(row.get("Source_TLS_Version")),
-            source_public_key_path=text(row.get("Source_public_key_path")),
-        ),
+        tls=_channel_tls(tuple(map(row.get, _TLS_COLUMNS))),
+    )
+
+
+@lru_cache(maxsize=256)
+def _channel_tls(values: tuple[Any, ...]) -> ChannelTls:
+    row = {name: value for name, value in zip(_TLS_COLUMNS, values, strict=True) if value is not None}
+    return ChannelTls(
+        ca_file=text(row.get("Source_SSL_CA_File")),
+        ca_path=text(row.get("Source_SSL_CA_Path")),
+        certificate=text(row.get("Source_SSL_Cert")),
+        cipher=text(row.get("Source_SSL_Cipher")),
+        crl_file=text(row.get("Source_SSL_Crl")),
+        crl_path=text(row.get("Source_SSL_Crlpath")),
+        private_key=text(row.get("Source_SSL_Key")),
+        verify_server_certificate=_optional_flag(row, "Source_SSL_Verify_Server_Cert"),
+        tls_version=text(row.get("Source_TLS_Version")),
+        source_public_key_path=text(row.get("Source_public_key_path")),
     )
 
 
@@ -155,7 +174,8 @@ def format_filter_rules(row: Row, columns: Sequence[str]) -> str:
 
 def _ignores_servers(row: Row, own_id: int | None) -> bool:
     """Return whether the channel ignores other servers' IDs. Ignoring its own ID is normal in a ring."""
-    ignored = set(re.findall(r"\d+", text(row.get("Replicate_Ignore_Server_Ids"))))
+    listed = row.get("Replicate_Ignore_Server_Ids")
+    ignored = set(re.findall(r"\d+", str(listed)) if listed else ())
     return own_id is not None and bool(ignored - {str(own_id)})
 
 

@@ -22,6 +22,7 @@ from services.model.classification import RULES_BY_QUERY
 from services.model.instance import Instance
 from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
+from services.mysql.column_values import decoded_values
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import MySQLError, StatementError
 
@@ -239,7 +240,7 @@ class Classifier:
         assert self._connection is not None
         try:
             rows = (await self._connection.query(query, timeout=self._timeout))[-1]
-            value = next(iter(rows[0].values())) if rows else None
+            value = decoded_values(rows[0])[0] if rows else None
             reader: Callable[[Any], Any] = _PARSERS.get(name, _parse_text)
             read = reader(value)
         except (StatementError, ValueError, OverflowError, TypeError, IndexError) as error:

@@ -7,7 +7,15 @@ from typing import Any
 
 from services.mysql.connection import Row
 
-__all__ = ["flag", "named_values", "strip_newlines", "text"]
+__all__ = ["decoded_values", "flag", "named_values", "strip_newlines", "text"]
+
+
+def decoded_values(row: Row) -> list[Any]:
+    """Return a row of a configured query. The driver leaves the values of binary columns as bytes."""
+    return [
+        value.rstrip(b"\0").decode(errors="replace") if isinstance(value, bytes) else value  # BINARY(n) pads
+        for value in row.values()
+    ]
 
 
 def text(value: Any) -> str:

@@ -67,4 +67,6 @@ class CommitSampler:
 
 def is_writable_master(instance: Instance) -> bool:
     """Return whether the server is writable and has replicas or source-side semi-sync enabled."""
+    if instance.group_state not in ("", "OFFLINE"):
+        return False  # the idle applier of a replication group shows as waiting in COMMIT
     return (bool(instance.replicas) or instance.semi_sync_master_enabled) and not instance.read_only

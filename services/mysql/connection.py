@@ -17,7 +17,6 @@ import ssl
 import threading
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, ClassVar, TypeVar
 
@@ -26,11 +25,12 @@ from pymysql.constants import CLIENT
 from pymysql.cursors import DictCursor
 
 from services.host import round_trips
-from services.host.tls_files import current_context
 from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.mysql.errors import ConnectError, LostError, StatementError, connect_outcome
 from services.mysql.exchange import Exchange, NoReplyError
+from services.mysql.last_addresses import LastAddress, last_address
+from services.mysql.login import Login, TlsFiles, tls_context
 from services.mysql.server_socket import (
     SERVER_THREADS,
     ThreadPools,
@@ -59,47 +59,6 @@ _NETWORK_ERRORS = frozenset({0, 1053, 1927, 2002, 2003, 2006, 2013, 2014, 2055, 
 """Client-side errors, and the errors sent when a server terminates a session (shutdown, kill, timeout)."""
 
 
-@dataclass(frozen=True, slots=True)
-class TlsFiles:
-    """The paths of the TLS files for connections to servers. An unused path is empty."""
-
-    ca: str = ""
-    certificate: str = ""
-    private_key: str = ""
-    verify: bool = True
-
-
-@dataclass(frozen=True, slots=True)
-class Login:
-    """The login settings for topology servers. They are sent between processes, so hold no SSL context."""
-
-    user: str
-    password: str = field(repr=False)
-    tls: TlsFiles | None = None
-    tls_always: bool = False
-    """If False, TLS is used only if the server (error 3159) or the account (error 1045) requires it."""
-    observes_only: bool = False
-    """If True, this login cannot open a session that changes a server."""
-
-
-def tls_context(files: TlsFiles) -> ssl.SSLContext:
-    """Return the SSL context for server connections. Raises OSError or ssl.SSLError for unusable files."""
-    return current_context(
-        files, (files.ca, files.certificate, files.private_key), lambda: _new_context(files)
-    )
-
-
-def _new_context(files: TlsFiles) -> ssl.SSLContext:
-    context = ssl.create_default_context(cafile=files.ca or None)
-    # An auto-generated server certificate contains no host name and fails strict verification.
-    context.verify_flags &= ~getattr(ssl, "VERIFY_X509_STRICT", ssl.VerifyFlags(0))
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_REQUIRED if files.verify and files.ca else ssl.CERT_NONE
-    if files.certificate:
-        context.load_cert_chain(files.certificate, files.private_key or None)
-    return context
-
-
 class Connection:
     """An authenticated connection. It supports only one operation at a time."""
 
@@ -122,7 +81,60 @@ class Connection:
         """Resolve the host name, connect and log in, all within ``timeout`` seconds. Raises ConnectError.
 
         ``greeted`` is called when the server's greeting arrives, several round trips before the login ends.
+        If the name does not resolve, the server's last address is tried. That attempt, and one with a second
+        password, each get a timeout of their own.
         """
+        try:
+            return await cls._open_at(key, key, login, timeout, greeted)
+        except ConnectError as error:
+            last = last_address(key)
+            if error.outcome is not CheckOutcome.UNRESOLVED or last is None:
+                raise
+        try:
+            connection = await cls._open_at(key, InstanceKey(last.address, key.port), login, timeout, greeted)
+            await connection._verify_identity(last, timeout)
+        except ConnectError as error:
+            text = f"no such host; at its last address {last.address}: {error.text}"
+            raise ConnectError(key, error.outcome, text, error.errno) from None
+        connection.key = key
+        return connection
+
+    async def _verify_identity(self, last: LastAddress, timeout: float) -> None:
+        try:
+            ((row,),) = await self.query("SELECT @@hostname AS host, @@server_id AS id", timeout=timeout)
+        except (LostError, StatementError) as error:
+            self.abort()
+            raise ConnectError(self.key, CheckOutcome.FAILED, error.text) from None
+        if (row["host"], row["id"]) != (last.hostname, last.server_id):
+            await self.close()
+            raise ConnectError(self.key, CheckOutcome.REFUSED, "another server has taken the address")
+
+    @classmethod
+    async def _open_at(
+        cls,
+        key: InstanceKey,
+        endpoint: InstanceKey,
+        login: Login,
+        timeout: float,
+        greeted: Callable[[], None],
+    ) -> Connection:
+        first, *others = login.attempts_for(key)
+        try:
+            return await cls._negotiate_tls(endpoint, first, timeout, greeted)
+        except ConnectError as error:
+            if error.errno != _ACCESS_DENIED or not others:
+                raise
+            try:
+                connection = await cls._negotiate_tls(endpoint, others[0], timeout, greeted)
+            except ConnectError:
+                raise error from None
+        login.prefer(key, others[0])
+        return connection
+
+    @classmethod
+    async def _negotiate_tls(
+        cls, key: InstanceKey, login: Login, timeout: float, greeted: Callable[[], None]
+    ) -> Connection:
         deadline = asyncio.get_running_loop().time() + timeout
 
         async def attempt(tls: TlsFiles | None) -> Connection:
@@ -148,7 +160,11 @@ class Connection:
                 raise
             try:
                 connection = await attempt(login.tls)
-            except (ConnectError, OSError):
+            except OSError as unusable:
+                files = ", ".join(filter(None, login.tls.paths))
+                text = f"the TLS files cannot be used ({files}: {unusable}); without TLS: {error.text}"
+                raise ConnectError(key, error.outcome, text, error.errno) from None
+            except ConnectError:
                 if error.errno == _ACCESS_DENIED:  # the server did respond, so report the first error
                     raise error from None
                 raise
@@ -339,6 +355,17 @@ class Connection:
     def is_older(self, seconds: float) -> bool:
         """Return whether the connection is older than ``seconds``. A value of 0 means no limit."""
         return 0 < seconds < time.monotonic() - self._opened_at
+
+    @property
+    def peer_address(self) -> str:
+        """Return the server's IP address, or "" if the connection has been reset."""
+        with contextlib.suppress(OSError):
+            return str(self._socket().getpeername()[0])
+        return ""
+
+    @property
+    def uses_tls(self) -> bool:
+        return isinstance(self._socket(), ssl.SSLSocket)
 
     @property
     def closed(self) -> bool:

@@ -209,6 +209,10 @@ class Dialect:
         return self._for_channel(f"STOP {self.replica}")
 
     @property
+    def reset_replica(self) -> str:
+        return self._for_channel(f"RESET {self.replica}")
+
+    @property
     def reset_replica_all(self) -> str:
         return self._for_channel(f"RESET {self.replica}", " ALL")
 
@@ -236,7 +240,8 @@ class Dialect:
         return option is None or self.since >= (option.mariadb if self.mariadb else option.mysql)
 
     def _option_name(self, name: str) -> str:
-        if name.startswith("RELAY_LOG_") or (name in CHANNEL_OPTIONS and CHANNEL_OPTIONS[name].is_of_applier):
+        has_no_prefix = name.startswith(("RELAY_LOG_", "PRIVILEGE_")) or name.endswith("_IDS")
+        if has_no_prefix or (name in CHANNEL_OPTIONS and CHANNEL_OPTIONS[name].is_of_applier):
             return name
         return (
             f"GET_{self.source_option}PUBLIC_KEY" if name == "GET_PUBLIC_KEY" else self.source_option + name
@@ -325,6 +330,7 @@ _MARIADB = {
     **_COMMON,
     "gtid_binlog_state": "@@global.gtid_binlog_state",
     "gtid_slave_pos": "@@global.gtid_slave_pos",
+    "gtid_domain_id": "@@global.gtid_domain_id",
 }
 _MARIADB_LEVELS = {  # the enum values are converted to 0 or 1
     **_MARIADB,
@@ -392,26 +398,32 @@ _MARIADB_1011 = replace(
     _MARIADB_105, name="MariaDB 10.11", since=(10, 11), accounts_ignoring_read_only=_MARIADB_EXEMPT
 )
 
+_MYSQL_84 = replace(
+    _MYSQL_8023,
+    name="MySQL 8.4",
+    since=(8, 4),
+    binary_log_status="SHOW BINARY LOG STATUS",
+    settings={**_ORACLE_SETTINGS, **_NEW_UPDATES},
+)
+_MARIADB_12 = replace(
+    _MARIADB_1011,
+    name="MariaDB 12.0.1",
+    since=(12, 0, 1),
+    variables=_MARIADB_LEVELS,
+    read_only_levels=True,
+    accounts_ignoring_read_only="",
+)
+
 DIALECTS: tuple[Dialect, ...] = (
-    replace(
-        _MYSQL_8023,
-        name="MySQL 8.4",
-        since=(8, 4),
-        binary_log_status="SHOW BINARY LOG STATUS",
-        settings={**_ORACLE_SETTINGS, **_NEW_UPDATES},
-    ),
+    replace(_MYSQL_84, name="MySQL 26.7", since=(26, 7)),
+    _MYSQL_84,
     _MYSQL_8023,
     replace(_MYSQL_57, name="MySQL 8.0.19", since=(8, 0, 19)),
     replace(_MYSQL_57, name="MySQL 8.0", since=_MEMBER_ROLES_SINCE),
     _MYSQL_57,
-    replace(
-        _MARIADB_1011,
-        name="MariaDB 12.0.1",
-        since=(12, 0, 1),
-        variables=_MARIADB_LEVELS,
-        read_only_levels=True,
-        accounts_ignoring_read_only="",
-    ),
+    # A global default_master_connection would redirect statements that name no connection.
+    replace(_MARIADB_12, name="MariaDB 13.0", since=(13,), channel=""),
+    _MARIADB_12,
     replace(_MARIADB_1011, name="MariaDB 11.0", since=(11,)),
     _MARIADB_1011,
     _MARIADB_105,
@@ -430,10 +442,14 @@ def dialect_for(version_text: str) -> Dialect:
 
 def modern_columns(row: Mapping[str, Any]) -> dict[str, Any]:
     """Return a status row with its columns renamed to their MySQL 8.4 names."""
-    return {_modern_column_name(name): value for name, value in row.items()}
+    return dict(zip(_modern_column_names(tuple(row)), row.values(), strict=True))
 
 
 @cache
+def _modern_column_names(names: tuple[str, ...]) -> tuple[str, ...]:
+    return tuple(map(_modern_column_name, names))
+
+
 def _modern_column_name(name: str) -> str:
     for old, new in (
         ("Master_", "Source_"),

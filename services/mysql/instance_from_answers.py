@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -21,8 +22,15 @@ from services.mysql.channels_from_rows import (
 )
 from services.mysql.column_values import named_values, text
 from services.mysql.connection import Row
-from services.mysql.instance_from_rows import apply_group, apply_semi_sync, apply_settings, apply_variables
-from services.mysql.poll_queries import STRICT_MODE, Topic
+from services.mysql.external_channels import are_external, external_channel
+from services.mysql.instance_from_rows import (
+    apply_galera,
+    apply_group,
+    apply_semi_sync,
+    apply_settings,
+    apply_variables,
+)
+from services.mysql.poll_queries import NEWER_SOURCE, STRICT_MODE, Topic
 from services.mysql.privileges import is_granted, missing_privileges
 
 __all__ = [
@@ -114,6 +122,8 @@ class DiscoveryPolicy:
 
     ignored_users: tuple[str, ...] = ()
     """Regular expressions for user names. A function could not be sent to a probe without its modules."""
+    external_sources: tuple[str, ...] = ()
+    """Host filters for the sources that are outside every cluster."""
     has_credentials: bool = False
     """Whether a query for replication credentials is configured."""
     watches_events: bool = False
@@ -143,11 +153,20 @@ def instance_from_poll(
 
     new = {topic for topic, rows in answers.items() if before.get(topic) is not rows}
 
-    if last is not None and new == {Topic.STATUS}:
+    if last is not None and Topic.STATUS in new:
         uptime = _uptime_if_only_change(before.get(Topic.STATUS, []), answers[Topic.STATUS])
         if uptime is not None:  # the common case
-            return with_fields(instance, {"uptime_seconds": uptime})
+            instance = with_fields(instance, {"uptime_seconds": uptime})
+            new.remove(Topic.STATUS)
+            if not new:
+                return instance
     instance = _apply_results(instance, answers, set(Topic) if last is None else new, policy)
+    if instance.has_innodb_binlog:  # it is as durable as InnoDB, and cannot wait for replicas
+        instance = with_fields(instance, {"sync_binlog": 1, "semi_sync_available": False})
+    if instance.is_galera_node and Topic.GALERA in answers:
+        instance = apply_galera(
+            instance, named_values((*answers[Topic.GALERA], *answers[Topic.GALERA_STATUS]))
+        )
     if new & {Topic.EVENTS, Topic.GRANTS, Topic.DUMPS}:
         instance = with_fields(instance, _event_fields(instance, answers))
     # Compute the start time once per connection, so that rounding cannot make it fluctuate.
@@ -157,12 +176,12 @@ def instance_from_poll(
 
 
 def _apply_results(
-    instance: Instance, answers: Answers, new: Collection[Topic], policy: DiscoveryPolicy
+    instance: Instance, answers: Answers, new: set[Topic], policy: DiscoveryPolicy
 ) -> Instance:
     """Update every field of the instance that depends on the ``new`` topics."""
 
     def changed(*topics: Topic) -> bool:
-        return any(topic in new for topic in topics)
+        return not new.isdisjoint(topics)
 
     def rows(topic: Topic) -> list[Row]:
         return answers.get(topic, [])
@@ -172,14 +191,17 @@ def _apply_results(
     own_id = instance.server_id
     if changed(Topic.VARIABLES):
         instance = apply_variables(instance, answers[Topic.VARIABLES][0])
-    if changed(Topic.CHANNELS, Topic.SOURCES, Topic.APPLIERS) or instance.server_id != own_id:
-        instance = apply_replica_status(instance, answers[Topic.CHANNELS])
-        instance = apply_ciphersuites(instance, rows(Topic.SOURCES))
-        names = {text(row["Channel_Name"]) for row in rows(Topic.APPLIERS)}
-        instance = apply_gtid_assignment(instance, names)
+    if (
+        changed(Topic.CHANNELS, Topic.SOURCES, Topic.APPLIERS)
+        or instance.server_id != own_id
+        or instance.external_channels
+    ):
+        instance = _apply_channels(instance, answers, policy)
     if changed(Topic.PLUGINS, Topic.STATUS):
         instance = apply_semi_sync(instance, rows(Topic.PLUGINS), rows(Topic.STATUS))
     if changed(Topic.PLUGINS, Topic.GROUP, Topic.SETTINGS):
+        refuses = named_values(rows(Topic.PLUGINS)).get(NEWER_SOURCE) == "OFF"
+        instance = with_fields(instance, {"accepts_newer_source": not refuses})
         instance = apply_group(instance, rows(Topic.PLUGINS), rows(Topic.GROUP))
     if changed(Topic.LOG):
         instance = apply_binlog_status(instance, answers[Topic.LOG])
@@ -192,11 +214,25 @@ def _apply_results(
     return instance
 
 
+def _apply_channels(instance: Instance, answers: Answers, policy: DiscoveryPolicy) -> Instance:
+    channels = answers[Topic.CHANNELS]
+    if are_external(channels, policy.external_sources):
+        settings = [*answers.get(Topic.CONNECTION_SETTINGS, ()), *answers.get(Topic.APPLIER_SETTINGS, ())]
+        external = tuple(external_channel(row, settings, answers[Topic.VARIABLES][0]) for row in channels)
+        return with_fields(apply_replica_status(instance, []), {"external_channels": external})
+    if instance.external_channels:
+        instance = with_fields(instance, {"external_channels": ()})
+    instance = apply_ciphersuites(apply_replica_status(instance, channels), answers.get(Topic.SOURCES, []))
+    return apply_gtid_assignment(
+        instance, {text(row["Channel_Name"]) for row in answers.get(Topic.APPLIERS, [])}
+    )
+
+
 def _uptime_if_only_change(before: list[Row], after: list[Row]) -> int | None:
     """Return the new uptime if it is the only status value that changed, and None otherwise."""
     if len(before) != len(after):
         return None
-    others = [row for row, known in zip(after, before, strict=True) if row != known]
+    others = [row for row, known in zip(after, before, strict=True) if row is not known and row != known]
     is_only = len(others) == 1 and others[0]["Variable_name"] == "Uptime"
     return int(others[0]["Value"]) if is_only else None
 
@@ -216,15 +252,20 @@ def parse_binlog_start(events: list[Row]) -> str:
 def _replica_fields(key: InstanceKey, answers: Answers, policy: DiscoveryPolicy) -> dict[str, Any]:
     dumps = [row for row in answers.get(Topic.DUMPS, []) if _is_dump_thread(row)]
     registered = [*answers.get(Topic.REGISTERED, []), *answers.get(Topic.REGISTERED_SINCE, [])]
+    listed = registered_replicas(registered)
+    # Replicas normally share an account, which change data capture tools do not use.
+    by_user = Counter(row.get("User") for row in dumps if row.get("Command") == f"{_DUMP} GTID")
+    unlisted = max(0, max(by_user.values(), default=0) - len(listed)) if listed else 0
     return {
+        "unlisted_replicas": unlisted,
         "replicas": discovered_replicas(
             registered,
             dumps,
             key.port,
-            is_listed=Topic.REGISTERED in answers,
+            is_listed=Topic.REGISTERED in answers and not unlisted,
             ignores_user=policy.ignores_user,
         ),
-        "registered_replicas": registered_replicas(registered),
+        "registered_replicas": listed,
     }
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from services.model.instance import Instance
@@ -14,8 +14,10 @@ from services.mysql.column_values import flag, named_values, strip_newlines, tex
 from services.mysql.connection import Row
 from services.mysql.poll_queries import GALERA_PROVIDER, REFUSED_CONNECTIONS
 
-__all__ = ["apply_group", "apply_semi_sync", "apply_settings", "apply_variables"]
+__all__ = ["apply_galera", "apply_group", "apply_semi_sync", "apply_settings", "apply_variables", "is_galera"]
 
+_GALERA_STATES = {"1": "RECOVERING", "2": "ONLINE", "3": "ONLINE", "4": "ONLINE"}
+"""The member state for each wsrep_local_state. A donor, and a node that has just been one, keep working."""
 _NO_GROUP: dict[str, Any] = {
     name: getattr(Instance(key=NO_KEY), name)
     for name in (
@@ -75,7 +77,7 @@ def apply_semi_sync(instance: Instance, variables: Iterable[Row], status: Iterab
         {
             "uptime_seconds": _int_value(states, "uptime"),
             "refused_connections": _int_value(states, REFUSED_CONNECTIONS.lower()),
-            "is_galera_node": states.get(GALERA_PROVIDER, "").lower() not in ("", "none"),
+            "is_galera_node": is_galera(states),
             "semi_sync_available": source.source_enabled in values and replica.replica_enabled in values,
             "semi_sync_master_new_names": source is NEW_NAMES,
             "semi_sync_replica_new_names": replica is NEW_NAMES,
@@ -98,11 +100,8 @@ def _int_value(values: Mapping[str, str], name: str) -> int:
     return int(value) if value.isdigit() else 0
 
 
-def apply_group(instance: Instance, variables: Iterable[Row], members: Iterable[Row]) -> Instance:
-    """Return the instance updated with its replication group. Only single-primary groups are reported.
-
-    An expelled member does not see a primary.
-    """
+def apply_group(instance: Instance, variables: Iterable[Row], members: Sequence[Row]) -> Instance:
+    """Return the instance updated with its replication group. An expelled member sees no primary."""
     values = named_values(variables)
     own_row = None
     others: list[InstanceKey] = []
@@ -120,17 +119,53 @@ def apply_group(instance: Instance, variables: Iterable[Row], members: Iterable[
             primary = key
     name = values.get("group_replication_group_name", "")
     state = (text(own_row["state"]) if own_row is not None else "OFFLINE") if name else ""
-    instance = with_fields(instance, {"group_state": state})
-    if own_row is None or not name or not flag(values.get("group_replication_single_primary_mode")):
+    unreachable = sum(text(row["state"]) == "UNREACHABLE" for row in members)
+    has_quorum = not unreachable or 2 * unreachable < len(members)
+    instance = with_fields(
+        instance, {"group_state": state, "configured_group": name, "has_group_quorum": has_quorum}
+    )
+    if own_row is None or not name:
         return with_fields(instance, _NO_GROUP)
     return with_fields(
         instance,
         {
             "replication_group_name": name,
-            "replication_group_is_single_primary": True,
+            "replication_group_is_single_primary": flag(values.get("group_replication_single_primary_mode")),
             "replication_group_member_state": text(own_row["state"]),
             "replication_group_member_role": text(own_row["role"]),
             "replication_group_members": tuple(sorted(others)),
             "replication_group_primary_key": primary,
+        },
+    )
+
+
+def is_galera(status: Mapping[str, str]) -> bool:
+    return status.get(GALERA_PROVIDER, "").lower() not in ("", "none")
+
+
+def apply_galera(instance: Instance, values: Mapping[str, str]) -> Instance:
+    """Describe a Galera node like a member of a multi-primary group, given its wsrep variables and status."""
+    uuid, status = values.get("wsrep_cluster_state_uuid", ""), values.get("wsrep_cluster_status", "").lower()
+    if not uuid.strip("0-"):
+        return with_fields(instance, _NO_GROUP)
+    others = set()
+    for index, address in enumerate(values.get("wsrep_incoming_addresses", "").split(",")):
+        host, _, port = address.rpartition(":")
+        if host and port.isdigit() and str(index) != values.get("wsrep_local_index"):
+            others.add(InstanceKey(host.strip("[]"), int(port) or instance.key.port))
+    state = _GALERA_STATES.get(values.get("wsrep_local_state", "")) if status == "primary" else None
+    if state and values.get("wsrep_reject_queries", "NONE") != "NONE":
+        state = "RECOVERING"  # the state of a member that does not serve clients
+    has_gtids = flag(values.get("wsrep_gtid_mode"))
+    return with_fields(
+        instance,
+        {
+            # A cluster that was restored from another one's backup keeps its UUID.
+            "replication_group_name": f"{values.get('wsrep_cluster_name', '')}/{uuid}",
+            "replication_group_member_state": state or "ERROR",
+            "replication_group_member_role": "PRIMARY",
+            "replication_group_members": tuple(sorted(others - {instance.key})),
+            "has_group_quorum": status != "non-primary",
+            "galera_gtid_domain": _int_value(values, "wsrep_gtid_domain_id") if has_gtids else None,
         },
     )

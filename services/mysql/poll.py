@@ -6,17 +6,28 @@ import contextlib
 import time
 from collections.abc import Sequence
 
+from services.model.addresses import is_address
 from services.model.channel import GROUP_CHANNELS
 from services.model.instance import Instance
+from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
 from services.mysql.channels_from_rows import apply_gtid_assignment, apply_replica_status
 from services.mysql.column_values import named_values
 from services.mysql.connection import Connection, Login, Row
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import StatementError
+from services.mysql.external_channels import are_external
 from services.mysql.instance_from_answers import DiscoveryPolicy, apply_binlog_status, instance_from_poll
-from services.mysql.instance_from_rows import apply_semi_sync, apply_settings, apply_variables
-from services.mysql.poll_queries import READER_COUNTS, PollQuery, Topic, poll_queries, semi_sync_query
+from services.mysql.instance_from_rows import apply_semi_sync, apply_settings, apply_variables, is_galera
+from services.mysql.poll_queries import (
+    GALERA_QUERIES,
+    READER_COUNTS,
+    PollQuery,
+    Topic,
+    external_channel_queries,
+    poll_queries,
+    semi_sync_query,
+)
 from services.mysql.semi_sync_heartbeat import AcknowledgementWatch, has_semi_sync_changed, heartbeat_query
 from services.mysql.text_protocol import Result
 from services.mysql.worker_errors import WorkerErrors
@@ -116,12 +127,29 @@ class PolledServer:
             self._answers[Topic.CHANNELS] = await self._worker_errors.resolve(
                 channels, self.connection, timeout=timeout
             )
+        await self._update_special_topics(timeout)
         if everything:
             self._last_full_poll_at = began
         self.complaint = "; ".join(why for topic, why in self._refusals.items() if self._is_reported(topic))
         instance = instance_from_poll(self.connection.key, self._answers, self._policy, self._last)
+        if self._last is None:
+            address = "" if is_address(instance.key.hostname) else self.connection.peer_address
+            instance = with_fields(
+                instance, {"ip_address": address, "is_polled_over_tls": self.connection.uses_tls}
+            )
         self._last = self._answers.copy(), instance
         return instance
+
+    async def _update_special_topics(self, timeout: float) -> None:
+        """Add the queries that only Galera nodes and masters with an external source need."""
+        needed: list[PollQuery] = []
+        if self._last is None and is_galera(named_values(self._answers.get(Topic.STATUS, []))):
+            needed += GALERA_QUERIES
+        if are_external(self._answers[Topic.CHANNELS], self._policy.external_sources):
+            needed += external_channel_queries(self.dialect)
+        if new := [query for query in needed if not self._queries_for(query.topic)]:
+            self._queries += tuple(new)
+            await self._update(new, timeout)
 
     async def _update_events(self, due: list[PollQuery], timeout: float) -> None:
         is_known = Topic.EVENTS in self._answers or Topic.EVENTS in self._refusals
@@ -170,7 +198,10 @@ class PolledServer:
         channels = await self._worker_errors.resolve(
             answers[Topic.CHANNELS], self.connection, timeout=timeout
         )
-        instance = apply_replica_status(instance, channels)
+        is_external = are_external(channels, self._policy.external_sources)  # a full poll reads those
+        instance = apply_replica_status(instance, [] if is_external else channels)
+        if instance.external_channels and not is_external:
+            instance = with_fields(instance, {"external_channels": ()})
         instance = apply_gtid_assignment(
             instance, {channel.name for channel in known.channels if channel.numbers_anonymous}
         )

@@ -11,22 +11,27 @@ from services.mysql.privileges import SHOW_GRANTS
 
 __all__ = [
     "GALERA_PROVIDER",
+    "GALERA_QUERIES",
+    "NEWER_SOURCE",
     "READER_COUNTS",
     "REFUSED_CONNECTIONS",
     "SEMI_SYNC_VARIABLES",
     "STRICT_MODE",
     "PollQuery",
     "Topic",
+    "external_channel_queries",
     "poll_queries",
     "semi_sync_query",
 ]
 
 STRICT_MODE = "pxc_strict_mode"
 """A Percona XtraDB Cluster variable. ENFORCING prohibits GET_LOCK; MASTER is the same but allows it."""
+NEWER_SOURCE = "replica_allow_higher_version_source"
 SEMI_SYNC_VARIABLES = r"SHOW GLOBAL VARIABLES LIKE 'rpl\_semi\_sync\_%'"
 _PLUGIN_VARIABLES = (
     r"SHOW GLOBAL VARIABLES WHERE Variable_name LIKE 'rpl\_semi\_sync\_%' OR Variable_name IN "
-    f"('group_replication_group_name', 'group_replication_single_primary_mode', '{STRICT_MODE}')"
+    f"('group_replication_group_name', 'group_replication_single_primary_mode', '{STRICT_MODE}', "
+    f"'{NEWER_SOURCE}')"
 )
 READER_COUNTS = ("Slave_connections", "Slaves_connected")
 """MariaDB status counters: replica connections since startup, and currently connected replicas."""
@@ -62,6 +67,10 @@ class Topic(str, Enum):
     SOURCES = "sources"
     APPLIERS = "appliers"
     EVENTS = "events"
+    GALERA = "galera"
+    GALERA_STATUS = "Galera status"
+    CONNECTION_SETTINGS = "connection settings"
+    APPLIER_SETTINGS = "applier settings"
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,6 +127,31 @@ def poll_queries(dialect: Dialect, *, performance_schema: bool) -> tuple[PollQue
         PollQuery(Topic.EVENTS, _EVENTS, is_rare=True, is_quiet=True),
     )
     return tuple(query for query in table if query.statement)
+
+
+GALERA_QUERIES = (
+    PollQuery(
+        Topic.GALERA,
+        "SHOW GLOBAL VARIABLES WHERE Variable_name IN "
+        "('wsrep_cluster_name', 'wsrep_gtid_mode', 'wsrep_gtid_domain_id', 'wsrep_reject_queries')",
+    ),
+    PollQuery(
+        Topic.GALERA_STATUS,
+        "SHOW GLOBAL STATUS WHERE Variable_name IN ('wsrep_cluster_state_uuid', 'wsrep_cluster_status', "
+        "'wsrep_local_state', 'wsrep_local_index', 'wsrep_incoming_addresses')",
+    ),
+)
+
+
+def external_channel_queries(dialect: Dialect) -> list[PollQuery]:
+    """Return the queries for the channel settings that the replica status omits."""
+    if not dialect.channel_tables:
+        return []
+    (connections, appliers), (stored,) = dialect.channel_tables
+    return [
+        PollQuery(Topic.CONNECTION_SETTINGS, connections, is_quiet=True, fallback=stored),
+        PollQuery(Topic.APPLIER_SETTINGS, appliers, is_quiet=True),
+    ]
 
 
 def semi_sync_query(shown: Mapping[str, str]) -> PollQuery:

@@ -23,6 +23,7 @@ __all__ = [
     "SHOW_GRANTS",
     "MissingPrivileges",
     "Privilege",
+    "account_of",
     "is_granted",
     "missing_privileges",
     "required_privilege",
@@ -111,6 +112,7 @@ _ON_DEMAND = (
     Privilege("EVENT", "ALTER EVENT"),
     Privilege("CLONE_ADMIN", "CLONE INSTANCE"),
     Privilege("BACKUP_ADMIN", "act as a clone donor"),
+    Privilege("GROUP_REPLICATION_ADMIN", "switch the primary of a group", _ALWAYS),
 )
 
 
@@ -124,6 +126,15 @@ def sees_all_tables(grants: Sequence[Mapping[str, Any]]) -> bool:
     return not has_exceptions and any(
         is_granted(name, grants) for name in ("SHOW VIEW", "SELECT", "REFERENCES")
     )
+
+
+def account_of(grants: Iterable[Mapping[str, Any]]) -> str:
+    """Return the quoted name of the account that the rows of ``SHOW GRANTS`` describe, or ""."""
+    return _account_in(_grant_texts(grants))
+
+
+def _account_in(texts: Iterable[str]) -> str:
+    return next((match[1] for text in texts if (match := _ACCOUNT.search(text))), "")
 
 
 def _grant_texts(grants: Iterable[Mapping[str, Any]]) -> list[str]:
@@ -158,7 +169,7 @@ def missing_privileges(
     """
     needed = _recovery_grants(version_text) if abilities is None else _grants_for(version_text, abilities)
     texts = _grant_texts(grants)
-    account = next((match[1] for text in texts if (match := _ACCOUNT.search(text))), "")
+    account = _account_in(texts)
     if not needed or not account:
         return None
     granted = _parse_grants(texts)

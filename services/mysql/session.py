@@ -29,6 +29,7 @@ from datetime import datetime, timedelta
 from typing import Protocol
 
 from services.host import round_trips
+from services.model.addresses import endpoint_matches
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.semi_sync_names import NEW_NAMES
@@ -101,10 +102,12 @@ def _require_lease(mandate: Mandate, key: InstanceKey) -> float:
     return remaining
 
 
-def _check_not_observe_only(login: Login, key: InstanceKey) -> None:
-    """Keep an observe-only login from acquiring the locks, without which the guard blocks every change."""
+def _check_may_change(login: Login, key: InstanceKey) -> None:
+    """Keep a login that may not change the server from acquiring the locks, which every change needs."""
     if login.observes_only:
         raise MandateOverError(f"cannot change {key}: ObserveOnly is set")
+    if endpoint_matches(login.external_sources, key):
+        raise StatementError(key, "it matches ExternalSourceFilters, so it is never changed")
 
 
 def _lock_name(mandate: Mandate) -> str:
@@ -169,7 +172,7 @@ class FencedSession:
         """Start a session like ``open``, but on an authenticated connection, which the session then owns."""
         try:
             _require_lease(mandate, connection.key)
-            _check_not_observe_only(login, connection.key)
+            _check_may_change(login, connection.key)
             sql = f"{_FENCES}; {HELLO}; {_lock_query(mandate)}"
             rows = await connection.query(sql, timeout=timeout)
             session = cls(PolledServer(connection, rows[1][0]), mandate, login)
@@ -220,6 +223,19 @@ class FencedSession:
             self.dialect = self._server.dialect.with_channel_name(known.channel_name)
         except ValueError as error:
             raise StatementError(self.key, str(error)) from None
+
+    @contextlib.contextmanager
+    def on_channel(self, name: str) -> Iterator[None]:
+        """Make the statements of ``dialect`` refer to another channel for a while. Raises StatementError."""
+        before = self.dialect
+        try:
+            self.dialect = before.with_channel_name(name)
+        except ValueError as error:
+            raise StatementError(self.key, str(error)) from None
+        try:
+            yield
+        finally:
+            self.dialect = before
 
     async def _acquire_locks(self, row: Row, timeout: float) -> None:
         """Acquire the locks, retrying while they are in use. ``row`` is the result of the first attempt."""

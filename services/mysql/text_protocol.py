@@ -11,6 +11,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
+from services.model.fast_pickle import fast_pickle
+
 __all__ = ["PING", "ErrorReply", "MalformedError", "ReplyReader", "Result", "TextRow", "query_packet"]
 
 TextRow = dict[str, str | None]
@@ -48,6 +50,7 @@ class _IncompleteError(Exception):
     """More data must arrive before parsing can continue."""
 
 
+@fast_pickle
 @dataclass(frozen=True, slots=True)
 class Result:
     """The result of one statement. ``raw`` holds the bytes received, ``head`` the column definitions among

@@ -25,6 +25,7 @@ class WatchPolicy:
 
     poll: float = 5.0
     heartbeat: float = 0.5
+    longest_ping_interval: float = math.inf
     connect_timeout: float = 2.0
     read_timeout: float = 10.0
     dead_factor: float = 1.0
@@ -40,6 +41,10 @@ class WatchPolicy:
     queries: ClassifyingQueries = field(default_factory=ClassifyingQueries)
     discovery: DiscoveryPolicy = field(default_factory=DiscoveryPolicy)
     names: NamePolicy = field(default_factory=NamePolicy)
+
+    @property
+    def ping_interval(self) -> float:
+        return min(self.heartbeat, self.longest_ping_interval)
 
     @property
     def longest_interval(self) -> float:

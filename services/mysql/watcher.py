@@ -29,6 +29,7 @@ from services.mysql.classification import Classifier
 from services.mysql.commit_look import CommitSampler, is_writable_master
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import ConnectError, LostError, StatementError
+from services.mysql.last_addresses import LastAddress, remember_address, remember_server
 from services.mysql.poll import PartialPollError, PolledServer
 from services.mysql.server_identity import ReportedNameVerifier
 from services.mysql.server_socket import speaks_http
@@ -112,6 +113,13 @@ class Watcher:
         """Return whether the server is up but the configured detection queries have not run on it yet."""
         return bool(self._policy.queries) and self._reported is not None and not self._classifier.has_run
 
+    def take_over(self, last: LastAddress) -> None:
+        """Continue another process's watch: the first check has the short timeout of a verification."""
+        if last.address:
+            remember_address(self.key, last)
+        if last.server_id:
+            self._has_responded, self._burst = True, list(BURST_SECONDS[:2])
+
     def start(self) -> None:
         self._tasks.add(asyncio.ensure_future(self._run()))
         if self._policy.queries:
@@ -180,7 +188,8 @@ class Watcher:
                 self._failures = 0
             else:
                 self._failures += 1
-                if self._failures == 1 and not self._burst and not _is_conclusive(observation):
+                is_confirmed = not self._has_replicas and observation.age_seconds >= self._policy.read_timeout
+                if self._failures == 1 and not (self._burst or is_confirmed or _is_conclusive(observation)):
                     self._burst = list(BURST_SECONDS[1:])
             if not self._burst:
                 pause = min(self._interval(), _FULL_AFTER_SECONDS) if self._light else self._interval()
@@ -210,7 +219,7 @@ class Watcher:
             if server is None or not self._has_replicas:
                 await self._wake.wait(left)
                 continue
-            await self._wake.wait(min(left, self._policy.heartbeat))
+            await self._wake.wait(min(left, self._policy.ping_interval))
             if self._wake.rings or until - time.monotonic() <= 0:
                 return
             await self._ping(server)
@@ -220,7 +229,7 @@ class Watcher:
 
         The ping and the connection attempt each time out after one heartbeat. A failed attempt is reported.
         """
-        heartbeat = self._policy.heartbeat
+        heartbeat = self._policy.ping_interval
         connecting: asyncio.Future[Connection] | None = None
         began = time.monotonic()  # a failure is dated from the start of the ping
 
@@ -269,6 +278,7 @@ class Watcher:
         ):
             self._speaks_http = None
         if observation.instance is not None:
+            remember_server(observation.instance)
             self._reported = observation.instance
             self._has_replicas = _is_source(observation.instance)
         self._report(observation)
@@ -394,6 +404,8 @@ class Watcher:
                 second = await Connection.open(self.key, self._login, timeout=self._policy.heartbeat)
             except ConnectError as error:
                 self._emit(self._failure(error.outcome, error.reason, began, errno=error.errno))
+                if not self._has_replicas:  # no failover waits for it, and hundreds may be down at once
+                    await self._wake.wait(self._policy.poll - self._policy.heartbeat)
             else:
                 if (
                     self._reported is not None

@@ -54,8 +54,8 @@ class HAProxyAgent:
             return agent_check_response(
                 "".join(filter(str.isprintable, line.decode(errors="replace"))),
                 self._node.topology,
+                self._node.readers,
                 default_port=settings.DefaultInstancePort,
-                lag_seconds=settings.ReasonableReplicationLagSeconds,
             )
         except AgentRequestError as error:
             self._warn_once(str(error))

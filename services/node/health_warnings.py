@@ -20,7 +20,7 @@ from services.monitoring.inventory import Inventory
 from services.node.certificates import expiring_certificates
 from services.policies.polling import watch_policy
 
-__all__ = ["CHECKS", "Check", "collect_warnings", "unpolled_keys", "unpolled_servers"]
+__all__ = ["CHECKS", "Check", "access_warnings", "collect_warnings", "unpolled_keys", "unpolled_servers"]
 
 Check = Callable[[Inventory, Settings, float], Iterable[str]]
 """A health check. It takes the inventory, the current settings, and the current ``time.monotonic`` value."""
@@ -50,6 +50,23 @@ def _warn_unrestricted_proxy(_inventory: Inventory, settings: Settings, _now: fl
         yield (
             "AuthProxies: is empty, so any client can claim any user in "
             f"{settings.AuthUserHeader}; list the addresses of your proxies"
+        )
+
+
+def access_warnings(inventory: Inventory, settings: Settings, _now: float) -> Iterator[str]:
+    """Warn about settings that act differently than in orchestrator. ``orchestray check`` shows these too."""
+    if not settings.MySQLTopologySSLCAFile and not settings.MySQLTopologySSLSkipVerify:
+        is_used = any(server.is_polled_over_tls for server in inventory.instances.values())
+        if is_used or settings.MySQLTopologyUseMutualTLS:
+            yield (
+                "MySQLTopologySSLCAFile: is empty, so the servers' TLS certificates are not verified "
+                "although MySQLTopologySSLSkipVerify is false; set one of the two"
+            )
+    is_local = settings.ListenSocket or is_loopback(settings.listen_endpoint[0])
+    if not settings.has_authentication and not is_local and not settings.ReadOnly:
+        yield (
+            "AuthenticationMethod: is not set, so other hosts cannot register servers or request changes, as "
+            'Kubernetes operators do; set it to "basic", or set ListenAddress to a loopback address'
         )
 
 
@@ -88,6 +105,7 @@ CHECKS: tuple[Check, ...] = (
     unpolled_servers,
     refused_logins,
     alias_warnings,
+    access_warnings,
     _warn_unrestricted_proxy,
     _warn_expiring_certificates,
     _warn_monitored_backend,

@@ -15,6 +15,7 @@ from typing import Protocol, TypeVar
 
 from services.analysis import ReplicationAnalysis
 from services.analysis.changelog import AnalysisChangelog
+from services.analysis.readers import ReadVerdicts
 from services.config import Secret, Settings
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
@@ -57,6 +58,9 @@ class Node(Protocol):
 
     @property
     def global_recoveries_enabled(self) -> bool: ...
+
+    @property
+    def readers(self) -> ReadVerdicts: ...
 
     def status(self) -> NodeStatus: ...
 

@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from services.config import Settings
+from services.model.escaping import one_line
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AuditEntry
 from services.store.audit import AuditStore
@@ -64,7 +65,7 @@ class LogForwarder:
         """Format an audit entry as orchestrator does: time, type, host, port, [cluster], message."""
         at, key = entry.at.replace("T", " ").removesuffix("Z"), entry.instance
         fields = at, entry.type, key.hostname, str(key.port), f"[{self._cluster_of(key)}]", entry.message
-        return "\t".join(" ".join(field.split()) for field in fields)
+        return "\t".join(one_line(" ".join(field.split())) for field in fields)
 
     def _read_position(self) -> int:
         with contextlib.suppress(OSError, ValueError):
@@ -88,7 +89,9 @@ class LogForwarder:
 
     def _send_to_syslog(self, key: str, text: str) -> None:
         """Send a line to syslog without blocking. The standard library's clients block on a hung daemon."""
-        line = f"<{_INFO_OF_DAEMON}>orchestray: {' '.join(text.splitlines())}".encode(errors="replace")
+        line = f"<{_INFO_OF_DAEMON}>orchestray: {one_line(' '.join(text.splitlines()))}".encode(
+            errors="replace"
+        )
         try:
             with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as daemon:
                 daemon.sendto(line[:_SYSLOG_BYTES], socket.MSG_DONTWAIT, SYSLOG)

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import uuid
 from collections.abc import Callable
 
 from services.config import Settings
+from services.host.times import utc_now
 from services.integrations.proxies.proxysql import ProxySQL
 from services.integrations.publish.current_masters import CurrentMasters
 from services.integrations.publish.master_publisher import MasterPublisher
 from services.integrations.publish.masters import PublishedMaster
+from services.integrations.publish.webhook_messages import ReadersChange
+from services.integrations.publish.webhooks import Webhooks
 from services.model.keys import InstanceKey
 from services.mysql.column_values import flag
 from services.mysql.connection import Connection
 from services.mysql.errors import MySQLError
-from services.policies.integrations import key_value_stores
+from services.policies.integrations import key_value_stores, webhook_policy
 from services.policies.polling import login
 from services.store.errors import StoreError
 from services.store.store import Store
@@ -47,7 +51,11 @@ class Publishing:
             lambda: settings().KVClusterMasterPrefix,
             acts=acts,
             report=report,
+            with_readers=lambda: settings().PublishReaders,
         )
+        self._acts = acts
+        self.webhooks = Webhooks(lambda: webhook_policy(settings()), report)
+        self._announced: dict[str, frozenset[InstanceKey]] = {}
 
     def reported(self, version: str, masters: tuple[PublishedMaster, ...] | None) -> tuple[str, ...] | None:
         """Apply a report from Topology, in which ``masters`` is None if unchanged, and return any publishing
@@ -55,7 +63,28 @@ class Publishing:
         if masters is not None:
             self._version = version
             self.masters.reported(masters)
+        self._announce_readers()
         return (*self.key_values.problems, *self.proxysql.problems) if version == self._version else None
+
+    def _announce_readers(self) -> None:
+        """Send a webhook for each changed set of readers. A new leader sends all of them."""
+        if not (self._settings().PublishReaders and self._acts()):
+            self._announced.clear()
+            return
+        for cluster_id, master in self.masters.by_cluster().items():
+            is_new = master.are_readers_known and self._announced.get(cluster_id) != master.readers
+            if is_new and self.webhooks.has_room:
+                self._announced[cluster_id] = master.readers
+                readers = tuple(map(str, sorted(master.readers)))
+                self.webhooks.send(
+                    ReadersChange(
+                        id=uuid.uuid4().hex,
+                        at=utc_now(),
+                        cluster=master.name,
+                        cluster_id=cluster_id,
+                        readers=readers,
+                    )
+                )
 
     async def _confirm_writable(self, key: InstanceKey) -> bool:
         why, before = await self._why_not_publish(key), self._refused.pop(key, "")

@@ -13,7 +13,7 @@ from services.changes.environment import Environment
 from services.changes.errors import ChangeRefusedError
 from services.changes.journal.plans import read_channel_templates
 from services.changes.operation_run import OperationRun
-from services.changes.preflight import preflight
+from services.changes.preflight import preflight, steps_that_may_hang
 from services.changes.results import ChangeResult
 from services.changes.runner import ChangeRunner
 from services.host.times import utc_now
@@ -179,7 +179,8 @@ class OperationChange(Change):
     async def execute(self, run: ChangeRun) -> Conclusion:
         if self._kind.restores_channel:
             await load_former_channels(self._runner.store, run, self.view.cluster.id)
-        if self.plan.switch is not None:  # Other operations fail early or can be rolled back at any step.
+        # Other operations fail early or can be rolled back at any step.
+        if self._kind.is_takeover or steps_that_may_hang(self.plan, self._servers):
             try:
                 await self.check(run.env, dry_run=False)
             except ChangeRefusedError as error:

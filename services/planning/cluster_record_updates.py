@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from services.model.channel import NETWORK_ERRNOS
+from services.model.external_channel import ExternalChannel
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.cluster_record import (
@@ -23,6 +24,7 @@ from services.model.topology.tree import Cluster, Topology
 from services.planning.holdings import authored_by, exclude_originated_on
 from services.planning.lost_data import (
     describe_data_loss,
+    has_lossless_ended,
     has_replaced,
     has_taken_over,
     in_deleted_domains,
@@ -39,6 +41,7 @@ SETTLED_SECONDS = 60.0
 """The time after which a detached member counts as removed, and a read-only master as a standby."""
 _STARTUP_GRACE_SECONDS = 10
 """For this long after startup, a replica can appear to replicate although its source will reject it."""
+_MAX_WRITERS = 16
 
 Pending = Mapping[InstanceKey, tuple[object, float]]
 """Server states that will change the record if they persist, each with the time it was first seen."""
@@ -112,8 +115,31 @@ def _with_master(record: Membership, master: Instance, old: Instance, former_rol
         master=master.key,
         writes=WriteState.WRITABLE if was_writable else WriteState.NEVER,
         started_at=master.durability.started_at if was_writable else master.started_at,
+        writers=record.writers,
+        external_channels=record.external_channels,
+        lossless_gtids=_lossless_gtids(record, master),
     )
     return _with_member(new, Member(key=master.key, server_uuid=master.server_uuid, role=role))
+
+
+def _settings_of(channels: Sequence[ExternalChannel]) -> tuple[ExternalChannel, ...]:
+    return tuple(replace(channel, error="") for channel in channels)
+
+
+def _with_writer(writers: tuple[tuple[str, int], ...], master: Instance) -> tuple[tuple[str, int], ...]:
+    writer = master.server_uuid, master.server_id
+    if writer in writers or not master.server_uuid:
+        return writers
+    return (*(entry for entry in writers if entry[0] != master.server_uuid), writer)[-_MAX_WRITERS:]
+
+
+def _lossless_gtids(record: Membership, master: Instance) -> str:
+    """Return the master's transactions that may have been acknowledged before lossless semi-sync ended."""
+    has_ended = has_lossless_ended(master, record)
+    if not has_ended and not record.lossless_gtids:
+        return ""
+    logged = parse_gtids_for(master, master.executed_gtid_set or master.gtid_binlog_state)
+    return (logged if has_ended else logged & parse_gtids_for(master, record.lossless_gtids)).single_line()
 
 
 class _RecordUpdate:
@@ -167,7 +193,7 @@ class _RecordUpdate:
         if master.in_group or (master.group_state and master.read_only and self._may_be_in_group()):
             return replace(own, role=Role.GROUP_MEMBER, server_uuid=master.server_uuid)
         if master.read_only:
-            return own
+            return replace(own, role=Role.MASTER) if master.external_channels else own
         return Member(key=master.key, server_uuid=master.server_uuid, role=Role.MASTER)
 
     def _may_be_in_group(self) -> bool:
@@ -176,6 +202,11 @@ class _RecordUpdate:
 
     def _for_writable_master(self, record: Membership) -> Membership:
         master = self._master
+        is_standby = (
+            record.kind is ClusterKind.STANDBY and record.external_channels and master.external_channels
+        )
+        if is_standby and record.has_different_start_time(master.started_at):
+            return record  # it has only started without read_only, which promotes nothing
         return replace(
             record,
             kind=_group_kind(master) if master.in_group else ClusterKind.ASYNCHRONOUS,
@@ -185,6 +216,9 @@ class _RecordUpdate:
             else record.started_at,
             semi_sync=tuple(getattr(master, name) for name in SEMI_SYNC_FIELDS),
             server_id=master.server_id,
+            external_channels=_settings_of(master.external_channels),
+            writers=_with_writer(record.writers, master),
+            lossless_gtids=_lossless_gtids(record, master),
         )
 
     def _known_gtids(self, members: Sequence[Instance]) -> str:
@@ -214,7 +248,13 @@ class _RecordUpdate:
             is_deliberate = master.is_last_check_valid and not master.durability.is_held
             if is_deliberate and self._track_state(master.key, "read-only") >= SETTLED_SECONDS:
                 kind = ClusterKind.STANDBY
-        return replace(record, kind=kind, writes=writes, gtid_set=master.executed)
+        if master.external_channels and not record.external_channels and not master.durability.is_held:
+            kind = ClusterKind.STANDBY  # it was attached to an external source while it was read-only
+            writes = WriteState.READ_ONLY if writes is WriteState.WRITABLE else writes
+        external = _settings_of(master.external_channels) or record.external_channels
+        if external and kind is ClusterKind.STANDBY and record.has_different_start_time(master.started_at):
+            record = replace(record, started_at=master.started_at)
+        return replace(record, kind=kind, writes=writes, gtid_set=master.executed, external_channels=external)
 
     def _track_state(self, key: InstanceKey, state: object) -> float:
         """Track a server's state, and return the seconds from its onset to the master's latest poll."""
@@ -230,7 +270,7 @@ class _RecordUpdate:
         is_reopened = (
             was_master and not master.read_only and before.has_different_start_time(master.started_at)
         )
-        return member.is_unconfirmed or (is_reopened and not member.is_detached and not member.is_writable)
+        return member.is_unconfirmed or (is_reopened and not member.is_detached)
 
     def _confirm_state(self, member: Member, server: Instance, *, is_detached: bool) -> Member:
         """Record a member as detached or writable, but only after a later poll shows the master writable."""
@@ -278,7 +318,9 @@ class _RecordUpdate:
         if member.history is History.DIVERGED and abs(member.diverged_run - server.started_at) <= 1:
             history = History.DIVERGED
         elif self._is_following(server):  # it may have been polled after the master
-            history = History.AHEAD if exclude_originated_on(extra, master, ()) else History.SAME
+            lost = parse_gtids_for(master, self._before.gtid_set if has_lost else member.orphaned_gtids)
+            is_ahead = extra & lost or exclude_originated_on(extra, master, ())
+            history = History.AHEAD if is_ahead else History.SAME
         elif master.is_last_check_valid and extra:
             history = History.DIVERGED
         else:  # the master may have reused the GTIDs of the transactions that it lost
@@ -305,7 +347,7 @@ def _refresh_member(member: Member, server: Instance) -> Member:
         run = 0
     return replace(
         member,
-        role=Role.GROUP_MEMBER if server.in_group else Role.REPLICA,
+        role=Role.GROUP_MEMBER if server.in_group or server.follows_group_primary else Role.REPLICA,
         server_uuid=server.server_uuid if server.replication_running else member.server_uuid,
         acknowledging_run=run,
         was_restored=member.was_restored

@@ -87,6 +87,7 @@ def why_settings_incompatible(replica: Instance, source: Instance, policy: Repli
     checks = (
         _why_no_binlog(replica, source),
         "" if policy.lower_version_allowed else _why_lower_version(replica, source),
+        _why_server_refuses(replica, source),
         _why_format_mismatch(replica, source),
         _why_filtered(replica, source) if policy.verify_filters else "",
         _why_duplicate_id(replica, source),
@@ -220,6 +221,14 @@ def _why_format_mismatch(replica: Instance, source: Instance) -> str:
 def _why_filtered(replica: Instance, source: Instance) -> str:
     if source.has_replication_filters and not replica.has_replication_filters:
         return f"{source.key} has replication filters (VerifyReplicationFilters)"
+    return ""
+
+
+def _why_server_refuses(replica: Instance, source: Instance) -> str:
+    if not replica.accepts_newer_source and is_older(replica, source):
+        return f"{source.key} is newer, and replica_allow_higher_version_source is OFF on {replica.key}"
+    if source.has_innodb_binlog and replica.is_replica and not uses_gtid(replica):
+        return f"{source.key} has binlog_storage_engine = innodb, which needs GTID on {replica.key}"
     return ""
 
 

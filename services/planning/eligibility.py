@@ -13,6 +13,7 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.rejoin_state import rebuild_advice
 from services.model.tags import INCOMPLETE_COPY
 from services.model.topology.aliases import REBUILDING
+from services.model.versions import Version
 from services.planning.compatibility import ReplicationPolicy
 
 __all__ = [
@@ -114,7 +115,9 @@ def promotion_bans(failed: Instance, replica: Instance, policy: PromotionPolicy,
     if not replica.log_bin_enabled:
         bans.append("has no binary log")
     elif not replica.log_replica_updates_enabled:
-        bans.append("does not log replicated transactions (log_replica_updates is OFF)")
+        has_old_name = replica.is_mariadb or (5,) <= Version.parse(replica.version).numbers < (8, 0, 26)
+        name = "log_slave_updates" if has_old_name else "log_replica_updates"
+        bans.append(f"does not log replicated transactions ({name} is OFF)")
     if replica.key in policy.unfit:
         bans.append(policy.unfit[replica.key])
     if replica.has_replication_filters and not is_imposed:

@@ -83,20 +83,29 @@ def replica_transactions(failed: Instance, replica: Instance, none: TransactionS
 def exclude_originated_on(
     transactions: TransactionSet, failed: Instance, replicas: Sequence[Instance]
 ) -> TransactionSet:
-    """Remove the transactions that originated on the failed master.
+    """Remove the transactions that originated on the failed master, or entered the cluster through it.
 
     If the master was never polled successfully, it is identified by the UUID or ID that its replicas report.
     """
-    if isinstance(transactions, MariadbGtidSet):
-        return transactions.without(_master_server_ids(failed, replicas))
-    if not isinstance(transactions, GtidSet):
-        return transactions - transactions  # a binary log position covers only the master's transactions
-    uuids = {failed.server_uuid, *(replica.master_uuid for replica in replicas)} - {"", "No"}
-    return transactions.without(uuids)
+    external = {origin for channel in failed.external_channels for origin in channel.origins}
+    return _without_origins(transactions, failed, replicas, external)
 
 
 def authored_by(author: Instance, transactions: TransactionSet) -> TransactionSet:
-    return transactions - exclude_originated_on(transactions, author, ())
+    return transactions - _without_origins(transactions, author, (), set())
+
+
+def _without_origins(
+    transactions: TransactionSet, master: Instance, replicas: Sequence[Instance], more: set[str]
+) -> TransactionSet:
+    if isinstance(transactions, MariadbGtidSet):
+        return transactions.without(
+            _master_server_ids(master, replicas) | set(map(int, filter(str.isdigit, more)))
+        )
+    if not isinstance(transactions, GtidSet):
+        return transactions - transactions  # a binary log position covers only the master's transactions
+    uuids = {master.server_uuid, *(replica.master_uuid for replica in replicas), *more} - {"", "No"}
+    return transactions.without(uuids)
 
 
 def start_discards_relay_log(replica: Instance) -> bool:

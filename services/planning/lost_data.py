@@ -11,7 +11,6 @@ from services.model.instance import Instance
 from services.model.instance_fields import with_fields
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.records.cluster_record import (
-    SEMI_SYNC_FIELDS,
     History,
     Member,
     Membership,
@@ -19,6 +18,7 @@ from services.model.records.cluster_record import (
     WriteState,
 )
 from services.model.rejoin_state import is_refused_by_source
+from services.model.topology.merging import has_lossless_settings
 from services.model.transactions import TransactionSet
 from services.planning.holdings import authored_by, replica_transactions
 
@@ -26,13 +26,16 @@ __all__ = [
     "clear_error_1236",
     "describe_data_loss",
     "extra_writes_from",
+    "has_lossless_ended",
     "has_lost_transactions",
+    "has_only_dropped_extra",
     "has_replaced",
     "has_taken_over",
     "in_deleted_domains",
     "is_recorded_server",
     "is_second_writer",
     "master_before_data_loss",
+    "may_be_in_errant_reset",
     "may_succeed_unasked",
     "parse_gtids_for",
     "records_of",
@@ -81,6 +84,14 @@ def has_replaced(master: Instance, server: Instance) -> bool:
     return is_former and is_writer and shares_history(server, master.membership)
 
 
+def has_lossless_ended(master: Instance, record: Membership) -> bool:
+    """Return whether the record shows lossless semi-sync settings that the master no longer has."""
+    recorded = record.semi_sync_fields
+    if not recorded.get("semi_sync_master_enabled") or has_lossless_settings(master):
+        return False
+    return has_lossless_settings(with_fields(master, recorded))
+
+
 def has_lost_transactions(before: Instance, after: Instance) -> bool:
     """Return whether a server has fewer transactions after a restart, or while it received none."""
     was_closed = before.read_only and after.read_only and after.seen_at > before.seen_at
@@ -88,6 +99,20 @@ def has_lost_transactions(before: Instance, after: Instance) -> bool:
     if abs(after.started_at - before.started_at) <= 1 and not was_stopped:
         return False
     return bool(parse_gtids_for(after, before.executed) - parse_gtids_for(after, after.executed))
+
+
+def may_be_in_errant_reset(before: Instance, after: Instance) -> bool:
+    """Return whether a poll may have fallen between a binary log reset and the setting of gtid_purged."""
+    is_idle = after.read_only and not after.is_replica and abs(after.started_at - before.started_at) <= 1
+    return is_idle and not after.is_mariadb and bool(before.executed) and not after.executed
+
+
+def has_only_dropped_extra(before: Instance, after: Instance, record: Membership) -> bool:
+    """Return whether a running server has lost only GTIDs that its master lacks, as in an errant reset."""
+    if abs(after.started_at - before.started_at) > 1 or after.is_mariadb or record.master == after.key:
+        return False
+    lost = parse_gtids_for(after, before.executed) - parse_gtids_for(after, after.executed)
+    return shares_history(after, record) and not lost & parse_gtids_for(after, record.gtid_set)
 
 
 def is_second_writer(server: Instance, member: Member, master: Instance) -> bool:
@@ -190,10 +215,11 @@ def master_before_data_loss(master: Instance) -> Instance:
     return with_fields(
         master,
         {
-            **dict(zip(SEMI_SYNC_FIELDS, record.semi_sync, strict=False)),
+            **record.semi_sync_fields,
             "server_uuid": recorded.server_uuid,
             "server_id": record.server_id or master.server_id,
             "gtid_slave_pos": "",
+            "external_channels": record.external_channels,
             gtids: parse_gtids_for(master, record.gtid_set).single_line(),
             "registered_replicas": (),
             "semi_sync_master_clients": 0,

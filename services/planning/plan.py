@@ -210,6 +210,8 @@ class FailoverPlan(Plan):
     ranking: tuple[RankingEntry, ...] = ()
     abandoned: str = ""
     """Possibly acknowledged transactions that reachable replicas have, but the successor will not get."""
+    consequences: tuple[str, ...] = ()
+    """The notes on lost data and weakened semi-sync, which the log repeats."""
     acknowledging: tuple[InstanceKey, ...] = ()
     substitutes: tuple[InstanceKey, ...] = ()
     """Standby semi-sync replicas, best first, to replace any that fail to connect to the new master."""

@@ -1,9 +1,9 @@
 """Ranks a master's replicas by the outcome of promoting each of them (rule 2 in docs/recovery.md).
 
 Promotion rules mean the same as in orchestrator. A ``must`` or ``prefer`` replica ranks above the others,
-even if it is in another data centre or has to catch up first. It is promoted directly, whereas orchestrator
+even if it is in another data center or has to catch up first. It is promoted directly, whereas orchestrator
 promotes another replica and then replaces it. A ``prefer_not`` replica is a last resort, and a ``must_not``
-replica is never promoted. Data centre and environment break ties.
+replica is never promoted. Data center and environment break ties.
 """
 
 from __future__ import annotations

@@ -75,6 +75,8 @@ def _inverse_steps(
     was = before[step.instance]
     if step.kind.undo in _INVERSE:
         yield 0, inverse(_INVERSE[step.kind.undo])
+    elif step.kind.undo is Undo.EXTERNAL and step.undo:
+        yield 0, replace(step, kind=StepKind.ATTACH_EXTERNAL, required=False, what=step.undo, undo="")
     elif step.kind.undo is Undo.SWITCH:
         yield 0, inverse(StepKind.RESTORE_WRITES, step.source)
         if step.semi_sync is not None:

@@ -17,6 +17,7 @@ from services.planning.step_options import (
     DelayOptions,
     DurabilityOptions,
     EventOptions,
+    ExternalOptions,
     KillOptions,
     MoveOptions,
     NoOptions,
@@ -28,6 +29,7 @@ from services.planning.step_options import (
     RepointOptions,
     SemiSyncOptions,
     StepOptions,
+    SwitchOptions,
     TakeoverOptions,
 )
 
@@ -48,6 +50,7 @@ class Undo(Enum):
     CHANNEL = auto()
     SWITCH = auto()
     MOVE = auto()
+    EXTERNAL = auto()
 
 
 class StepKind(str, Enum):
@@ -90,7 +93,7 @@ class StepKind(str, Enum):
     FOLLOW = "follow", MoveOptions, _REPLICATION, Undo.CHANNEL
     REJOIN = "rejoin", RejoinOptions, _REPLICATION, Undo.CHANNEL
     CHECK_TAKEOVER = "check-takeover", TakeoverOptions, (), Undo.NOTHING
-    SWITCH = "switch", NoOptions, (Ability.READ_ONLY,), Undo.SWITCH
+    SWITCH = "switch", SwitchOptions, (Ability.READ_ONLY,), Undo.SWITCH
     SEMI_SYNC_SOURCE_OFF = "semi-sync-source-off", NoOptions, (Ability.SOURCE_VARIABLES,), Undo.NOTHING
     SEMI_SYNC_SOURCE_ON = "semi-sync-source-on", NoOptions, (Ability.SOURCE_VARIABLES,), Undo.NOTHING
     SEMI_SYNC_REPLICA = "semi-sync-replica", SemiSyncOptions, (Ability.REPLICA_VARIABLES,), Undo.NOTHING
@@ -116,6 +119,12 @@ class StepKind(str, Enum):
     START_SCHEDULER = "start-scheduler", NoOptions, _REPLICATION, Undo.NOTHING
     ENABLE_EVENTS = "enable-events", EventOptions, (Ability.EVENTS,), Undo.NOTHING
     CHECK_NO_EXTRA = "check-no-extra", NoOptions, _REPLICATION, Undo.NOTHING
+
+    # External sources and groups
+    ATTACH_EXTERNAL = "attach-external", ExternalOptions, (Ability.REPLICATION, Ability.RELOAD), Undo.NOTHING
+    DETACH_EXTERNAL = "detach-external", ExternalOptions, (Ability.REPLICATION, Ability.RELOAD), Undo.EXTERNAL
+    CHECK_STANDBY = "check-standby", ExternalOptions, (), Undo.NOTHING
+    SET_GROUP_PRIMARY = "set-group-primary", NoOptions, (Ability.GROUP,), Undo.NOTHING
 
     # Rebuilds
     CHECK_REBUILD = "check-rebuild", CopyOptions, _REPLICATION, Undo.NOTHING

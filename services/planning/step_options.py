@@ -13,8 +13,10 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import ClassVar
 
+import msgspec
 from typing_extensions import Self
 
+from services.model.external_channel import ExternalChannel
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.durability_record import DurabilityRecord
 from services.model.scheduled_event import ScheduledEvent
@@ -28,6 +30,7 @@ __all__ = [
     "DelayOptions",
     "DurabilityOptions",
     "EventOptions",
+    "ExternalOptions",
     "KillOptions",
     "MoveOptions",
     "NoOptions",
@@ -39,6 +42,7 @@ __all__ = [
     "RepointOptions",
     "SemiSyncOptions",
     "StepOptions",
+    "SwitchOptions",
     "TakeoverOptions",
     "Threads",
 ]
@@ -292,6 +296,29 @@ class BlockedOptions(_Flags):
     """Waiting commits are the only evidence of the blockage, so they must still be waiting."""
 
     WORDS: ClassVar = {"needs_waiting_commits": "commits-wait"}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SwitchOptions(_Flags):
+    stays_read_only: bool = False
+    """The cluster is a standby, so the new master is not made writable."""
+
+    WORDS: ClassVar = {"stays_read_only": "stays-read-only"}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ExternalOptions(StepOptions):
+    channels: tuple[ExternalChannel, ...] = ()
+    moves: bool = False
+    """Another server will resume the channels."""
+    is_forced: bool = False
+
+    def encode(self) -> str:
+        return msgspec.json.encode(self).decode()
+
+    @classmethod
+    def decode(cls, text: str) -> Self:
+        return msgspec.json.decode(text, type=cls)
 
 
 def _parse_key(address: str) -> InstanceKey:

@@ -16,6 +16,7 @@ from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.cluster_record import ClusterKind, Member, Role, WriteState
+from services.planning.holdings import exclude_originated_on
 from services.planning.lost_data import (
     describe_data_loss,
     extra_writes_from,
@@ -25,12 +26,13 @@ from services.planning.lost_data import (
     parse_gtids_for,
     records_of,
     replicas_with_lost_data,
+    shares_history,
     transactions_on,
 )
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = ["Condition", "Objection", "Verdict", "WriteReason", "write_gate"]
+__all__ = ["Condition", "Objection", "Verdict", "WriteReason", "group_switch_gate", "write_gate"]
 
 
 class WriteReason(Enum):
@@ -38,6 +40,7 @@ class WriteReason(Enum):
     READ_ONLY_ROOT = auto()  # RecoverNonWriteableMaster
     ROLLBACK = auto()  # an abandoned change had set the master read-only
     REQUEST = auto()  # set-writeable
+    STANDBY = auto()  # promote-standby
     FAILOVER = auto()
     TAKEOVER = auto()
 
@@ -88,9 +91,15 @@ class Verdict:
 
     def step(self, what: str, *, is_switch: bool = False, **more: Any) -> Step:
         """Create the step that makes the server writable. A switch first sets the old master read-only."""
+        kind = StepKind.SWITCH if is_switch else StepKind.OPEN
+        return self._granted_step(kind, what, **more)
+
+    def group_step(self, what: str, primary: InstanceKey) -> Step:
+        return self._granted_step(StepKind.SET_GROUP_PRIMARY, what, source=primary)
+
+    def _granted_step(self, kind: StepKind, what: str, **more: Any) -> Step:
         if not self.is_granted:
             raise AssertionError(f"the write gate refuses {self.server}: {self.refusal}")
-        kind = StepKind.SWITCH if is_switch else StepKind.OPEN
         return Step(number=0, stage=0, kind=kind, instance=self.server, what=what, **more)
 
 
@@ -110,7 +119,7 @@ def write_gate(
     known = {instance.key: instance for instance in servers}
     objections = [*_check_no_group(claim, server, master)]
     if not claim.is_promotion:
-        objections += _check_identity(master, known)
+        objections += _check_identity(master, known) or _check_data_below(claim, master, known)
     for record in records_of(master, known.values()):
         objections += _check_exclusivity(claim, server, with_fields(master, {"membership": record}), known)
     for other in known.values() if claim is WriteReason.FAILOVER else ():
@@ -122,6 +131,31 @@ def write_gate(
     return Verdict(server.key, tuple(objections), override)
 
 
+def group_switch_gate(member: Instance, primary: Instance) -> Verdict:
+    """Decide whether a member may become its group's primary. The group ensures data and exclusivity."""
+    group = f"the {_group_name(primary.is_galera_node)} of {primary.key}"
+    checks = (
+        (
+            member.replication_group_name != primary.replication_group_name,
+            f"it is not a member of {group}",
+            "change the writer within the group instead",
+        ),
+        (
+            not primary.replication_group_is_single_primary,
+            f"every member of {group} takes writes",
+            "move the clients instead",
+        ),
+        (
+            not member.serves_group or not primary.serves_group,
+            f"it and {primary.key} must both be ONLINE, in a group that has a quorum",
+            "",
+        ),
+    )
+    return Verdict(
+        member.key, tuple(Objection(Condition.ROLE, text, fix) for fails, text, fix in checks if fails)
+    )
+
+
 def _command(name: str, key: InstanceKey, more: str = "") -> str:
     return f"`orchestray -c {name} -i {key}{more and ' '}{more}`"
 
@@ -129,7 +163,7 @@ def _command(name: str, key: InstanceKey, more: str = "") -> str:
 def _check_no_group(claim: WriteReason, server: Instance, master: Instance) -> Iterator[Objection]:
     record = master.membership
     own = record.member(master.key)
-    if master.in_group or (own is not None and own.role is Role.GROUP_MEMBER):
+    if master.in_group or master.follows_group_primary or (own is not None and own.role is Role.GROUP_MEMBER):
         is_galera = master.is_galera_node or record.kind is ClusterKind.GALERA
         text = f"{master.key} is a member of a {_group_name(is_galera)}, which chooses its own writer"
         move = _command("relocate-replicas", master.key, "-d MEMBER")
@@ -155,6 +189,9 @@ def _check_role(claim: WriteReason, master: Instance) -> Iterator[Objection]:
         yield Objection(Condition.ROLE, f"{key} is detached from its source, and was left read-only", fix)
     elif master.is_replica and not master.is_co_master and claim is not WriteReason.ROLLBACK:
         yield Objection(Condition.ROLE, f"{key} is a replica of {master.master_key}")
+    elif master.is_standby and claim not in (WriteReason.STANDBY, WriteReason.ROLLBACK):
+        fix = f"to end its replication and make it writable, run {_command('promote-standby', key)}"
+        yield Objection(Condition.ROLE, f"{key} is the master of a standby cluster", fix)
     elif own is None:
         if claim not in (WriteReason.REQUEST, WriteReason.ROLLBACK):
             yield Objection(Condition.ROLE, f"{key} is not the recorded master of a cluster", fix)
@@ -198,7 +235,12 @@ def _check_identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> 
             fix += _follow_promotion_hint(master, newer)
         return [Objection(Condition.IDENTITY, f"{key} has lost data: {loss}", fix)]
     if all_ahead:
+        fix += _follow_promotion_hint(master, (known[peer.key] for peer in ahead if peer.key in known))
         return [Objection(Condition.IDENTITY, f"{key} has lost data that {ahead[0].key} still has", fix)]
+    if former := _unrelated_predecessors(master, known):
+        text = f"{key} has no transaction in common with the former master {former[0].key}, and no replica"
+        fix = f"if it should accept writes, run {_command('set-writeable', key)}"
+        return [Objection(Condition.IDENTITY, text, fix)]
     # Without sync_binlog, a crash can lose commits that only an unreachable replica would reveal.
     if (
         master.sync_binlog == 1
@@ -217,6 +259,47 @@ def _check_identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> 
         for replica in master.durability.replicas
         if replica in known and not known[replica].is_last_check_valid and replica not in released
     ]
+
+
+def _unrelated_predecessors(master: Instance, known: Mapping[InstanceKey, Instance]) -> list[Instance]:
+    """Return the intact former masters, if the record may describe a stranger at the master's address."""
+    record = master.membership
+    members = [
+        (member, known[member.key])
+        for member in record.members
+        if member.key in known and member.key != master.key
+    ]
+    if any(shares_history(server, record) or server.replication_running for _, server in members):
+        return []
+    return [
+        server
+        for member, server in members
+        if member.role is Role.MASTER and server.executed and not member.was_restored
+    ]
+
+
+def _check_data_below(
+    claim: WriteReason, root: Instance, known: Mapping[InstanceKey, Instance]
+) -> list[Objection]:
+    """Detect a root that lacks its replica's data, although the record does not show that it ever had it."""
+    if claim is WriteReason.ROLLBACK or root.is_replica or root.membership.writes is not WriteState.NEVER:
+        return []
+    executed, objections = parse_gtids_for(root, root.executed), []
+    below = (peer for peer in known.values() if peer.cluster_name == root.cluster_name and peer.is_replica)
+    for replica in sorted(
+        below, key=lambda peer: (peer.membership.master != peer.key, peer.replication_depth)
+    ):
+        held = parse_gtids_for(root, replica.executed)
+        if replica.membership.master != replica.key or replica.membership.member(root.key) is None:
+            # A new replica can have transactions of its own, from its installation.
+            held = exclude_originated_on(held, replica, ())
+            if held & executed or replica.has_several_sources or claim is not WriteReason.REQUEST:
+                continue
+        if lacking := held - executed:
+            text = f"{root.key} lacks {format_gtids(lacking)}, which its replica {replica.key} has"
+            fix = f"to continue with that data, detach it with {_command('reset-replica', replica.key)}"
+            objections.append(Objection(Condition.IDENTITY, text, fix))
+    return objections[:1]
 
 
 def _follow_promotion_hint(master: Instance, servers_ahead: Iterable[Instance]) -> str:
@@ -371,4 +454,10 @@ def _check_rival_root(
                 text = f"{holder.key} was detached and has {format_gtids(written)} from {author.key}, which"
             text += " may have been promoted by hand"
             return Objection(Condition.EXCLUSIVITY, text, f"{separate}; {promoted}")
+    # Its own record would make it, or one of its replicas, writable again.
+    own = root.membership
+    will_return = own.master == root.key and own.writes is WriteState.WRITABLE and len(own.members) > 1
+    if left_unseen and will_return and claim is not WriteReason.ROLLBACK:
+        text = f"{root.key} was made writable after {master.key} and has replicas of its own"
+        return Objection(Condition.EXCLUSIVITY, text, f"{separate}; {promoted}")
     return None

@@ -15,8 +15,10 @@ from services.config.filters import cluster_overrides
 from services.config.settings import values_in_use
 from services.config.values import FrozenMap
 from services.model.durability_policy import DurabilityPolicy
+from services.model.keys import InstanceKey
 from services.model.topology.render import RenderPolicy
 from services.model.topology.tree import TreePolicy
+from services.policies.logins import login
 
 __all__ = ["analysis_policy", "durability_policy", "render_policy", "tree_policy"]
 
@@ -46,6 +48,7 @@ def analysis_policy(settings: Settings, hostname: str = "", token: str = "") -> 
         enforce_exact_semi_sync=settings.EnforceExactSemiSyncReplicas,
         recover_non_writeable_master=settings.RecoverNonWriteableMaster,
         # Use partial rather than closures, because policies are sent to other processes.
+        configured_user=partial(_configured_user, settings),
         ignores_hostname=partial(hostname_matches, settings.RecoveryIgnoreHostnameFilters),
         recovers_master=partial(cluster_matches, settings.RecoverMasterClusterFilters),
         recovers_intermediate_master=partial(
@@ -92,3 +95,7 @@ def durability_policy(settings: EffectiveSettings) -> DurabilityPolicy:
         lag_seconds=settings.ReasonableReplicationLagSeconds,
         moves_events=settings.MoveScheduledEvents,
     )
+
+
+def _configured_user(settings: Settings, key: InstanceKey) -> str:
+    return login(settings).account_for(key).user

@@ -5,13 +5,14 @@ from __future__ import annotations
 import os
 
 from services.config import Settings
+from services.integrations.proxies.proxysql_settings import uses_proxysql
 from services.integrations.publish.consul import Consul, MultiDataCenterConsul
 from services.integrations.publish.etcd import Etcd
 from services.integrations.publish.key_values import KeyValueStore, StoreTls
 from services.integrations.publish.webhooks import WebhookPolicy
 from services.integrations.publish.zookeeper import ZooKeeper
 
-__all__ = ["key_value_stores", "publishes_masters", "webhook_policy"]
+__all__ = ["key_value_stores", "publishes_masters", "routes_reads", "webhook_policy"]
 
 
 def publishes_masters(settings: Settings) -> bool:
@@ -19,6 +20,10 @@ def publishes_masters(settings: Settings) -> bool:
         bool(settings.ConsulAddress or settings.EtcdAddress or settings.ZkAddress)
         and not settings.ObserveOnly
     )
+
+
+def routes_reads(settings: Settings) -> bool:
+    return uses_proxysql(settings) or bool(settings.HAProxyAgentAddress) or settings.PublishReaders
 
 
 def key_value_stores(settings: Settings) -> list[KeyValueStore]:

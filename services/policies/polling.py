@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from functools import partial
 
 from services.config import Settings, endpoint_matches, settings_for
@@ -10,37 +11,24 @@ from services.model.classification import ClassificationPolicy
 from services.model.topology.name_table import NamePolicy
 from services.monitoring.policy import InventoryPolicy
 from services.mysql.classification import ClassifyingQueries
-from services.mysql.connection import Login, TlsFiles
 from services.mysql.instance_from_answers import DiscoveryPolicy
 from services.mysql.watcher import WatchPolicy
 from services.policies.analysis import analysis_policy, tree_policy
+from services.policies.logins import login
 
 __all__ = ["inventory_policy", "login", "watch_policy"]
 
-
-def login(settings: Settings) -> Login:
-    """Return the credentials and TLS settings for connecting to topology servers."""
-    files = None
-    if settings.MySQLTopologyUseMutualTLS or settings.MySQLTopologyUseMixedTLS:
-        files = TlsFiles(
-            ca=settings.MySQLTopologySSLCAFile,
-            certificate=settings.MySQLTopologySSLCertFile,
-            private_key=settings.MySQLTopologySSLPrivateKeyFile,
-            verify=not settings.MySQLTopologySSLSkipVerify,
-        )
-    return Login(
-        user=settings.MySQLTopologyUser,
-        password=settings.MySQLTopologyPassword.reveal(),
-        tls=files,
-        tls_always=settings.MySQLTopologyUseMutualTLS,
-        observes_only=settings.ObserveOnly,
-    )
+_PING_SECONDS = {0: 0.1, 1: 0.1, 2: 0.25}
+"""The ping interval for a short ``UnresponsiveMasterSeconds``. Witnesses need the last second of it."""
 
 
 def watch_policy(settings: Settings) -> WatchPolicy:
     return WatchPolicy(
         poll=float(settings.InstancePollSeconds),
         heartbeat=settings.InstanceHeartbeatMilliseconds / 1000,
+        longest_ping_interval=_PING_SECONDS.get(
+            min(values_in_use(settings, "UnresponsiveMasterSeconds")), math.inf
+        ),
         connect_timeout=float(settings.MySQLConnectTimeoutSeconds),
         read_timeout=float(settings.MySQLDiscoveryReadTimeoutSeconds),
         stuck_after=float(settings.StuckCommitSeconds),
@@ -57,6 +45,7 @@ def watch_policy(settings: Settings) -> WatchPolicy:
 def _discovery_policy(settings: Settings) -> DiscoveryPolicy:
     return DiscoveryPolicy(
         ignored_users=settings.DiscoveryIgnoreReplicationUsernameFilters,
+        external_sources=settings.ExternalSourceFilters,
         has_credentials=bool(settings.ReplicationCredentialsQuery),
         watches_events=True in values_in_use(settings, "MoveScheduledEvents"),
         watches_acknowledgements=values_in_use(settings, "DurabilityPolicy") != {"unmanaged"},
@@ -94,7 +83,9 @@ def inventory_policy(settings: Settings, hostname: str = "", token: str = "") ->
         analysis=analysis_policy(settings, hostname, token),
         classification=_classification_policy(settings),
         poll_seconds=float(settings.InstancePollSeconds),
-        ignores_host=partial(endpoint_matches, settings.DiscoveryIgnoreHostnameFilters),
+        ignores_host=partial(
+            endpoint_matches, (*settings.DiscoveryIgnoreHostnameFilters, *settings.ExternalSourceFilters)
+        ),
         ignores_replica=partial(endpoint_matches, settings.DiscoveryIgnoreReplicaHostnameFilters),
         ignores_master=partial(endpoint_matches, settings.DiscoveryIgnoreMasterHostnameFilters),
         names=_name_policy(settings),

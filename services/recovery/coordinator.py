@@ -5,6 +5,8 @@ Clusters are recovered independently and in parallel; ``services.changes`` runs 
 
 from __future__ import annotations
 
+import asyncio
+import time
 from collections.abc import Callable, Collection
 from dataclasses import replace
 from functools import partial
@@ -15,7 +17,7 @@ from services.changes.change import ChangeObserver
 from services.changes.clients import WITHOUT_PROXY, Clients
 from services.changes.cluster_states import State
 from services.changes.cluster_view import ClusterView
-from services.changes.errors import ChangeRefusedError
+from services.changes.errors import ChangeRefusedError, TryAgainError
 from services.changes.reasons import NoRecoveryReason, observe_only_reason
 from services.changes.runner import ChangeRunner
 from services.config import Settings
@@ -43,11 +45,13 @@ from services.recovery.silent_master.silence import SilenceContext, SilenceObser
 from services.recovery.silent_master.silent_masters import SilentMasters
 from services.recovery.silent_master.witnesses import Witnesses
 from services.recovery.stale_dump_threads import StaleDumpThreads
+from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 
 __all__ = ["Coordinator", "Observer"]
 
 _SUSPEND_SECONDS = 600.0
+_EXIT_SECONDS = 15.0
 
 
 class Observer(ChangeObserver, SilenceObserver, Protocol):
@@ -200,7 +204,36 @@ class Coordinator:
     ) -> InstanceKey:
         """Run a requested recovery, and return the key of the successor."""
         request = RecoveryRequest(designated=designated, skip_hooks=skip_hooks)
-        return (await self.recover(view, finding, request)).successor_key
+        began = utc_now()
+        try:
+            return (await self.recover(view, finding, request)).successor_key
+        except TryAgainError:
+            raise
+        except ChangeRefusedError:
+            if finding.recovery is RecoveryKind.LIVING_MASTER and (
+                done := await self._recover_after_exit(finding.analyzed_instance_key, request, began)
+            ):
+                return done.successor_key
+            raise
+
+    async def _recover_after_exit(
+        self, key: InstanceKey, request: RecoveryRequest, since: str
+    ) -> Recovery | None:
+        """Replace a master that dies of being closed, as MySQL does when its disk is full."""
+        deadline = time.monotonic() + _EXIT_SECONDS
+        while time.monotonic() < deadline:
+            for run in await self.runner.store.recoveries.page(RecoveryFilter(instance=key), now=since):
+                if run.recovery_start_timestamp >= since and run.is_successful:
+                    return run  # the automatic failover was first
+            view = await self.runner.observer.fresh_view_of(key)
+            if (master := view.instance(key)) is None or master.is_last_check_valid:
+                break
+            is_free = not view.cluster.is_fragment and view.cluster.id not in self.busy_clusters
+            for finding in view.findings if is_free else ():
+                if finding.recovery is RecoveryKind.DEAD_MASTER and finding.actionable:
+                    return await self.recover(view, finding, request)
+            await asyncio.sleep(0.2)
+        return None
 
     async def recover(
         self, view: ClusterView, finding: ReplicationAnalysis, request: RecoveryRequest

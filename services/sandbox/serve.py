@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 from pathlib import Path
+from shlex import quote
 from typing import Any
 
 from services.model.keys import InstanceKey
@@ -13,7 +14,7 @@ from services.sandbox.describe import ServerView, server_lines, usage_lines
 from services.sandbox.kinds import DEFAULT_KIND, find_server_binary
 from services.sandbox.server import MySQLServer
 from services.sandbox.state import healing_settings, settings_for, write_client_options
-from services.sandbox.supervisor import Supervisor
+from services.sandbox.supervisor import STOPPED_FILE, Supervisor
 from services.sandbox.topology import LONGEST_TOPOLOGY_FOLDER, MySQLTopology, TopologySpec, new_folder
 
 __all__ = ["ServeSandbox", "start_for_serve"]
@@ -27,9 +28,9 @@ class ServeSandbox:
     def __init__(self, topology: MySQLTopology, client_options: Path) -> None:
         self.topology = topology
         self._client_options = client_options
-        self._supervisor = Supervisor(
-            topology.servers if topology.spec.self_healing else (), delay_seconds=_RESTART_SECONDS
-        )
+        for server in () if topology.spec.self_healing else topology.servers:
+            (server.folder / STOPPED_FILE).touch()
+        self._supervisor = Supervisor(topology.servers, delay_seconds=_RESTART_SECONDS)
 
     @property
     def seed(self) -> InstanceKey:
@@ -50,7 +51,10 @@ class ServeSandbox:
         head = f"sandbox: {spec.servers} {title} servers, {mode} replication with GTID"
         if spec.self_healing:
             head += f"; a killed server restarts after {_RESTART_SECONDS:g} s"
-        return [head, *server_lines(views), *usage_lines(views, self._client_options)]
+        lines = [head, *server_lines(views), *usage_lines(views, self._client_options)]
+        if not spec.self_healing:
+            lines.append(f"let it restart:   rm {quote(str(self.topology.master.folder / STOPPED_FILE))}")
+        return lines
 
     def stop(self) -> None:
         """Kill the servers and remove their data."""

@@ -18,7 +18,7 @@ from sqlalchemy import ColumnElement, Connection, Table, and_, bindparam, delete
 
 from services.host.times import add_seconds
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.records.recoveries import OPERATION, BlockedRecovery, Recovery
+from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, BlockedRecovery, Recovery
 from services.planning.operations.kinds import TAKEOVERS
 from services.store.database import StorePart
 from services.store.errors import (
@@ -192,6 +192,17 @@ class RecoveryStore(StorePart):
         statement = paged(RECOVERIES, page).where(*which.conditions())
         return await self._read_rows(statement, lambda row: recovery_of(row, now))
 
+    async def next_promotion(self, after: Recovery) -> Recovery | None:
+        """Return the first failover or takeover that replaced the cluster's master after this recovery."""
+        statement = select(RECOVERIES).where(
+            *RecoveryFilter(cluster_id=after.analysis_entry.cluster_id).conditions(),
+            RECOVERIES.c.id > after.id,
+            RECOVERIES.c.recovery_type != NOT_MASTER_RECOVERY,
+            RECOVERIES.c.successor_port > 0,
+        )
+        first, now = statement.order_by(RECOVERIES.c.id).limit(1), after.recovery_end_timestamp
+        return next(iter(await self._read_rows(first, lambda row: recovery_of(row, now))), None)
+
     async def holding(self, now: str) -> tuple[Recovery, ...]:
         """Return the recoveries and operations that prevent automatic recovery: running or still blocking."""
         statement = select(RECOVERIES).where(_holds_cluster(now)).order_by(RECOVERIES.c.id)
@@ -267,7 +278,9 @@ def begin_recovery(
     insert_in_slot(connection, RECOVERIES, {**recovery_columns(recovery), "active_slot": entry.cluster_id})
     if not automatic:
         earlier = [is_server(RECOVERIES, entry.analyzed_instance_key)]
-        _acknowledge(connection, earlier, recovery.processing_node_hostname, "recovered by hand", now)
+        _acknowledge(
+            connection, earlier, recovery.processing_node_hostname, "closed by a later manual recovery", now
+        )
     registered = find_by_uid(connection, now, recovery.uid)
     assert registered is not None
     if recovery.last_detection_id:

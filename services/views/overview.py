@@ -14,9 +14,11 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import Recovery
 from services.model.records.registrations import RecoveriesDisabled
+from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import Cluster, Topology
 from services.monitoring.measuring.past import ReplicationHistory
 from services.node.interface import Node
+from services.planning.rejoin.rebuild import REBUILD
 from services.recovery.failover.outlook import Outlook, RecoveryBlockers, build_outlook
 from services.recovery.failover.outlooks import OutlookCache
 from services.store.errors import StoreError
@@ -74,7 +76,11 @@ class Overview:
         for line in self.lines:
             if line.cluster.name == cluster.name:
                 return line
-        same = (line for line in self.lines if cluster.id and line.cluster.id == cluster.id)
+        same = (
+            line
+            for line in self.lines
+            if cluster.master_key in line.statuses or line.cluster.id == cluster.id != ""
+        )
         return next(same, None)
 
 
@@ -178,21 +184,26 @@ class OverviewCache:
         for recovery in _recoveries_newest_first(stored):
             by_cluster[recovery.analysis_entry.cluster_id].append(recovery)
         fragments: defaultdict[str, list[Cluster]] = defaultdict(list)
-        whole = {cluster.id for cluster in topology.clusters if cluster.id and not cluster.is_fragment}
+        owners = _owners_of_detached(topology)
         for cluster in topology.clusters:
-            if cluster.is_fragment and cluster.id in whole:
-                fragments[cluster.id].append(cluster)
+            if cluster.name in owners:
+                fragments[owners[cluster.name]].append(cluster)
         about = StatusContext(
             name=names,
             now=utc_now(),
             reasonable_lag_seconds=node.settings.ReasonableReplicationLagSeconds,
             findings=findings,
             stopped_at=node.past.stopped_at,
+            rebuilding=frozenset(
+                run.analysis_entry.analyzed_instance_key
+                for run in holding.recoveries
+                if run.is_running and run.type == REBUILD
+            ),
         )
         lines, began = list[ClusterLine](), time.monotonic()
         for supposed in await self._outlooks.predict_all(topology, node.settings):
             cluster = supposed.cluster
-            if cluster.is_fragment and cluster.id in whole:
+            if cluster.name in owners:
                 continue
             outlook = build_outlook(supposed, node.settings, holding)
             lines.append(
@@ -215,6 +226,22 @@ class OverviewCache:
         )
 
 
+def _owners_of_detached(topology: Topology) -> dict[str, str]:
+    """Map the name of each fragment, and of each server that a rebuild has detached, to its cluster's id."""
+    whole = {cluster.id: cluster for cluster in topology.clusters if cluster.id and not cluster.is_fragment}
+    owners = {}
+    for cluster in topology.clusters:
+        root = topology.instances.get(cluster.master_key)
+        if cluster.is_fragment and cluster.id in whole:
+            owners[cluster.name] = cluster.id
+        elif root is not None and root.downtime_reason == REBUILDING and len(cluster.instance_keys) == 1:
+            for other in whole.values():
+                master = topology.instances.get(other.master_key)
+                if master and master.downtime_reason != REBUILDING and master.membership.member(root.key):
+                    owners[cluster.name] = other.id
+    return owners
+
+
 def _recoveries_newest_first(stored: _StoreData) -> list[Recovery]:
     by_uid = {recovery.uid: recovery for recovery in (*stored.found.recoveries, *stored.unacknowledged)}
     return sorted(by_uid.values(), key=lambda recovery: -recovery.id)
@@ -235,7 +262,7 @@ def _build_line(
     running = next((run for run in recoveries if run.is_running and is_failover(run)), None)
     if running is not None:
         about = replace(about, held_by=running.analysis_entry.analyzed_instance_key)
-    old_masters = frozenset(fragment.master_key for fragment in fragments)
+    old_masters = frozenset(fragment.master_key for fragment in fragments if fragment.is_fragment)
     members = (
         *topology.instances_of(cluster),
         *(server for fragment in fragments for server in topology.instances_of(fragment)),

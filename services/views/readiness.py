@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from services.analysis import AnalysisCode, ReplicationAnalysis
+from services.analysis.semi_sync import POLICY_PENDING
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.lossless import unsafe_settings
@@ -24,6 +25,16 @@ _FIXES = {
     CheckOutcome.NOT_MYSQL: "correct the port",
 }
 _UNREACHABLE_FIX = "start it, check the network path to it, or exclude it with DiscoveryIgnoreHostnameFilters"
+_PLANNED = (
+    AnalysisCode.NO_LOGGING_REPLICAS,
+    AnalysisCode.NO_FAILOVER_SUPPORT,
+    AnalysisCode.STATEMENT_AND_MIXED_LOGGING_REPLICAS,
+    AnalysisCode.STATEMENT_AND_ROW_LOGGING_REPLICAS,
+    AnalysisCode.MIXED_AND_ROW_LOGGING_REPLICAS,
+    AnalysisCode.DIFFERENT_GTID_MODES,
+    AnalysisCode.NOT_ENOUGH_VALID_SEMI_SYNC_REPLICAS,
+    AnalysisCode.WRITABLE_REPLICA,
+)
 _REPORTED_ELSEWHERE = ("privileges", "replicas", "unknown")
 
 
@@ -33,6 +44,8 @@ class ReadinessIssue:
 
     message: str
     fixes: tuple[str, ...] = ()
+    is_planned: bool = False
+    """Whether the setup plan covers the issue. Its fixes are safe only in the plan's order."""
 
 
 def readiness_issues(
@@ -45,7 +58,7 @@ def readiness_issues(
     if supposed.master is not None and supposed.master.seen_at:
         gaps += _failover_issues(outlook, supposed.master)
         gaps += _durability_issues(outlook, supposed.master, topology)
-    gaps += (gap for finding in findings for gap in _finding_issues(finding))
+    gaps += (gap for finding in findings for gap in _finding_issues(finding, topology))
     return list(dict.fromkeys(gaps))
 
 
@@ -55,17 +68,15 @@ def readiness_notes(outlook: Outlook, topology: Topology) -> list[str]:
     delays = [item.why.text for item in outlook.hindrances if item.effect is Effect.DELAYS]
     replicas = topology.replicas_of(outlook.supposed.cluster.master_key)
     caveats = rehearsal.caveats if rehearsal is not None else ()
-    return [*delays, *caveats, *_relay_log_notes(outlook, replicas), *_replication_account_notes(replicas)]
+    return [*delays, *caveats, *_policy_notes(outlook, replicas), *_replication_account_notes(replicas)]
 
 
-def _relay_log_notes(outlook: Outlook, replicas: Iterable[Instance]) -> Iterator[str]:
-    """Warn about relay logs that are not crash-safe, if a policy is going to make the master lossless.
-
-    The rehearsal gives this warning only for a master that is already lossless.
-    """
+def _policy_notes(outlook: Outlook, replicas: Iterable[Instance]) -> Iterator[str]:
+    """Describe a policy that is not applied yet. Once it is, the rehearsal warns about relay logs."""
     master = outlook.supposed.master
     if master is None or has_lossless_settings(master) or outlook.supposed.durability_policy == "unmanaged":
         return
+    yield "semi-sync is not lossless yet: a running node applies the DurabilityPolicy"
     if names := [str(r.key) for r in replicas if r.restart_may_lose_relay_log and not r.is_mariadb]:
         yield (
             f"a power loss can drop acknowledged writes from the relay log on {', '.join(names)}: set "
@@ -78,7 +89,8 @@ def _replication_account_notes(replicas: Iterable[Instance]) -> Iterator[str]:
         if replica.is_last_check_valid and not replica.replication_credentials_available:
             fix = "set ReplicationCredentialsQuery"
             if not replica.is_mariadb:
-                fix = f"grant SELECT ON mysql.slave_master_info (docs/servers.md), or {fix}"
+                table = " and master_info_repository = TABLE" * replica.version.startswith("5.")
+                fix = f"they need SELECT ON mysql.slave_master_info{table}, or else {fix}"
             yield f"takeovers and rejoins cannot read the replication account on {replica.key}: {fix}"
             return
 
@@ -89,7 +101,7 @@ def _server_issues(server: Instance, master: InstanceKey) -> Iterator[ReadinessI
         fix = _FIXES.get(outcome, "" if outcome.has_replied else _UNREACHABLE_FIX)
         yield ReadinessIssue(f"{key} cannot be read: {error or 'timeout'}", (fix,) if fix else ())
         return
-    if error:
+    if error and not (server.missing_grant and "GRANT " in error):
         yield ReadinessIssue(f"{key}: {error}")
     if server.lacking_privileges:
         grant = server.missing_grant  # run on the master, from where it replicates
@@ -97,12 +109,14 @@ def _server_issues(server: Instance, master: InstanceKey) -> Iterator[ReadinessI
         yield ReadinessIssue(
             f"failover may fail: on {key} the account lacks {lacking}",
             (f"on {master}: {grant};",) if grant else (),
+            is_planned=bool(grant),
         )
     if server.is_replica and not server.replication_running:
         why = server.last_sql_error or server.last_io_error or "it was stopped"
         yield ReadinessIssue(
             f"{key} is not replicating: {why}",
             (f"on {key}, once the cause is fixed: {_start_replica_sql(server)};",),
+            is_planned=not (server.last_sql_error or server.last_io_error),
         )
 
 
@@ -113,19 +127,21 @@ def _failover_issues(outlook: Outlook, master: Instance) -> Iterator[ReadinessIs
         if why.kind not in _REPORTED_ELSEWHERE:
             yield ReadinessIssue(why.text, (why.fix,) if why.fix else ())
     rehearsal = outlook.supposed.rehearsal
-    if rehearsal is None:
+    if rehearsal is None and master.missing_grant:
+        yield ReadinessIssue(f"no replica of {master.key} is visible with these privileges", is_planned=True)
+    elif rehearsal is None:
         yield ReadinessIssue(
             f"{master.key} has no replicas", ("add one; if it has some, set report_host on them",)
         )
     elif isinstance(rehearsal.decided, Refusal):
-        yield ReadinessIssue(f"no replica would be promoted: {rehearsal.decided}")
+        yield ReadinessIssue(f"no replica would be promoted: {rehearsal.decided.reason}")
     elif isinstance(rehearsal.decided, FailoverPlan):
         yield from (
             ReadinessIssue(f"{key} would be lost: {why}")
             for key, why in sorted(rehearsal.decided.left_out.items())
         )
         if rehearsal.decided.warning:
-            yield ReadinessIssue(f"after a failover, {rehearsal.decided.warning}")
+            yield ReadinessIssue(f"after a failover, {rehearsal.decided.warning.partition(': `')[0]}")
 
 
 def _durability_issues(outlook: Outlook, master: Instance, topology: Topology) -> Iterator[ReadinessIssue]:
@@ -156,7 +172,7 @@ def _durability_issues(outlook: Outlook, master: Instance, topology: Topology) -
         fixes.append(f"on {master.key}: {statements}")
     fixes.append('or let orchestray manage semi-sync: "DurabilityPolicy": "lossless" (docs/durability.md)')
     why = "semi-sync is not installed" if master in without else issues[0].text
-    yield ReadinessIssue(f"a failover can lose acknowledged writes: {why}", tuple(fixes))
+    yield ReadinessIssue(f"a failover can lose acknowledged writes: {why}", tuple(fixes), is_planned=True)
 
 
 def _enable_semi_sync_sql(replica: Instance) -> str:
@@ -180,8 +196,30 @@ def _start_replica_sql(server: Instance) -> str:
     return f"START {'REPLICA' if is_new else 'SLAVE'}"
 
 
-def _finding_issues(finding: ReplicationAnalysis) -> Iterator[ReadinessIssue]:
+def _finding_issues(finding: ReplicationAnalysis, topology: Topology) -> Iterator[ReadinessIssue]:
     reported = (AnalysisCode.MISSING_PRIVILEGES, AnalysisCode.SEMI_SYNC_NOT_LOSSLESS)
-    yield from (ReadinessIssue(text) for code, text in finding.advice if code not in reported)
+    for code, text in finding.advice:
+        if code in _PLANNED:
+            yield ReadinessIssue(text.partition(": ")[0], is_planned=True)
+        elif code is AnalysisCode.ERRANT_GTID:
+            yield from _errant_issues(finding.analyzed_instance_key, topology)
+        elif code not in reported and not text.endswith(POLICY_PENDING):  # only a node has that record
+            yield ReadinessIssue(text)
     if finding.analysis is not AnalysisCode.NO_PROBLEM and finding.last_check_valid:
         yield ReadinessIssue(f"{finding.analysis} of {finding.analyzed_instance_key}: {finding.description}")
+
+
+def _errant_issues(source: InstanceKey, topology: Topology) -> Iterator[ReadinessIssue]:
+    for replica in topology.replicas_of(source):
+        if not replica.gtid_errant:
+            continue
+        fix = f"inspect them in the binary logs of {replica.key}, and reload it from a backup of the master"
+        if not replica.is_mariadb:
+            fix += (
+                "; if they are harmless, run this on the master for each one instead: "
+                "SET gtid_next = 'UUID:N'; BEGIN; COMMIT; SET gtid_next = AUTOMATIC;"
+            )
+        gtids = replica.gtid_errant.replace("\n", "")
+        yield ReadinessIssue(
+            f"{replica.key} has errant transactions, which limit its promotion: {gtids}", (fix,)
+        )

@@ -12,6 +12,7 @@ from services.views.outcomes import (
     Acknowledgement,
     acknowledgement_of,
     describe_aftermath,
+    is_failover,
     is_outage_over,
     is_planned,
     recovery_state,
@@ -20,7 +21,7 @@ from services.views.outcomes import (
 from services.views.timeline import Timeline, build_timeline
 from services.views.words import ShortNames
 
-__all__ = ["RecoveryLine", "RecoveryLineBuilder", "load_timeline"]
+__all__ = ["RecoveryLine", "RecoveryLineBuilder", "load_aftermath", "load_timeline"]
 
 _CACHE_SIZE = 1000
 
@@ -53,25 +54,42 @@ async def load_timeline(store: Store, recovery: Recovery, name: ShortNames) -> T
     return build_timeline(recovery, explained, journal, await store.journal.steps(recovery.uid), name)
 
 
+async def load_aftermath(store: Store, recovery: Recovery, topology: Topology, name: ShortNames) -> str:
+    """Describe how the outage of a refused failover ended. After a promotion, the topology cannot tell."""
+    if recovery.is_running or recovery.successor_key.is_server_address or not is_failover(recovery):
+        return ""
+    later = await store.recoveries.next_promotion(recovery)
+    if later is None:
+        return describe_aftermath(recovery, topology, name)
+    failed, replaced = (run.analysis_entry.analyzed_instance_key for run in (recovery, later))
+    if replaced != failed:
+        return f"{name(replaced)} became the master."
+    if (await load_timeline(store, later, name)).failed_at > recovery.recovery_end_timestamp:
+        return f"{name(failed)} came back."
+    return f"{name(later.successor_key)} was promoted later."
+
+
 class RecoveryLineBuilder:
-    """Builds list entries, and caches the times and losses of finished recoveries, which cannot change."""
+    """Builds list entries, and caches the times and losses of finished recoveries."""
 
     def __init__(self) -> None:
-        self._ended: dict[str, tuple[int | None, str, str]] = {}
+        self._ended: dict[tuple[str, int], tuple[int | None, str, str]] = {}
 
     async def of(
         self, store: Store, recovery: Recovery, topology: Topology, name: ShortNames
     ) -> RecoveryLine:
         """Return the list entry for a recovery. Raise StoreError if the store cannot be read."""
-        known = self._ended.get(recovery.uid)
+        # The old master's return adds a step, which can change the loss.
+        version = recovery.uid, len(await store.journal.steps(recovery.uid))
+        known = self._ended.get(version)
         if known is None:
             timeline = await load_timeline(store, recovery, name)
             known = timeline.no_writes_ms, timeline.lost, timeline.failed_at
             if not recovery.is_running:
-                self._ended[recovery.uid] = known
+                self._ended[version] = known
                 if len(self._ended) > _CACHE_SIZE:
                     del self._ended[next(iter(self._ended))]
-        sequel = describe_aftermath(recovery, topology, name)
+        sequel = await load_aftermath(store, recovery, topology, name)
         state, tone = recovery_state(recovery, sequel)
         entry = recovery.analysis_entry
         return RecoveryLine(

@@ -13,6 +13,7 @@ from services.model.gtid import GtidSet, GtidSyntaxError
 from services.model.gtid_text import parse_gtids
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.topology.aliases import REBUILDING
 from services.views.words import ShortNames, capitalize_first, format_duration, format_time_of_day, pluralize
 
 __all__ = [
@@ -106,18 +107,22 @@ class StatusContext:
     findings: Mapping[InstanceKey, ReplicationAnalysis] = field(default_factory=dict)
     stopped_at: Callable[[InstanceKey], str] = lambda _key: ""
     """Returns the time at which a server stopped replicating, or "" if it is unknown."""
+    rebuilding: frozenset[InstanceKey] = frozenset()
     held_by: InstanceKey = NO_KEY
     """The failed master of a running recovery. Its replicas are waiting for the new master."""
 
 
 _HEALTHY = ServerStatus("ok")
 _WARNING_LABELS = {
+    AnalysisCode.GROUP_QUORUM_LOST: "Cannot commit: its group has no quorum",
     AnalysisCode.COMMITS_BLOCKED: "Cannot commit: too few semi-sync replicas",
     AnalysisCode.MASTER_LOST_DATA: "Lacks transactions that its replicas have",
     AnalysisCode.UNPROTECTED_MASTER: "Is unprotected: automatic failover is off",
     AnalysisCode.APPLIER_BLOCKED: "Cannot apply: source-side semi-sync is on",
     AnalysisCode.DURABILITY_POLICY_NOT_MET: "Does not meet its durability policy",
     AnalysisCode.EVENTS_ON_REPLICA: "Runs scheduled events, but is not the master",
+    AnalysisCode.EXTERNAL_SOURCE: "Has a problem with its external source",
+    AnalysisCode.DUPLICATE_SERVER_ID: "Has replicas that share a server_id",
     AnalysisCode.WRITABLE_REPLICA: "Is a writable replica",
     AnalysisCode.MISSING_PRIVILEGES: "Lacks a privilege that failover needs",
     AnalysisCode.NO_WRITEABLE_MASTER: "Is a read-only master",
@@ -127,6 +132,11 @@ _WARNING_LABELS = {
 
 def server_status(server: Instance, about: StatusContext, *, is_old_master: bool = False) -> ServerStatus:
     """Return the server's most severe status. A downtime changes its tone, but does not hide a problem."""
+    if server.key in about.rebuilding:
+        return ServerStatus("warn", "Being rebuilt", f"{about.name(server.key)} is being rebuilt.")
+    if server.is_downtimed and server.downtime_reason == REBUILDING:
+        text = f"The rebuild of {about.name(server.key)} did not finish, so its data may be incomplete."
+        return ServerStatus("warn", "Rebuild unfinished", text, stops=True)
     status = _old_master_status(server, about) if is_old_master else next(_problems(server, about), _HEALTHY)
     if status.tone == "left" or not (server.is_downtimed or server.maintenance):
         return status

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from services.changes.journal.explanation import RecordedDecision, StoredExplanation
@@ -121,6 +121,7 @@ class Timeline:
     failed_at: str
     no_writes_ms: int | None
     lost: str
+    lost_transactions: str
     is_lossless: bool
     is_forced: bool
     is_over: bool
@@ -138,12 +139,12 @@ def build_timeline(
     recovery: Recovery,
     explained: StoredExplanation,
     journal: Sequence[JournalEntry],
-    messages: Iterable[RecoveryStep],
+    messages: Sequence[RecoveryStep],
     name: ShortNames,
     *,
     sequel: str = "",
 ) -> Timeline:
-    """Build the timeline of a recovery. ``sequel`` is the text returned by `describe_aftermath`."""
+    """Build the timeline of a recovery. ``sequel`` is the text returned by `load_aftermath`."""
     facts = read_facts(recovery, journal, messages)
     decision = explained.decisions[-1] if explained.decisions else None
     steps = tuple(_recorded_steps(explained, name)) or tuple(_journal_steps(recovery, journal, name))
@@ -153,7 +154,8 @@ def build_timeline(
     state, tone = recovery_state(recovery, sequel)
     started, is_forced = recovery.recovery_start_timestamp, _is_forced(recovery, decision)
     outage = outage_seconds(started, explained, facts) if recovery.is_successful else None
-    lost, is_lossless = _describe_loss(recovery, decision)
+    loss = lost_by(decision, messages) if decision is not None else LossEstimate()
+    lost, is_lossless = _describe_loss(recovery, loss)
     before, after = _before_and_after(recovery, decision, name)
     return Timeline(
         state=state,
@@ -168,6 +170,7 @@ def build_timeline(
         failed_at=add_seconds(started, -detection_seconds(started, explained, facts)),
         no_writes_ms=None if outage is None else _milliseconds(outage),
         lost=f"{lost} (forced)" if is_forced and recovery.successor_key.is_server_address else lost,
+        lost_transactions="" if is_lossless else loss.transactions,
         is_lossless=is_lossless,
         is_forced=is_forced,
         is_over=is_outage_over(recovery, sequel),
@@ -260,13 +263,14 @@ def _is_forced(recovery: Recovery, decision: RecordedDecision | None) -> bool:
     return kind_of(recovery.type).is_forced_takeover or (decision is not None and decision.policy.forced)
 
 
-def _describe_loss(recovery: Recovery, decision: RecordedDecision | None) -> tuple[str, bool]:
+def _describe_loss(recovery: Recovery, lost: LossEstimate) -> tuple[str, bool]:
     """Return a description of the data loss, and whether it is proven that nothing was lost."""
     if is_planned(recovery) or recovery.recovery_type == NOT_MASTER_RECOVERY:
         return "None", True  # a takeover waits until the new master has caught up
     if not recovery.successor_key.is_server_address:
         return "No promotion", False
-    lost = lost_by(decision) if decision is not None else LossEstimate()
+    if lost.is_exact:
+        return pluralize(lost.at_least, "transaction"), False
     if lost.at_least:
         return f"At least {pluralize(lost.at_least, 'transaction')}", False
     return ("None", True) if lost.is_none else ("Unknown", False)
@@ -319,4 +323,6 @@ def _remedies(
     best = next((ranked.key for ranked in decision.ranking), NO_KEY) if decision is not None else NO_KEY
     if best != NO_KEY:
         detail = "Writes resume at once. Transactions held only by unreachable servers will be lost."
+        if decision is not None and (count := lost_by(decision).at_least):
+            detail = f"Writes resume at once. At least {pluralize(count, 'transaction')} will be lost."
         yield RemedyOption(f"Force a failover to {name(best)}.", detail, best)

@@ -79,6 +79,7 @@ def draw(browser: Browser, path: str, clusters: Sequence[State], servers: Sequen
     standing = {
         "Time": _NOW, "Node": "one", "ActingNode": "one", "Term": 1, "IsHealthy": True, "Error": "",
         "Warnings": [], "RecoveriesEnabled": True, "RecoveriesOff": "", "CountUnacknowledged": 0,
+        "RunningOperations": [],
         "Tone": "ok", "Headline": "All is well.", "HeadlineClusters": [], "Detail": "",
         "Title": "All is well",
     }  # fmt: skip

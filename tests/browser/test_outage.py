@@ -44,7 +44,7 @@ def test_from_a_refusal_to_a_forced_failover_and_a_blocked_one(mysqld, open_page
         expect(page.locator(".command")).to_contain_text("--accept-loss")
         at_least = time.monotonic() - died
         confirm(page, "Force it, losing writes")
-        expect(page.locator(".verdict")).to_contain_text("The master is now")
+        expect(page.locator(".verdict")).to_contain_text("was promoted later")
         expect(page.get_by_role("button", name="Force…")).to_have_count(0)
         expect(page.locator(".figures .going")).to_have_count(0)
 

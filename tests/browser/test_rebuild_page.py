@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from playwright.sync_api import expect
 
+from tests.support.changes.by_hand import detach, run
 from tests.support.changes.healing import healing
 
 
@@ -25,3 +26,27 @@ def test_a_replica_is_rebuilt(mysqld, open_page):
         expect(page.locator(".toast")).to_contain_text("is rebuilt", timeout=60_000)
         cluster.settled()
         assert not target.query("SHOW DATABASES LIKE 'stray'")
+
+
+@pytest.mark.long
+def test_a_rebuild_that_was_requested_elsewhere_is_shown_and_stopped(mariadbd, open_page):
+    with healing(mariadbd) as cluster:
+        master, target = cluster.watch(RebuildProcesses=["sleep 100"]).settled(), cluster.servers[2]
+        run(cluster, "rebuild", "-i", target.key, "--confirm")
+        page = open_page(cluster, "clusters")
+        running, rows = page.get_by_label("Running operations"), page.locator(".clusters .rows .row")
+        expect(running).to_contain_text(f"rebuild of {target.key}")
+        cluster.node.wait_said("still waiting")
+        detach(target)
+        cluster.until(lambda: len(cluster.node.api("clusters")) == 2)
+        expect(rows).to_have_count(1)
+        expect(rows).to_contain_text("is being rebuilt")
+        tree = open_page(cluster, f"cluster/{master.key}/{target.host}/{target.port}")
+        expect(tree.locator("main")).to_contain_text("Being rebuilt")
+
+        running.get_by_role("button", name="Stop…").click()
+        running.get_by_role("button", name="Stop it").click()
+
+        expect(running).to_be_hidden()
+        expect(rows).to_contain_text("did not finish")
+        expect(page.get_by_role("button", name="Needs attention 1")).to_be_visible()

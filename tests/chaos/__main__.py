@@ -35,6 +35,7 @@ from tests.chaos.operations import Operator
 from tests.chaos.plan import rounds
 from tests.chaos.registrar import Registrar
 from tests.chaos.report import as_text, summary
+from tests.chaos.workers import run_workers
 from tests.chaos.world import SETUPS, World
 from tests.support.mysql.servers import remove_folders_of_killed_runs, short_directory
 from tests.support.nodes.releases import RELEASES, check_out
@@ -63,7 +64,7 @@ def _parse(argv: Sequence[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="chaos", description="A whole setup under random faults.")
     parser.add_argument("--minutes", type=float, default=10, help="how long faults are made (10)")
     parser.add_argument("--seed", type=int, help="which faults (a new one each time)")
-    parser.add_argument("--setup", choices=SETUPS, default="raft", help="of the nodes (raft)")
+    parser.add_argument("--setup", choices=(*SETUPS, "workers"), default="raft", help="of the nodes (raft)")
     parser.add_argument("--no-upgrade", action="store_true", help="do not begin with the last release")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write the report there too")
     parser.add_argument("--evidence", type=Path, metavar="FOLDER", help="keep logs and history there")
@@ -71,6 +72,8 @@ def _parse(argv: Sequence[str] | None) -> argparse.Namespace:
     given = parser.parse_args(argv)
     if given.judge and not given.judge.is_file():
         parser.error(f"--judge: there is no file {given.judge}")
+    if given.setup == "workers" and (given.json or given.evidence):
+        parser.error("--setup workers only prints its report: omit --json and --evidence")
     if given.minutes <= 0:
         parser.error("--minutes: more than 0")
     if given.seed is None:
@@ -96,6 +99,9 @@ def _again(given: argparse.Namespace) -> str:
 
 def _run(given: argparse.Namespace) -> int:
     remove_folders_of_killed_runs()
+    if given.setup == "workers":
+        _say(_again(given))
+        return run_workers(given.seed, given.minutes, _say)
     with ExitStack() as endings:
         network, why_not = endings.enter_context(networked())
         if given.setup in ON_LOOPBACK:

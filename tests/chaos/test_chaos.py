@@ -41,3 +41,19 @@ def test_random_faults(setup: str, tmp_path: Path) -> None:
     assert found["faults_total"] > 0
     assert found["registrations"]["acknowledged"] > 0
     assert found["writes_acknowledged"] > 0
+
+
+@pytest.mark.alone
+def test_faults_of_ray_workers() -> None:
+    command = [
+        sys.executable,
+        "-m",
+        "tests.chaos",
+        "--setup",
+        "workers",
+        "--minutes",
+        "1",
+        "--seed",
+        str(SEED),
+    ]
+    subprocess.run(command, cwd=Path(__file__).parents[2], timeout=_START_AND_END_SECONDS, check=True)

@@ -23,10 +23,13 @@ from tests.trials.managed import as_managed
 from tests.trials.operations import with_operation
 from tests.trials.rig import Rig
 from tests.trials.scenario import Scenario, scenario_of
+from tests.trials.topologies.walk import TopologyWalk, topology_walk_of
 from tests.trials.verdict import Outcome, Verdict
 from tests.trials.walks.walk import Walk, walk_of
 
 _VIOLATION, _SETUP_ERROR, _INTERRUPTED = 1, 3, 130
+_DRAW = {Scenario: scenario_of, Walk: walk_of, TopologyWalk: topology_walk_of}
+Trial = Scenario | Walk | TopologyWalk
 
 
 def main() -> int:
@@ -61,7 +64,7 @@ def main() -> int:
     return _SETUP_ERROR if totals[Outcome.SETUP_ERROR] else 0
 
 
-def _run(given: argparse.Namespace, scenarios: list[Scenario | Walk], logs: Path) -> dict[str, Verdict]:
+def _run(given: argparse.Namespace, scenarios: list[Trial], logs: Path) -> dict[str, Verdict]:
     verdicts = {}
     with ExitStack() as endings:
         rig = Rig(
@@ -71,10 +74,12 @@ def _run(given: argparse.Namespace, scenarios: list[Scenario | Walk], logs: Path
             settings=dict(given.set),
             versions={"mysql": given.mysql, "mariadb": given.mariadb},
         )
-        if not given.walk:
+        if given.topologies:
+            rig.prepare_topologies()
+        elif not given.walk:
             rig.start_shared_node(endings, is_managed=any(one.policy for one in scenarios))
             endings.callback(lambda: (logs / "node.log").write_text(rig.node.said))
-        run = rig.walk if given.walk else rig.run
+        run = rig.topology_walk if given.topologies else rig.walk if given.walk else rig.run
         pool = ThreadPoolExecutor(given.jobs)
         endings.callback(pool.shutdown, cancel_futures=True)
         running = {pool.submit(run, one, logs / one.name, keep=given.keep): one for one in scenarios}
@@ -85,12 +90,13 @@ def _run(given: argparse.Namespace, scenarios: list[Scenario | Walk], logs: Path
     return verdicts
 
 
-def _report(given: argparse.Namespace, scenario: Scenario | Walk, verdict: Verdict, logs: Path) -> str:
+def _report(given: argparse.Namespace, scenario: Trial, verdict: Verdict, logs: Path) -> str:
     if verdict.passed:
         return f"ok    {scenario.name}: {verdict.outcome.value} ({scenario})"
     replay = ["scripts/trials", scenario.name if scenario.name.isdigit() else str(logs / "scenario.json")]
     replay += ["--operations"] if given.operations else []
     replay += ["--walk"] if given.walk else []
+    replay += ["--topologies"] if given.topologies else []
     replay += ["--managed"] if given.managed else []
     replay += [f"--{name}={value}" for name in ("mysql", "mariadb") if (value := getattr(given, name))]
     replay += [f"--checkout={given.checkout}"] if given.checkout else []
@@ -106,6 +112,7 @@ def _arguments() -> argparse.Namespace:
     add("trials", nargs="+", metavar="TRIAL", help="a seed, FIRST-LAST, or a scenario.json")
     mode = parser.add_mutually_exclusive_group().add_argument
     mode("--walk", action="store_true", help="a sequence of faults and acts of a DBA on one cluster")
+    mode("--topologies", action="store_true", help="walks with host names, external sources and groups")
     mode("--operations", action="store_true", help="request a planned operation instead of causing a fault")
     mode(
         "--managed", action="store_true", help="under a DurabilityPolicy: lift the fault, and expect healing"
@@ -119,8 +126,9 @@ def _arguments() -> argparse.Namespace:
     add("--checkout", type=Path, metavar="FOLDER", help="judge the orchestray of another checkout")
     add("--set", type=_setting, action="append", default=[], metavar="KEY=JSON", help="a setting of the node")
     given = parser.parse_args()
+    kind = TopologyWalk if given.topologies else Walk if given.walk else Scenario
     try:
-        given.trials = [one for word in given.trials for one in _scenarios(word, is_walk=given.walk)]
+        given.trials = [one for word in given.trials for one in _scenarios(word, kind)]
     except argparse.ArgumentTypeError as error:
         parser.error(str(error))
     if given.jobs < 1:
@@ -130,14 +138,14 @@ def _arguments() -> argparse.Namespace:
     return given
 
 
-def _scenarios(word: str, *, is_walk: bool) -> list[Scenario | Walk]:
+def _scenarios(word: str, kind: type[Trial]) -> list[Trial]:
     if match := re.fullmatch(r"(\d+)(?:-(\d+))?", word):
         seeds = range(int(match[1]), int(match[2] or match[1]) + 1)
         if not seeds:
             raise argparse.ArgumentTypeError(f"the range {word} is empty")
-        return list(map(walk_of if is_walk else scenario_of, seeds))
+        return list(map(_DRAW[kind], seeds))
     try:
-        return [TypeAdapter(Walk if is_walk else Scenario).validate_json(Path(word).read_bytes())]
+        return [TypeAdapter(kind).validate_json(Path(word).read_bytes())]
     except (OSError, ValueError) as error:
         raise argparse.ArgumentTypeError(f"{word} is neither a seed nor a scenario file: {error}") from None
 

@@ -26,6 +26,9 @@ from tests.trials.console import Console, give_cpu_share
 from tests.trials.managed_trial import ManagedTrial
 from tests.trials.operation_trial import OperationTrial
 from tests.trials.scenario import NODE, Scenario
+from tests.trials.topologies.names import Names
+from tests.trials.topologies.trial import run_topology_walk
+from tests.trials.topologies.walk import TopologyWalk
 from tests.trials.trial import Trial
 from tests.trials.verdict import Verdict
 from tests.trials.walks.site import Site
@@ -99,6 +102,14 @@ class Rig:
         finally:
             self._network.remove_host(site.node_host)
             shutil.rmtree(node.folder, ignore_errors=True)
+
+    def prepare_topologies(self) -> None:
+        self._names = Names(self._folder)
+
+    def topology_walk(self, walk: TopologyWalk, logs: Path, *, keep: bool) -> Verdict:
+        return run_topology_walk(
+            walk, self._programs[walk.flavour], self._names, self._starting, logs, keep=keep
+        )
 
     def run(self, scenario: Scenario, logs: Path, *, keep: bool) -> Verdict:
         folder = self._folder / f"t{next(self._numbers)}"

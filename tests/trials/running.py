@@ -31,5 +31,7 @@ def run_trials(scenarios: Iterable[Scenario | Walk], folder: Path, *options: str
     command = [sys.executable, "-m", "tests.trials", *files, "--logs", folder, *options]
     done = subprocess.run(command, cwd=ROOT, timeout=RUN_SECONDS - 20, check=False)
     verdicts = TypeAdapter(dict[str, Verdict]).validate_json((folder / "verdicts.json").read_bytes())
+    for log in folder.glob("*/walk.log"):  # kept for failed walks, which may not fail again
+        sys.stdout.write(log.read_text()[-12_000:])
     assert (done.returncode == 0) == all(one.passed for one in verdicts.values())
     return verdicts

@@ -35,7 +35,7 @@ _EXAMPLES = {
 
 
 def general_help() -> Iterator[str]:
-    yield OPTION_HELP
+    yield from OPTION_HELP.split("\n")
     yield from (f'"{name}" {description}' for name, description in BUILT_IN.items())
     for command in dict.fromkeys(COMMANDS.values()):
         names = "|".join(f'"{name}"' for name in command.names)

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -23,17 +24,18 @@ from api.cli.client.options import FLAGS, ClientError, Options, parse
 from api.cli.client.paths import UNSENDABLE, may_change, request_path
 from api.cli.client.printers import json_line, plan
 from api.cli.client.profile import environment_with_profile
+from services.model.escaping import one_line
 
-__all__ = ["refuse_unknown_flags", "run"]
+__all__ = ["current_name", "refuse_unknown_flags", "run"]
 
 PROGRAM = "orchestray"
 _OLD_NAMES = {"enslave-master": "take-master", "enslave-siblings": "take-siblings"}
 
 
-def run(argv: Sequence[str]) -> int:
+def run(argv: Sequence[str], commands: Mapping[str, Command] = COMMANDS) -> int:
     """Run a client command, with results on stdout and errors on stderr. Return the exit status, 0 or 1."""
     try:
-        return _run(parse(argv, environment_with_profile(os.environ)))
+        return _run(parse(argv, environment_with_profile(os.environ)), commands)
     except ClientError as error:
         _print_error(f"{PROGRAM}[{os.getpid()}]: {error}")
     except BrokenPipeError:  # the reading end of the pipe was closed
@@ -43,23 +45,26 @@ def run(argv: Sequence[str]) -> int:
     return 1
 
 
-def _run(options: Options) -> int:
+def current_name(command: str) -> str:
+    return _OLD_NAMES.get(command) or command.replace("slave", "replica", 1)
+
+
+def _run(options: Options, commands: Mapping[str, Command]) -> int:
     if options.leftover:
         ignored = " ".join(options.leftover)
         _print_error(f"{PROGRAM}[{os.getpid()}]: ignored: {ignored} (quote values that contain spaces)")
-    name = _OLD_NAMES.get(options.command) or options.command.replace("slave", "replica", 1)
+    name = current_name(options.command)
     if name == "help" or (options.wants_help and not name):
         return _print(general_help())
     _refuse_unknown_command(name)
     if options.wants_help:
         return _print(command_help(name))
-    return _run_command(name, options)
+    return _run_command(name, commands.get(name), options)
 
 
-def _run_command(name: str, options: Options) -> int:
+def _run_command(name: str, command: Command | None, options: Options) -> int:
     if name == "api" and not options.path:
         raise ClientError("path must be provided")
-    command = COMMANDS.get(name)
     refuse_unknown_flags(name, command, options)
     path = request_path(command, options) if command else options.path
     if name == "dump-config" and command is not None and command.script is not None:  # runs without a node
@@ -177,7 +182,11 @@ def _print_warning(response: Any) -> None:
 
 def _fail(response: Any) -> int:
     """Print an error response: the message on one line without single quotes, then the details as JSON."""
-    _print_error(" ".join(str(response.get("Message", "")).replace("'", "").split()))
+    message = str(response.get("Message", ""))
+    _print_error(" ".join(message.replace("'", "").split()))
+    choices = dict.fromkeys(re.findall(r"`(orchestray [^`]+)`", message))
+    for choice in choices if len(choices) > 1 else ():
+        _print_error(f"  {choice}")
     if response.get("Details") is not None:
         _print([json_line(response["Details"])])
     return 1
@@ -185,10 +194,10 @@ def _fail(response: Any) -> int:
 
 def _print(lines: Iterable[str]) -> int:
     for line in lines:
-        sys.stdout.write(f"{line}\n")
+        sys.stdout.write(f"{one_line(line)}\n")
     sys.stdout.flush()
     return 0
 
 
 def _print_error(text: str) -> None:
-    sys.stderr.write(f"{text}\n")
+    sys.stderr.write(f"{one_line(text)}\n")

@@ -121,7 +121,8 @@ Usage: orchestray -c <command> [flags...]
   --dry-run                        print the plan of a command without executing it
   --end-transactions               kill the connections that block a takeover
   --accept-loss                    fail over or rebuild even if data is lost
-  --force                          move or restart a replica even if commits then wait for semi-sync
+  --force                          move or restart a replica even if commits then wait for semi-sync;
+                                   promote a standby even if its source is writable or ahead
   --confirm                        let a rebuild delete all data on the server
   --uid <uid>                      UID of an operation, as listed by -c operations
   --pattern <regex>                include only the servers that match

@@ -45,7 +45,7 @@ def _failure_scenario_lines(losses: list[Any]) -> Iterator[str]:
     if losses:
         yield from ("", "Failure scenarios for this cluster:")
     for loss in losses:
-        name = loss["Lost"] if loss["Kind"] == "server" else f"data centre {loss['Lost']}"
+        name = loss["Lost"] if loss["Kind"] == "server" else f"data center {loss['Lost']}"
         outcome = "needs a human" if loss["Outcome"] == "needs-human" else loss["Outcome"].replace("-", " ")
         yield f"  loss of {name}: {outcome}" + (f" ({loss['Detail']})" if loss["Detail"] else "")
         if loss["Fix"]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from urllib.parse import quote
 
 from api.cli.client.command import Command
@@ -40,6 +41,7 @@ def request_path(command: Command, options: Options) -> str:
     for need in command.needs:
         if not any(getattr(options, name) for name in need.split("|")):
             raise ClientError(f"{need.replace('_', '-')} must be provided")
+    command = _with_text_in_query(command, options)
     for name in _SEGMENTS:
         if f"{{{name}}}" in command.path.partition("?")[0] and not UNSENDABLE.isdisjoint(
             getattr(options, name)
@@ -60,6 +62,16 @@ def request_path(command: Command, options: Options) -> str:
     if options.pattern and "pattern" in command.flags:
         path += f"{'&' if '?' in path else '?'}pattern={_encode(options.pattern)}"
     return path
+
+
+def _with_text_in_query(command: Command, options: Options) -> Command:
+    """Send a reason such as a ticket link as a parameter. Others keep the path that orchestrator knows."""
+    route, marker, duration = command.path.partition("/{owner}/{reason}")
+    if not marker or UNSENDABLE.isdisjoint(options.owner + options.reason):
+        return command
+    return replace(
+        command, path=route + "?owner={owner}&reason={reason}" + duration.replace("/", "&duration=")
+    )
 
 
 def _host_and_port(text: str, default_port: str) -> str:

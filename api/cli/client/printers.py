@@ -38,6 +38,7 @@ __all__ = [
     "operation",
     "operations",
     "plan",
+    "problems",
     "proxysql_servers",
     "running_replicas",
     "text",
@@ -90,7 +91,7 @@ def message(response: Any) -> Iterator[str]:
 
 
 def details_text(response: Any) -> Iterator[str]:
-    yield _raw_text(_details(response))
+    yield from _raw_text(_details(response)).split("\n")
 
 
 def details_key(response: Any) -> Iterator[str]:
@@ -110,7 +111,8 @@ def field(*names: str) -> Printer:
 
     def show(response: Any) -> Iterator[str]:
         for value in response if isinstance(response, list) else [response]:
-            yield ",".join(_raw_text(value.get(name)) for name in names)
+            line = ",".join(_raw_text(value.get(name)) for name in names)
+            yield from line.split("\n") if "GtidErrant" in names else (line,)
 
     return show
 
@@ -136,6 +138,13 @@ def broken_replicas(response: Any) -> Iterator[str]:
         runs = instance["ReplicationSQLThreadRuning"] and instance["ReplicationIOThreadRuning"]
         if not runs and (instance["LastSQLError"] or instance["LastIOError"]):
             yield key_text(instance["Key"])
+
+
+def problems(response: Any) -> Iterator[str]:
+    for instance in _as_list(response):
+        names = ", ".join(instance["Problems"] or ()).replace("_", " ")
+        error = instance["LastSQLError"] or instance["LastIOError"]
+        yield ": ".join(filter(None, (key_text(instance["Key"]), names, error)))
 
 
 def dominant_data_center(response: Any) -> Iterator[str]:

@@ -5,6 +5,7 @@ import { Link, useRoute } from '../router.js';
 import { match } from '../routes.js';
 import { useStore } from '../store.js';
 import { Notice } from './notice.js';
+import { Operations } from './operations.js';
 import { Tabs, Top } from './top.js';
 
 export function App() {
@@ -40,6 +41,7 @@ export function App() {
     <a class="skip" href="#main" onClick=${skip}>Skip to the content</a>
     <${Top} page=${found?.route.page || ''} />
     <${Notice} />
+    <${Operations} />
     <main id="main" tabindex="-1">${found
       ? html`<${View} key=${found.route.load} load=${found.route.load} params=${found.params} query=${query} />`
       : html`<p class="empty">There is no such page. <${Link} class="link" to="">All clusters</${Link}></p>`}</main>

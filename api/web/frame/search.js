@@ -35,7 +35,7 @@ export function Search() {
     if (!isOpen) return undefined;
     const end = new AbortController();
     const timer = setTimeout(() => {
-      read(wanted ? `search?s=${encodeURIComponent(wanted)}` : 'problems', end.signal).then((found) => setServers({ of: wanted, hits: found.map(hitOf) }), () => { /* the clusters are found without it */ });
+      read(wanted ? `search?s=${encodeURIComponent(wanted)}&tags=true` : 'problems', end.signal).then((found) => setServers({ of: wanted, hits: found.map(hitOf) }), () => { /* the clusters are found without it */ });
     }, PAUSE_MS);
     return () => { clearTimeout(timer); end.abort(); };
   }, [wanted, isOpen]);
@@ -76,7 +76,7 @@ export function Search() {
     <div class="found" hidden=${!shown}>
       <div id="found" role="listbox" aria-label="Found">${shown && hits.map((hit, i) => html`<div role="option" key=${hit.to} id=${`hit-${i}`} class=${`tone-${hit.tone}`} aria-selected=${String(i === current)}
         onPointerDown=${(/** @type {Event} */ event) => { event.preventDefault(); open(hit); }}><${Mark} name=${hit.tone} /><b title=${hit.name}>${hit.name}</b><span>${hit.about}</span><i>${hit.word}</i></div>`)}</div>
-      <p role="status">${!words.length ? `${many(servers.hits.length, 'server')} with a problem` : hits.length ? `${many(found.length, 'cluster')}, ${waits ? 'servers are looked for' : many(servers.hits.length, 'server')}` : waits ? 'Looking' : 'No match. You can also search by version or server id.'}</p>
+      <p role="status">${!words.length ? `${many(servers.hits.length, 'server')} with a problem` : hits.length ? `${many(found.length, 'cluster')}, ${waits ? 'servers are looked for' : many(servers.hits.length, 'server')}` : waits ? 'Looking' : 'No match. You can also search by tag, version or server id.'}</p>
     </div>
   </div>`;
 }

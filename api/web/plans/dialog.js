@@ -52,7 +52,7 @@ function PlanDialog({ action, close, open }) {
         setProgress(null);
         setStale(true);
         again();
-      } else if (open.is) { setFailure(found); setProgress(null); } else toast(`${plan.title}: failed.`, ['See why', () => openFailure(plan, found)]);
+      } else if (open.is) { setFailure(found); setProgress(null); } else toast(`${plan.title}: ${outcomeOf(found)}.`, ['See why', () => openFailure(plan, found)]);
     }
   }
   /** Those that only add to a plan stand below it. @param {boolean} areTicks */
@@ -109,8 +109,11 @@ function Doing({ isFinal, progress, close }) {
     <button type="button" class="button" autofocus onClick=${close}>Close</button></div>`;
 }
 
+/** @param {Failure} failure */
+const outcomeOf = (failure) => (failure.isUntouched ? 'refused' : failure.message.includes('cancelled by ') ? 'cancelled' : 'failed');
+
 /** Which step failed, and what became of the others. @param {{ plan: ShownPlan, failure: Failure }} props */
-const Failed = ({ plan, failure }) => html`<${Refused} title=${`${plan.title}: ${failure.isUntouched ? 'refused' : 'failed'}`} why=${failure.message} isUntouched=${failure.isUntouched}>
+const Failed = ({ plan, failure }) => html`<${Refused} title=${`${plan.title}: ${outcomeOf(failure)}`} why=${failure.message} isUntouched=${failure.isUntouched}>
   ${failure.progress.steps.length > 0 && html`<ol class="steps">${failure.progress.steps.map((one) => html`<li class=${one.State === 'failed' ? 'bad' : one.State === 'done' ? 'past' : ''}><${Named} text=${one.Message} /></li>`)}</ol>`}</${Refused}>`;
 
 /** @param {ShownPlan} plan @param {Failure} failure */

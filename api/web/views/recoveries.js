@@ -32,11 +32,12 @@ function Page({ page, cluster, fresh, more }) {
 /** @param {{ one: RecoveryLine }} props */
 function Row({ one }) {
   const time = parse(one.StartedAt), done = one.Acknowledgement, tone = done || (one.IsPlanned && one.State === 'done') ? 'ok' : one.Tone;
+  const hasLost = /\d/.test(one.Lost);
   const read = () => millis(now() - parse(one.FailedAt));
-  return html`<div role="row" class=${`row tone-${tone}`}>
+  return html`<div role="row" class=${`row tone-${hasLost ? 'warn' : tone}`}>
     <div role="cell" class="c-when"><span>${day(time)}</span><${Time} at=${time} /></div>
     <div role="cell" class="c-name"><${Link} to=${path('recovery', one.UID)}>${one.ClusterAlias || one.ClusterName}</${Link}></div>
-    <div role="cell" class="c-what"><${Mark} name=${tone} /><span><${Named} text=${one.Sentence} /></span></div>
+    <div role="cell" class="c-what"><${Mark} name=${hasLost ? 'warn' : tone} /><span><${Named} text=${one.Sentence} /></span></div>
     <div role="cell" class="c-gap">${one.NoWritesMs !== null ? millis(one.NoWritesMs) : one.IsOver ? '–' : html`<${Live} read=${read} />`}</div>
     <div role="cell" class="c-lost">${one.Lost || 'Unknown'}</div>
     <div role="cell" class="c-ack" title=${done ? `${done.By}: ${done.Comment}` : null}>${done ? `${done.By}: ${done.Comment}` : one.State === 'running' ? 'Running' : !one.IsOver ? html`<b class="high">Needs action</b>` : one.IsPlanned ? 'Not needed' : html`<b>Not acknowledged</b>`}</div></div>`;

@@ -50,9 +50,10 @@ function Told({ found, timeline, again }) {
     <${Timeline} timeline=${timeline} elapsed=${elapsed} />
     <div class="thirds">
       <section><h3>Evidence</h3>${timeline.Evidence.length ? html`<ul class="seen">${timeline.Evidence.map((one) => html`<li><time>+${millis(one.AfterMs)}</time><span><${Named} text=${sentence(one.Text)} /></span></li>`)}</ul>` : html`<p class="none">Nothing was recorded.</p>`}
-        ${timeline.Hooks.length > 0 && html`<h3>Hook output</h3>${timeline.Hooks.map((one) => html`<div class="hook"><b>${one.Name}</b><span class=${one.ExitCode ? 'high' : ''}>${one.ExitCode === null ? 'running' : `exit ${one.ExitCode}`}${one.TookMs !== null && `, ${millis(one.TookMs)}`}</span>${one.Output && html`<code tabindex="0">${one.Output}</code>`}</div>`)}`}</section>
+        ${timeline.Hooks.length > 0 && html`<h3>Hook output</h3>${timeline.Hooks.map((one) => html`<div class="hook"><b>${one.Name}</b><span class=${one.ExitCode === 0 ? '' : 'high'}>${one.ExitCode === null ? 'failed' : `exit ${one.ExitCode}`}${one.TookMs !== null && `, ${millis(one.TookMs)}`}</span>${one.Output && html`<code tabindex="0">${one.Output}</code>`}</div>`)}`}</section>
       <section class="trees"><${SmallTree} servers=${timeline.Before} successor=${successor} title="Before" />
         ${timeline.After.length > 0 && html`<${SmallTree} servers=${timeline.After} successor=${successor} title=${state === 'running' ? 'As planned' : 'After'} />`}</section>
+      ${timeline.LostTransactions && html`<section><h3>${successor ? 'Lost transactions' : 'Transactions that no reachable replica had'}</h3><ul class="points"><li class="tone-warn"><${Mark} name="warn" /><code tabindex="0">${timeline.LostTransactions}</code></li></ul></section>`}
       ${errors.length > 0 && html`<section><h3>Errors</h3><ul class="points">${errors.map((text) => html`<li class="tone-down"><${Mark} name="down" /><code tabindex="0">${text}</code></li>`)}</ul></section>`}
     </div>
     <p class="unseen">${failed && `The server that failed: ${failed}`}</p></div>`;

@@ -111,7 +111,7 @@ function Survival({ losses, nameOf }) {
   }
   return html`<ul class="points">${[...lines.values()].map(({ loss, names }) => {
     const tone = loss.Outcome === 'needs-human' ? 'down' : loss.Fix ? 'warn' : 'ok', isServer = loss.Kind === 'server';
-    const lost = isServer && names.length > 3 ? `any one of ${names.length} replicas` : `${isServer ? '' : 'data centre '}${names.join(' or ')}`;
+    const lost = isServer && names.length > 3 ? `any one of ${names.length} replicas` : `${isServer ? '' : 'data center '}${names.join(' or ')}`;
     return html`<li class=${`tone-${tone}`}><${Mark} name=${tone} /><div><b title=${names.join(', ')}>Loss of ${lost}: ${OUTCOMES[loss.Outcome]}</b>
       <span><${Named} text=${[loss.Detail && sentence(loss.Detail), loss.Fix && `Fix: ${loss.Fix}.`].join(' ')} /></span></div></li>`;
   })}</ul>`;

@@ -104,6 +104,8 @@ class Standing(TypedDict):
     RecoveriesOff: str
     """States when and by whom recoveries were disabled globally."""
     CountUnacknowledged: int
+    RunningOperations: list[str]
+    """The UIDs of the operations that are running, oldest first."""
     Tone: Tone
     Headline: str
     HeadlineClusters: list[str]

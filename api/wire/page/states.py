@@ -21,6 +21,7 @@ from services.planning.plan import RankingEntry
 from services.store.store import Store
 from services.views.headline import ClusterHealth, build_headline
 from services.views.nodes import node_display_names
+from services.views.outcomes import is_planned
 from services.views.overview import ClusterLine, Overview
 from services.views.servers import count_transactions, effective_lag, link_state, queued_transactions
 from services.views.succession import FailoverPrediction
@@ -61,6 +62,9 @@ def standing_to_wire(node: Node, overview: Overview) -> Standing:
         "RecoveriesEnabled": node.global_recoveries_enabled,
         "RecoveriesOff": describe_recoveries_off(off),
         "CountUnacknowledged": len(overview.unacknowledged),
+        "RunningOperations": [
+            run.uid for run in overview.holding.recoveries if run.is_running and is_planned(run)
+        ],
         "Tone": cast(Tone, headline.tone),
         "Headline": headline.text,
         "HeadlineClusters": list(headline.clusters),
@@ -229,6 +233,7 @@ def _server_to_wire(
         "Maintenance": server.maintenance,
         "Tags": registered.tags.get(server.key, []),
         "Pools": registered.pools.get(server.key, []),
+        "ExternalSources": [key_to_wire(channel.source) for channel in server.external_channels],
         "Channels": [_channel_to_wire(server, channel, line) for channel in server.source_channels]
         if server.has_several_sources
         else [],
@@ -259,7 +264,7 @@ def _server_to_wire(
 def _role(server: Instance, line: ClusterLine, count_replicas: int) -> str:
     roles = (
         (server.key in line.old_masters, "old master"),
-        (server.is_group_member, "group member"),
+        (server.is_group_member or server.follows_group_primary, "group member"),
         (server.is_co_master, "co-master"),
         (server.key == line.cluster.master_key, "master"),
         (count_replicas > 0, "intermediate master"),

@@ -80,7 +80,9 @@ class RecoveryTimeline(TypedDict):
     Null if the outage is ongoing or its length is unknown."""
     Lost: str
     """The data loss: ``None``, ``At least 17 transactions``, ``Unknown`` or ``No promotion``. It may end
-    in `` (forced)``."""
+    in `` (forced)``. Once the old master has returned, the number is exact: ``19 transactions``."""
+    LostTransactions: str
+    """The GTIDs that are known to be lost, or that a promotion would have lost."""
     IsLossless: bool
     """True if it is proven that no acknowledged write was lost."""
     IsForced: bool

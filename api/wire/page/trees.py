@@ -97,6 +97,7 @@ class ServerState(TypedDict):
     Tags: list[str]
     """Each tag has the form ``name=value``, or just ``name`` if it has no value."""
     Pools: list[str]
+    ExternalSources: list[Key]
     Channels: list[ChannelState]
     """Empty unless the server has several sources. The first channel replicates from ``SourceKey``."""
     Group: GroupState | None

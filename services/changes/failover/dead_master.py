@@ -304,6 +304,7 @@ class DeadMasterRecovery(Supervisor):
             errors=(*errors, *outcome.errors),
             warning=await self._ensure_semi_sync_replicas(plan, outcome),
             abandoned=plan.abandoned,
+            consequences=plan.consequences,
         )
 
     async def _ensure_semi_sync_replicas(self, plan: FailoverPlan, outcome: ChangeResult) -> str:

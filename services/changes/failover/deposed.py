@@ -43,13 +43,17 @@ async def fence_deposed(
     if not deposed:
         return ""
     first = any(not record.seen_again_at for record in deposed)
-    if not first and is_fenced(instance):
+    receiving = [channel for channel in instance.external_channels if channel.receives and not channel.error]
+    if not first and is_fenced(instance) and not receiving:
         return ""
     try:
         session = await FencedSession.open(instance.key, login, mandate)
         try:
             if not is_fenced(instance):
                 await fence(session, step="deposed")
+            for channel in receiving:  # it would get ahead of its successor
+                with session.on_channel(channel.name):
+                    await session.act(session.dialect.stop_receiver, step="deposed")
             findings = (*await _stop_events(instance, session), *await read_only_warnings(session))
             if first and examine is not None:
                 await examine(session, deposed[-1].recovery_uid)
@@ -59,7 +63,11 @@ async def fence_deposed(
     except (MySQLError, MandateOverError) as error:
         return f"{instance.key} is deposed and reachable again, but could not be made read-only: {error}"
     if not first:
-        return f"{instance.key} is deposed and was writable: made read-only again"
+        return (
+            f"{instance.key} is deposed and was writable: made read-only again"
+            if not is_fenced(instance)
+            else ""
+        )
     if instance.is_mariadb or instance.gtid_mode == "ON":
         loss = await _describe_loss(instance, executed, deposed[0], login, store)
     else:

@@ -30,7 +30,8 @@ _KILL_TIMEOUT = "rpl_semi_sync_slave_kill_conn_timeout"
 _KILL_SECONDS = 1
 """A stopping MariaDB semi-sync IO thread connects to its master, which by default can take up to 5 s."""
 
-_POLL_SECONDS = 0.02
+_EXIT_SECONDS = 0.05
+_POLL_SECONDS = 0.01
 _STOP_SECONDS = 10.0
 
 
@@ -64,7 +65,7 @@ async def set_net_timeout(session: FencedSession, seconds: int) -> None:
     await session.act(f"SET GLOBAL {session.dialect.net_timeout} = {seconds:d}", step="witness")
 
 
-async def reconnect(session: FencedSession, net_timeout: int) -> None:
+async def reconnect(session: FencedSession, net_timeout: int, *, is_urgent: bool = False) -> None:
     """Restart the IO thread with a network timeout of ``net_timeout`` seconds, so that it reconnects."""
     await set_net_timeout(session, net_timeout)
     dialect = session.dialect
@@ -74,11 +75,21 @@ async def reconnect(session: FencedSession, net_timeout: int) -> None:
             (row,) = await session.read(f"SELECT @@global.{_KILL_TIMEOUT} AS seconds")
             await session.act(f"SET GLOBAL {_KILL_TIMEOUT} = {_KILL_SECONDS}", step="witness")
             restore = f"SET GLOBAL {_KILL_TIMEOUT} = {int(row['seconds'])}"
+            if is_urgent:
+                await _kill_receiver(session)
     await session.act(dialect.stop_receiver, step="witness", timeout=_STOP_SECONDS)
     if restore:  # sent separately, because the STOP can outlast the raft lease on which its guard is based
         await session.act(restore, step="witness")
     if not await start_would_discard(session):  # the SQL thread may have stopped meanwhile
         await session.act(dialect.start_receiver, step="witness", timeout=_STOP_SECONDS)
+
+
+async def _kill_receiver(session: FencedSession) -> None:
+    """Make a MariaDB IO thread begin to exit, so that the STOP interrupts its last connection attempt."""
+    threads = [row["Id"] for row in await session.read("SHOW PROCESSLIST") if row["Command"] == "Slave_IO"]
+    if len(threads) == 1:  # the process list does not name the channel
+        await session.act(f"KILL {int(threads[0])}", step="witness")
+        await asyncio.sleep(_EXIT_SECONDS)
 
 
 async def watch(session: FencedSession, wait_seconds: float, *, was_restarted: bool) -> Report:

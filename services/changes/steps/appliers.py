@@ -12,6 +12,7 @@ from services.changes.journal.recovery_record import remark
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.relay_logs import channel_of, start_would_discard
+from services.model.coordinates import INNODB_BINLOG_SUFFIX
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.literals import quoted_file
@@ -28,6 +29,7 @@ _BUSY_SECONDS = 5.0
 """The time that a busy applier is given to finish its transaction before it is killed."""
 _BLOCKED_SECONDS = 2.0
 _LOCK_WAIT = re.compile(r"Waiting for .*\block\b")
+_ACK_WAIT = re.compile("Waiting for semi-sync ACK")
 _URGENT_KINDS = frozenset({StepKind.REPOINT, StepKind.FORGET_SOURCE, StepKind.ABORT_APPLIER, StepKind.DRAIN})
 
 
@@ -83,23 +85,27 @@ def _is_waiting(row: Row) -> bool:
     return "waiting" in state and "handler commit" not in state
 
 
-async def check_applier_not_blocked(step: Step, session: FencedSession) -> None:
-    """Raise StepFailedError if the SQL thread is stuck waiting for a lock, such as a backup lock.
+async def check_applier_not_blocked(
+    step: Step, session: FencedSession, *, by_lock: bool = True, by_semi_sync: bool = False
+) -> None:
+    """Raise StepFailedError if the SQL thread is stuck waiting for a lock, or for a semi-sync replica.
 
     A blocked thread cannot catch up, and a STOP would hang and take effect long after the operation ended.
     """
     deadline = time.monotonic() + _BLOCKED_SECONDS
-    while not session.several_channels:
-        states = [
-            str(row["State"]) for row in await session.read("SHOW PROCESSLIST") if _is_applier(row, session)
-        ]
-        blocked = next(filter(_LOCK_WAIT.match, states), "")
+    fixes = {_LOCK_WAIT: "release that lock"} if by_lock else {}
+    if by_semi_sync:
+        fixes[_ACK_WAIT] = f"first run `orchestray -c disable-semi-sync-master -i {session.key}`"
+    while fixes and not session.several_channels:
+        threads = await session.read("SHOW PROCESSLIST")
+        states = [str(row["State"]) for row in threads if _is_applier(row, session)]
+        if any("commit" in state.lower() for state in states):  # it may be queued behind a client's commit
+            states += filter(_ACK_WAIT.match, (str(row["State"]) for row in threads))
+        blocked = [f"({state}): {fix}" for wait, fix in fixes.items() for state in filter(wait.match, states)]
         if not blocked:
             return
         if time.monotonic() > deadline:
-            raise StepFailedError(
-                step, f"the SQL thread of {session.key} is blocked ({blocked}): release that lock"
-            )
+            raise StepFailedError(step, f"the SQL thread of {session.key} is blocked {blocked[0]}")
         await asyncio.sleep(_CHECK_SECONDS)
 
 
@@ -136,6 +142,10 @@ async def _change_keeping_relay_log(step: Step, session: FencedSession, options:
     channel = await channel_of(session)
     if channel is None:
         return
+    if str(channel["Source_Log_File"]).endswith(INNODB_BINLOG_SUFFIX):
+        raise StepFailedError(
+            step, "its relay log cannot be kept: binlog_storage_engine = innodb has no positions"
+        )
     positions = {
         "USE_GTID": "no",
         "LOG_FILE": quoted_file(str(channel["Source_Log_File"])),

@@ -37,6 +37,7 @@ __all__ = [
     "start_statements",
 ]
 
+_UNREADABLE_CHANNEL = (1201, 1872)
 _SETTING_COLUMNS = re.compile(
     r"Source_(User|Bind|Retry_Count|SSL_.*|TLS_Version|public_key_path)|Get_Source_public_key|Connect_Retry"
     r"|Replicate_.*|SQL_Delay|Auto_Position|Using_Gtid|Network_Namespace|Parallel_Mode"
@@ -100,9 +101,24 @@ async def change_source(
 
     ``options`` override the channel's current options, which are taken from ``known`` or else read.
     """
-    kept = (known or await read_channel(session)).connection_options
+    known = known or await read_channel(session)
     endpoint = {"HOST": quoted_text(source.hostname), "PORT": f"{source.port:d}"}
-    await change_channel(step, session, {**endpoint, **kept, **(options or {})}, then=then)
+    stated = {**endpoint, **known.connection_options, **(options or {})}
+    try:
+        await change_channel(step, session, stated, then=then)
+    except StatementError as error:
+        status = known.status or {}
+        gtid_mode = str(status.get("Using_Gtid", "No"))
+        uses_gtid = gtid_mode != "No" or str(status.get("Auto_Position")) == "1"
+        if error.errno not in _UNREADABLE_CHANNEL or not uses_gtid:
+            raise
+        # A channel whose relay log is missing, as after a restore, is unusable until it is reset. That keeps
+        # the account and the GTID position, and changing a stopped channel discards its relay log anyway.
+        await session.act(session.dialect.reset_replica, step=str(step.number))
+        cleared = {"DELAY": str(int(status["SQL_Delay"]))}
+        if session.dialect.mariadb:
+            cleared["USE_GTID"] = gtid_mode
+        await change_channel(step, session, cleared | stated, then=then)
 
 
 async def change_channel(

@@ -21,6 +21,7 @@ from services.changes.steps.relay_logs import (
 )
 from services.changes.steps.replication_account import NO_ACCOUNT, ChannelTemplate
 from services.changes.steps.source_names import configured_source, source_endpoint, source_of
+from services.model.addresses import endpoint_matches
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.plurals import pluralize
 from services.model.rejoin_state import missing_on_successor, why_gtid_state_incomplete
@@ -64,7 +65,10 @@ async def copy_channel(step: Step, env: Environment, model: InstanceKey, to: Ins
         known, template = await read_channel(theirs), env.state.channels.get(model, ChannelTemplate())
         if known.status is not None:
             template = ChannelTemplate(theirs.dialect.channel or "", parse_channel_options(known.settings))
-        if await channel_of(ours) is not None:  # a leftover channel is reused
+        leftover = await channel_of(ours)
+        if leftover is not None and not endpoint_matches(
+            env.login.external_sources, configured_source(leftover)
+        ):
             template = replace(template, name=ours.dialect.channel or "")
         await env.remember_channel(step, to, template)
     if template.account is None:
@@ -153,12 +157,23 @@ async def _set_replica_position(step: Step, session: FencedSession) -> str:
     raise StepFailedError(step, "concurrent commits prevented setting gtid_slave_pos: retry under less load")
 
 
+async def _check_no_ring(step: Step, env: Environment) -> None:
+    """Fail if the master has a leftover channel to the server, which would make the two co-masters."""
+    leftover = await channel_of(await env.sessions.on(step.source))
+    if leftover is None or source_of(leftover, env) != step.instance:
+        return
+    if await channel_of(await env.sessions.on(step.instance)) is None:
+        reset = f"`orchestray -c reset-replica -i {step.source}`"
+        raise StepFailedError(step, f"{step.source} still has a replication channel to it: first run {reset}")
+
+
 @implements(StepKind.REJOIN)
 async def rejoin(step: Step, env: Environment) -> None:
     """Make a deposed master a replica. ``step.gtid_set`` holds the transactions that it had as the master.
 
     Its executed GTID set is read before the source's, because it is read-only and the set cannot grow.
     """
+    await _check_no_ring(step, env)
     session = await env.sessions.on(step.instance)
     if not await session.is_read_only():
         raise StepFailedError(step, "it is writable")

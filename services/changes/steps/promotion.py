@@ -41,7 +41,13 @@ from services.planning.plan import SemiSync, Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ApplierOptions, OldMasterOptions
 
-__all__ = ["apply_semi_sync_source", "fence_and_read", "semi_sync_replica_on"]
+__all__ = [
+    "apply_semi_sync_source",
+    "fence_and_read",
+    "forget_source",
+    "semi_sync_replica_on",
+    "semi_sync_source",
+]
 
 
 _UNKNOWN_VARIABLE = 1193

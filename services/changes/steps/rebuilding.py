@@ -121,9 +121,10 @@ async def _clone(step: Step, env: Environment) -> None:
         step=number,
         then="SELECT CAST(NOW(3) AS CHAR) AS now",
     )
+    account = env.login.attempts_for(donor)[0]
     clone = (
-        f"CLONE INSTANCE FROM {quoted_text(env.login.user)}@{quoted_host(donor.hostname)}:{donor.port} "
-        f"IDENTIFIED BY {quoted_text(env.login.password)}{' REQUIRE SSL' if env.login.tls_always else ''}"
+        f"CLONE INSTANCE FROM {quoted_text(account.user)}@{quoted_host(donor.hostname)}:{donor.port} "
+        f"IDENTIFIED BY {quoted_text(account.password)}{' REQUIRE SSL' if env.login.tls_always else ''}"
     )
     cloning = asyncio.ensure_future(session.act(clone, step=number, timeout=env.timing.copy))
     try:

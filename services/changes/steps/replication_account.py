@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from services.mysql.column_values import decoded_values
 from services.mysql.errors import StatementError, secret_statement
 from services.mysql.literals import quoted_text
 from services.mysql.session import FencedSession
@@ -53,7 +54,7 @@ async def read_account(session: FencedSession, query: str = "") -> ReplicationAc
     if query:
         with secret_statement():
             rows = await session.read(query)
-        values = [str(value or "") for value in rows[0].values()] if rows else []
+        values = [str(value or "") for value in decoded_values(rows[0])] if rows else []
         return ReplicationAccount(*values[:5]) if len(values) > 1 and values[0] else None
     if not session.dialect.stored_credentials_query:
         return None

@@ -25,7 +25,7 @@ from services.changes.step_errors import RecoveryInterruptedError, StepFailedErr
 from services.changes.steps.actions import implements
 from services.changes.steps.blocking_sessions import blocking_sessions, format_blockers
 from services.changes.steps.fencing import accounts_bypassing_read_only, kill_client_sessions
-from services.changes.steps.promotion import apply_semi_sync_source
+from services.changes.steps.promotion import apply_semi_sync_source, semi_sync_source
 from services.changes.steps.takeover_checks import (
     parse_position,
     position_of,
@@ -39,6 +39,7 @@ from services.mysql.server_socket import discard_result
 from services.mysql.session import FencedSession, MandateOverError
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
+from services.planning.step_options import SwitchOptions
 
 _INTERRUPTED = 1317
 _ATTEMPTS = 2
@@ -46,6 +47,9 @@ _ATTEMPTS = 2
 
 @implements(StepKind.SWITCH)
 async def switch(step: Step, env: Environment) -> None:
+    if step.options_as(SwitchOptions).stays_read_only:
+        await _switch_standby(step, env)
+        return
     for _ in range(_ATTEMPTS - 1):
         try:
             await _attempt_switch(step, env)
@@ -55,6 +59,16 @@ async def switch(step: Step, env: Environment) -> None:
         else:
             return
     await _attempt_switch(step, env)
+
+
+async def _switch_standby(step: Step, env: Environment) -> None:
+    new, old = await env.sessions.on(step.instance), await env.sessions.on(step.source)
+    if not await old.is_read_only():
+        raise StepFailedError(step, f"{step.source} has been made writable in the meantime")
+    await _wait_executed(step, env, new, await position_of(step, old))
+    await env.supervisor.during_switch()
+    if step.semi_sync is not None:
+        await semi_sync_source(step, env)
 
 
 class _ReadOnlyTimeoutError(StepFailedError):

@@ -6,6 +6,9 @@ because an isolated node must not take a working master away from its clients.
 
 from __future__ import annotations
 
+from itertools import chain
+
+from services.analysis.readers import ReadState, ReadVerdicts
 from services.model.instance import Instance
 from services.model.keys import InstanceKey, InvalidInstanceKeyError
 from services.model.topology.lookup import short_name_key
@@ -20,7 +23,9 @@ class AgentRequestError(Exception):
     """HAProxy is misconfigured. The message explains how to fix the configuration."""
 
 
-def agent_check_response(request: str, topology: Topology, *, default_port: int, lag_seconds: int) -> str:
+def agent_check_response(
+    request: str, topology: Topology, readers: ReadVerdicts, *, default_port: int
+) -> str:
     """Return the response to an agent check. Raise AgentRequestError if the request is invalid."""
     role, name, alias, *_ = *request.strip().split(maxsplit=2), "", "", ""
     if role not in ("writer", "reader") or not alias:
@@ -32,22 +37,19 @@ def agent_check_response(request: str, topology: Topology, *, default_port: int,
     cluster = topology.cluster_of(key)
     if cluster is None:
         raise AgentRequestError(f"unknown server {key}: use the name shown by `orchestray -c all-instances`")
-    if not _has_alias_or_id(cluster, alias):
-        # A detached replica is also a master, but it must not receive this cluster's clients.
-        if any(_has_alias_or_id(other, alias) for other in topology.clusters):
-            return "down #not in the cluster"
-        raise AgentRequestError(f"no cluster has the alias or id {alias}: see `orchestray -c clusters-alias`")
-    server, writes = topology.instances[key], role == "writer"
-    why = (
-        _why_not_writer(server, cluster)
-        if writes
-        else _why_not_reader(server, cluster, topology, lag_seconds)
+    named = next(
+        (other for other in chain([cluster], topology.clusters) if _has_alias_or_id(other, alias)), None
     )
-    if why:
+    if named is None:
+        raise AgentRequestError(f"no cluster has the alias or id {alias}: see `orchestray -c clusters-alias`")
+    server = topology.instances[key]
+    if role == "reader":
+        return _reader_response(server, named, readers)
+    # A detached replica is also a master, but it must not receive this cluster's clients.
+    if why := _why_not_writer(server, cluster) if named is cluster else "not in the cluster":
         return f"down #{why}"
-    if why is None or not server.is_last_check_valid:
-        return ""
-    return "ready up" if writes else "up"  # writers start disabled, or all would be up until first checked
+    # Writers start disabled, or all would be up until their first check.
+    return "ready up" if server.is_last_check_valid else ""
 
 
 def _has_alias_or_id(cluster: Cluster, alias: str) -> bool:
@@ -61,16 +63,12 @@ def _why_not_writer(server: Instance, cluster: Cluster) -> str:
     return "read-only" if server.read_only else ""
 
 
-def _why_not_reader(server: Instance, cluster: Cluster, topology: Topology, lag_seconds: int) -> str | None:
-    """Return why the server must not serve reads, or "" if it can, or None to leave its state unchanged."""
-    if server.key == cluster.master_key:
-        return "the master"
-    if server.is_downtimed:
-        return "downtimed"
-    master = topology.instances.get(cluster.master_key)
-    if master is None or not master.is_last_check_valid:
-        return None  # without a master no replica replicates, and all of them would be marked down at once
-    if not server.replication_running:
-        return "not replicating"
-    lag = server.replication_lag_seconds or 0
-    return f"lags by {lag} s" if lag > lag_seconds else ""
+def _reader_response(server: Instance, cluster: Cluster, readers: ReadVerdicts) -> str:
+    verdict = readers.get(server.key)
+    if verdict is None or verdict.state is ReadState.UNREACHABLE:
+        return ""
+    if verdict.cluster_id != cluster.id:
+        return "down #not in the cluster"
+    if verdict.state is not ReadState.SERVING:
+        return f"down #{verdict.why}"
+    return "up" if server.is_last_check_valid else ""

@@ -24,6 +24,7 @@ __all__ = [
     "ServerRow",
     "configured_rows",
     "find_owning_cluster",
+    "hold_readers",
     "hold_writers",
     "release_writers",
     "route_to_master",
@@ -31,6 +32,7 @@ __all__ = [
 
 ONLINE, OFFLINE_SOFT, OFFLINE_HARD, SHUNNED = "ONLINE", "OFFLINE_SOFT", "OFFLINE_HARD", "SHUNNED"
 _STAND_IN = "[reader by orchestray until a replica is back]"
+_READER_SETTINGS = re.compile(r" ?\[as a reader:((?: [a-z_]+=[0-9]{1,9})+)\]")
 _HOLD_MARKER = re.compile(r" ?\[held by orchestray(?:, weight ([0-9]{1,9}))?\]$")
 
 
@@ -119,15 +121,76 @@ def route_to_master(rows: Rows, groups: Hostgroups, names: Names, master: Publis
     writers = [_release(row) for row in _rows_in(rows, groups.writer)]
     old_writers = [row for row in writers if row.status == ONLINE and names.get(row.key) != master.key]
     kept = [row for row in writers if row not in old_writers]
-    readers = _rows_in(rows, groups.reader)
+    readers = list(map(_with_reader_settings, _rows_in(rows, groups.reader)))
     if all(names.get(row.key) != master.key for row in kept):
         own = next((row for row in rows if names.get(row.key) == master.key), None)
         kept.append(_writer_row(groups, master.key, own, model=(*old_writers, *writers, own, *readers)))
+    staying = _reader_rows(readers, old_writers, groups, names, master) if groups.reader is not None else []
+    removed = {row.key: row for row in readers if all(other.key != row.key for other in staying)}
     return [
         *(row for row in rows if row.hostgroup not in (groups.writer, groups.reader)),
-        *kept,
-        *(_reader_rows(readers, old_writers, groups, names, master) if groups.reader is not None else ()),
+        *(_remembering(row, _release(removed[row.key])) if row.key in removed else row for row in kept),
+        *staying,
     ]
+
+
+def _remembering(writer: ServerRow, reader: ServerRow) -> ServerRow:
+    """Note in a writer's comment how its reader row differed, so that any later leader can restore it."""
+    own, former = ({"weight": str(row.weight), **row.others} for row in (writer, reader))
+    settings = "".join(
+        f" {name}={value}" for name, value in former.items() if own[name] != value and value.isdigit()
+    )
+    comment = _READER_SETTINGS.sub("", writer.comment)
+    return replace(writer, comment=f"{comment} [as a reader:{settings}]".lstrip() if settings else comment)
+
+
+def _with_reader_settings(row: ServerRow) -> ServerRow:
+    noted = _READER_SETTINGS.search(row.comment)
+    if noted is None:
+        return row
+    settings = dict(pair.split("=") for pair in noted[1].split())
+    return replace(
+        row,
+        weight=int(settings.get("weight", row.weight)),
+        comment=row.comment.replace(noted[0], "").lstrip(),
+        others={name: settings.get(name, value) for name, value in row.others.items()},
+    )
+
+
+def hold_readers(rows: Rows, groups: Hostgroups, names: Names, master: PublishedMaster) -> list[ServerRow]:
+    """Return the rows with unfit readers out of service, unless they are the last ones and have valid data.
+
+    If only held or unreachable readers are left, the master stands in.
+    """
+    # The fit readers may be outside this hostgroup, such as a replica for backups.
+    pool = {names.get(row.key) for row in _rows_in(rows, groups.reader) if _release(row).status == ONLINE}
+    fit = master.readers if pool & master.readers else master.lagging
+    released = fit - {master.key} - (master.writable if groups.is_monitored else frozenset())
+    rows = [
+        _release(row) if row.hostgroup == groups.reader and names.get(row.key) in released else row
+        for row in rows
+    ]
+    online = {names.get(row.key) for row in _rows_in(rows, groups.reader) if row.status == ONLINE}
+    held = (master.barred | master.excluded | master.lagging - fit) - {master.key}
+    if not online & {master.key, *fit}:
+        held = master.barred
+    rows = [
+        _hold(row) if row.hostgroup == groups.reader and names.get(row.key) in held else row for row in rows
+    ]
+    own = [row for row in rows if _belongs_to(row, groups, names, master.key)]
+    usable = online - held - master.unreachable
+    is_stranded = not usable and any(
+        _HOLD_MARKER.search(row.comment) for row in _rows_in(rows, groups.reader)
+    )
+    if (
+        is_stranded
+        and master.is_verified
+        and groups.reader is not None
+        and [row.hostgroup for row in own] == [groups.writer]
+    ):
+        row = _with_reader_settings(_release(own[0]))
+        rows.append(replace(row, hostgroup=groups.reader, comment=f"{row.comment} {_STAND_IN}".strip()))
+    return rows
 
 
 def _reader_rows(
@@ -138,11 +201,13 @@ def _reader_rows(
     readers = {row.key: row for row in before}
     was_reader = any(row.key in readers and _is_reader(readers[row.key]) for row in old_writers)
     for writer in old_writers:
-        readers[writer.key] = _hold(readers.get(writer.key) or replace(writer, hostgroup=groups.reader))
+        readers[writer.key] = _hold(
+            readers.get(writer.key) or replace(_with_reader_settings(writer), hostgroup=groups.reader)
+        )
     # ProxySQL's monitor would turn a writable replica back into a second writer.
     serving = {
         master.key,
-        *(master.replicating - master.writable if groups.is_monitored else master.replicating),
+        *(master.readers - master.writable if groups.is_monitored else master.readers),
     }
     rows = [_release(row) if names.get(row.key) in serving else row for row in readers.values()]
     leaving = [
@@ -207,4 +272,6 @@ def _release(row: ServerRow) -> ServerRow:
     if mark is None:
         return row
     row = replace(row, comment=row.comment[: mark.start()])
-    return replace(row, weight=int(mark[1])) if mark[1] else replace(row, status=ONLINE)
+    if mark[1]:
+        return replace(row, weight=int(mark[1]))
+    return replace(row, status=ONLINE) if row.status == OFFLINE_SOFT else row

@@ -35,6 +35,8 @@ T = TypeVar("T")
 
 _TRANSITION_SECONDS = 2.0
 _PROBE_SECONDS = 1.0
+_READER_DRAIN_SECONDS = 10.0
+_NOTICE_SECONDS = 2.5  # for key-value stores, and for HAProxy, whose agent checks default to every 2 s
 _BEFORE_FAILOVER = {"none": WriterRouting.FOLLOW, "weight_zero": WriterRouting.WAIT_BY_WEIGHT}
 
 
@@ -120,6 +122,29 @@ class ProxySQL:
             self._writer_states[cluster_id] = WriterRouting.GO_ON, time.monotonic() + _TRANSITION_SECONDS
             self._masters.promoted(cluster_id, new)
 
+    @asynccontextmanager
+    async def draining_reader(
+        self, cluster_id: str, server: InstanceKey, note: Callable[[str], Awaitable[None]]
+    ) -> AsyncIterator[None]:
+        def may_have_clients() -> bool:
+            master = self._masters.get(cluster_id)
+            return master is not None and server in master.names and server not in master.barred
+
+        had_clients = may_have_clients()
+        yield
+        if not had_clients:
+            return
+        deadline = time.monotonic() + _READER_DRAIN_SECONDS
+        while may_have_clients() and time.monotonic() < deadline:  # noqa: ASYNC110
+            await asyncio.sleep(0.05)
+        await asyncio.sleep(_NOTICE_SECONDS)
+        keepers = [keeper for keeper in self._keepers.values() if keeper.manages_cluster(cluster_id)]
+        work = {keeper: keeper.drain_reader(server, deadline) for keeper in keepers}
+        drained = await self._gather(_READER_DRAIN_SECONDS, work)
+        for keeper in keepers:
+            result = "have left" if drained.get(keeper) else "may still be using"
+            await note(f"clients of {keeper.name} {result} {server}")
+
     async def _live_keepers(
         self, cluster_id: str, note: Callable[[str], Awaitable[None]]
     ) -> list[ProxySQLKeeper]:
@@ -160,7 +185,16 @@ class ProxySQL:
 
     def _writer_state(self, cluster_id: str) -> WriterRouting:
         state, until = self._writer_states.get(cluster_id, (WriterRouting.FOLLOW, math.inf))
-        return state if time.monotonic() < until else WriterRouting.FOLLOW
+        state = state if time.monotonic() < until else WriterRouting.FOLLOW
+        master = self._masters.get(cluster_id)
+        if (
+            master is None
+            or not master.is_restarting
+            or state not in (WriterRouting.FOLLOW, WriterRouting.GO_BACK)
+        ):
+            return state
+        is_allowed = self._cluster_settings(cluster_id).ProxySQLPreFailoverAction != "none"
+        return WriterRouting.AWAIT_RESTART if is_allowed else state
 
     def _cluster_settings(self, cluster_id: str) -> Settings:
         master = self._masters.get(cluster_id)

@@ -81,8 +81,14 @@ class ProxySQLAdmin:
         rows = await self._run("SELECT hostname, port FROM runtime_proxysql_servers", may_be_missing=True)
         return [InstanceKey(str(row["hostname"]), int(row["port"])) for row in rows]
 
-    async def connections_in_use(self, hostgroups: Collection[int]) -> int:
-        rows = await self._run("SELECT hostgroup, ConnUsed FROM stats_mysql_connection_pool")
+    async def connections_in_use(
+        self, hostgroups: Collection[int], servers: Collection[InstanceKey] | None = None
+    ) -> int:
+        rows = await self._run(
+            "SELECT hostgroup, srv_host, srv_port, ConnUsed FROM stats_mysql_connection_pool"
+        )
+        if servers is not None:
+            rows = [row for row in rows if InstanceKey(str(row["srv_host"]), int(row["srv_port"])) in servers]
         return sum(int(row["ConnUsed"]) for row in rows if int(row["hostgroup"]) in hostgroups)
 
     async def prepare(self, rows: Sequence[ServerRow], hostgroups: Collection[int]) -> None:

@@ -16,6 +16,7 @@ from services.integrations.proxies.hostgroups import (
     Names,
     Rows,
     find_owning_cluster,
+    hold_readers,
     hold_writers,
     release_writers,
     route_to_master,
@@ -45,6 +46,8 @@ class WriterRouting(Enum):
     """Clients are routed to the master once it is confirmed to be writable."""
     WAIT = auto()
     WAIT_BY_WEIGHT = auto()
+    AWAIT_RESTART = auto()
+    """Clients wait for a restarting master. That may take long, so other changes are saved meanwhile."""
     GO_BACK = auto()
     """No replica was promoted, so the routing from before the pause is restored."""
     GO_ON = auto()
@@ -74,6 +77,7 @@ class ProxySQLKeeper:
         self._admin, self._claims, self._context = admin, claims, around
         self._lock = asyncio.Lock()
         self._owners: dict[Hostgroups, str] = {}
+        self._names: Names = {}
         self._is_saved = True
         self._awaits_master = False
 
@@ -137,10 +141,23 @@ class ProxySQLKeeper:
             await asyncio.sleep(_DRAIN_POLL_SECONDS)
         return False
 
+    async def drain_reader(self, server: InstanceKey, deadline: float) -> bool:
+        """Wait until no reader connection to a server is in use. Return False if that is not confirmed."""
+        await self.arrange()
+        readers = {groups.reader for groups in self._owners if groups.reader is not None}
+        addresses = {name for name, key in self._names.items() if key == server}
+        with contextlib.suppress(ProxySQLError):
+            while time.monotonic() < deadline:
+                async with self._lock:
+                    if not await self._admin.connections_in_use(readers, addresses):
+                        return True
+                await asyncio.sleep(10 * _DRAIN_POLL_SECONDS)
+        return False
+
     async def _reconcile(self) -> list[str]:
         current, monitored = await self._admin.configured(), await self._admin.monitored_hostgroups()
         claims = {_effective_pair(groups, monitored): claiming for groups, claiming in self._claims().items()}
-        names = await self._resolve_names(current, claims)
+        names = self._names = await self._resolve_names(current, claims)
         problems, owners = [], {}
         for groups, claiming in claims.items():
             owner = _why_unmanageable(groups, monitored) or find_owning_cluster(
@@ -194,7 +211,7 @@ class ProxySQLKeeper:
         for groups, owner in owners.items():
             # The master and the desired state may both have changed during the confirmation.
             master, state = masters.get(owner.cluster_id) or owner, writers(owner.cluster_id)
-            if self._is_held(master.cluster_id):
+            if self._is_held(master.cluster_id) or state is WriterRouting.AWAIT_RESTART:
                 rows = hold_writers(
                     rows, groups, names, master.key, by_weight=state is WriterRouting.WAIT_BY_WEIGHT
                 )
@@ -202,6 +219,7 @@ class ProxySQLKeeper:
                 rows = release_writers(rows, groups, names, master.key)
             elif state is WriterRouting.GO_ON or master.key in confirmed:
                 rows = route_to_master(rows, groups, names, master)
+            rows = hold_readers(rows, groups, names, master)
         return rows
 
     async def _resolve_names(self, rows: Rows, claims: Claims) -> Names:

@@ -45,7 +45,12 @@ class CurrentMasters:
             return reported
         until, new = self._promotions[cluster_id]
         is_outdated = reported.key != new and time.monotonic() < until
-        return replace(reported, key=new, is_verified=True) if is_outdated else reported
+        if not is_outdated:
+            return reported
+        barred, readers = reported.barred - {new} | {reported.key}, reported.readers - {new}
+        return replace(
+            reported, key=new, is_verified=True, is_restarting=False, barred=barred, readers=readers
+        )
 
     def by_cluster(self) -> Mapping[str, PublishedMaster]:
         return {master.cluster_id: master for master in map(self.get, self._reported) if master is not None}

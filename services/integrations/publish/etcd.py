@@ -19,6 +19,10 @@ __all__ = ["Etcd"]
 
 _MEMBER_SECONDS = 1.5
 """The timeout for a member when there are still other members to try."""
+_COMMON_NAME = (
+    "rejects the client certificate, because its JSON API allows no common name while authentication is on; "
+    "set EtcdSSLCertFile to a certificate without a common name (CN), and log in with EtcdUser"
+)
 _last_responsive_url: dict[tuple[str, ...], str] = {}
 
 
@@ -56,7 +60,7 @@ class Etcd:
                     )
                 reply = await post(f"{url}/v3/{path}", json=body, headers=headers)
             except KeyValueError as error:
-                failures.append(f"{url} {error}")
+                failures.append(f"{url} {_COMMON_NAME if 'CommonName' in str(error) else error}")
             else:
                 _last_responsive_url[self._urls] = url
                 return reply

@@ -159,7 +159,7 @@ class HookRunner:
         try:
             text = substitute_placeholders(command, event.variables, policy.interpreter)
         except UnsafeValueError as error:
-            await report(f"{title} not run: {error}: {shown}")
+            await report(_not_run_note(title, f"{error}: {shown}"))
             return f"not run: {error}"
         await report(f"{title} started{'' if waits else ' in the background'}: {shown}")
         if waits:
@@ -167,10 +167,17 @@ class HookRunner:
                 title, text, policy.timeout_for(event.kind, command), stop_reason=event.stop_reason
             )
         if len(self._asynchronous) >= _ASYNCHRONOUS_MAX:
-            await report(f"{title} not run: {_ASYNCHRONOUS_MAX} background hooks are still running")
+            await report(_not_run_note(title, f"{_ASYNCHRONOUS_MAX} background hooks are still running"))
             return ""
         self._asynchronous.start(event.run(title, text, policy.asynchronous_seconds))
         return ""
+
+
+def _not_run_note(title: _Label, why: str) -> Note:
+    text = f"{title} not run: {why}"
+    return Note.of(
+        NoteCode.HOOK_ENDED, text, name=title.name, exit_code=None, seconds=0.0, failure="not run", output=why
+    )
 
 
 def _is_runnable(command: str) -> bool:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from services.integrations.publish.current_masters import CurrentMasters, wait_for_change
 from services.integrations.publish.host_addresses import HostAddresses
 from services.integrations.publish.key_values import KeyValueError, KeyValueStore
-from services.integrations.publish.masters import PublishedMaster, key_value_pairs
+from services.integrations.publish.masters import PublishedMaster, key_value_pairs, master_path
 
 __all__ = ["MasterPublisher"]
 
@@ -31,7 +31,9 @@ class MasterPublisher:
         *,
         acts: Callable[[], bool],
         report: Callable[[str], None],
+        with_readers: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._with_readers = with_readers
         self._open_stores, self._prefix = open_stores, prefix
         self._is_leader, self._report = acts, report
         self._masters = masters
@@ -115,9 +117,22 @@ class MasterPublisher:
                 written.update(pairs)
             else:
                 is_done = False
+        if self._with_readers():
+            written |= await self._write_readers(store, {**stored, **written})
         if written and (lost := written.items() - (await store.read(prefix)).items()):
             raise KeyValueError(f"did not keep the value written to {min(lost)[0]}")
         return is_done
+
+    async def _write_readers(self, store: KeyValueStore, stored: Mapping[str, str]) -> dict[str, str]:
+        """Update the readers of the published clusters, even while their master is down."""
+        written = {}
+        for master in self._masters.by_cluster().values():
+            top, value = master_path(master, self._prefix()), ",".join(map(str, sorted(master.readers)))
+            path = f"{top}/readers"
+            if master.are_readers_known and top in stored and stored.get(path) != value and self._is_leader():
+                await store.write({path: value})
+                written[path] = value
+        return written
 
     async def _key_value_pairs(self, master: PublishedMaster) -> Mapping[str, str]:
         await self._addresses.look_up(master.key.hostname)

@@ -19,6 +19,7 @@ from typing import Any
 __all__ = [
     "FORMS",
     "Incident",
+    "ReadersChange",
     "Stage",
     "as_json",
     "as_pagerduty",
@@ -83,6 +84,30 @@ class Incident:
         promoted = f"{self.successor} took over" if self.successor else "recovered"
         lost = f"; lost: {', '.join(self.lost)}" if self.lost else ""
         return f"{what}: {promoted}{lost}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ReadersChange:
+    """A notification of a cluster's readers. It is meant for programs, so only ``WebhookURL`` gets it."""
+
+    id: str
+    at: str
+    cluster: str
+    cluster_id: str
+    readers: tuple[str, ...]
+
+    @property
+    def text(self) -> str:
+        return f"readers of {self.cluster}: {', '.join(self.readers) or 'none'}"
+
+    def as_json(self) -> Mapping[str, Any]:
+        data = {
+            "text": self.text,
+            "cluster": self.cluster,
+            "cluster_id": self.cluster_id,
+            "readers": self.readers,
+        }
+        return {"type": "readers.changed", "timestamp": self.at, "data": data}
 
 
 Form = Callable[[Incident, str], Mapping[str, Any] | None]

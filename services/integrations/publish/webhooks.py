@@ -17,7 +17,13 @@ from email.utils import parsedate_to_datetime
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from services.integrations.publish.webhook_messages import FORMS, Incident, encode_body, signed_headers
+from services.integrations.publish.webhook_messages import (
+    FORMS,
+    Incident,
+    ReadersChange,
+    encode_body,
+    signed_headers,
+)
 
 if TYPE_CHECKING:
     import aiohttp
@@ -58,12 +64,12 @@ class Webhooks:
     def __init__(self, policy: Callable[[], WebhookPolicy], report: Callable[[str], None]) -> None:
         self._policy = policy
         self._report = report
-        self._waiting: dict[str, deque[Incident]] = {}
+        self._waiting: dict[str, deque[Incident | ReadersChange]] = {}
         self._sending: dict[str, asyncio.Task[None]] = {}
 
-    def send(self, incident: Incident) -> None:
+    def send(self, incident: Incident | ReadersChange) -> None:
         """Queue the incident for all receivers, and return immediately."""
-        for name in FORMS:
+        for name in FORMS if isinstance(incident, Incident) else ["WebhookURL"]:
             if not self._policy().address_of(name):
                 continue
             waiting = self._waiting.setdefault(name, deque())
@@ -74,19 +80,27 @@ class Webhooks:
             if name not in self._sending:
                 self._sending[name] = asyncio.ensure_future(self._send_all(name, waiting))
 
-    async def _send_all(self, name: str, waiting: deque[Incident]) -> None:
+    @property
+    def has_room(self) -> bool:
+        return all(len(waiting) < _WAITING_MAX for waiting in self._waiting.values())
+
+    async def _send_all(self, name: str, waiting: deque[Incident | ReadersChange]) -> None:
         try:
             while waiting:
                 await self._deliver(name, waiting.popleft())
         finally:
             del self._sending[name]
 
-    async def _deliver(self, name: str, incident: Incident) -> None:
+    async def _deliver(self, name: str, incident: Incident | ReadersChange) -> None:
         began, tries = time.monotonic(), 0
         while True:
             policy = self._policy()  # picks up a URL that was corrected since the last attempt
             address = policy.address_of(name)
-            message = FORMS[name](incident, policy.pagerduty_key)
+            message = (
+                FORMS[name](incident, policy.pagerduty_key)
+                if isinstance(incident, Incident)
+                else incident.as_json()
+            )
             if message is None or not address:
                 return
             failure, retry_after = await _post(address, incident.id, encode_body(message), policy)

@@ -10,6 +10,10 @@ from dataclasses import astuple, dataclass, fields
 from enum import Enum
 from typing import Any
 
+import msgspec
+
+from services.model.external_channel import ExternalChannel
+from services.model.fast_pickle import fast_pickle
 from services.model.keys import NO_KEY, InstanceKey
 
 __all__ = [
@@ -53,6 +57,7 @@ class History(str, Enum):
     DIVERGED = "diverged"  # has such transactions, and does not receive the master's new ones
 
 
+@fast_pickle
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Member:
     key: InstanceKey
@@ -79,6 +84,7 @@ class Member:
     """Whether the originating server has since reused some of the orphaned GTIDs for other transactions."""
 
 
+@fast_pickle
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Membership:
     """The cluster record. ``members`` includes the master, and the remaining fields describe the master."""
@@ -95,6 +101,20 @@ class Membership:
     """The master's values of `SEMI_SYNC_FIELDS` when it was last seen writable."""
     server_id: int = 0
     """The master's server id when it was last seen writable, or 0 if unknown."""
+    lossless_gtids: str = ""
+    """The master's transactions when lossless semi-sync last ended, which a successor must still have."""
+    external_channels: tuple[ExternalChannel, ...] = ()
+    """The master's external channels. A read-only master that loses them remains a standby."""
+    writers: tuple[tuple[str, int], ...] = ()
+    """The server_uuid and server id of recent MySQL masters. A restore may change only the former."""
+
+    @property
+    def semi_sync_fields(self) -> dict[str, object]:
+        return dict(zip(SEMI_SYNC_FIELDS, self.semi_sync, strict=False))
+
+    def uuids_of(self, server_id: int) -> list[str]:
+        """Return the origins of the transactions that a replica with this server id would skip."""
+        return [uuid for uuid, writer_id in self.writers if writer_id == server_id]
 
     def member(self, key: InstanceKey) -> Member | None:
         return next((member for member in self.members if member.key == key), None)
@@ -110,6 +130,9 @@ class Membership:
             "master": astuple(self.master),
             **{name: getattr(self, name) for name in ("writes", "started_at", "gtid_set", "semi_sync")},
             "server_id": self.server_id,
+            "external_channels": msgspec.to_builtins(self.external_channels),
+            "writers": self.writers,
+            "lossless_gtids": self.lossless_gtids,
         }
         return json.dumps(values, separators=(",", ":"))
 
@@ -128,8 +151,13 @@ class Membership:
                 gtid_set=values["gtid_set"],
                 semi_sync=tuple(values["semi_sync"]),
                 server_id=values.get("server_id", 0),
+                external_channels=msgspec.convert(
+                    values.get("external_channels", ()), tuple[ExternalChannel, ...]
+                ),
+                writers=tuple((uuid, server_id) for uuid, server_id in values.get("writers", ())),
+                lossless_gtids=values.get("lossless_gtids", ""),
             )
-        except (KeyError, TypeError) as error:
+        except (KeyError, TypeError, msgspec.ValidationError) as error:
             raise ValueError(f"not a cluster record: {error!r}") from None
 
 

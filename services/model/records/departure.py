@@ -6,11 +6,13 @@ from dataclasses import dataclass
 from enum import Enum
 
 from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
+from services.model.fast_pickle import fast_pickle
 from services.model.keys import NO_KEY, InstanceKey
 
 __all__ = ["NO_POSITION", "Departure", "DepartureCause", "Position"]
 
 
+@fast_pickle
 @dataclass(frozen=True, slots=True)
 class Position:
     """A point in a master's history. ``coordinates`` are used where replicas have no GTIDs."""
@@ -30,6 +32,7 @@ class DepartureCause(str, Enum):
     PROMOTED = "promoted"  # the master itself, for the commits that it acknowledged as a replica
 
 
+@fast_pickle
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Departure:
     """A replica whose acknowledgements can no longer be verified by reading it during a failover."""

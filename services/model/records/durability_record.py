@@ -6,6 +6,7 @@ import json
 from dataclasses import asdict, dataclass
 from enum import Enum
 
+from services.model.fast_pickle import fast_pickle
 from services.model.keys import InstanceKey
 
 __all__ = ["HELD", "NO_RECORD", "DurabilityRecord", "Protection"]
@@ -21,6 +22,7 @@ class Protection(str, Enum):
     SUSPENDED = "suspended"  # the master may have confirmed commits that no replica has
 
 
+@fast_pickle
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DurabilityRecord:
     """A master's durability state. While PROTECTED, every confirmed commit is on ``wait_count`` replicas."""
@@ -32,7 +34,7 @@ class DurabilityRecord:
     full_count: int = 0
     """The wait count to restore, while it is lowered for lack of replicas."""
     is_cross_zone: bool = False
-    """Whether only replicas in other data centres acknowledged, the last time that this was possible."""
+    """Whether only replicas in other data centers acknowledged, the last time that this was possible."""
     started_at: int = 0
     """The master's start time when it was last seen writable, 0 if it never was, or `HELD`."""
 

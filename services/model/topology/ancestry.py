@@ -75,8 +75,12 @@ def build_trees(
 
 def _parent(instance: Instance, known: Collection[InstanceKey]) -> InstanceKey | None:
     primary = instance.replication_group_primary_key
-    is_secondary = instance.is_group_member and instance.replication_group_member_role != "PRIMARY"
-    parent = primary if is_secondary and primary in known else instance.master_key
+    has_source = instance.master_key in known and instance.replication_group_member_role == "PRIMARY"
+    parent = (
+        primary
+        if instance.follows_group_primary and not has_source and primary in known
+        else instance.master_key
+    )
     return parent if parent in known and parent != instance.key else None
 
 
@@ -127,7 +131,9 @@ def ancestry_of(place: TreeNode, ancestries: Mapping[InstanceKey, tuple[str, ...
         above = (source.server_uuid or instance.master_uuid,)
     else:
         above = ancestries.get(source.key, ())  # missing for the root of a ring, whose source comes later
-    own = (*above, instance.server_uuid, instance.replication_group_name)
+    external = (uuid for channel in instance.external_channels for uuid in channel.origins)
+    others = () if instance.is_mariadb else (instance.replication_group_name.rpartition("/")[2], *external)
+    own = (*above, instance.server_uuid, *others)
     return tuple(part for part in own if part and part != NO_UUID)
 
 

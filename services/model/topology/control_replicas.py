@@ -16,7 +16,7 @@ _PER_GROUP = 2
 def control_replicas(
     members: Iterable[Instance], is_ignored: Callable[[InstanceKey], bool]
 ) -> tuple[Instance, ...]:
-    """Select two replicas per data centre at depths 1 and 3, and two replicas of each choice at depth 1."""
+    """Select two replicas per data center at depths 1 and 3, and two replicas of each choice at depth 1."""
     valid = [member for member in members if member.is_last_check_valid and not is_ignored(member.key)]
     first = list(_pick_per_data_center(member for member in valid if member.replication_depth == 1))
     second = [
@@ -32,7 +32,7 @@ def control_replicas(
 
 
 def _pick_per_data_center(members: Iterable[Instance]) -> Iterator[Instance]:
-    """Yield two servers per data centre, preferring those with the most replicas, then the most lag."""
+    """Yield two servers per data center, preferring those with the most replicas, then the most lag."""
     taken: Counter[str] = Counter()
     for member in sorted(members, key=_rank):
         if taken[member.data_center] < _PER_GROUP:

@@ -79,7 +79,11 @@ def _links_of(instance: Instance) -> Iterator[_Link]:
     for key in {instance.master_key, instance.replication_group_primary_key}:
         if key.is_server_address:
             yield key
-    uuids = {instance.server_uuid, instance.master_uuid, instance.replication_group_name}
+    uuids = {
+        instance.server_uuid,
+        instance.master_uuid,
+        instance.replication_group_name or instance.configured_group,
+    }
     yield from uuids - {"", NO_UUID}
 
 

@@ -44,13 +44,14 @@ def as_promoted(successor: Instance, failed: Instance | None) -> Instance:
     If it fails before its next poll, it must not be mistaken for a replica. It inherits the semi-sync
     settings of the failed master (rule 11 in docs/recovery.md).
     """
-    is_standby = failed is not None and failed.membership.kind is ClusterKind.STANDBY
+    is_standby = failed is not None and (failed.membership.kind is ClusterKind.STANDBY or failed.is_standby)
     master = replace(
         successor,
         read_only=is_standby,
         super_read_only=is_standby and successor.super_read_only,
         master_key=NO_KEY,
         source_host="",
+        external_channels=failed.external_channels if failed is not None else (),
         master_uuid="",
         receiver_state=ThreadState.NO_THREAD,
         applier_state=ThreadState.NO_THREAD,
@@ -123,7 +124,7 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
 
 
 def _detachment_fields(known: Instance, fresh: Instance, began: float) -> dict[str, Any]:
-    if fresh.master_key.is_server_address:
+    if fresh.master_key.is_server_address or fresh.external_channels:
         return {}
     if known.master_key.is_server_address:
         return {"former_master_key": known.master_key, "detached_at": began}

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from operator import attrgetter
 from typing import Any
 
@@ -17,7 +17,7 @@ from services.model.cluster import Cluster, ClusterIdentity
 from services.model.gtid import GtidSet
 from services.model.instance import CheckOutcome, Instance
 from services.model.instance_fields import with_fields
-from services.model.keys import NO_KEY, InstanceKey
+from services.model.keys import InstanceKey
 from services.model.topology.aliases import ClusterClaim, alias_claims, suggest_aliases
 from services.model.topology.ancestry import (
     TreeNode,
@@ -27,6 +27,7 @@ from services.model.topology.ancestry import (
     was_never_polled,
 )
 from services.model.topology.duplicate_names import without_duplicates
+from services.model.topology.groups import GROUP_FIELDS, with_primaries
 
 __all__ = [
     "LinkedServers",
@@ -43,14 +44,15 @@ _DUPLICATE_UUID = "duplicate_server_uuid"
 """The problem code for a UUID that another endpoint also reports. orchestrator has no such code."""
 
 _RECENT_POLLS = 5  # "recently checked" means within this many poll intervals
-_ADDRESS_FIELDS = ("master_key", "replicas", "also_known_as", "replication_group_primary_key")
+_ADDRESS_FIELDS = ("master_key", "replicas", "also_known_as", *GROUP_FIELDS)
 
 _state = attrgetter(
     "key", "master_key", "master_uuid", "server_uuid", "server_id", "version", "replicas",
     "registered_replicas", "also_known_as", "replication_group_name", "replication_group_member_role",
     "replication_group_member_state", "replication_group_primary_key", "cluster_name",
     "suggested_cluster_alias", "detected_cluster_domain", "last_check_outcome", "is_last_check_valid",
-    "read_only", "is_downtimed", "downtime_reason",
+    "read_only", "is_downtimed", "downtime_reason", "configured_group", "has_group_quorum",
+    "external_channels",
 )  # fmt: skip
 
 
@@ -97,7 +99,7 @@ def compute_placements(
     """Compute placements. ``identities`` must cover each current or deposed master that the servers name."""
     polled = {instance.key: instance for instance in sorted(instances, key=lambda instance: instance.key)}
     identities = sorted(identities, key=lambda identity: identity.id)
-    known = _with_primaries(polled)
+    known = with_primaries(polled, {identity.master_key for identity in identities})
     masters = {key for identity in identities for key in (identity.master_key, *identity.deposed)}
     known = without_duplicates(known, masters)
     forest = list(build_trees(known, {identity.master_key for identity in identities}))
@@ -138,24 +140,6 @@ def compute_placements(
         below={source: tuple(keys) for source, keys in below.items()},
         claims=alias_claims(clusters, known, suggested, identities),
     )
-
-
-def _with_primaries(known: dict[InstanceKey, Instance]) -> dict[InstanceKey, Instance]:
-    """Fill in the primary of expelled group members, which report none, from the other members."""
-    members = [instance for instance in known.values() if instance.is_group_member]
-    primaries = {
-        member.replication_group_name: member.key
-        for member in members
-        if member.replication_group_member_role == "PRIMARY"
-    }
-    lost = {
-        member.key: replace(
-            member, replication_group_primary_key=primaries.get(member.replication_group_name, NO_KEY)
-        )
-        for member in members
-        if member.replication_group_primary_key == NO_KEY
-    }
-    return {**known, **lost} if lost else known
 
 
 @dataclass(frozen=True, slots=True)
@@ -256,7 +240,7 @@ def with_derived_fields(
 
 def errant_gtids_of(instance: Instance, place: Placement, known: Mapping[InstanceKey, Instance]) -> str:
     """Return the errant transactions of an instance. ``known`` must contain its source."""
-    if place.source is None:
+    if place.source is None or instance.is_galera_node:
         return ""
     executed = known[place.source].executed_gtid_set
     errant = errant_transactions(instance.executed_gtid_set, executed, place.ancestors, place.source_uuid)

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from services.model.escaping import one_line
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.topology.ancestry import was_never_polled
@@ -39,7 +40,7 @@ def topology_tags(
 
 
 def _format_tags(tags: Iterable[tuple[str, str]]) -> str:
-    return ",".join(f"{name}={value}" if value else name for name, value in sorted(tags))
+    return one_line(",".join(f"{name}={value}" if value else name for name, value in sorted(tags)))
 
 
 def _lines(instances: Iterable[Instance], policy: RenderPolicy) -> list[tuple[str, InstanceKey]]:
@@ -118,7 +119,7 @@ def _extras(instance: Instance) -> str:
 def _labelled_instances(instances: Iterable[Instance]) -> Iterator[tuple[str, Instance]]:
     """Yield the label and the instance for each line, in display order."""
     for depth, instance in _in_display_order(instances):
-        alias = f" ({instance.instance_alias})" if instance.instance_alias else ""
+        alias = f" ({one_line(instance.instance_alias)})" if instance.instance_alias else ""
         yield f"{_prefix(depth, instance)}{instance.key}{alias}", instance
 
 
@@ -194,7 +195,8 @@ def _parent(instance: Instance, known: Mapping[InstanceKey, Instance]) -> Instan
 
 
 def _is_group_secondary(instance: Instance) -> bool:
-    return instance.is_group_member and instance.replication_group_member_role == "SECONDARY"
+    is_secondary = instance.is_group_member and instance.replication_group_member_role == "SECONDARY"
+    return is_secondary or instance.follows_group_primary
 
 
 def _is_group_primary(instance: Instance) -> bool:

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from itertools import count
 
 from services.model.instance import Observation
-from services.model.keys import InstanceKey
+from services.model.keys import InstanceKey, shared_key
 from services.model.poll_reports import ChangeLevel, Changes, DeltaReport, FullReport, Report, difference
 
 __all__ = ["ReceivedReports", "ReportReader", "ReportSender", "decode_reports", "encode_reports"]
@@ -49,7 +49,7 @@ def encode_reports(reports: Iterable[Sent]) -> bytes:
 
 def decode_reports(sent: bytes) -> list[Sent]:
     return [
-        (InstanceKey(host, port), DeltaReport._make(report) if type(report) is tuple else report)
+        (shared_key(host, port), DeltaReport._make(report) if type(report) is tuple else report)
         for host, port, report in pickle.loads(sent)  # noqa: S301 - sent by this node's own probe
     ]
 

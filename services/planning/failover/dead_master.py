@@ -24,6 +24,7 @@ from services.planning.failover.refusals import (
     check_abandoned_backlog,
     check_acknowledged_writes,
     check_cluster_preconditions,
+    check_earlier_commits,
     check_missing_commits,
     no_candidate_advice,
 )
@@ -151,6 +152,7 @@ def _why_unsafe(
         or check_acknowledged_writes(frozen, candidates, option)
         or check_missing_commits(frozen, option)
         or check_abandoned_backlog(frozen, candidates, option)
+        or check_earlier_commits(frozen, option)
     )
 
 

@@ -8,7 +8,6 @@ from dataclasses import dataclass, field, replace
 from services.model.instance import Instance, ThreadState
 from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
-from services.model.records.cluster_record import SEMI_SYNC_FIELDS
 
 __all__ = [
     "FrozenCluster",
@@ -70,7 +69,7 @@ def with_recorded_semi_sync(frozen: FrozenCluster) -> FrozenCluster:
         or not any(map(acknowledges, frozen.reachable))
     ):
         return frozen
-    settings = dict(zip(SEMI_SYNC_FIELDS, failed.membership.semi_sync, strict=False))
+    settings = failed.membership.semi_sync_fields
     return replace(frozen, failed=with_fields(failed, {**settings, "semi_sync_unbroken": False}))
 
 

@@ -59,7 +59,7 @@ def describe_known_loss(failed: Instance, candidates: Sequence[Candidate]) -> st
         return f"the executed GTID set of {failed.key} is unknown"
     seen = f"was last seen to have ({failed.last_seen_timestamp or 'at an unknown time'})"
     if not missing:
-        return f"every transaction that {failed.key} {seen} is on a reachable replica; later ones are unknown"
+        return f"writes after {failed.last_seen_timestamp or 'the last poll'} may be missing"
     count = pluralize(missing.count, "transaction")
     return f"at least {count} that {failed.key} {seen} would be lost: {missing}"
 

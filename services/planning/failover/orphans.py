@@ -2,9 +2,9 @@
 
 Each replica of an intermediate master moves to the first of these that it can replicate from:
 
-1. a sibling of the dead server in the same data centre, promotion candidates first;
+1. a sibling of the dead server in the same data center, promotion candidates first;
 2. another orphan, which is moved first, so that the others need not all replicate from a remote source;
-3. a sibling in another data centre, or the dead server's source.
+3. a sibling in another data center, or the dead server's source.
 
 The replicas of a co-master move to the other co-master, and those of a group member to another member. A
 replica that cannot be moved is left in place and reported with the reason.
@@ -86,8 +86,7 @@ def plan_for_group_member(failed: InstanceKey, servers: Servers, before: Earlier
         for member in servers
         if member.key != failed
         and member.replication_group_name == known.replication_group_name
-        and member.replication_group_member_state == "ONLINE"
-        and member.is_last_check_valid
+        and member.serves_group
     ]
     members.sort(
         key=lambda member: (
@@ -129,6 +128,17 @@ def _check_replicating(target: Instance, failed: Instance) -> None:
         raise MoveRefusedError(f"{target.key} is a delayed replica")
     if target.applier_state is not ThreadState.RUNNING or target.receiver_state is ThreadState.STOPPED:
         raise MoveRefusedError(f"replication is stopped or broken on {target.key}")
+
+
+def _check_galera_gtids(target: Instance, failed: Instance) -> None:
+    """Refuse to move between MariaDB Galera nodes that give the same transaction different GTIDs."""
+    if not (failed.is_galera_node and target.is_galera_node and failed.is_mariadb):
+        return
+    if failed.galera_gtid_domain is None or failed.galera_gtid_domain != target.galera_gtid_domain:
+        raise MoveRefusedError(
+            f"the GTIDs of {failed.key} and {target.key} differ: both need wsrep_gtid_mode = ON and the same "
+            "wsrep_gtid_domain_id"
+        )
 
 
 def _sibling_sort_key(sibling: Instance, failed: Instance, servers: Servers) -> tuple[object, ...]:
@@ -209,6 +219,7 @@ class _Round:
         if reason is not None:
             raise MoveRefusedError(f"it could not replicate from {target.key}: {reason}")
         _check_replicating(target, self.failed)
+        _check_galera_gtids(target, self.failed)
         self.servers.check_can_follow(orphan, target, in_place_of=self.failed)
         if uses_gtid(orphan) or self.failed.is_last_check_valid:
             return single_move(orphan, target, self.servers.move_kind(orphan, target))

@@ -61,17 +61,22 @@ def _has_no_lag(replica: Instance) -> bool:
 def _mysql_advancer(master: Instance) -> _Advancer:
     parse = cache(GtidSet.parse)  # most replicas have identical sets
 
+    origins = [
+        master.server_uuid,
+        *(uuid for channel in master.external_channels for uuid in channel.origins),
+    ]
+
     @cache
     def sent_to(executed: str, retrieved: str) -> GtidSet:
         """Return the transactions that a replica got from the master, which excludes its errant ones."""
-        return (parse(executed) | parse(retrieved)).only([master.server_uuid])
+        return (parse(executed) | parse(retrieved)).only(origins)
 
     def advance(replica: Instance, source: Instance | None, later: Sequence[Instance]) -> Instance:
         executed, retrieved = parse(replica.executed_gtid_set), parse(replica.retrieved_gtid_set)
         sent = parse(source.executed_gtid_set) if source is not None else GtidSet.EMPTY
         for other in later:
             sent = sent | sent_to(other.executed_gtid_set, other.retrieved_gtid_set)
-        received = sent - executed - retrieved
+        received = (sent - executed - retrieved).without(master.membership.uuids_of(replica.server_id))
         if _has_no_lag(replica) and (received or not executed >= retrieved):
             return replace(replica, executed_gtid_set=str(executed | retrieved | received))
         return replace(replica, retrieved_gtid_set=str(retrieved | received)) if received else replica

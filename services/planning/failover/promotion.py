@@ -11,6 +11,7 @@ from services.model.plurals import pluralize
 from services.model.records.durability_record import NO_RECORD, Protection
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import PromotionPolicy
+from services.planning.external_sources import attach_external_steps, why_not_movable
 from services.planning.failover.candidates import Candidate, StallReason
 from services.planning.failover.followers import (
     Followers,
@@ -19,6 +20,7 @@ from services.planning.failover.followers import (
     plan_followers,
 )
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
+from services.planning.failover.loss import estimate_loss
 from services.planning.plan import FailoverPlan, RankingEntry, SemiSync, Step, StepList
 from services.planning.ranking import PromotionOption
 from services.planning.scheduled_events import enable_events_steps, events_warning
@@ -60,10 +62,12 @@ def build_promotion_plan(
         what = f"verify that its binary log still ends at {place}, where the other replicas will start"
         steps.add(next(steps.stages), StepKind.VERIFY, key, what, place=place)
     _add_repoints(steps, _add_switchover(steps, key, failed, gate), option, followers, place)
-    _add_final_steps(steps, key, failed, policy, is_writable=gate is not None)
+    _add_final_steps(steps, key, frozen.failed, policy, is_writable=gate is not None)
     if gate is not None:
         steps.add_stage(enable_events_steps(frozen.failed, chosen.instance, policy.durability))
     warning = blocked_commits_warning(key, followers.semi_sync, len(followers.acknowledging))
+    consequences = tuple(_consequences(frozen, option, followers, policy))
+    notes = (*consequences, *_notes(frozen.failed, option, followers, policy))
     return FailoverPlan(
         cluster_id=frozen.cluster_id,
         subject=failed,
@@ -71,12 +75,8 @@ def build_promotion_plan(
         steps=tuple(steps.made),
         ranking=ranking,
         left_out=followers.lost,
-        notes=tuple(
-            filter(
-                None,
-                (warning, gate.warning if gate else "", *_notes(frozen.failed, option, followers, policy)),
-            )
-        ),
+        notes=tuple(filter(None, (warning, gate.warning if gate else "", *notes))),
+        consequences=consequences,
         abandoned="" if is_lossless_failover(frozen.failed, policy) else str(option.abandoned),
         acknowledging=tuple(replica.key for replica in followers.acknowledging),
         substitutes=tuple(replica.key for replica in followers.substitutes),
@@ -112,18 +112,23 @@ def _add_switchover(steps: StepList, key: InstanceKey, failed: InstanceKey, gate
 
 
 def _add_final_steps(
-    steps: StepList, key: InstanceKey, failed: InstanceKey, policy: PromotionPolicy, *, is_writable: bool
+    steps: StepList, key: InstanceKey, failed: Instance, policy: PromotionPolicy, *, is_writable: bool
 ) -> None:
     stages = steps.stages
     if policy.apply_promotion:
         # This comes last because it writes a lot, and the old settings matter only if the server restarts.
-        steps.add(next(stages), StepKind.FORGET_SOURCE, key, "reset its replication settings", required=False)
+        if attach := attach_external_steps(key, failed):
+            steps.add_stage(attach)
+        else:
+            steps.add(
+                next(stages), StepKind.FORGET_SOURCE, key, "reset its replication settings", required=False
+            )
         if is_writable:
             what = "verify that it is writable and its replicas are connected"
             steps.add(next(stages), StepKind.VERIFY, key, what)
     elif policy.detach_promoted:
         what = "detach it from the failed master"
-        steps.add(next(stages), StepKind.DETACH, key, what, source=failed, required=False)
+        steps.add(next(stages), StepKind.DETACH, key, what, source=failed.key, required=False)
 
 
 def unblock_appliers(replicas: Sequence[Candidate]) -> list[Step]:
@@ -246,26 +251,15 @@ def _add_repoints(
             steps.add(stage, StepKind.KEEP_RELAY_LOG, replica.key, what, required=False)
 
 
-def _notes(
-    failed: Instance, option: PromotionOption, followers: Followers, policy: PromotionPolicy
+def _consequences(
+    frozen: FrozenCluster, option: PromotionOption, followers: Followers, policy: PromotionPolicy
 ) -> Iterator[str]:
-    chosen, semi_sync = option.candidate, followers.semi_sync
-    if chosen.by_position:
-        yield "without GTID, errant transactions cannot be detected"
-    if option.abandoned:
-        is_safe = is_lossless_failover(failed, policy)
-        effect = "never acknowledged to a client" if is_safe else "lost, and possibly acknowledged to clients"
-        yield f"{chosen.key} cannot get {option.abandoned} from any replica: {effect}"
+    failed, chosen, semi_sync = frozen.failed, option.candidate, followers.semi_sync
     if (
-        chosen.stall is StallReason.STOPPED
-        and option.applies
-        and (chosen.unapplied_transactions or option.holders)
+        not is_lossless_failover(failed, policy)
+        and (loss := estimate_loss(failed, frozen.reachable)).at_least
     ):
-        yield f"the stopped SQL thread of {chosen.key} is started in order to promote it"
-    for replica in followers.repointed:
-        if replica.stall in (StallReason.STOPPED, StallReason.TRAPPED):
-            yield f"the SQL thread of {replica.key} was stopped and stays stopped"
-    yield events_warning(failed, policy.durability)
+        yield f"this loses at least {pluralize(loss.at_least, 'transaction')}: {loss.transactions}"
     if followers.record.protection is Protection.SUSPENDED:
         yield (
             f"{chosen.key} commits without semi-sync: automatic failover is off until a replica has caught up"
@@ -286,6 +280,31 @@ def _notes(
             f"{pluralize(semi_sync.wait_count, 'replica')}; once the lost ones are "
             f"back, run SET GLOBAL {name} = {failed.semi_sync_master_wait_count} there"
         )
+
+
+def _notes(
+    failed: Instance, option: PromotionOption, followers: Followers, policy: PromotionPolicy
+) -> Iterator[str]:
+    chosen, semi_sync = option.candidate, followers.semi_sync
+    if chosen.by_position:
+        yield "without GTID, errant transactions cannot be detected"
+    if option.abandoned:
+        is_safe = is_lossless_failover(failed, policy)
+        effect = "never acknowledged to a client" if is_safe else "lost, and possibly acknowledged to clients"
+        yield f"{chosen.key} cannot get {option.abandoned} from any replica: {effect}"
+    if (
+        chosen.stall is StallReason.STOPPED
+        and option.applies
+        and (chosen.unapplied_transactions or option.holders)
+    ):
+        yield f"the stopped SQL thread of {chosen.key} is started in order to promote it"
+    for replica in followers.repointed:
+        if replica.stall in (StallReason.STOPPED, StallReason.TRAPPED):
+            yield f"the SQL thread of {replica.key} was stopped and stays stopped"
+    yield events_warning(failed, policy.durability)
+    yield why_not_movable(failed)
+    if failed.external_channels and not policy.apply_promotion:
+        yield "the external channel is not moved: ApplyMySQLPromotionAfterMasterFailover is false"
     if not policy.apply_promotion and failed.semi_sync_master_enabled:
         yield (
             f"{failed.key} used semi-sync, but it is not enabled on {chosen.key}: "

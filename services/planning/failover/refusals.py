@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from services.model.durability_policy import is_unprotected
 from services.model.gtid import GtidSet
+from services.model.gtid_text import format_gtids
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.log_prefix import LogPrefix
@@ -17,6 +18,7 @@ from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.candidates import Candidate, StallReason, assess
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
 from services.planning.holdings import executed_by
+from services.planning.lost_data import has_lossless_ended, parse_gtids_for
 from services.planning.plan import Cause, Refusal, RefusalCode
 from services.planning.ranking import PromotionOption, rank
 from services.planning.semi_sync.commit_holders import (
@@ -30,6 +32,7 @@ __all__ = [
     "check_abandoned_backlog",
     "check_acknowledged_writes",
     "check_cluster_preconditions",
+    "check_earlier_commits",
     "check_missing_commits",
     "no_candidate_advice",
 ]
@@ -69,6 +72,38 @@ def check_missing_commits(frozen: FrozenCluster, option: PromotionOption) -> Cau
     where = "can supply it" if left & option.abandoned else "still has it"
     text = f"a replica had acknowledged {left} to {failed.key}, and no reachable replica {where}"
     return Cause(RefusalCode.ACKNOWLEDGED_WRITES_MISSING, text)
+
+
+def check_earlier_commits(frozen: FrozenCluster, option: PromotionOption) -> Cause | None:
+    """Refuse if the candidate has not even reached the point at which lossless semi-sync ended."""
+    failed = frozen.failed
+    promised = parse_gtids_for(failed, failed.membership.lossless_gtids)
+    if failed.read_only and has_lossless_ended(failed, failed.membership) and _may_have_lost_acks(frozen):
+        promised = parse_gtids_for(failed, failed.executed_gtid_set or failed.gtid_binlog_state)
+    if type(promised) is not type(option.has) or not why_not_lossless(failed):
+        return None
+    if not (missing := promised - option.has):
+        return None
+    text = (
+        f"no reachable replica can supply {format_gtids(missing)}, which may have been acknowledged before "
+        f"lossless semi-sync ended on {failed.key}"
+    )
+    return Cause(RefusalCode.ACKNOWLEDGED_WRITES_MISSING, text)
+
+
+def _may_have_lost_acks(frozen: FrozenCluster) -> bool:
+    """Return whether a replica is away or has restarted too, after a restart reset the master's semi-sync.
+
+    Otherwise the transactions that only the master has were still waiting when it crashed.
+    """
+    failed = frozen.failed
+    released = {entry.key for entry in failed.departures if entry.is_released}
+    recorded = {member.key for member in failed.membership.members if member.acknowledging_run}
+    return any(acknowledges(down) and down.key not in released for down in frozen.unreachable) or any(
+        not replica.master_server_id or replica.started_at >= failed.started_at
+        for replica in frozen.reachable
+        if acknowledges(replica) or replica.key in recorded
+    )
 
 
 def check_abandoned_backlog(
@@ -122,7 +157,7 @@ def check_acknowledged_writes(
     reasons = list(risks.values())
     if unstopped:
         names = ", ".join(map(str, unstopped))
-        reasons.insert(0, f"{names} may hold or still acknowledge transactions that no reachable replica has")
+        reasons.insert(0, f"{names} may have the only copy of committed writes")
     if clients.unknown:
         count = failed.semi_sync_master_clients
         reasons.append(

@@ -8,10 +8,10 @@ from services.model.gtid_text import format_gtids
 from services.model.instance import Instance
 from services.model.log_prefix import LogPrefix
 from services.model.records.cluster_record import ClusterKind, History, Role, WriteState
-from services.model.rejoin_state import rebuild_advice
+from services.model.rejoin_state import rebuild_advice, skipped_transactions
 from services.model.topology.merging import has_lossless_settings
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.frozen_cluster import FrozenCluster
+from services.planning.failover.frozen_cluster import FrozenCluster, was_never_seen
 from services.planning.failover.refusals import accept_loss_advice
 from services.planning.holdings import authored_by, exclude_originated_on, executed_by
 from services.planning.lost_data import (
@@ -35,10 +35,16 @@ class SuccessionCheck:
     """Checks a failover against the cluster record, and adjusts ``frozen`` and ``policy`` for the ranking."""
 
     def __init__(self, frozen: FrozenCluster, policy: PromotionPolicy) -> None:
+        if was_never_seen(frozen.failed) and (record := frozen.failed.membership).external_channels:
+            is_read_only = record.writes is not WriteState.WRITABLE
+            known = replace(frozen.failed, external_channels=record.external_channels, read_only=is_read_only)
+            frozen = replace(frozen, failed=known)
         self._polled = failed = frozen.failed
         ahead, are_all_ahead = replicas_with_lost_data(failed.membership)
         self._loss = (
-            describe_data_loss(failed, (*frozen.reachable, *frozen.unreachable)) if failed.read_only else ""
+            describe_data_loss(failed, (*frozen.reachable, *frozen.unreachable))
+            if failed.read_only and not was_never_seen(failed)
+            else ""
         )
         is_reverting = policy.forced and are_all_ahead
         self._is_replaced = bool(self._loss) or is_reverting
@@ -145,7 +151,11 @@ class SuccessionCheck:
         """Return whether the master accepted no writes, as a detached replica or a read-only standby."""
         failed = self.frozen.failed
         own = failed.membership.member(failed.key)
-        if own is not None and own.role is Role.REPLICA and failed.read_only and not failed.is_replica:
+        is_detached = (
+            own is not None and own.role is Role.REPLICA and failed.read_only and not failed.is_replica
+        )
+        is_fed = failed.membership.kind is ClusterKind.STANDBY and bool(failed.external_channels)
+        if is_detached or is_fed or failed.is_standby:
             extra = option.has - executed_by(failed, like=option.has)
             return not authored_by(failed, extra)
         is_recorded = failed.membership.kind is ClusterKind.STANDBY and not failed.is_co_master
@@ -163,9 +173,11 @@ class SuccessionCheck:
         lost = {key: f"{why}: {rebuild_advice(Instance(key=key))}" for key in sorted(self._diverged)}
         plan = replace(plan, left_out={**plan.left_out, **lost})
         if self.policy.apply_promotion and all(step.kind is not StepKind.OPEN for step in plan.steps):
+            is_standby = failed.external_channels and failed.membership.kind is ClusterKind.STANDBY
+            command = "promote-standby" if is_standby else "set-writeable"
             note = (
                 f"{plan.successor} stays read-only, as {failed.key} was; to enable writes on the cluster, "
-                f"run `orchestray -c set-writeable -i {plan.successor}`"
+                f"run `orchestray -c {command} -i {plan.successor}`"
             )
             plan = replace(plan, notes=(*plan.notes, note))
         if not self._is_replaced:
@@ -181,6 +193,8 @@ class SuccessionCheck:
 def _why_unfit(replica: Instance, failed: Instance) -> str:
     if replica.in_group:
         return "is a member of a replication group"
+    if skipped := skipped_transactions(replica, failed):
+        return f"lacks {skipped}, which it skips because they carry its own server_id"
     record = failed.membership
     member = record.member(replica.key)
     is_unproven = member is not None and member.was_restored and record.writes is not WriteState.NEVER

@@ -1,4 +1,4 @@
-"""Predicts how a cluster would cope with the loss of each server and of each data centre."""
+"""Predicts how a cluster would cope with the loss of each server and of each data center."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def _predict_zone_loss(
     replicas = [server for server in after if server.master_key == master.key]
     if not any(server.is_last_check_valid for server in replicas):
         return OutagePrediction(
-            Outcome.NEEDS_HUMAN, "no direct replica would be left", "add a replica in another data centre"
+            Outcome.NEEDS_HUMAN, "no direct replica would be left", "add a replica in another data center"
         )
     decided = rehearse("", master, replicas, policy, after).decided
     survival = _predict_failover(master, decided, policy)
@@ -87,7 +87,7 @@ def _predict_zone_loss(
         is_set = policy.durability.is_cross_zone
         return replace(
             survival,
-            fix="add a healthy replica in another data centre"
+            fix="add a healthy replica in another data center"
             if is_set
             else "set DurabilityPolicy to cross-zone",
         )
@@ -119,7 +119,7 @@ def _predict_failover(
 
 def _add_replica_advice(policy: PromotionPolicy) -> str:
     durability = policy.durability
-    where = " in an additional data centre" if durability.is_cross_zone else ""
+    where = " in an additional data center" if durability.is_cross_zone else ""
     first = "" if durability.is_managed else "DurabilityPolicy to lossless and "
     return f"add a semi-sync replica{where}, or set {first}OnLastReplicaLost to continue"
 

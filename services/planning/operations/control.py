@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from services.model.instance import Instance
 from services.model.topology.merging import has_lossless_settings
-from services.planning.operations import control_gtid, control_logs, control_replication
+from services.planning.operations import control_gtid, control_logs, control_replication, standby
 from services.planning.operations.control_subject import Subject, step
 from services.planning.plan import Plan, Refusal, Step, in_sequence
 from services.planning.step_kinds import StepKind
@@ -90,6 +90,10 @@ def _write_gate_verdict(subject: Subject) -> Verdict:
 
 def _writable_steps(subject: Subject) -> tuple[Step, ...]:
     return make_writable_steps(subject.instance, _write_gate_verdict(subject))
+
+
+def _promote_standby_steps(subject: Subject) -> tuple[Step, ...]:
+    return (*standby.detach_steps(subject), *make_writable_steps(subject.instance, standby.verdict(subject)))
 
 
 def _gate_warning(subject: Subject) -> str:
@@ -199,6 +203,12 @@ CONTROLS: Mapping[str, Control] = {
     ),
     "kill-query": Control("Kill the query of a connection", _why_invalid_connection_id, _kill_query),
     "set-read-only": Control("Set an instance read-only", _no_objection, _read_only_steps),
+    "promote-standby": Control(
+        "Detach a standby cluster from its external source, and make its master writable",
+        lambda subject: _why_fenced(subject) or standby.why_not_promote(subject),
+        _promote_standby_steps,
+        warning=lambda subject: standby.verdict(subject).warning,
+    ),
     "set-writeable": Control(
         "Make an instance writable", _why_fenced, _writable_steps, warning=_gate_warning
     ),

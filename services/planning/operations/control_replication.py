@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
+from services.planning.external_sources import detach_external_steps
 from services.planning.operations.control_subject import Subject, step
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
@@ -38,6 +39,8 @@ _Steps = tuple[Step, ...]
 
 
 def why_not_replica(subject: Subject) -> str:
+    if subject.instance.external_channels:
+        return "it is a master: use SQL statements to change its channel to the external source"
     return "" if subject.instance.is_replica else "it is not a replica"
 
 
@@ -108,7 +111,7 @@ def reset(subject: Subject) -> _Steps:
     instance = subject.instance
     forget = step(instance, StepKind.FORGET_SOURCE, "reset its replication settings and credentials")
     if not instance.is_replica:
-        return (forget,)
+        return tuple(detach_external_steps(instance)) or (forget,)
     return (_apply_relay_log_step(instance), forget)
 
 

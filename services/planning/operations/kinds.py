@@ -155,6 +155,7 @@ OPERATION_KINDS: Mapping[str, OperationKind] = {
     "force-master-failover": replace(_TAKEOVER, hooks=Hooks.FORCED_TAKEOVER, chooses_successor=True),
     **dict.fromkeys(CONTROLS, _CONTROL),
     "restart-replica": replace(_CONTROL, accepts_force=True, may_block_commits=False),
+    "promote-standby": replace(_CONTROL, accepts_force=True),
     "purge-binary-logs": replace(_CONTROL, accepts_force=True),
     **dict.fromkeys(MOVES, _MOVE),
     "take-master": replace(_MOVE, hooks=Hooks.TAKE_MASTER),

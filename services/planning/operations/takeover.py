@@ -17,15 +17,17 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.watched_backend import backend_warning
 from services.planning.compatibility import ReplicationPolicy, why_cannot_follow
 from services.planning.eligibility import PromotionPolicy, replicates_by_gtid
+from services.planning.external_sources import attach_external_steps, detach_external_steps, why_not_movable
 from services.planning.failover.candidates import assess
 from services.planning.operations.control_replication import disable_source_step, threads_to_keep
 from services.planning.operations.control_subject import step
+from services.planning.operations.group_takeover import plan_group_takeover
 from services.planning.plan import Plan, Refusal, SemiSync, Step, StepList
 from services.planning.ranking import rank
 from services.planning.scheduled_events import enable_events_steps, events_warning, stop_scheduler_steps
 from services.planning.semi_sync.blocking_check import first_shortage, is_acknowledging
 from services.planning.step_kinds import StepKind
-from services.planning.step_options import SemiSyncOptions, TakeoverOptions
+from services.planning.step_options import SemiSyncOptions, SwitchOptions, TakeoverOptions
 from services.planning.write_gate import Condition, Verdict, WriteReason, write_gate
 
 __all__ = ["ACCEPT_LOSS", "END_TRANSACTIONS", "TakeoverPolicy", "plan_takeover"]
@@ -60,6 +62,11 @@ def plan_takeover(
 
     ``instances`` are the cluster's servers and side replicas. ``argument`` is "" or END_TRANSACTIONS.
     """
+    if master.is_group_member:
+        switch = plan_group_takeover(
+            master, instances, policy.promotion, designated, may_choose=policy.may_choose
+        )
+        return replace(switch, name=name) if isinstance(switch, Plan) else switch
     replicas = [peer for peer in instances if peer.master_key == master.key and peer.key != master.key]
     members = [replica for replica in replicas if not _is_side_replica(replica, master)]
     if reason := _why_no_candidate(master, members, policy, designated) or _why_cannot_demote(master, policy):
@@ -115,7 +122,7 @@ def _why_cannot_demote(master: Instance, policy: TakeoverPolicy) -> str:
             f"{master.key} could not replicate from the new master, because MariaDB does not store the "
             "replication account in a table: set ReplicationCredentialsQuery"
         )
-    return ""
+    return why_not_movable(master)
 
 
 def _plan_for(
@@ -222,6 +229,7 @@ class _TakeoverPlanner:
             options=TakeoverOptions(kills_blockers=kills_blockers),
         )
         steps.add_stage([check])  # Check first too, so that no replica is moved to a lagging candidate.
+        steps.add_stage(detach_external_steps(old, moves=True))
         for co_master_step in self._co_master_steps():
             steps.add_stage([co_master_step])
         for move in before:
@@ -230,8 +238,10 @@ class _TakeoverPlanner:
         steps.add_stage([move for move in before if move.kind is not StepKind.MOVE_BELOW])
         steps.add_stage(stop_scheduler_steps(old, required=not self._forced))
         steps.add_stage([check])
+        outcome = "keep it read-only" if old.is_standby else "make it writable"
         switch = gate.step(
-            f"set {old.key} read-only, wait for {new.key} to catch up, make it writable",
+            f"set {old.key} read-only, wait for {new.key} to catch up, {outcome}",
+            options=SwitchOptions(stays_read_only=old.is_standby),
             is_switch=True,
             source=old.key,
             by_position=self._by_position,
@@ -241,8 +251,9 @@ class _TakeoverPlanner:
         steps.add_stage([switch, *during])
         for stage in self._cleanup_stages(after):
             steps.add_stage([replace(cleanup, required=False, undo="") for cleanup in stage])
-        steps.add_stage([step(new, StepKind.VERIFY, "check that it is writable")])
-        steps.add_stage(last)
+        if not old.is_standby:
+            steps.add_stage([step(new, StepKind.VERIFY, "check that it is writable")])
+            steps.add_stage(last)
         return tuple(steps.made)
 
     def _schedule_moves(self) -> tuple[list[Step], list[Step], list[Step]]:
@@ -306,7 +317,7 @@ class _TakeoverPlanner:
         moves = [move for move in after if move.kind is not StepKind.FOLLOW]
         follow = [move for move in after if move.kind is StepKind.FOLLOW]
         off = disable_source_step(old)
-        forget = (
+        forget = attach_external_steps(new.key, old) or (
             [] if old.is_replica else [step(new, StepKind.FORGET_SOURCE, f"remove its channel to {old.key}")]
         )
         if follow:

@@ -13,6 +13,7 @@ __all__ = [
     "SHOW_TABLES_GRANT",
     "Catalog",
     "clone_problems",
+    "empty_donor_problems",
     "local_tables",
     "physical_copy_problems",
     "uncloned_tables",
@@ -54,13 +55,26 @@ class Catalog:
 
 def local_tables(target: Catalog, donor: Catalog) -> tuple[str, ...]:
     """Return the tables that only the target has."""
-    ours, theirs = (server.innodb_tables | server.other_tables for server in (target, donor))
-    return tuple(sorted(name for name in ours - theirs if not name.startswith(("mysql.", "sys."))))
+    return tuple(sorted(_user_tables(target) - _user_tables(donor)))
+
+
+def _user_tables(server: Catalog) -> set[str]:
+    tables = server.innodb_tables | server.other_tables
+    return {name for name in tables if not name.startswith(("mysql.", "sys."))}
 
 
 def uncloned_tables(server: Catalog) -> tuple[str, ...] | None:
     """Return the tables that CLONE would copy without their rows, or None if that is unknown."""
     return tuple(sorted(server.other_tables)) if server.other_tables or server.knows_other_tables else None
+
+
+def empty_donor_problems(target: Catalog, donor: Catalog, *, is_member: bool) -> Iterator[str]:
+    """Yield a problem if a donor that shares no transaction with the target looks freshly installed."""
+    if local_tables(target, donor) and (is_member or not local_tables(donor, target)):
+        yield (
+            f"the donor {donor.key} seems to be a new, empty server, so {target.key} may have the only copy "
+            f"of {name_list(local_tables(target, donor))}"
+        )
 
 
 def physical_copy_problems(target: Catalog, donor: Catalog) -> Iterator[str]:

@@ -34,6 +34,7 @@ __all__ = [
     "manual_changes",
     "may_have_lost_relay_log",
     "operator_pauses",
+    "shares_origin",
     "special_replica_reasons",
     "state_at_failover",
     "was_undone",
@@ -218,3 +219,11 @@ def special_replica_reasons(server: Instance) -> list[str]:
     is_stopped = server.is_replica and server.applier_state is ThreadState.STOPPED
     is_special = server.sql_delay_seconds or server.has_replication_filters or is_stopped
     return ["a delayed, filtered or stopped replica is rebuilt only on request"] if is_special else []
+
+
+def shares_origin(facts: DeleteFacts, server: Instance, master: Instance) -> bool:
+    """Return whether the master's data descends from the server's. A reinstalled master's does not."""
+    common = facts.server.executed & facts.master_executed
+    if facts.extra - authored_by(server, facts.extra) - authored_by(master, facts.extra):
+        common -= authored_by(master, common)  # a replica also applies what a new, empty source writes
+    return not facts.server.executed or bool(common - facts.reused if facts.reused else common)

@@ -10,13 +10,14 @@ from services.model.durability_policy import is_excluded_from_automation
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.durability_record import NO_RECORD
-from services.model.rejoin_state import why_not_comparable
+from services.model.rejoin_state import skipped_transactions, why_not_comparable
 from services.model.tags import INCOMPLETE_COPY
 from services.model.topology.aliases import REBUILDING, is_lost_or_rebuilding
 from services.model.topology.merging import has_lossless_settings
 from services.model.versions import Version
 from services.planning.compatibility import GtidGap, uses_gtid, why_cannot_follow
 from services.planning.eligibility import promotion_rule_rank
+from services.planning.external_sources import detach_external_steps
 from services.planning.lost_data import replicas_with_lost_data
 from services.planning.operations.control_replication import disable_source_step
 from services.planning.operations.control_subject import step
@@ -71,6 +72,7 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
     ]
     if target.semi_sync_master_enabled:
         before.append(disable_source_step(target))
+    before += detach_external_steps(target, master=master.key)
     if request.is_automatic:
         what = "check that it has no extra transactions beyond those that were saved"
         before.append(step(target, StepKind.CHECK_NO_EXTRA, what, source=master.key))
@@ -207,7 +209,7 @@ def _choose_donor(request: RebuildRequest, target: Instance, master: Instance, s
         raise MoveRefusedError(
             f"no donor for {target.key}: {listed or f'{request.donor} is not another member of its cluster'}"
         )
-    # Avoid loading the master, the link between data centres, and the best failover candidate.
+    # Avoid loading the master, the link between data centers, and the best failover candidate.
     return min(
         eligible,
         key=lambda server: (
@@ -239,6 +241,7 @@ def _why_not_donor(donor: Instance, target: Instance, master: Instance, request:
         (donor.sql_delay_seconds > 0, "is delayed"),
         (donor.has_several_sources, "is a multi-source replica"),
         (is_replica and _has_errant(donor, master), "has errant transactions"),
+        (skipped_transactions(donor, master), "has skipped transactions that carry its own server_id"),
     )
     return next((reason for applies, reason in checks if applies), "")
 

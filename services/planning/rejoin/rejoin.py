@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
 from services.model.cluster import Cluster
-from services.model.durability_policy import is_pending_writable
+from services.model.durability_policy import is_master_in_service
 from services.model.gtid import GtidSyntaxError
 from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance, ThreadState
@@ -22,6 +22,7 @@ from services.model.rejoin_state import (
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.transactions import TransactionSet
 from services.planning.compatibility import uses_gtid, why_cannot_follow
+from services.planning.external_sources import detach_external_steps
 from services.planning.holdings import exclude_originated_on
 from services.planning.operations.control_replication import disable_source_step, threads_to_keep
 from services.planning.operations.control_subject import step
@@ -163,6 +164,7 @@ def attach_steps(
     ]
     if server.semi_sync_master_enabled:
         steps.append(disable_source_step(server))
+    steps += detach_external_steps(server, master=master.key)
     join = step(
         server,
         StepKind.REJOIN,
@@ -214,7 +216,7 @@ def _channel_template(old: Instance, new: Instance, servers: Servers, *, queries
 def _check_can_rejoin(old: Instance, new: Instance, servers: Servers, had: str) -> None:
     if old.downtime_reason == REBUILDING:
         raise MoveRefusedError(rejoin_advice(old, new))
-    if (new.read_only and not is_pending_writable(new)) or (new.is_replica and not new.is_co_master):
+    if not is_master_in_service(new) or (new.is_replica and not new.is_co_master):
         raise MoveRefusedError(f"{new.key} is not a writable master")
     reason = why_not_comparable(old, new)
     if reason:

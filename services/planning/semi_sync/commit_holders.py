@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from itertools import islice
 
 from services.model.instance import CheckOutcome, Instance
 from services.model.instance_fields import with_fields
@@ -160,7 +161,9 @@ def _detect_departure(
 def _restarted_between_polls(master: Instance, before: Instance, after: Instance) -> bool:
     """Return whether a server may have begun to acknowledge between two polls, and has restarted since."""
     is_waiting = after.master_key == master.key and not after.master_server_id
-    may_have_acknowledged = acknowledges(after) or after.key in master.durability.replicas
+    may_have_acknowledged = (
+        acknowledges(before) or acknowledges(after) or after.key in master.durability.replicas
+    )
     is_volatile = may_have_acknowledged and after.restart_may_lose_relay_log
     return is_waiting and is_volatile and bool(before.started_at) and _has_restarted(before, after)
 
@@ -206,11 +209,12 @@ def after_master_poll(master: Instance, replicas: Sequence[Instance], absent_sec
     end = Position(_written_by(master, executed), master.self_coordinates)
     present = [replica for replica in replicas if _is_up(replica) and acknowledges(replica)]
     none = empty_set_for(master, present)
-    held = [replica_transactions(master, replica, none).all for replica in present]
 
     def is_passed(position: Position) -> bool:
         needed = max(1, master.semi_sync_master_wait_count)
-        return sum(has_reached_position(gtids, position) for gtids in held) >= needed
+        held = (replica_transactions(master, replica, none).all for replica in present)
+        passed = (gtids for gtids in held if has_reached_position(gtids, position))
+        return len(list(islice(passed, needed))) == needed
 
     # Drop a former master's bounds: if a restore made it the master again, no replica would reach them.
     is_demoted = master.read_only and master.replication_running and not master.semi_sync_master_enabled

@@ -334,12 +334,16 @@ class _PolicyPlanner:
             return
         if record != NO_RECORD and record == self._observed_record():
             what = "set it read-only and disconnect its clients, so that a replica can be attached"
+            # An external channel commits despite read_only, so it would block the copy again.
+            semi_sync = (
+                StepKind.SEMI_SYNC_SOURCE_OFF if master.external_channels else StepKind.SEMI_SYNC_SOURCE_ON
+            )
             yield self._plan(
                 Transition.HOLD,
                 self._confirm_blocked(),
                 self._record_step(replace(record, protection=Protection.SUSPENDED, started_at=HELD)),
                 step(master, StepKind.CLOSE, what, options=ReadOnlyOptions(fences=True)),
-                step(master, StepKind.SEMI_SYNC_SOURCE_ON, "keep it read-only until a replica acknowledges"),
+                step(master, semi_sync, "keep it read-only until a replica acknowledges"),
             )
 
     def _suspend_after_restart(self) -> Iterator[Plan]:

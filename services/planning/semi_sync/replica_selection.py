@@ -27,7 +27,7 @@ __all__ = [
 _STEP_DESCRIPTIONS = {
     Protection.UNRECORDED: "remove its durability record",
     Protection.PENDING: "record the semi-sync replicas: {replicas}",
-    Protection.PROTECTED: "record that each commit reaches {count} of these replicas: {replicas}",
+    Protection.PROTECTED: "record that semi-sync is lossless: each commit reaches {count} of {replicas}",
     Protection.SUSPENDED: "record that it is unprotected, which suspends automatic failover",
 }
 

@@ -222,4 +222,4 @@ def _summarize(result: ChangeResult, key: InstanceKey, took: float) -> str:
     if result.failures:
         lost = ", ".join(f"{lost} ({why})" for lost, why in sorted(result.failures.items()))
         message += f"; lost: {lost}"
-    return message
+    return "; ".join((message, *result.consequences))

@@ -18,6 +18,7 @@ from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import ConnectError
+from services.mysql.last_addresses import LastAddress, last_address, remember_address
 
 __all__ = ["REPLICAS_MAX", "check_master", "encode_quorum_query", "handle_quorum_query", "parse_member_view"]
 
@@ -73,6 +74,8 @@ async def handle_quorum_query(login: Login, question: bytes) -> bytes:
     asked = json.loads(question)
     if not isinstance(asked, dict) or asked.get("ask") != "look":
         raise ValueError("the query comes from a different version of orchestray")
+    if address := asked.get("address"):
+        remember_address(InstanceKey(*asked["master"]), LastAddress(*address))
     seen = await check_master(
         InstanceKey(*asked["master"]), [InstanceKey(*pair) for pair in asked["replicas"]], login
     )
@@ -82,7 +85,8 @@ async def handle_quorum_query(login: Login, question: bytes) -> bytes:
 
 
 def encode_quorum_query(master: InstanceKey, replicas: Sequence[InstanceKey]) -> bytes:
-    return json.dumps({"ask": "look", "master": _pair(master), "replicas": [*map(_pair, replicas)]}).encode()
+    query = {"ask": "look", "master": _pair(master), "replicas": [*map(_pair, replicas)]}
+    return json.dumps({**query, "address": last_address(master)}).encode()
 
 
 def _pair(key: InstanceKey) -> list[Any]:

@@ -67,7 +67,9 @@ class TrafficMonitor:
         return _Reading(
             f"{channel.get('Source_Host')}:{channel.get('Source_Port')}",
             channel.get("Replica_IO_Running") == "Yes",
-            f"{channel.get('Source_Log_File')}:{channel.get('Read_Source_Log_Pos')}",
+            ":".join(
+                str(channel.get(name)) for name in ("Source_Log_File", "Read_Source_Log_Pos", "Gtid_IO_Pos")
+            ),
             counters.get("Replica_received_heartbeats"),
         )
 

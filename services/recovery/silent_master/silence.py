@@ -120,11 +120,20 @@ class SilentMasterWatch:
         """The time allowed for a witness to log in. Its latency is unknown, so the worst measured is used."""
         return self._settings.WitnessWaitMilliseconds / 1000 + round_trips.allowance(round_trips.LOGIN)
 
+    @property
+    def _is_urgent(self) -> bool:
+        """Whether the witness test alone takes the whole configured wait."""
+        return self._settings.UnresponsiveMasterSeconds <= 1 and not self._was_alive
+
+    def _unless_urgent(self, seconds: float) -> float:
+        """Return a delay that spares witnesses, or 0 if there is no time for it."""
+        return 0.0 if self._is_urgent else seconds
+
     async def run(self) -> None:
         try:
             if not self.master.last_check_outcome.is_timeout:
                 await asyncio.sleep(_CRASH_SECONDS)
-            self._not_before = time.monotonic() + _READ_SECONDS + _TICK_SECONDS
+            self._not_before = time.monotonic() + self._unless_urgent(_READ_SECONDS + _TICK_SECONDS)
             self._tasks.start(self._connect_around_deadline())
             while not self.is_over and time.monotonic() - self._updated_at < _STALE_SECONDS:
                 await self._step()
@@ -207,7 +216,8 @@ class SilentMasterWatch:
         since = self._since
         hold = self._context.states.enter(self._view.cluster.id, State.CHECKING_BY_WITNESS)
         try:
-            times = [max(self._restart_time(witness), began + _HEAD_START_SECONDS) for witness in witnesses]
+            earliest = began + self._unless_urgent(_HEAD_START_SECONDS)
+            times = [max(self._restart_time(witness), earliest) for witness in witnesses]
             if times:
                 times[0] = min(times) - _HEAD_START_SECONDS
             reports = await asyncio.gather(*map(self._test_witness_at, witnesses, times))
@@ -239,7 +249,7 @@ class SilentMasterWatch:
         if self._since != since or self.is_over:
             return Report(WitnessVerdict.UNKNOWN, "")
         report = await self._context.witnesses.test(
-            self._view.cluster.id, self.master, witness, self._wait_seconds
+            self._view.cluster.id, self.master, witness, self._wait_seconds, is_urgent=self._is_urgent
         )
         if report.found is WitnessVerdict.ALIVE:
             self._record_sign_of_life(report.text)

@@ -13,6 +13,7 @@ from services.config import settings_for
 from services.host.tasks import TaskSet
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
+from services.mysql.last_addresses import remember_server
 from services.recovery.silent_master.silence import SilenceContext, SilentMasterWatch
 
 __all__ = ["SilentMasters"]
@@ -31,6 +32,7 @@ class SilentMasters:
         cluster, master = view.cluster, view.instance(view.cluster.master_key)
         if master is None or cluster.is_fragment:
             return
+        remember_server(master)
         silence = self._silences.get(cluster.id)
         if silence is not None:
             is_same = master.key == silence.master.key

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
+import time
 import zlib
 from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import replace
@@ -65,7 +66,15 @@ class Witnesses:
         self._net_timeouts: dict[InstanceKey, int] = {}  # still to be restored
         self._restart_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
-    async def test(self, cluster_id: str, master: Instance, witness: Witness, wait_seconds: float) -> Report:
+    async def test(
+        self,
+        cluster_id: str,
+        master: Instance,
+        witness: Witness,
+        wait_seconds: float,
+        *,
+        is_urgent: bool = False,
+    ) -> Report:
         key = witness.replica.key
         try:
             async with self._session(key) as session:
@@ -79,9 +88,14 @@ class Witnesses:
                     why = witness.obstacle or "its SQL thread is stopped"
                     return Report(WitnessVerdict.UNKNOWN, f"{key} gives no evidence: {why}")
                 async with self._saved_net_timeout(cluster_id, session) as net_timeout:
-                    await reconnect(session, math.ceil(wait_seconds))
+                    await reconnect(session, math.ceil(wait_seconds), is_urgent=is_urgent)
+                    times_out_at = time.monotonic() + math.ceil(wait_seconds) + _SETTLE_SECONDS
                     report = await watch(session, wait_seconds, was_restarted=True)
                     await set_net_timeout(session, net_timeout)
+                if report.found is WitnessVerdict.DEAD and not session.dialect.mariadb:
+                    # On MySQL, a STOP restarts the timeout of a pending attempt, so waiting is faster.
+                    later = await watch(session, times_out_at - time.monotonic(), was_restarted=True)
+                    report = later if later.found is WitnessVerdict.ALIVE else report
                 return replace(report, was_restarted=True)
         except _ERRORS as error:
             return Report(WitnessVerdict.UNKNOWN, f"{key} gives no evidence: {error}")

@@ -88,13 +88,28 @@ def test_ray_has_figures_of_every_probe(watched: Watched) -> None:
             for sample in family.samples
             if "probe" in (labels := sample.labels)
         }
-        return found if len(found) >= 3 * len(watched.topology.servers) else None
+        return found if len(found) >= 9 * len(watched.topology.servers) - 1 else None  # the master has no lag
 
     found = wait_until(shown, 60, "figures of all probes")
     for server in watched.topology.servers:
         assert found["servers", str(server.key), ""] == 1
         assert found["outcomes", str(server.key), "ok"] == 1
         assert found["late_seconds", str(server.key), ""] < 5
+        assert found["server_reachable", str(server.key), ""] == 1
+        assert found["server_is_master", str(server.key), ""] == (server is watched.topology.master)
+
+
+@pytest.mark.long
+def test_a_lag_that_is_unknown_is_no_longer_exported(watched: Watched) -> None:
+    replica = watched.topology.below[0]
+    series = re.compile(rf'server_lag_seconds\{{.*server="{replica.key}"')
+    wait_until(lambda: series.search(_exported(watched)), 50)
+
+    replica.query("STOP REPLICA SQL_THREAD")
+    try:
+        wait_until(lambda: not series.search(_exported(watched)), 50)
+    finally:
+        replica.query("START REPLICA SQL_THREAD")
 
 
 def test_a_single_node_listens_only_on_loopback(watched: Watched) -> None:

@@ -57,6 +57,14 @@ def test_scripts_of_the_binary_work_through_a_unix_socket(stage, make_node) -> N
     assert set(run("find", "-pattern", "^127")) == everybody
     assert run("find", "-pattern", "^db") == []
     assert run("which-master", "-i", f"{one},{two}") == [master, master]
+    assert run("clusters-alias", "-noop", "-pattern", "x") == [f"{master}\t{master}"]
+    run("disable-global-recoveries", "-noop")
+    run("stop-replica", "-i", one, "-noop=1")
+    assert run("is-replicating", "-i", one) == [one]
+    assert run("check-global-recoveries") == ["OK: Global recoveries disabled: false"]
+    assert "start" in run("restart-replica-statements", "-i", one)[0].lower()
+    run("tag", "-i", one, "-t", "note=a\x1b[2Jb")
+    assert run("tag-value", "-i", one, "-t", "note") == ["a\\x1b[2Jb"]
     assert run("resolve", "-i", one) == [one]
     assert len(run("active-nodes")) == 1
     assert json.loads("".join(run("dump-config")))["MySQLTopologyPassword"] == "***"

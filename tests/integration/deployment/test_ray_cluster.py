@@ -5,8 +5,12 @@ systemd itself does not run here: ``tests/support/hosts/units.py`` runs the same
 
 from __future__ import annotations
 
+import json
 import re
 import signal
+import ssl
+import time
+import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -16,6 +20,7 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.processes import Process
 from services.sandbox.topology import MySQLTopology, TopologySpec
+from tests.support.hosts.certificates import Authority
 from tests.support.hosts.promises import Promise
 from tests.support.mysql.servers import Stage, wait_until
 from tests.support.nodes.node import ask, settings_of
@@ -217,3 +222,36 @@ def test_the_head_is_killed_and_is_back_with_its_actors(world: World, victim: st
     assert cluster.head.restarts == before + 1
     wait_until(lambda: worker_get(world, "leader-check") == (200, "OK"), 30)
     wait_spread(world)
+
+
+@pytest.mark.long
+def test_a_worker_needs_no_tls_files(mariadbd: Mysqld, tmp_path, request) -> None:
+    authority, stage = Authority(tmp_path), Stage(mariadbd)
+    request.addfinalizer(stage.clear)
+    files = authority.files(WORKER)
+    ca, certificate, key = map(str, (authority.file, files.certificate, files.key))
+    options = {"ssl-ca": ca, "ssl-cert": certificate, "ssl-key": key}
+    topology = stage.topology(TopologySpec(replicas=1, options=options))
+    tls = {"SSLCAFile": ca, "SSLCertFile": certificate, "SSLPrivateKeyFile": key}
+    tls |= {f"MySQLTopology{name}": file for name, file in tls.items()}
+    settings = settings_of(
+        topology.accounts.orchestray, topology.master, UseSSL=True, MySQLTopologyUseMutualTLS=True, **tls
+    )
+    without_files = (
+        "/usr/bin/unshare",
+        "--mount",
+        "sh",
+        "-c",
+        f'mount -t tmpfs none {tmp_path} && exec "$@"',
+        "sh",
+    )
+    context = ssl.create_default_context(cafile=ca)
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    with ray_cluster(settings) as cluster:
+        worker = cluster.start().add_worker(WORKER, without_files)
+        wait_until(lambda: "Probe(" in str(worker.marked.processes()), 120, cluster.story)
+        time.sleep(8)  # failed polls would be reported by now
+        with urllib.request.urlopen(
+            f"https://{WORKER}:{cluster.port}/api/health", timeout=10, context=context
+        ) as reply:
+            assert "poll" not in str(json.load(reply)["Details"]["Warnings"])

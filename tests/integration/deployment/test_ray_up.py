@@ -113,7 +113,8 @@ def _environment_is_there(home: Path) -> None:
     (home / "orchestray" / "bin" / "ray").chmod(0o755)
     if find_spec("hatchling") is not None:
         (home / ".config" / "pip").mkdir(parents=True)
-        (home / ".config" / "pip" / "pip.conf").write_text("[install]\nno-build-isolation = true\n")
+        # pip inverts this option in its configuration file.
+        (home / ".config" / "pip" / "pip.conf").write_text("[install]\nno-build-isolation = false\n")
 
 
 def _project(folder: Path) -> Path:
@@ -186,6 +187,10 @@ def test_up_and_down(world: World) -> None:
     assert world.get(HEAD, "leader-check") == (200, "OK")
     wait_until(lambda: world.get(WORKER, "leader-check") == (200, "OK"), 20)
     wait_until(lambda: _probes(world.worker) == 1 and _probes(world.head) == 1, 60, world.worker.processes)
+
+    password = world.topology.accounts.orchestray.password
+    assert not [file for file in world.worker.home.rglob("*.conf.json") if password in file.read_text()]
+    assert (world.worker.home / "orchestray-src" / "ray-version.txt").read_text().startswith("ray==2.")
 
     # The dashboard is served at its port, and requires the token.
     assert ask(f"{world.dashboard}/api/v0/nodes")[0] == 401

@@ -504,10 +504,13 @@ async def test_a_candidate_that_dies_at_its_opening_counts_as_gone(
     world.register(chosen, promotion_rule="must")
     world.master.kill()
 
-    async def die() -> None:
+    prepare = FencedSession.prepare_set_writable
+
+    async def die_after_the_last_check(session, **options) -> None:
+        await prepare(session, **options)
         await asyncio.to_thread(chosen.kill)
 
-    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, die)
+    monkeypatch.setattr(FencedSession, "prepare_set_writable", die_after_the_last_check)
     with pytest.raises(RecoveryInterruptedError):
         await world.recover()
     outcome = await world.resume(FakeMandate(term=8))

@@ -21,7 +21,7 @@ HOLD_SECONDS = 5
 
 @pytest.fixture
 def watched(mysqld: Mysqld) -> Iterator[Watched]:
-    """The master and the last replica are in data centre ``b1``, the first replica in ``b0``."""
+    """The master and the last replica are in data center ``b1``, the first replica in ``b0``."""
     with watching(
         mysqld,
         TopologySpec(replicas=2),
@@ -84,7 +84,7 @@ def test_a_master_that_restarts_within_the_hold_down_stays_the_master(watched: W
 
 
 def test_a_master_that_stays_dead_is_failed_over_when_the_hold_down_is_over(watched: Watched) -> None:
-    """And to the replica in its data centre."""
+    """And to the replica in its data center."""
     node, topology = watched.node, watched.topology
     node.configure(RecoverMasterClusterFilters=["*"])
     node.api("reload-configuration")

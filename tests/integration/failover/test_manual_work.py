@@ -6,6 +6,7 @@ from tests.support.changes.by_hand import (
     backed_up,
     commit,
     detach,
+    execute,
     follow,
     is_writable,
     purge_logs,
@@ -20,10 +21,6 @@ from tests.support.changes.healing import healing
 pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
 
 QUICK = {"InstancePollSeconds": 1, "RejoinPolicy": "report"}
-
-
-def execute(server, *statements):
-    server.execute(*map(server.flavour.to_dialect, statements))
 
 
 def reset_binary_logs(cluster, server):

@@ -71,7 +71,7 @@ def test_of_a_lost_data_centre_all_is_recovered_that_can_be_and_the_rest_reporte
         elsewhere, in_doubt, lost, alone, other = many.topologies
         many.kill_together(
             [
-                *elsewhere.servers[:2],  # a replica is in another data centre
+                *elsewhere.servers[:2],  # a replica is in another data center
                 *in_doubt.servers[:2],  # likewise, but the dead replica may have acknowledged more
                 *lost.servers,
                 alone.master,

@@ -2,47 +2,19 @@
 
 import asyncio
 from contextlib import ExitStack
-from types import SimpleNamespace
 
 import pytest
 
 from services.changes.errors import ChangeRefusedError
 from services.sandbox.flavours import MARIADB, MYSQL
-from tests.support.backends.galera import Galera
 from tests.support.backends.group_replication import GroupReplication
+from tests.support.backends.replicated_groups import LoggingGalera, with_replica
 from tests.support.changes.operated import Operated
-from tests.support.mysql.servers import StandaloneServer, wait_until
 from tests.support.nodes.live_node import live_node
 
 pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
 
 ACCOUNT_QUERY = "SELECT 'unused', 'unused'"
-
-
-class LoggingGalera(Galera):
-    def _options(self, number):
-        logged = {"log-bin": "binlog", "log-slave-updates": "ON", "wsrep-gtid-mode": "ON"}
-        return {**super()._options(number), **logged, "server-id": "7"}
-
-
-def with_replica(group, program, flavour, endings):
-    endings.callback(group.destroy)
-    replica = StandaloneServer(
-        program, group.folder / "replica", {"log-bin": "binlog", "log-slave-updates": "ON"}
-    )
-    endings.callback(replica.destroy)
-    group.start()
-    source = group.servers[0]
-    replica.password = source.password
-    replica.set_up()
-    change = flavour.change_source.format(
-        host=source.key.hostname, port=source.port, user=replica.user, password=replica.password
-    )
-    replica.execute(change, flavour.start_replica, "SET GLOBAL read_only = 1")
-    source.execute("CREATE DATABASE arrives")
-    wait_until(lambda: replica.query("SHOW DATABASES LIKE 'arrives'"), 20)
-    accounts = SimpleNamespace(orchestray=source.account)
-    return SimpleNamespace(servers=(*group.servers, replica), master=source, accounts=accounts), replica
 
 
 @pytest.mark.parametrize("kind", ["galera", "single-primary", "multi-primary"])
@@ -68,12 +40,14 @@ async def test_a_member_that_has_left_its_group_is_not_made_writable(mysqld, tmp
     with ExitStack() as endings:
         group = GroupReplication(mysqld, multi_primary=True)
         topology, _ = with_replica(group, mysqld, MYSQL, endings)
-        async with live_node(topology, tmp_path, RecoverNonWriteableMaster=True) as node:
+        async with live_node(
+            topology, tmp_path, RecoverNonWriteableMaster=True, RecoverIntermediateMasterClusterFilters=[]
+        ) as node:
             await asyncio.to_thread(topology.master.execute, "STOP GROUP_REPLICATION", timeout_seconds=60)
 
             def reasons():
                 return " ".join(why for view in node.views() for one in view.findings for why in one.reasons)
 
-            await node.until(lambda: "is a member of a" in reasons(), 40)
+            await node.until(lambda: "has left its group" in reasons(), 40)
             assert "set-writeable" not in reasons() and not await node.recoveries()
             assert topology.master.variable("read_only") == "1"

@@ -42,7 +42,6 @@ async def diverged(world: World, folder: Path) -> MySQLServer:
     return new
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("choice", ["gtid-errant-inject-empty", "gtid-errant-reset-master"])
 async def test_what_only_the_old_master_has_is_made_harmless(
     choice: str, make_topology: MakeTopology, tmp_path: Path

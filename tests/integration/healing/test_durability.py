@@ -187,7 +187,7 @@ def test_master_and_an_acknowledging_replica_die_together(program):
         cluster.watch(OnLastReplicaLost="continue").settled()
         dead.signal_kill()
         master.kill()
-        cluster.node.wait_said(f"{dead.key} may hold or still acknowledge")
+        cluster.node.wait_said(f"{dead.key} may have the only copy")
         assert left.variable("read_only") == "1"
 
 
@@ -239,7 +239,7 @@ def test_the_wait_count_follows_the_replicas_that_are_left(mysqld):
 
 
 @long
-@pytest.mark.parametrize("why", ["no replica outside data centre a", "lacks the semi-sync plugins"])
+@pytest.mark.parametrize("why", ["no replica outside data center a", "lacks the semi-sync plugins"])
 def test_an_impossible_policy_is_a_finding_and_blocks_nothing(mysqld, why):
     with healing(mysqld, 1, options={"plugin-load-add": ""} if "plugins" in why else {}) as cluster:
         cluster.watch(DurabilityPolicy="cross-zone", **cluster.in_zones("aa"))

@@ -56,6 +56,7 @@ def test_a_master_that_crashed_under_load_is_rebuilt(program, tmp_path):
         cluster.supervise()
         new = cluster.settled()
         cluster.check_data()
+        assert cluster.operations("rebuild"), cluster.story()
         target, donor, extra = (tmp_path / "told").read_text().split()
         assert int(target) == old.port and int(donor) not in (old.port, new.port)
         audit = str(cluster.node.api(f"audit/instance/{old.host}/{old.port}"))

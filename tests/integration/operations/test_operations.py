@@ -88,7 +88,7 @@ async def test_a_failover_that_would_lose_writes_is_made_if_that_is_accepted(ope
     second.kill()
     await operate.node.until(lambda: not operate.node.seen(second.key).is_last_check_valid)
     master.kill()
-    await operate.node.until(lambda: operate.node.heard("may hold or still acknowledge"))
+    await operate.node.until(lambda: operate.node.heard("may have the only copy"))
     for dry_run in (True, False):
         with pytest.raises(ChangeRefusedError, match="--accept-loss"):
             await operate("force-master-failover", master, dry_run=dry_run)

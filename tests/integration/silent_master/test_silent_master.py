@@ -56,7 +56,7 @@ async def partitioned(
 
 
 @pytest.mark.alone  # a witness has half a second to connect
-@pytest.mark.parametrize(("limit", "stalls"), [(3, (2.0, 2.8)), (6, (5.7,))])
+@pytest.mark.parametrize(("limit", "stalls"), [(1, (0.3, 0.8)), (3, (2.0, 2.8)), (6, (5.7,))])
 async def test_a_stall_under_the_limit_does_no_harm(
     make_each_topology: MakeTopology, tmp_path: Path, limit: int, stalls: tuple[float, ...]
 ) -> None:
@@ -83,6 +83,18 @@ async def test_a_stall_under_the_limit_does_no_harm(
         assert master.status(f"Rpl_semi_sync_{side(master)}_no_tx") == "0"
         assert node.seen(master.key).semi_sync_unbroken
         assert [one.query(timeouts) for one in topology.replicas] == before
+
+
+@pytest.mark.alone
+async def test_the_shortest_wait_is_not_extended_by_a_second_connection_timeout(make_each_topology, tmp_path):
+    topology = make_each_topology(replicas=2)
+    async with live_node(topology, tmp_path, UnresponsiveMasterSeconds=1) as node:
+        began = time.monotonic()
+        topology.master.pause()
+        first, second = topology.replicas
+        await node.until(lambda: follows(first, second) or follows(second, first), 8)
+        assert 1 <= time.monotonic() - began < 1.85, node.said
+        await node.until(lambda: not node.coordinator.busy_clusters)
 
 
 @pytest.mark.alone

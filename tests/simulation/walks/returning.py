@@ -197,6 +197,7 @@ class Returning:
         if not isinstance(plan, Plan):
             return plan.reason
         if not (error := await self._leader.operate(view, plan)):
+            self._monitor.fresh_view_of(key)  # an operation ends with a poll of its servers
             self._judge.counts["rejoins"] += 1
             if server.downtime_reason == LOST_IN_RECOVERY:
                 self._store.downtimes.pop(key, None)

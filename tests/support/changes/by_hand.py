@@ -1,5 +1,6 @@
 """What a DBA does to the servers of a `healing` cluster."""
 
+import re
 import shutil
 import time
 
@@ -80,3 +81,15 @@ def purge_logs(cluster, server):
     server.execute("FLUSH LOCAL BINARY LOGS")
     purge = f"PURGE BINARY LOGS TO '{server.query('SHOW BINARY LOGS')[-1]['Log_name']}'"
     cluster.until(lambda: server.execute(purge) or len(server.query("SHOW BINARY LOGS")) == 1)
+
+
+def execute(server, *statements):
+    server.execute(*map(server.flavour.to_dialect, statements))
+
+
+def run_advice(cluster, text, name):
+    return run(cluster, *re.search(f"`orchestray -c ({name} [^`]+)`", text)[1].split())
+
+
+def finding(cluster, server, words):
+    return cluster.until(lambda: words in (text := cluster.findings(server)) and text)

@@ -49,14 +49,17 @@ def copy_hook(folder, servers="*"):
 
 
 class Writers:
-    """Clients that write to whichever server accepts. `acknowledged` has row, port and time."""
+    """Clients that write to whichever server accepts, or without a ``count`` one client for each server.
+
+    `acknowledged` has row, port and time.
+    """
 
     def __init__(self, servers, account, count, *, pause, timeout):
         self.acknowledged = []
         self._rows, self._stop = itertools.count(), threading.Event()
         self._threads = [
-            threading.Thread(target=self._run, args=(servers, account, pause, timeout), daemon=True)
-            for _ in range(count)
+            threading.Thread(target=self._run, args=(targets, account, pause, timeout), daemon=True)
+            for targets in ([servers] * count if count else [[server] for server in servers])
         ]
         for thread in self._threads:
             thread.start()
@@ -135,16 +138,20 @@ class Healing:
         }
         return settings_of(topology.accounts.orchestray, topology.master, **(own | more))
 
-    def watch(self, *, folder=None, environment=None, **settings):
+    def watch(self, *, folder=None, environment=None, waits=True, **settings):
         """Start a node. With the folder of an earlier one, it takes over that one's store."""
         is_new, folder = folder is None, folder or short_directory()
         self._endings.callback(shutil.rmtree, folder, ignore_errors=True)
         self.node = Node(folder, self.settings(**settings), environment=environment)
         self._endings.callback(self.node.destroy)
         self.node.start()
-        if is_new:
+        if is_new and waits:
             self.node.wait_instances(self.topology.servers)
         return self
+
+    def reload(self, **settings):
+        self.node.configure(**settings)
+        self.node.api("reload-configuration")
 
     def await_record(self):
         """Wait until the node has stored a cluster record, which takes a second or two after discovery."""
@@ -176,6 +183,11 @@ class Healing:
         )
         self._endings.callback(self.writers.stop)
         self.resume()
+
+    def write_everywhere(self):
+        """Try every server all the time, so that a second writer is noticed."""
+        self.writers = Writers(self.servers, self.topology.accounts.application, None, pause=0.15, timeout=8)
+        self._endings.callback(self.writers.stop)
 
     def resume(self, seconds=20):
         return self.writers.resume(seconds, self.story)
@@ -210,7 +222,7 @@ class Healing:
         return {
             one
             for one in among or self.running
-            if self.source_of(one)
+            if self.source_of(one) in {server.port for server in self.servers}
             and one.status(one.flavour.to_dialect("Rpl_semi_sync_replica_status")) == "ON"
         }
 
@@ -271,13 +283,30 @@ class Healing:
     def crash_with_extra(self, master):
         """Kill it while a commit waits that no replica has received."""
         replicas = [one for one in self.running if one is not master]
-        for one in replicas:
-            one.execute(one.flavour.to_dialect("STOP REPLICA IO_THREAD"))
-        with contextlib.suppress(pymysql.OperationalError):
-            master.execute(f"INSERT INTO app.written VALUES (-{time.time_ns()}, 0)", timeout_seconds=0.3)
+        logs = Path(master.variable("log_bin_basename")).parent
+
+        def on_replicas(statement):
+            return [one.query(one.flavour.to_dialect(statement)) for one in replicas]
+
+        def is_behind(channel):
+            written = (logs / channel["Source_Log_File"]).stat().st_size
+            return channel["Replica_IO_Running"] == "No" and channel["Read_Source_Log_Pos"] < written
+
+        def freeze_with_extra():
+            on_replicas("STOP REPLICA IO_THREAD")
+            with contextlib.suppress(pymysql.OperationalError):
+                master.execute(f"INSERT INTO app.written VALUES (-{time.time_ns()}, 0)", timeout_seconds=0.3)
+            master.pause()
+            if all(is_behind(modern_columns(rows[0])) for rows in on_replicas("SHOW REPLICA STATUS")):
+                return True
+            # The timeout does not prove that the commit reached the binary log: it may have been queued.
+            master.resume()
+            on_replicas("START REPLICA IO_THREAD")
+            return False
+
+        self.until(freeze_with_extra)
         master.kill()
-        for one in replicas:
-            one.execute(one.flavour.to_dialect("START REPLICA IO_THREAD"))
+        on_replicas("START REPLICA IO_THREAD")
 
     def synchronise(self):
         variable = "gtid_binlog_pos" if self.is_mariadb else "gtid_executed"

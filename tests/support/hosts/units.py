@@ -13,7 +13,7 @@ import signal
 import subprocess
 import threading
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -83,7 +83,10 @@ def environment_of(file: Path, paths: Mapping[str, str], **changed: str) -> dict
 class Supervised:
     """A unit that is kept running until ``stop``."""
 
-    def __init__(self, unit: Unit, environment: Mapping[str, str], folder: Path, name: str) -> None:
+    def __init__(
+        self, unit: Unit, environment: Mapping[str, str], folder: Path, name: str, within: Sequence[str] = ()
+    ) -> None:
+        self._within = within
         self.marked = Marked()
         self.output = folder / f"{name}.log"
         self.restarts = 0
@@ -148,7 +151,7 @@ class Supervised:
             return False
         ((_, words),) = self._unit.commands("ExecStart", self._values)
         self._main = spawn(
-            words,
+            [*self._within, *words],
             log=self.output,
             directory=self._folder,
             die_with_parent=True,
@@ -161,7 +164,11 @@ class Supervised:
         for may_fail, words in self._unit.commands(name, self._values):
             with self.output.open("ab") as output:
                 process = subprocess.Popen(
-                    words, stdout=output, stderr=output, env={**self._environment, **more}, cwd=self._folder
+                    [*self._within, *words],
+                    stdout=output,
+                    stderr=output,
+                    env={**self._environment, **more},
+                    cwd=self._folder,
                 )
             deadline = time.monotonic() + _COMMAND_SECONDS
             while process.poll() is None:

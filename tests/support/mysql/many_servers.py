@@ -99,6 +99,7 @@ class ManyServers:
     def state(self) -> State:
         findings = self.inventory.findings(self.now)  # first, because it updates the cluster records
         return State(
+            readers={},
             topology=self.inventory.topology(self.now),
             changed_instances=self.inventory.changed_instances,
             findings=findings,

@@ -60,7 +60,7 @@ below two."""
 REFUSED_COMMANDS = {
     "match": "-i {leaf} -d {master}", "match-up": "-i {leaf}", "match-up-replicas": "-i {leaf}",
     "make-co-master": "-i {leaf}", "rejoin": "-i {leaf}", "rebuild": "-i {master} --confirm",
-    "enable-gtid": "-i {master}",
+    "enable-gtid": "-i {master}", "promote-standby": "-i {leaf}",
     "reattach-replica": "-i {leaf}", "reattach-replica-master-host": "-i {leaf}", "skip-query": "-i {leaf}",
     "gtid-errant-reset-master": "-i {leaf}", "gtid-errant-inject-empty": "-i {leaf}",
     "purge-binary-logs": "-i {leaf} -n none.000001",
@@ -114,6 +114,7 @@ def printed_by_readers(watched: Watched) -> Iterator[Printed]:
     yield ("downtimed", "-a", master), []
     yield ("dominant-dc",), [""]
     yield ("replication-analysis",), _analysis(watched)
+    yield ("problems",), []
     yield ("which-gtid-errant", "-i", leaf), [""]
     yield ("can-replicate-from", "-i", leaf, "-d", master), [master]
     yield ("can-replicate-from-gtid", "-i", leaf, "-d", master), [master]

@@ -8,7 +8,7 @@ from __future__ import annotations
 import secrets
 import shutil
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -28,10 +28,13 @@ _START_SECONDS = 120
 class RayCluster(Node):
     """A node whose Ray has workers. Its ``url`` is that of the head's gateway."""
 
-    def __init__(self, folder: Path, settings: Mapping[str, object]) -> None:
+    def __init__(
+        self, folder: Path, settings: Mapping[str, object], address: str, within: Sequence[str]
+    ) -> None:
         super().__init__(folder, settings)
-        self.url = f"http://{HEAD}:{self.port}"
-        self.configure(ListenAddress=f"{HEAD}:{self.port}", NodeDirectory=str(folder / "lib" / "node"))
+        self.address = address
+        self.url = f"http://{address}:{self.port}"
+        self.configure(ListenAddress=f"{address}:{self.port}", NodeDirectory=str(folder / "lib" / "node"))
         self.ray_port = free_port()
         self.workers: dict[str, Supervised] = {}
         etc = folder / "etc"
@@ -45,7 +48,7 @@ class RayCluster(Node):
             "/etc/orchestray": str(etc),
             "/var/lib/orchestray": str(folder / "lib"),
         }
-        self.head = self._supervised("orchestray-head", HEAD, f"--dashboard-port={free_port()}")
+        self.head = self._supervised("orchestray-head", address, within, f"--dashboard-port={free_port()}")
         self.marked = self.head.marked
         self.output = self.head.output
 
@@ -54,12 +57,12 @@ class RayCluster(Node):
         """For processes that connect to its Ray."""
         return environment_of(UNITS / "ray.env", self._paths)
 
-    def _supervised(self, name: str, address: str, *options: str) -> Supervised:
+    def _supervised(self, name: str, address: str, within: Sequence[str], *options: str) -> Supervised:
         environment = environment_of(
             UNITS / "ray.env",
             self._paths,
             NODE_ADDRESS=address,
-            HEAD_ADDRESS=HEAD,
+            HEAD_ADDRESS=self.address,
             HEAD_PORT=str(self.ray_port),
             RAY_OPTIONS=" ".join(
                 (
@@ -71,10 +74,10 @@ class RayCluster(Node):
             ),
         )
         paths = {**self._paths}
-        if address != HEAD:  # on one host they would share Ray's folder
+        if address != self.address:  # on one host they would share Ray's folder
             paths["/var/lib/orchestray/ray"] = str(self.folder / address.rpartition(".")[2])
         unit = Unit(UNITS / f"{name}.service", dict(sorted(paths.items(), reverse=True)))
-        return Supervised(unit, environment, self.folder, f"{name}-{address}")
+        return Supervised(unit, environment, self.folder, f"{name}-{address}", within)
 
     def start(self) -> RayCluster:
         """Start the head, and wait until it serves."""
@@ -87,8 +90,8 @@ class RayCluster(Node):
         assert len(pids) == 1, self.marked.processes()
         return Process.of(pids[0])
 
-    def add_worker(self, address: str) -> Supervised:
-        worker = self._supervised("orchestray-worker", address)
+    def add_worker(self, address: str, within: Sequence[str] = ()) -> Supervised:
+        worker = self._supervised("orchestray-worker", address, within)
         self.workers[address] = worker
         return worker.start()
 
@@ -113,11 +116,13 @@ class RayCluster(Node):
 
 
 @contextmanager
-def ray_cluster(settings: Mapping[str, object]) -> Iterator[RayCluster]:
+def ray_cluster(
+    settings: Mapping[str, object], address: str = HEAD, within: Sequence[str] = ()
+) -> Iterator[RayCluster]:
     """Configured and not started yet."""
     folder = short_directory()
     with ExitStack() as endings:
         endings.callback(shutil.rmtree, folder, ignore_errors=True)
-        cluster = RayCluster(folder, settings)
+        cluster = RayCluster(folder, settings, address, within)
         endings.callback(cluster.destroy)
         yield cluster

@@ -14,7 +14,7 @@ __all__ = ["FakeConsul"]
 
 
 class FakeConsul:
-    """``async with FakeConsul() as consul``: ``consul.data[data centre]`` has keys and values."""
+    """``async with FakeConsul() as consul``: ``consul.data[data center]`` has keys and values."""
 
     def __init__(
         self, *data_centers: str, token: str = "", certificate: tuple[Path, Path] | None = None

@@ -3,7 +3,8 @@
 It models ProxySQL 2.7. The admin interface is SQLite, with tables in memory, in the runtime and on disk. A
 client gets a connection to an ONLINE server for each transaction, waits while there is none, and keeps it for
 some statements after an insert id. `monitor` and `join` start the read_only monitor and cluster replication.
-There are no query rules and no TLS.
+A SELECT outside a transaction goes to a reader, and to another one if that is dead, which is then shunned.
+There is no TLS.
 """
 
 from __future__ import annotations
@@ -79,7 +80,8 @@ class ProxySQLStandIn:
         self._tables = sqlite3.connect(":memory:", check_same_thread=False, isolation_level=None)
         for table, columns in _TABLES.items():
             self.sql(f"CREATE TABLE {table} {columns}")
-        self.set_variable(STICKY, 0)
+        self.set_variable(STICKY, 5)
+        self._reads = count()
         self._loaded_at = 0.0
         self._stopped = threading.Event()
         self._periodic: list[threading.Thread] = []
@@ -105,6 +107,8 @@ class ProxySQLStandIn:
         return _connect(self.port, self.account)
 
     def fill(self, writer: InstanceKey, *readers: InstanceKey, first: int = WRITERS) -> None:
+        """Set the proxy up as the documentation says."""
+        self.set_variable(STICKY, 0)
         rows = [(first, writer), *((first + READERS - WRITERS, one) for one in readers)]
         values = ", ".join(f"({group}, '{key.hostname}', {key.port})" for group, key in rows)
         self.change(f"INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES {values}")
@@ -130,17 +134,21 @@ class ProxySQLStandIn:
     def set_variable(self, name: str, value: object) -> None:
         self.sql(f"REPLACE INTO runtime_global_variables VALUES ('{name}', '{value}')")
 
-    def count_in_use(self, key: InstanceKey, more: int) -> None:
-        server = f"srv_host = '{key.hostname}' AND srv_port = {key.port}"
+    def count_in_use(self, key: InstanceKey, more: int, hostgroup: int = WRITERS) -> None:
+        server = f"hostgroup = {hostgroup} AND srv_host = '{key.hostname}' AND srv_port = {key.port}"
         with self._changed:
             if not self.sql(f"SELECT 1 FROM stats_mysql_connection_pool WHERE {server}")[1]:
-                values = f"{WRITERS}, '{key.hostname}', {key.port}, 0"
+                values = f"{hostgroup}, '{key.hostname}', {key.port}, 0"
                 self.sql(f"INSERT INTO stats_mysql_connection_pool VALUES ({values})")
             self.sql(f"UPDATE stats_mysql_connection_pool SET ConnUsed = ConnUsed + {more} WHERE {server}")
             self.sql(_DROP_UNUSED)
 
     def monitor(self, seconds: float, read_only: Callable[[InstanceKey], bool | None] | None = None) -> None:
-        """Move servers between WRITERS and READERS in the runtime, by their ``read_only``."""
+        """Move servers between WRITERS and READERS in the runtime, by their ``read_only``.
+
+        After three timeouts (None) in a row, a server counts as read-only.
+        """
+        timeouts: dict[InstanceKey, int] = {}
 
         def check() -> None:
             in_service = {
@@ -150,8 +158,10 @@ class ProxySQLStandIn:
                 if not status.startswith("OFFLINE")
             }
             for key in in_service:
-                if (found := (read_only or self._read_only)(key)) is not None:
-                    self._move(key, read_only=found)
+                found = (read_only or self._read_only)(key)
+                timeouts[key] = timeouts.get(key, 0) + 1 if found is None else 0
+                if found is not None or timeouts[key] >= 3:
+                    self._move(key, read_only=found is not False)
 
         self.sql(f"INSERT INTO runtime_mysql_replication_hostgroups VALUES ({WRITERS}, {READERS})")
         self._every(seconds, check)
@@ -242,6 +252,9 @@ class ProxySQLStandIn:
         used, kept_for = None, 0
         try:
             for statement in _statements(caller, self.account):
+                if used is None and statement.startswith("SELECT"):
+                    caller.sendall(packets.framed(self._read(statement), 1))
+                    continue
                 try:
                     used = used or self._take(pool)
                     if self.servers().get(used, "OFFLINE_HARD") == "OFFLINE_HARD":
@@ -260,6 +273,30 @@ class ProxySQLStandIn:
             if used is not None:
                 self.count_in_use(used, -1)
             _close(pool)
+
+    def _read(self, statement: str) -> list[bytes]:
+        deadline = time.monotonic() + _WAIT_SECONDS
+        while time.monotonic() < deadline:
+            with self._changed:
+                online = [key for key, status in self.servers(READERS).items() if status == "ONLINE"]
+                if not online:
+                    self._changed.wait(0.1)
+                    self.sql("UPDATE runtime_mysql_servers SET status = 'ONLINE' WHERE status = 'SHUNNED'")
+                    continue
+                key = online[next(self._reads) % len(online)]
+                self.count_in_use(key, 1, READERS)
+            try:
+                with _connect(key.port, self.account) as connection, connection.cursor() as cursor:
+                    cursor.execute(statement)
+                    return _result([column[0] for column in cursor.description], cursor.fetchall())
+            except pymysql.Error as error:
+                if error.args[0] < 2000:
+                    return [packets.error(error.args[0], str(error))]
+                row = f"hostgroup_id = {READERS} AND port = {key.port} AND status = 'ONLINE'"
+                self.sql(f"UPDATE runtime_mysql_servers SET status = 'SHUNNED' WHERE {row}")
+            finally:
+                self.count_in_use(key, -1, READERS)
+        return [packets.error(9001, f"Max connect timeout reached while reaching hostgroup {READERS}")]
 
     def _sticky_statements(self) -> int:
         query = f"SELECT variable_value FROM runtime_global_variables WHERE variable_name = '{STICKY}'"

@@ -213,5 +213,7 @@ class Operator:
             return new == self._site.observer.master or not has_rival
         if name == "disable-semi-sync-master":
             target = moment.states.get(self._target(command))
+            if target is not None and target.source and not target.writable:
+                return True  # it only blocks the SQL thread there
             return target is not None and target.writable and not moment.committing
         return name not in _ONLY_SHOW

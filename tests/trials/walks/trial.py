@@ -191,9 +191,12 @@ class WalkTrial:
         """Wait for steady and protected writes, and run what the findings name if they do not come."""
         site, operator = self._site, self._operator
         began = progress_at = time.monotonic()
-        rounds = 0
+        rounds, absent = 0, frozenset()
         while True:
             moment = operator.look()
+            if absent - moment.absent:  # a command may have been refused only because that server was down
+                operator.forget_refusals()
+            absent = moment.absent
             is_healed = self._is_healed(moment)
             is_over = moment.at > began + _END_SECONDS
             if is_healed and not moment.is_hindered and moment.at > began + STEADY_SECONDS:

@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from actors.ray_nodes import RayNode, least_loaded_node, probes_to_move
-from actors.topology import probe_set
-from actors.topology.probe_set import ProbeSet
+from actors.topology import probe_hosts
+from actors.topology.probe_hosts import ProbeHosts
 
 HEAD = RayNode("10.0.0.1", "h", is_head=True)
 WORKERS = [RayNode(f"10.0.0.{number}", f"w{number}") for number in range(2, 6)]
@@ -65,10 +65,10 @@ def test_moving_what_is_surplus_ends_evenly_spread(places: list[str], nodes: int
 
 
 def test_a_node_counts_when_it_has_lived_for_a_while(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One that is restarted over and over gets no probes; one that is gone has room for a minute more."""
+    """One that is restarted over and over gets no probes; one that is gone has room for ten minutes."""
     now = 1000.0
-    monkeypatch.setattr(probe_set.time, "monotonic", lambda: now)
-    probes = ProbeSet(lambda keys: None)  # type: ignore[arg-type, return-value]
+    monkeypatch.setattr(probe_hosts.time, "monotonic", lambda: now)
+    probes = ProbeHosts(lambda node: True)
     assert not probes.found((HEAD,))
     for life in range(10):
         now += 2.0
@@ -77,7 +77,7 @@ def test_a_node_counts_when_it_has_lived_for_a_while(monkeypatch: pytest.MonkeyP
     assert not probes.found((HEAD, RayNode("10.0.0.2", "life 9")))
     now += 2.0
     assert probes.found((HEAD, RayNode("10.0.0.2", "life 9")))
-    now += 30.0
+    now += 570.0
     assert not probes.found((HEAD,))
     now += 31.0
     assert probes.found((HEAD,))

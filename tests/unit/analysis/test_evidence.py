@@ -42,7 +42,7 @@ def test_a_silent_master_with_a_receiver_in_a_network_error_may_be_replaced(outc
     assert (*counts, entry.count_replicas_failing_to_connect_to_master) == (2, 2, 0, 1)
     check, replicas, receivers = entry.reasons
     assert mentions(check, "m:3306", "nobody listens")
-    assert mentions(replicas, "2", "2", "0", "1")
+    assert replicas == "2 of 2 replicas are reachable, and 1 cannot connect to it"
     assert mentions(receivers, "2003", "a:3306") and "b:3306" not in receivers
 
 

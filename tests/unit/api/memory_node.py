@@ -122,6 +122,7 @@ class MemoryNode:
     topology: Topology = field(default_factory=lambda: snapshot(fleet()))
     analysis: tuple[ReplicationAnalysis, ...] = ()
     global_recoveries_enabled: bool = True
+    readers: dict = field(default_factory=dict)
     is_leader: bool = True
     error: str = ""
     events: EventLog = field(default_factory=EventLog)

@@ -81,6 +81,11 @@ async def test_head_is_served_where_get_is(http: httpx.AsyncClient) -> None:
         assert (await http.head(path)).status_code == status, path
 
 
+async def test_oversized_requests_are_refused(http: httpx.AsyncClient) -> None:
+    assert (await http.post("/api/end-downtime/a/1", content=b"x" * 2**21)).status_code == 413
+    assert (await http.get("/api/clusters", headers={"X-Long": "x" * 300_000})).status_code == 431
+
+
 async def test_an_encoded_slash_splits_the_path(http: httpx.AsyncClient) -> None:
     assert (await http.get("/api/master%2Forders")).status_code == 200
     assert summary(await http.get("/api/master/ord%2Fers")) == NOT_FOUND

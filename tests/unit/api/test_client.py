@@ -367,7 +367,7 @@ def test_misread_options_are_errors(words: list[str], complaint: str) -> None:
         (["-c", "ack-all-recoveries"], "reason must be provided"),
         (["-c", "begin-downtime", "-i", "a"], "reason must be provided"),
         (["-c", "begin-downtime", "-i", "a", "-r", "x", "-o", ""], "owner must be provided"),
-        (["-c", "begin-maintenance", "-i", "a", "-r", "a/b"], "reason must not contain /, # or ?"),
+        (["-c", "purge-binary-logs", "-i", "a", "-n", "a/b"], "binlog must not contain /, # or ?"),
         (["-c", "tag", "-i", "a"], "tag must be provided"),
         (["-c", "tagged"], "tag must be provided"),
         (["-c", "submit-pool-instances", "-i", "a"], "pool must be provided"),

@@ -9,6 +9,7 @@ import pytest
 
 from api.cli.main import SUBCOMMANDS, main
 from services.version import RELEASE, build_id
+from tests.support.nodes.node import ORCHESTRAY
 
 
 def test_all_three_spellings_give_the_same_overview(capsys) -> None:
@@ -29,15 +30,24 @@ def test_a_client_command_has_help_with_an_example(capsys) -> None:
     ("words", "meant"), [(["serv"], "serve"), (["-c", "relocte"], "relocate"), (["topology"], "-c topology")]
 )
 def test_a_typo_gets_a_suggestion(capsys, words: list[str], meant: str) -> None:
-    assert main(words) == 1
+    assert main(words) == (1 if "-c" in words else 2)
     assert re.search(f"did you mean .*{meant}", capsys.readouterr().err)
 
 
-def test_bash_completes_a_client_command(capsys) -> None:
+@pytest.mark.parametrize(
+    ("line", "completed"),
+    [
+        ("-c begin-d", "begin-downtime"),
+        ("check --j", "--json"),
+        ("sandbox re", "restart"),
+        ("sandbox up --self", "--self-healing"),
+    ],
+)
+def test_bash_completes_commands_and_options(capsys, line, completed) -> None:
     main(["completion", "bash"])
-    typed = "COMP_WORDS=(orchestray -c begin-d); COMP_CWORD=2; _orchestray; echo ${COMPREPLY[@]}"
-    script = f"{capsys.readouterr().out}\n{typed}"
-    assert subprocess.check_output(["bash", "-c", script], text=True, timeout=20) == "begin-downtime\n"
+    typed = f"COMP_WORDS=({ORCHESTRAY} {line}); COMP_CWORD={len(line.split())}; _orchestray"
+    script = f"{capsys.readouterr().out}\n{typed}; echo ${{COMPREPLY[@]}}"
+    assert subprocess.check_output(["bash", "-c", script], text=True, timeout=20) == f"{completed}\n"
 
 
 def test_the_version_names_the_build(capsys, tmp_path) -> None:

@@ -15,7 +15,7 @@ from api.cli.client import main as client
 def called(monkeypatch: pytest.MonkeyPatch) -> list[list[str]]:
     calls: list[list[str]] = []
     monkeypatch.setattr(serve, "run", lambda words: calls.append(["serve", *words]) or 0)
-    monkeypatch.setattr(client, "run", lambda words: calls.append(["client", *words]) or 0)
+    monkeypatch.setattr(client, "run", lambda words, _commands: calls.append(["client", *words]) or 0)
     monkeypatch.delenv("ORCHESTRATOR_API", raising=False)
     return calls
 

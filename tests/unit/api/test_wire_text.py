@@ -18,6 +18,7 @@ from api.wire.instances import INSTANCE_JSON, JsonWriter, instance_to_wire
 from services.model.channel import Channel, ChannelTls
 from services.model.commit_wait import CommitWait, WaitCause
 from services.model.coordinates import BinlogCoordinates
+from services.model.external_channel import ExternalChannel
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.cluster_record import Membership
@@ -52,6 +53,7 @@ _BY_TYPE: dict[object, st.SearchStrategy[object]] = {
     ).map(tuple),
     Position: st.builds(Position, _TEXTS),
     tuple[Departure, ...]: st.lists(st.builds(Departure, key=_KEYS), max_size=2).map(tuple),
+    tuple[ExternalChannel, ...]: st.just(()),
     tuple[ScheduledEvent, ...]: st.lists(st.builds(ScheduledEvent, _TEXTS, _TEXTS), max_size=2).map(tuple),
     DurabilityRecord: st.builds(DurabilityRecord, wait_count=_WHOLE),
     Membership: st.just(Membership()),

@@ -4,6 +4,7 @@ import pytest
 
 from services.changes.journal.plans import decode_steps, encode_steps
 from services.changes.steps import actions
+from services.model.external_channel import ExternalChannel
 from services.model.keys import InstanceKey
 from services.model.records.durability_record import DurabilityRecord
 from services.model.scheduled_event import ScheduledEvent
@@ -45,6 +46,15 @@ RELEASED_ARGUMENTS = [
     (StepKind.RECORD_DURABILITY, options.DurabilityOptions(DurabilityRecord()), DurabilityRecord().to_json()),
     (StepKind.AWAIT_REPLICAS, options.AwaitOptions(1, (A, B)), "1 a:3306 fd00::2:3307"),
     (StepKind.CONFIRM_BLOCKED, options.BlockedOptions(needs_waiting_commits=True), "commits-wait"),
+    (StepKind.SWITCH, options.SwitchOptions(), ""),
+    (
+        StepKind.ATTACH_EXTERNAL,
+        options.ExternalOptions(channels=(ExternalChannel(source=A, options=(("SSL", "1"),)),)),
+        '{"channels":[{"name":"","source":{"hostname":"a","port":3306},"user":"","options":[["SSL","1"]],'
+        '"filters":[],"receives":true,"applies":true,"origins":[],"unlogged_gtids":[],'
+        '"error":"","obstacle":""}],'
+        '"moves":false,"is_forced":false}',
+    ),
 ]
 
 

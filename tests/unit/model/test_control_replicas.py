@@ -1,4 +1,4 @@
-"""Control replicas of an online schema change: two of each data centre and level."""
+"""Control replicas of an online schema change: two of each data center and level."""
 
 from __future__ import annotations
 

@@ -140,6 +140,7 @@ def answers_of(server: str) -> dict[Topic, list[dict[str, Any]]]:
                 "server_id": 7, "read_only": 1, "super_read_only": 1, "binlog_format": "ROW",
                 "gtid_mode": "ON", "gtid_executed": f"{SOURCE_UUID}:1-9,\n{OTHER_UUID}:1",
                 "gtid_purged": f"{SOURCE_UUID}:1-2", "gtid_binlog_state": "0-5-9", "gtid_slave_pos": "0-5-9",
+                "gtid_domain_id": "0",
                 "event_scheduler": "ON",
             }
         ],

@@ -98,6 +98,7 @@ SERVERS_OF_FIELD: dict[str, frozenset[str] | set[str]] = {
     "sync_relay_log": EVERYWHERE,
     "sync_binlog": EVERYWHERE,
     "group_state": MYSQL_8,
+    "configured_group": MYSQL_8,
     "replication_group_name": MYSQL_8,
     "replication_group_is_single_primary": MYSQL_8,
     "replication_group_member_state": MYSQL_8,
@@ -193,12 +194,15 @@ def test_replicas_of_an_ignored_user_are_left_out() -> None:
 
 
 @pytest.mark.parametrize("server", SERVERS)
-def test_a_group_with_several_primaries_is_not_told_of(server: str) -> None:
+def test_a_group_with_several_primaries_is_reported_as_such(server: str) -> None:
     answers = answers_of(server)
     for row in answers[Topic.PLUGINS]:
         if row["Variable_name"] == "group_replication_single_primary_mode":
             row["Value"] = "OFF"
-    assert instance_from_poll(KEY, answers).replication_group_name == ""
+    instance = instance_from_poll(KEY, answers)
+    assert (
+        instance.is_group_member == (server in MYSQL_8) and not instance.replication_group_is_single_primary
+    )
 
 
 def test_a_member_names_its_group_itself_and_the_others() -> None:

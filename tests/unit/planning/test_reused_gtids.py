@@ -88,6 +88,13 @@ def test_they_are_kept_until_the_replica_has_other_data(changes, left):
     assert reused(site, "a") == left
 
 
+def test_empty_transactions_are_not_advised_for_gtids_that_the_master_has_reused():
+    site = restored()
+    site.set("m", "m:1-9", read_only=False)
+    advice = rejoin_advice(replace(site["a"], **DETACHED), site["m"])
+    assert "-c rebuild" in advice and "gtid-errant" not in advice
+
+
 def test_a_rebuild_ends_the_record():
     site = restored()
     site.set("m", "m:1-9", read_only=False)

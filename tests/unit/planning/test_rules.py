@@ -379,7 +379,7 @@ def test_rule_3_an_unreachable_acknowledging_replica_is_a_reason_to_refuse() -> 
 
 def test_rule_3_a_loss_that_cannot_be_told_is_not_called_none() -> None:
     refusal = refusal_of(master("m:1-5", **LOSSLESS), acknowledging("a"), gone=[acknowledging("b")])
-    assert mentions(refusal.loss, "later", "unknown")
+    assert mentions(refusal.loss, "writes after", "may be missing")
     unknown = refusal_of(master("", **LOSSLESS), acknowledging("a"), gone=[acknowledging("b")])
     assert "is unknown" in unknown.loss
 

@@ -1,4 +1,4 @@
-"""The outcome of losing each server and each data centre, and the fix that is offered."""
+"""The outcome of losing each server and each data center, and the fix that is offered."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def test_a_local_semi_sync_replica_makes_the_loss_of_the_masters_zone_need_a_hum
 def test_one_zone_needs_another():
     outcome, fix = outcomes("XXX", "ab")["X"]
     assert outcome == "needs-human"
-    assert "another data centre" in fix
+    assert "another data center" in fix
 
 
 @pytest.mark.parametrize("lost", ["m", "a"])

@@ -493,3 +493,10 @@ def test_a_stopped_writable_replica_replaces_a_reachable_master_only_with_all_it
     site.set("m", **BOOTED)
     site.set("a", f"{received} a:1", receiver_state=ThreadState.STOPPED, read_only=False)
     assert (find_manual_promotion(site["m"], site.topology) == key("a")) is is_followed
+
+
+def test_a_replica_with_the_masters_former_server_id_is_merely_behind():
+    site = Site("a", server_id=ord("a"))
+    site.set("m", "m:1-9", server_id=1)
+    site.set("a", receiver_state=ThreadState.OTHER)
+    assert opens(site.failover())

@@ -52,7 +52,9 @@ def _dump_config(_get: Get, options: Options) -> Iterable[str]:
     def to_json(value: Any) -> object:  # any value other than a FrozenMap is a secret
         return dict(value) if isinstance(value, FrozenMap) else "***" if value else ""
 
-    return [json.dumps({name: getattr(settings, name) for name in KEYS}, indent=2, default=to_json)]
+    return json.dumps(
+        {name: getattr(settings, name) for name in KEYS}, indent=2, default=to_json
+    ).splitlines()
 
 
 def _candidate_replica(get: Get, _options: Options) -> Iterable[str]:

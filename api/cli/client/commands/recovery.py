@@ -14,6 +14,7 @@ RECOVERY = (
         printers.analysis,
         "Request an analysis of potential crash incidents in all known topologies",
     ),
+    query("problems", "problems", printers.problems, "List the servers that are down, stopped or lagging"),
     # orchestrator-client sends two requests, and the second arrives after the recovery has finished.
     # This client sends a single request that includes the candidate.
     change(

@@ -77,6 +77,7 @@ _CONTROL = (
     _action("disable-semi-sync-replica", "Disable semi-sync on the replica side"),
     _action("set-read-only", "Set an instance read-only"),
     _action("set-writeable", "Set an instance writeable"),
+    _action("promote-standby", "Detach a standby master from its external source and make it writable"),
     _action("flush-binary-logs", "Flush binary logs of an instance"),
     change(
         "purge-binary-logs",
@@ -104,7 +105,7 @@ _CONTROL = (
     ),
 )
 
-_HAS_FORCE = {cmd.names[0] for cmd in _MOVES} - {"rejoin"} | {"restart-replica"}
+_HAS_FORCE = {cmd.names[0] for cmd in _MOVES} - {"rejoin"} | {"restart-replica", "promote-standby"}
 _HAS_PATTERN = {"relocate-replicas", "repoint-replicas", "move-up-replicas", "move-replicas-gtid"}
 
 REPLICATION = tuple(

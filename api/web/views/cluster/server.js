@@ -23,7 +23,7 @@ function useMoving({ InstanceKey: { Hostname, Port }, Moving }) {
   const { value } = useReading(`instance/${encodeURIComponent(Hostname)}/${Port}`, { fresh: round });
   if (!value?.Key) return Moving;
   const { LogFile, LogPos } = value.SelfBinlogCoordinates;
-  return { ...Moving, BinlogCoordinates: LogFile ? `${LogFile}:${LogPos}` : '', UptimeSeconds: value.Uptime, LastSeen: value.LastSeenTimestamp };
+  return { ExecutedGtidSet: value.ExecutedGtidSet || Moving.ExecutedGtidSet, BinlogCoordinates: LogFile ? `${LogFile}:${LogPos}` : '', UptimeSeconds: value.Uptime, LastSeen: value.LastSeenTimestamp };
 }
 
 /** @param {string} role */
@@ -54,7 +54,9 @@ export function AboutServer({ server, tree, plans, close }) {
       ['Queued transactions', server.QueuedTransactions === null ? 'Unknown' : count(server.QueuedTransactions)], server.DelaySeconds > 0 && ['Delayed', span(server.DelaySeconds)], ['Semi-sync', server.IsSemiSync ? 'Acknowledges' : 'Off']]} />`}
     <${Group} title="Data" plans=${plans} actions=${of('data')} rows=${[
       ['Access', server.IsReachable ? (server.IsReadOnly ? 'Read-only' : 'Writable') : 'Unknown'], group && ['Group', `${group.Role.toLowerCase()}, ${group.State.toLowerCase()}`],
+      server.ExternalSources.length > 0 && ['External source', server.ExternalSources.map(idOf).join(', ')],
       server.GtidMode && ['GTID', server.GtidMode.charAt(0) + server.GtidMode.slice(1).toLowerCase()],
+      moving.ExecutedGtidSet && ['Executed', html`<code>${[...new Set(moving.ExecutedGtidSet.split(','))].join(',')}</code>`],
       ['Errant', server.ErrantGtidSet ? html`<code title=${many(server.CountErrant, 'transaction')}>${server.ErrantGtidSet}</code>` : 'None', server.ErrantGtidSet ? 'warn' : ''],
       ['Binary log', server.HasBinlog ? html`<code>${moving.BinlogCoordinates || 'On'}</code>` : 'Off'], server.HasBinlog && server.BinlogFormat && ['Format', server.BinlogFormat]]} />
     <${Group} title="If the master dies" plans=${plans} actions=${of('rule')} rows=${[['Promotion rule', server.PromotionRule.replace('_', ' ')], ['Would be', server.IfMasterDied]]} />

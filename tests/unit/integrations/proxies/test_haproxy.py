@@ -8,8 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from services.analysis.readers import ReaderTracker
 from services.integrations.proxies.haproxy import AgentRequestError, agent_check_response
 from services.model.instance import CheckOutcome, ThreadState
+from services.model.keys import InstanceKey
 from services.node.haproxy_agent import HAProxyAgent
 from tests.unit.api.app_client import memory_node
 from tests.unit.api.memory_node import ALONE, R1, M, master, replica, snapshot
@@ -24,7 +26,8 @@ def _answer(line: str, of_master: dict, of_replica: dict) -> str:
         replica(R1, M, **of_replica),
         master(ALONE),
     )
-    return agent_check_response(line, snapshot(servers), default_port=3306, lag_seconds=10)
+    topology = snapshot((*servers, replica(InstanceKey("orders-9", 3306), M)))
+    return agent_check_response(line, topology, ReaderTracker().update(topology, 10), default_port=3306)
 
 
 @pytest.mark.parametrize(

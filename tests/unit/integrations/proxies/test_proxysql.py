@@ -75,7 +75,7 @@ async def test_the_writer_moves_with_its_limits_and_the_old_one_reads_once_it_re
         assert proxy.servers(column="max_connections") == {B: 77}
         assert proxy.servers(READERS, layer="disk_") == {A: "OFFLINE_SOFT", B: "ONLINE", C: "OFFLINE_HARD"}
         assert proxy.statements.count("LOAD MYSQL SERVERS TO RUNTIME") == 1
-        leader.masters.reported([replace(ON_B, replicating=frozenset({A}))])
+        leader.masters.reported([replace(ON_B, readers=frozenset({A}))])
         await until(lambda: proxy.servers(READERS)[A] == "ONLINE")
         assert proxy.servers(READERS, "comment")[A] == "Zoë's \\"
         assert proxy.servers(READERS) == {A: "ONLINE"}
@@ -95,7 +95,7 @@ async def test_what_others_changed_is_repaired(proxy, wrong: str) -> None:
 @pytest.mark.parametrize("status", ["OFFLINE_SOFT", "SHUNNED"])
 async def test_a_server_that_others_took_out_of_service_stays_so(proxy, status: str) -> None:
     proxy.change(f"UPDATE mysql_servers SET status = '{status}'")
-    async with leading(proxy, replace(ORDERS, replicating=frozenset({B, C}))):
+    async with leading(proxy, replace(ORDERS, readers=frozenset({B, C}))):
         assert await is_left_alone(proxy)
 
 
@@ -187,7 +187,7 @@ async def test_a_takeover_works_beside_the_monitor_and_keeps_the_old_master_out(
         writable.add(A)  # restarted without read_only
         assert await after_more_checks() == ({B: "ONLINE"}, {A: "OFFLINE_SOFT", B: "ONLINE", C: "ONLINE"})
         writable.remove(A)
-        leader.masters.reported([replace(ON_B, replicating=frozenset({A, C}))])
+        leader.masters.reported([replace(ON_B, readers=frozenset({A, C}))])
         await until(lambda: proxy.servers(READERS)[A] == "ONLINE")
         assert not leader.proxysql.problems
 
@@ -198,7 +198,7 @@ async def test_an_administrators_rows_survive_a_move_of_the_writer(proxy, status
     proxy.sql("INSERT INTO runtime_mysql_replication_hostgroups VALUES (30, 40)")
     proxy.fill(X, first=50)
     proxy.change(f"UPDATE mysql_servers SET status = '{status}' WHERE port = {C.port} OR hostgroup_id >= 40")
-    async with leading(proxy, replace(ON_B, replicating=frozenset({A, C}))):
+    async with leading(proxy, replace(ON_B, readers=frozenset({A, C}))):
         await until(lambda: proxy.servers(layer="disk_") == {B: "ONLINE"})
     for layer in ("", "disk_"):
         assert proxy.servers(READERS, layer=layer) == {A: "ONLINE", C: status}
@@ -221,7 +221,7 @@ async def test_what_the_proxy_shunned_or_still_drains_is_not_made_permanent(prox
 async def test_the_new_master_is_a_reader_only_if_the_old_one_was(proxy, was_reader: bool) -> None:
     if was_reader:
         proxy.fill(A, first=READERS)
-    async with leading(proxy, replace(ON_B, replicating=frozenset({C}))):
+    async with leading(proxy, replace(ON_B, readers=frozenset({C}))):
         await until(lambda: proxy.servers() == {B: "ONLINE"})
         assert (B in proxy.servers(READERS)) == was_reader
 
@@ -333,3 +333,47 @@ def test_a_doubtful_value_of_the_fork_keeps_no_node_from_starting(
     loaded = from_mapping({key: given})
     assert getattr(loaded.settings, key) == used
     assert key in loaded.warnings[0]
+
+
+async def test_a_readers_settings_survive_its_time_as_the_master(proxy) -> None:
+    own = "weight = 100, max_replication_lag = 5, max_connections = 200, comment = 'big'"
+    proxy.change(f"UPDATE mysql_servers SET {own} WHERE port = {B.port}")
+    before = sorted(proxy.sql("SELECT * FROM mysql_servers")[1])
+    async with leading(proxy, replace(ON_B, readers=frozenset({A, C}))):
+        await until(lambda: proxy.servers(READERS, layer="disk_") == {A: "ONLINE", C: "ONLINE"})
+    async with leading(proxy, replace(ORDERS, readers=frozenset({B, C}))):
+        await until(lambda: sorted(proxy.sql("SELECT * FROM disk_mysql_servers")[1]) == before)
+
+
+async def test_a_held_server_that_an_administrator_disabled_stays_so(proxy) -> None:
+    held = "status = 'OFFLINE_HARD', comment = '[held by orchestray]'"
+    proxy.change(f"UPDATE mysql_servers SET {held} WHERE port = {C.port}")
+    async with leading(proxy, replace(ON_B, readers=frozenset({A, C}))):
+        await until(lambda: proxy.servers(READERS, layer="disk_") == {A: "ONLINE", C: "OFFLINE_HARD"})
+
+
+async def test_a_deposed_master_is_held_after_the_monitor_has_moved_it(proxy) -> None:
+    read_only = {A: None, B: True, C: True}
+    proxy.monitor(0.005, read_only.get)
+    await until(lambda: A in proxy.servers(READERS))
+    async with leading(proxy, replace(ORDERS, is_verified=False, readers=frozenset({B, C}))) as leader:
+        read_only[B] = False
+        leader.proxysql.promoted("c1", B)
+        await until(lambda: proxy.servers(READERS)[A] == "OFFLINE_SOFT")
+
+
+async def test_the_last_readers_leave_only_if_their_data_is_unusable(proxy) -> None:
+    async with leading(proxy, replace(ORDERS, excluded=frozenset({B, C}))) as leader:
+        assert await is_left_alone(proxy)
+        leader.masters.reported([replace(ORDERS, barred=frozenset({B, C}))])
+        await until(lambda: proxy.servers(READERS) == {A: "ONLINE", B: "OFFLINE_SOFT", C: "OFFLINE_SOFT"})
+        leader.masters.reported([replace(ORDERS, readers=frozenset({B}), excluded=frozenset({C}))])
+        await until(lambda: proxy.servers(READERS) == {B: "ONLINE", C: "OFFLINE_SOFT"})
+
+
+async def test_readers_return_under_a_read_only_master_and_lag_counts_per_hostgroup(proxy) -> None:
+    standby = replace(ORDERS, is_verified=False)
+    async with leading(proxy, replace(standby, readers=frozenset({B}), lagging=frozenset({C}))) as leader:
+        await until(lambda: proxy.servers(READERS) == {B: "ONLINE", C: "OFFLINE_SOFT"})
+        leader.masters.reported([replace(standby, readers=frozenset({X}), lagging=frozenset({B, C}))])
+        await until(lambda: proxy.servers(READERS) == {B: "ONLINE", C: "ONLINE"})

@@ -1,0 +1,87 @@
+"""Findings about a master that replicates from a source outside its cluster."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+
+from services.analysis.facts import Facts
+from services.analysis.policy import AnalysisPolicy
+from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.records.cluster_record import ClusterKind
+from services.model.topology.ancestry import was_never_polled
+from services.model.topology.tree import Topology
+from services.planning.external_sources import source_names, why_not_movable
+
+__all__ = ["external_channel_warning", "filter_advice", "undeclared_source_warning"]
+
+
+def filter_advice(server: Instance) -> str:
+    pattern = f"^{re.escape(server.source_host or server.master_key.hostname)}:{server.master_key.port}$"
+    return (
+        f'if {server.master_key} is outside the cluster, set "ExternalSourceFilters": [{json.dumps(pattern)}]'
+    )
+
+
+def undeclared_source_warning(facts: Facts, topology: Topology) -> str:
+    """Warn about a server that looks like a master, but replicates from a source that cannot be monitored."""
+    server = facts.instance
+    if (
+        not facts.is_valid
+        or not (facts.replicas or server.replicas)
+        or server.receiver_state is not ThreadState.RUNNING
+    ):
+        return ""
+    source = topology.instances.get(server.master_key)
+    if source is not None and (
+        not was_never_polled(source)
+        or (server.read_only and source.last_check_outcome is CheckOutcome.UNKNOWN)
+    ):
+        return ""
+    return (
+        f"{server.key} replicates from {server.master_key}, which is not monitored, so no replica would "
+        f"be promoted if it died; {filter_advice(server)}"
+    )
+
+
+def external_channel_warning(facts: Facts, policy: AnalysisPolicy) -> str:
+    master = facts.instance
+    if not facts.is_valid:
+        return ""
+    if master.is_standby and not master.external_channels:
+        return (
+            f"the standby master {master.key} has lost its channel to "
+            f"{source_names(master.membership.external_channels)}: set it up again, or make the cluster "
+            f"writable with `orchestray -c promote-standby -i {master.key}`"
+        )
+    return "; ".join(filter(None, (*_channel_problems(facts, policy), why_not_movable(master))))
+
+
+def _channel_problems(facts: Facts, policy: AnalysisPolicy) -> Iterator[str]:
+    master = facts.instance
+    record, key = master.membership, master.key
+    if record.external_channels and record.kind is ClusterKind.STANDBY and not master.read_only:
+        yield (
+            f"the standby master {key} has restarted writable: run `orchestray -c set-read-only -i {key}`, "
+            "and put read_only = ON in its option file"
+        )
+    elif master.is_standby and record.members and record.kind is not ClusterKind.STANDBY:
+        yield (
+            f"{key} is read-only, so it now counts as a standby; to accept writes and keep its external "
+            f"channel, run `orchestray -c set-writeable -i {key}`"
+        )
+    for channel in master.external_channels:
+        if channel.error or not channel.receives or not channel.applies:
+            why = channel.error or "the channel is stopped; start it, or remove it if it is no longer needed"
+            yield f"{master.key} does not replicate from its external source {channel.source}: {why}"
+        is_shared = all(
+            replica.replication_user == channel.user and replica.replication_credentials_available
+            for replica in facts.replicas
+            if replica.is_last_check_valid
+        )
+        if not is_shared and policy.configured_user(channel.source) != channel.user:
+            yield (
+                f"after a failover, the successor of {master.key} could not log in to {channel.source}: "
+                f"add the account {channel.user} for that host to MySQLTopologyCredentialsByHost"
+            )

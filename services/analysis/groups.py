@@ -1,0 +1,50 @@
+"""Findings about members of a replication group or Galera cluster that are up, but no longer take part."""
+
+from __future__ import annotations
+
+from services.analysis.codes import AnalysisCode, RecoveryKind
+from services.analysis.facts import Facts
+from services.analysis.problems import Problem
+from services.model.instance import Instance
+from services.model.topology.tree import Topology
+
+__all__ = ["lost_quorum_warning", "offline_member_warning", "with_stale_replicas"]
+
+_OUT_OF_GROUP = ("OFFLINE", "ERROR")
+_STALE_REPLICAS = Problem(
+    AnalysisCode.DEAD_REPLICATION_GROUP_MEMBER_WITH_REPLICAS,
+    lambda _: True,
+    "The member has left its group, so its replicas serve stale data",
+    is_detected=True,
+    recovery=RecoveryKind.DEAD_GROUP_MEMBER,
+)
+
+
+def lost_quorum_warning(member: Instance) -> str:
+    if not member.is_last_check_valid or member.has_group_quorum:
+        return ""
+    force = "pc.bootstrap" if member.is_galera_node else "group_replication_force_members"
+    return (
+        f"{member.key} has lost the quorum of its group and cannot commit: start or reconnect the other "
+        f"members; only if they are permanently down, force a new quorum by hand with {force}"
+    )
+
+
+def offline_member_warning(member: Instance) -> str:
+    state = member.replication_group_member_state
+    if not member.is_last_check_valid or state not in _OUT_OF_GROUP or not member.has_group_quorum:
+        return ""
+    fix = (
+        "restart it" if member.is_galera_node else "run STOP GROUP_REPLICATION; START GROUP_REPLICATION on it"
+    )
+    return f"{member.key} has left its group ({state}) and serves stale data: to bring it back, {fix}"
+
+
+def with_stale_replicas(problem: Problem, facts: Facts, topology: Topology) -> Problem:
+    """Treat a member that has left a working group like a dead one, so that its replicas are moved."""
+    member = facts.instance
+    has_left = member.replication_group_member_state in _OUT_OF_GROUP or not member.has_group_quorum
+    if not has_left or not facts.is_valid or not facts.count_valid:
+        return problem
+    primary = topology.instances.get(member.replication_group_primary_key)
+    return _STALE_REPLICAS if primary is not None and primary.serves_group else problem

@@ -1,0 +1,31 @@
+"""Finds replicas that share a server_id. They replicate, but neither can follow the other in a failover."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+
+from services.analysis.facts import Facts
+from services.model.keys import InstanceKey
+from services.model.plurals import name_list, pluralize
+
+__all__ = ["duplicate_server_id_warning"]
+
+_FIX = "give each a unique server_id with SET GLOBAL and in its option file, then restart its replication"
+
+
+def duplicate_server_id_warning(facts: Facts) -> str:
+    source, by_id = facts.instance, defaultdict[int, list[InstanceKey]](list)
+    for replica in facts.replicas:
+        if replica.is_last_check_valid and replica.server_id and not replica.is_galera_node:
+            by_id[replica.server_id].append(replica.key)
+    if shared := [
+        f"{name_list(keys)} share server_id {number}" for number, keys in by_id.items() if keys[1:]
+    ]:
+        return f"{'; '.join(shared)}, so a failover to one of them loses the others: {_FIX}"
+    known = len(source.registered_replicas) + source.unlisted_replicas <= facts.count_replicas
+    if known or not source.unlisted_replicas or not facts.is_valid:
+        return ""
+    return (
+        f"SHOW REPLICAS on {source.key} omits {pluralize(source.unlisted_replicas, 'connected replica')}, "
+        f"which a failover would leave behind. This happens when replicas share a server_id: {_FIX}"
+    )

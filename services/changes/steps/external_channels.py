@@ -1,0 +1,205 @@
+"""Creates and removes a master's channels to external sources. GTIDs decide where a new channel resumes."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import suppress
+from dataclasses import replace
+
+from services.changes.environment import Environment
+from services.changes.step_errors import NoProgressError, StepFailedError
+from services.changes.steps.actions import implements
+from services.changes.steps.by_position import wait_relay_log_executed
+from services.changes.steps.channel_settings import change_channel, start_statements
+from services.changes.steps.draining import wait_executed
+from services.changes.steps.pointing import wait_receiving
+from services.changes.steps.promotion import forget_source
+from services.changes.steps.relay_logs import (
+    channel_of,
+    executed_on,
+    is_applier_behind,
+    parse_set,
+    read_position,
+    replicates_by_gtid,
+    retrieved_by,
+)
+from services.changes.steps.replication_account import ReplicationAccount, read_account
+from services.changes.steps.source_names import configured_source
+from services.model.external_channel import ExternalChannel
+from services.model.transactions import TransactionSet
+from services.mysql.connection import Row
+from services.mysql.errors import MySQLError, StatementError
+from services.mysql.external_channels import filter_statements, filters_of, in_other_domains
+from services.mysql.literals import quoted_text
+from services.mysql.session import FencedSession
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import NO_OPTIONS, ExternalOptions
+
+__all__ = ["check_can_move", "external_account", "external_status", "unapplied_part"]
+
+
+async def external_status(session: FencedSession, channel: ExternalChannel) -> Row | None:
+    """Return the channel's status, or None if it does not exist or now has another source."""
+    with session.on_channel(channel.name):
+        status = await channel_of(session)
+    return status if status is not None and configured_source(status) == channel.source else None
+
+
+async def external_account(
+    env: Environment, session: FencedSession, channel: ExternalChannel
+) -> ReplicationAccount | None:
+    """Find the password of the channel's user: on the channel, in the configuration, or in the cluster's."""
+    if channel.source not in env.state.external_accounts:
+        found = []
+        if await external_status(session, channel) is not None:
+            with session.on_channel(channel.name):
+                found.append(await read_account(session))
+        configured = env.login.attempts_for(channel.source)[0]
+        found.append(ReplicationAccount(configured.user, configured.password))
+        with suppress(StatementError):
+            found.append(await env.replication_account(session))
+        for account in found:
+            if account is not None and account.user == channel.user:
+                login = ReplicationAccount(account.user, account.password)
+                env.state.external_accounts.setdefault(channel.source, login)
+    return env.state.external_accounts.get(channel.source)
+
+
+def _unknown_password(channel: ExternalChannel) -> str:
+    return (
+        f"the password of {channel.user} on {channel.source} is unknown: add it to "
+        "MySQLTopologyCredentialsByHost"
+    )
+
+
+async def check_can_move(step: Step, env: Environment) -> None:
+    """Read the accounts while the channels still exist. Fail if a channel that moves has none."""
+    options, session = step.options_as(ExternalOptions), await env.sessions.on(step.instance)
+    for channel in options.channels:
+        if await external_account(env, session, channel) is None and options.moves:
+            raise StepFailedError(step, _unknown_password(channel))
+
+
+@implements(StepKind.ATTACH_EXTERNAL)
+async def attach_external(step: Step, env: Environment) -> None:
+    """Replace the server's channel to its old master. Without a password, the new one is created stopped."""
+    session, channels = await env.sessions.on(step.instance), step.options_as(ExternalOptions).channels
+    accounts = [await external_account(env, session, channel) for channel in channels]
+    own = await channel_of(session)
+    if own is not None and configured_source(own) not in {channel.source for channel in channels}:
+        await forget_source(replace(step, kind=StepKind.FORGET_SOURCE, options=NO_OPTIONS), env)
+    errors = []
+    for channel, account in zip(channels, accounts, strict=True):
+        try:
+            with session.on_channel(channel.name):
+                await _attach(step, env, session, channel, account)
+        except (StepFailedError, StatementError) as error:
+            errors.append(f"its channel to {channel.source} does not work: {error.reason}")
+    if errors:
+        raise StepFailedError(step, "; ".join(errors))
+
+
+async def _attach(
+    step: Step,
+    env: Environment,
+    session: FencedSession,
+    channel: ExternalChannel,
+    account: ReplicationAccount | None,
+) -> None:
+    dialect, is_new = session.dialect, await external_status(session, channel) is None
+    if is_new:
+        await _add_unlogged_gtids(step, session, channel)
+        endpoint = {"HOST": quoted_text(channel.source.hostname), "PORT": f"{channel.source.port:d}"}
+        login = (account or ReplicationAccount(channel.user, "")).options
+        await change_channel(step, session, {**endpoint, **dict(channel.options), **dialect.by_gtid, **login})
+    await _set_filters(step, session, dict(channel.filters))
+    if is_new and account is None:
+        raise StepFailedError(
+            step, f"{_unknown_password(channel)}, set it on the channel, and start the channel"
+        )
+    if start := start_statements(session, receiver=channel.receives, applier=channel.applies):
+        await session.act(*start, step=str(step.number))
+    if channel.receives and not channel.error:
+        await wait_receiving(replace(step, source=channel.source), env, session)
+
+
+async def _add_unlogged_gtids(step: Step, session: FencedSession, channel: ExternalChannel) -> None:
+    """Adopt the positions that no replica has learned. The source would otherwise resend those domains."""
+    if not channel.unlogged_gtids:
+        return
+    (row,) = await session.read("SELECT @@global.gtid_current_pos AS own")
+    if missing := in_other_domains(",".join(channel.unlogged_gtids), row["own"]):
+        position = quoted_text(",".join(filter(None, (row["own"], *missing))))
+        await session.act(f"SET GLOBAL gtid_slave_pos = {position}", step=str(step.number))
+
+
+async def _set_filters(step: Step, session: FencedSession, wanted: dict[str, str]) -> None:
+    current = dict(filters_of(await channel_of(session) or {}))
+    if current != wanted:
+        statements = filter_statements(session.dialect, dict.fromkeys(current, "") | wanted)
+        await session.act(*statements, step=str(step.number))
+
+
+@implements(StepKind.DETACH_EXTERNAL)
+async def detach_external(step: Step, env: Environment) -> None:
+    """Remove the channels. A master first applies its relay log; a former master has ``step.source``."""
+    session, number = await env.sessions.on(step.instance), str(step.number)
+    await check_can_move(step, env)
+    for channel in step.options_as(ExternalOptions).channels:
+        if (status := await external_status(session, channel)) is None:
+            continue
+        with session.on_channel(channel.name):
+            await session.act(session.dialect.stop_receiver, step=number, timeout=env.timing.stop)
+            if not step.source.is_server_address:
+                await _apply_relay_log(
+                    step, env, session, was_connected=status["Replica_IO_Running"] == "Yes"
+                )
+            await session.act(session.dialect.stop_replica, step=number, timeout=env.timing.stop)
+            await _set_filters(step, session, {})  # they would outlive the channel, and filter the next one
+            await session.act(session.dialect.reset_replica_all, step=number, timeout=env.timing.stop)
+    if step.source.is_server_address:
+        await _await_master(step, env, session)
+
+
+async def _apply_relay_log(
+    step: Step, env: Environment, session: FencedSession, *, was_connected: bool
+) -> None:
+    options, status = step.options_as(ExternalOptions), await channel_of(session) or {}
+    is_held_back = status["Replica_SQL_Running"] != "Yes" or int(status["SQL_Delay"] or 0)
+    if options.moves and was_connected and is_held_back:
+        return  # the successor fetches the rest again
+    reason = ""
+    try:
+        if is_held_back:
+            has_backlog = unapplied_part(session, status, await executed_on(session))
+            reason = "its SQL thread is stopped or delayed" if has_backlog else ""
+        elif replicates_by_gtid(session, status):
+            await wait_executed(replace(step, gtid_set=str(retrieved_by(status) or "")), env, session)
+        else:
+            await wait_relay_log_executed(step, env, session)
+    except NoProgressError as error:
+        reason = error.reason
+    why = f"its relay log from {configured_source(status)} is not applied: {reason}"
+    if reason and not options.is_forced:
+        raise StepFailedError(step, f"{why}; let the SQL thread catch up first")
+    if reason:
+        await env.journal.note(f"{step.instance}: {why}")
+
+
+def unapplied_part(session: FencedSession, status: Row, executed: TransactionSet) -> str:
+    """Describe the part of a channel's relay log that is not applied yet, or return ""."""
+    if replicates_by_gtid(session, status):
+        return (parse_set(session, retrieved_by(status)) - executed).single_line()
+    return f"the events up to {read_position(status)}" if is_applier_behind(status) else ""
+
+
+async def _await_master(step: Step, env: Environment, session: FencedSession) -> None:
+    """Give the master a moment to apply the external transactions that this server received first."""
+    executed, deadline = await executed_on(session), time.monotonic() + env.timing.switch
+    with suppress(MySQLError):
+        while time.monotonic() < deadline:
+            if executed <= await executed_on(await env.sessions.on(step.source)):
+                return
+            await asyncio.sleep(10 * env.timing.poll)

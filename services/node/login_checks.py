@@ -1,0 +1,67 @@
+"""Tests the configured passwords on new connections, because open ones survive a password change."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Collection, Iterator
+from heapq import nsmallest
+
+from services.model.instance import CheckOutcome
+from services.model.keys import InstanceKey
+from services.model.plurals import name_list
+from services.mysql.connection import Connection, Login
+from services.mysql.errors import ConnectError
+
+__all__ = ["LoginChecks"]
+
+_INTERVAL_SECONDS = 20.0
+_SERVERS_PER_ROUND = 20
+_LOGIN_SECONDS = 2.0
+
+
+class LoginChecks:
+    """Call `run` regularly. Each call tests a few servers, starting with those tested longest ago."""
+
+    def __init__(self) -> None:
+        self._tested_at: dict[InstanceKey, float] = {}
+        self._refusing: set[InstanceKey] = set()
+        self._on_second: set[InstanceKey] = set()
+        self._login: Login | None = None
+
+    def warnings(self) -> Iterator[str]:
+        if self._refusing:
+            yield (
+                f"the configured password no longer logs in to {name_list(sorted(self._refusing))}: "
+                "monitoring continues on open connections, but a failover would fail; correct the password"
+            )
+        if self._on_second:
+            yield (
+                f"only the second password logs in to {name_list(sorted(self._on_second))}: finish the "
+                "rotation before you remove it"
+            )
+
+    async def run(self, reachable: Collection[InstanceKey], login: Login) -> None:
+        now = time.monotonic()
+        if login != self._login:
+            self._login = login
+            self._refusing, self._on_second = set(), set()
+        tested = self._tested_at = {key: self._tested_at.get(key, now) for key in reachable}
+        self._refusing &= tested.keys()
+        self._on_second &= tested.keys()
+        due = (key for key, at in tested.items() if now - at >= _INTERVAL_SECONDS)
+        chosen = nsmallest(_SERVERS_PER_ROUND, due, key=tested.__getitem__)
+        tested.update(dict.fromkeys(chosen, now))
+        await asyncio.gather(*(self._test(key, login) for key in chosen))
+
+    async def _test(self, key: InstanceKey, login: Login) -> None:
+        try:
+            connection = await Connection.open(key, login, timeout=_LOGIN_SECONDS)
+        except ConnectError as error:
+            if error.outcome is CheckOutcome.DENIED:
+                self._refusing.add(key)
+                self._on_second.discard(key)
+            return
+        await connection.close()
+        self._refusing.discard(key)
+        (self._on_second.add if login.uses_second_password(key) else self._on_second.discard)(key)

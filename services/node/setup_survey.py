@@ -1,0 +1,110 @@
+"""Reads what a setup plan needs beyond the polls, and returns the plan for ``orchestray check``."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from services.config import Settings
+from services.model.instance import Instance
+from services.model.versions import Version
+from services.mysql.connection import Connection, Row
+from services.mysql.errors import MySQLError, StatementError
+from services.mysql.privileges import (
+    MYSQL_READS,
+    SHOW_GRANTS,
+    account_of,
+    is_granted,
+    missing_privileges,
+    sees_all_tables,
+)
+from services.planning.setup.model import Action, ServerSetup, SetupStep
+from services.planning.setup.plan import grant_steps, plan_setup, why_no_plan
+from services.policies.polling import login
+
+__all__ = ["SetupPlan", "read_setup_plan"]
+
+_TIMEOUT_SECONDS = 5.0
+_TABLE_ACCESS_DENIED = 1142
+_PERSISTED = "SELECT VARIABLE_NAME AS name FROM performance_schema.persisted_variables"
+
+
+@dataclass(frozen=True, slots=True)
+class SetupPlan:
+    """``limit`` says why the steps cover only the privileges, if they do."""
+
+    steps: Sequence[SetupStep] = ()
+    limit: str = ""
+
+
+async def read_setup_plan(master: Instance, servers: Sequence[Instance], settings: Settings) -> SetupPlan:
+    results = await asyncio.gather(*(_read_setup(server, settings) for server in servers))
+    setups = {setup.instance.key: setup for setup in results if setup is not None}
+    steps = grant_steps(master, list(setups.values()))
+    if master.in_group:
+        return SetupPlan(steps)
+    unread = (f"{server.key} cannot be read" for server in servers if server.key not in setups)
+    limit = next(unread, "") or why_no_plan(servers)
+    if limit or len(servers) == 1 or (master.missing_grant and not master.registered_replicas):
+        again = SetupStep(Action.MANUAL, "run this check again, which can then see more")
+        return SetupPlan([*steps, again] if steps else [], limit)
+    steps += plan_setup(
+        setups.pop(master.key),
+        list(setups.values()),
+        is_managed=settings.DurabilityPolicy != "unmanaged",
+        needs_clone=settings.RejoinPolicy == "rebuild" and not settings.RebuildProcesses,
+    )
+    return SetupPlan(steps)
+
+
+async def _read_setup(server: Instance, settings: Settings) -> ServerSetup | None:
+    if not server.last_check_outcome.has_replied:
+        return None
+    try:
+        async with await Connection.open(server.key, login(settings), timeout=_TIMEOUT_SECONDS) as connection:
+            rows, grants = await connection.query(
+                f"SHOW GLOBAL VARIABLES; {SHOW_GRANTS}", timeout=_TIMEOUT_SECONDS
+            )
+            variables = {str(row["Variable_name"]): str(row["Value"]) for row in rows}
+            version, account = variables["version"], account_of(grants)
+            missing = missing_privileges(version, grants)
+            statements = [missing.statement] if missing else []
+            if names := _rebuild_privileges(version, grants, settings):
+                statements.append(f"GRANT {', '.join(names)} ON *.* TO {account}")
+            for scope, table in _tables_to_read(version, settings).items():
+                if await _select(connection, f"SELECT 1 FROM {table} LIMIT 0") is None:  # noqa: S608
+                    statements.append(f"GRANT SELECT ON {scope} TO {account}")
+            persisted = frozenset(row["name"] for row in await _select(connection, _PERSISTED) or ())
+    except MySQLError:
+        return None
+    return ServerSetup(server, variables, persisted, tuple(statements) if account else ())
+
+
+async def _select(connection: Connection, query: str) -> list[Row] | None:
+    """Return None if access is denied, and no rows if the server lacks the table."""
+    try:
+        return (await connection.query(query, timeout=_TIMEOUT_SECONDS))[0]
+    except StatementError as error:
+        return None if error.errno == _TABLE_ACCESS_DENIED else []
+
+
+def _tables_to_read(version: str, settings: Settings) -> dict[str, str]:
+    """Return a sample table for each scope on which the account needs SELECT."""
+    if "mariadb" in version.lower():
+        return {}
+    tables = {MYSQL_READS: "performance_schema.replication_applier_configuration"}
+    if not settings.ReplicationCredentialsQuery:
+        tables["mysql.slave_master_info"] = "mysql.slave_master_info"
+    return tables
+
+
+def _rebuild_privileges(version: str, grants: Sequence[Row], settings: Settings) -> list[str]:
+    if settings.RejoinPolicy != "rebuild":
+        return []
+    names = [] if sees_all_tables(grants) else ["SHOW VIEW"]
+    if "mariadb" in version.lower():
+        names.append("REPLICATION SLAVE")
+    elif not settings.RebuildProcesses and Version.parse(version).numbers >= (8, 0, 17):
+        names += ["CLONE_ADMIN", "BACKUP_ADMIN"]
+    return [name for name in names if not is_granted(name, grants)]

@@ -1,0 +1,55 @@
+"""Plans a takeover in a single-primary replication group, which the group itself carries out."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from services.model.instance import Instance
+from services.model.keys import NO_KEY, InstanceKey
+from services.planning.eligibility import PromotionPolicy, promotion_bans, promotion_rule_rank
+from services.planning.plan import Plan, Refusal, in_sequence
+from services.planning.write_gate import group_switch_gate
+
+__all__ = ["plan_group_takeover"]
+
+
+def plan_group_takeover(
+    primary: Instance,
+    cluster: Sequence[Instance],
+    policy: PromotionPolicy,
+    designated: InstanceKey,
+    *,
+    may_choose: bool,
+) -> Plan | Refusal:
+    if primary.external_channels or primary.is_replica:
+        return Refusal.because(
+            f"{primary.key} also replicates from outside its group: remove that channel, switch the primary, "
+            "and create the channel there"
+        )
+    members = [
+        server
+        for server in cluster
+        if server.key != primary.key
+        and (server.key == designated or (designated == NO_KEY and server.is_group_member))
+    ]
+    if not members:
+        return Refusal.because(f"name another member of the group of {primary.key} with -d")
+    if len(members) > 1 and not may_choose and primary.replication_group_is_single_primary:
+        names = ", ".join(str(member.key) for member in members)
+        return Refusal.because(f"target instance not indicated: name the member to promote ({names})")
+    members.sort(
+        key=lambda peer: (promotion_rule_rank(peer), peer.data_center != primary.data_center, peer.key)
+    )
+    reasons = []
+    for member in members:
+        gate = group_switch_gate(member, primary)
+        bans = [
+            gate.refusal,
+            *promotion_bans(primary, member, policy, ""),
+            "is downtimed" * member.is_downtimed,
+        ]
+        if not any(bans):
+            step = gate.group_step(f"make it the group's primary in place of {primary.key}", primary.key)
+            return Plan(name="", subject=primary.key, successor=member.key, steps=in_sequence([step]))
+        reasons.append(f"{member.key} cannot take over: {', '.join(filter(None, bans))}")
+    return Refusal.because("; ".join(reasons))

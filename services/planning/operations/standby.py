@@ -1,0 +1,40 @@
+"""Plans ``promote-standby``, which detaches a cluster from its external source and makes it writable."""
+
+from __future__ import annotations
+
+from services.planning.external_sources import detach_external_steps, source_names
+from services.planning.operations.control_subject import Subject, step
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
+from services.planning.step_options import ExternalOptions
+from services.planning.write_gate import Verdict, WriteReason, write_gate
+
+__all__ = ["detach_steps", "verdict", "why_not_promote"]
+
+
+def verdict(subject: Subject) -> Verdict:
+    master = subject.instance
+    return write_gate(WriteReason.STANDBY, master, master, subject.cluster, override=subject.force)
+
+
+def why_not_promote(subject: Subject) -> str:
+    server = subject.instance
+    if server.is_replica and any(peer.is_standby for peer in subject.cluster):
+        return f"it is a replica; run `orchestray -c promote-standby -i {server.cluster_name}`"
+    if not server.read_only:
+        return "it is already writable"
+    if not server.external_channels and not server.is_standby:
+        return "it is not the master of a standby cluster; its source must match ExternalSourceFilters"
+    return verdict(subject).refusal
+
+
+def detach_steps(subject: Subject) -> tuple[Step, ...]:
+    master = subject.instance
+    channels = master.external_channels or master.membership.external_channels
+    check = step(
+        master,
+        StepKind.CHECK_STANDBY,
+        f"check that {source_names(channels)} takes no writes, and wait for its last transactions",
+        options=ExternalOptions(channels=channels, is_forced=subject.force),
+    )
+    return (check, *detach_external_steps(master, is_forced=subject.force))

@@ -1,0 +1,70 @@
+"""The steps that switch a running cluster to GTID replication."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from services.model.gtid import GtidSet
+from services.model.instance import Instance
+from services.model.rejoin_state import needs_purged_logs
+from services.planning.compatibility import uses_gtid
+from services.planning.setup.model import Action, ServerSetup, SetupStep
+
+__all__ = ["gtid_steps"]
+
+_MODES = ("OFF", "OFF_PERMISSIVE", "ON_PERMISSIVE", "ON")
+
+
+def gtid_steps(master: ServerSetup, replicas: Sequence[ServerSetup]) -> Iterator[SetupStep]:
+    if not master.instance.is_mariadb:
+        yield from _consistency_steps(master, replicas)
+        yield from _mode_steps(master, replicas)
+    for replica in replicas:
+        if uses_gtid(replica.instance):
+            continue
+        if _lacks_history(replica.instance, master.instance):
+            text = "its GTID set lacks old transactions: set gtid_purged, or copy the master, and check again"
+            yield SetupStep(Action.MANUAL, text, (replica.instance.key,))
+        else:
+            yield from replica.sql("replicate by GTID", replica.while_stopped([_use_gtid_sql(replica)]))
+
+
+def _consistency_steps(master: ServerSetup, replicas: Sequence[ServerSetup]) -> Iterator[SetupStep]:
+    name = "enforce_gtid_consistency"
+    if master.variables[name] != "ON":
+        yield from master.sql("log the statements that GTIDs do not allow", master.changes({name: "WARN"}))
+        text = "let the usual workload run, and correct every statement that the error log warns about"
+        yield SetupStep(Action.MANUAL, text, (master.instance.key,))
+        yield from master.sql("refuse such statements", master.changes({name: "ON"}))
+        yield from (replica.await_replication() for replica in replicas)
+    for replica in replicas:
+        yield from replica.sql("refuse the statements that GTIDs do not allow", replica.changes({name: "ON"}))
+
+
+def _mode_steps(master: ServerSetup, replicas: Sequence[ServerSetup]) -> Iterator[SetupStep]:
+    """Raise gtid_mode one level at a time, each on all servers before the next."""
+    for level, mode in enumerate(_MODES):
+        behind = [one for one in (master, *replicas) if _MODES.index(one.variables["gtid_mode"]) < level]
+        if behind and mode == "ON":
+            yield master.await_status("ongoing_anonymous_transaction_count", "0")
+            yield from (replica.await_replication() for replica in replicas)
+        for server in behind:
+            text = "raise gtid_mode, also on any replica that is not listed here"
+            yield from server.sql(text, [server.set_sql("gtid_mode", mode)])
+
+
+def _lacks_history(replica: Instance, master: Instance) -> bool:
+    """Detect a copy that was loaded without its GTID set, which would fetch all transactions again."""
+    if replica.is_mariadb:
+        return False
+    missing = GtidSet.parse(master.executed_gtid_set) - GtidSet.parse(replica.executed_gtid_set)
+    firsts = GtidSet.parse(",".join(f"{uuid}:1" for uuid, _tag in missing.sources()))
+    return bool(missing & firsts) or needs_purged_logs(replica, master)
+
+
+def _use_gtid_sql(replica: ServerSetup) -> str:
+    if replica.instance.is_mariadb:
+        return "CHANGE MASTER TO MASTER_USE_GTID = slave_pos"
+    if replica.is_mysql_since(8, 0, 23):
+        return "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 1"
+    return "CHANGE MASTER TO MASTER_AUTO_POSITION = 1"

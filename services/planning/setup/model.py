@@ -1,0 +1,117 @@
+"""The facts that a setup plan is made from, and its steps."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from enum import Enum
+
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES, SemiSyncNames
+from services.model.versions import Version
+
+__all__ = ["Action", "ServerSetup", "SetupStep", "merge_steps"]
+
+
+class Action(str, Enum):
+    SQL = "sql"
+    OPTIONS = "options"  # lines for the option file
+    RESTART = "restart"
+    AWAIT_VALUE = "await-value"  # repeat a query until it returns the expected value
+    AWAIT_REPLICATION = "await-replication"
+    MANUAL = "manual"
+
+
+@dataclass(frozen=True, slots=True)
+class SetupStep:
+    """One action, carried out on each of ``servers`` in turn."""
+
+    action: Action
+    text: str
+    servers: tuple[InstanceKey, ...] = ()
+    lines: tuple[str, ...] = ()
+    expected: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class ServerSetup:
+    """A server's last poll, its global variables, and the GRANT statements that the account needs."""
+
+    instance: Instance
+    variables: Mapping[str, str]
+    persisted: frozenset[str] = frozenset()
+    grants: tuple[str, ...] = ()
+
+    def is_mysql_since(self, *version: int) -> bool:
+        return not self.instance.is_mariadb and Version.parse(self.instance.version).numbers >= version
+
+    @property
+    def replica_word(self) -> str:
+        return "REPLICA" if self.is_mysql_since(8, 0, 22) else "SLAVE"
+
+    @property
+    def read_only_variable(self) -> str:
+        return "super_read_only" if "super_read_only" in self.variables else "read_only"
+
+    @property
+    def source_names(self) -> SemiSyncNames:
+        loaded = (names for names in (NEW_NAMES, OLD_NAMES) if names.source_enabled in self.variables)
+        return next(loaded, self._names_to_install)
+
+    @property
+    def replica_names(self) -> SemiSyncNames:
+        loaded = (names for names in (NEW_NAMES, OLD_NAMES) if names.replica_enabled in self.variables)
+        return next(loaded, self._names_to_install)
+
+    @property
+    def _names_to_install(self) -> SemiSyncNames:
+        has_old = OLD_NAMES.source_enabled in self.variables or OLD_NAMES.replica_enabled in self.variables
+        return NEW_NAMES if self.is_mysql_since(8, 0, 26) and not has_old else OLD_NAMES
+
+    def set_sql(self, name: str, value: str) -> str:
+        """Return a SET statement. A persisted value would override the option file, so it is replaced."""
+        literal = value if value.isdigit() or value in ("ON", "OFF") else f"'{value}'"
+        return f"SET {'PERSIST' if name in self.persisted else 'GLOBAL'} {name} = {literal}"
+
+    def changes(self, wanted: Mapping[str, str]) -> list[str]:
+        return [self.set_sql(*pair) for pair in wanted.items() if self.variables.get(pair[0]) != pair[1]]
+
+    def unlocked(self, statements: Sequence[str]) -> list[str]:
+        """Lift super_read_only for statements that write to system tables. read_only stays on."""
+        if not statements or not self.instance.super_read_only:
+            return list(statements)
+        return ["SET GLOBAL super_read_only = OFF", *statements, "SET GLOBAL super_read_only = ON"]
+
+    def while_stopped(self, statements: Sequence[str]) -> list[str]:
+        if not statements or not (self.instance.is_replica or self.instance.external_channels):
+            return list(statements)
+        return [f"STOP {self.replica_word}", *statements, f"START {self.replica_word}"]
+
+    def sql(self, text: str, statements: Sequence[str]) -> list[SetupStep]:
+        """Return a step that runs the statements, or no step if there are none."""
+        return [SetupStep(Action.SQL, text, (self.instance.key,), tuple(statements))] if statements else []
+
+    def options(self, text: str, values: Mapping[str, str]) -> SetupStep:
+        lines = (f"{name} = {value}" for name, value in values.items())
+        return SetupStep(Action.OPTIONS, text, (self.instance.key,), ("[mysqld]", *lines))
+
+    def await_status(self, name: str, expected: str) -> SetupStep:
+        query = f"SHOW GLOBAL STATUS LIKE '{name.capitalize()}'"
+        text = f"repeat this until it shows {expected}"
+        return SetupStep(Action.AWAIT_VALUE, text, (self.instance.key,), (query,), expected)
+
+    def await_replication(self) -> SetupStep:
+        text = "wait until both threads run, and everything that the master has written so far is applied"
+        query = f"SHOW {self.replica_word} STATUS"
+        return SetupStep(Action.AWAIT_REPLICATION, text, (self.instance.key,), (query,))
+
+
+def merge_steps(steps: Sequence[SetupStep]) -> list[SetupStep]:
+    """Join consecutive steps that differ only in their server."""
+    merged: list[SetupStep] = []
+    for step in steps:
+        is_same = merged and (merged[-1].text, merged[-1].lines) == (step.text, step.lines)
+        earlier = merged.pop().servers if is_same else ()
+        merged.append(SetupStep(step.action, step.text, (*earlier, *step.servers), step.lines, step.expected))
+    return merged

@@ -1,0 +1,38 @@
+"""Builds the login for the monitored servers."""
+
+from __future__ import annotations
+
+from services.config import Settings
+from services.config.values import Secret
+from services.mysql.login import HostAccount, Login, TlsFiles
+
+__all__ = ["login"]
+
+
+def login(settings: Settings) -> Login:
+    """Return the credentials and TLS settings for connecting to topology servers."""
+    files = None
+    if settings.MySQLTopologyUseMutualTLS or settings.MySQLTopologyUseMixedTLS:
+        files = TlsFiles(
+            ca=settings.MySQLTopologySSLCAFile,
+            certificate=settings.MySQLTopologySSLCertFile,
+            private_key=settings.MySQLTopologySSLPrivateKeyFile,
+            verify=not settings.MySQLTopologySSLSkipVerify,
+        )
+    return Login(
+        user=settings.MySQLTopologyUser,
+        password=settings.MySQLTopologyPassword.reveal(),
+        tls=files,
+        tls_always=settings.MySQLTopologyUseMutualTLS,
+        observes_only=settings.ObserveOnly,
+        second_password=settings.MySQLTopologySecondPassword.reveal(),
+        by_host=tuple(
+            HostAccount(
+                pattern,
+                entry.get("User", settings.MySQLTopologyUser),
+                *(entry.get(name, Secret()).reveal() for name in ("Password", "SecondPassword")),
+            )
+            for pattern, entry in settings.MySQLTopologyCredentialsByHost.items()
+        ),
+        external_sources=settings.ExternalSourceFilters,
+    )

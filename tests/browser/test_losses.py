@@ -1,0 +1,38 @@
+"""The page after a forced failover: what was lost, which hook did not run, and what each server has."""
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.integration.api.test_runbook import SETTINGS, lose_five_rows
+from tests.support.changes.by_hand import run
+from tests.support.changes.healing import healing
+
+
+@pytest.mark.long
+def test_the_page_follows_a_loss_from_the_refusal_to_its_exact_size(mysqld, open_page):
+    with healing(mysqld) as cluster:
+        old, _, new = cluster.servers
+        hook = "sh -c 'echo {failureClusterAlias}'"
+        cluster.watch(
+            **SETTINGS | {"ClusterNameToAlias": {".": "bob's shop"}}, PostFailoverProcesses=[hook]
+        ).settled()
+        lose_five_rows(cluster)
+        page = open_page(cluster, f"recovery/{cluster.node.api('audit-recovery')[0]['UID']}")
+        expect(page.locator(".choices")).to_contain_text("At least")
+
+        run(cluster, "force-master-failover", "-i", old.key, "--accept-loss")
+        old.start()
+
+        page = open_page(cluster, f"recovery/{cluster.node.api('audit-recovery')[0]['UID']}")
+        expect(page.locator(".figures")).to_contain_text("Lost5 transactions")
+        expect(page.locator("section", has_text="Lost transactions")).to_contain_text(
+            old.variable("server_uuid")
+        )
+        expect(page.locator(".hook")).to_contain_text("not run")
+        page.screenshot(path="/tmp/shot2.png", full_page=True)
+
+        run(cluster, "tag", "-i", new.key, "-t", "rack=r17")
+        page.get_by_role("combobox").fill("r17")
+        page.get_by_role("option", name=str(new.key)).click()
+        expect(page.locator("main")).to_contain_text(new.variable("gtid_executed"))
+        expect(page.locator("main")).not_to_contain_text("`")

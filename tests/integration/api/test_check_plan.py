@@ -1,0 +1,155 @@
+"""The plan that ``orchestray check`` prints is followed literally, on bare servers under write load."""
+
+import re
+from contextlib import contextmanager
+from dataclasses import replace
+
+import pytest
+
+from services.sandbox.binaries import find_mariadbd, find_mysqld
+from services.sandbox.topology import MySQLTopology, TopologySpec, new_folder
+from tests.integration.api.test_check import check
+from tests.support.mysql.servers import wait_until
+from tests.support.mysql.writing_client import writing
+from tests.support.nodes.node import settings_of
+
+pytestmark = pytest.mark.timeout(600)  # with the download
+_STEP = re.compile(r"^    \d+\. (?:on (.+?): )?(.+)\n((?: {9}.+\n)*)", re.MULTILINE)
+
+
+def long(*values):
+    return pytest.param(*values, marks=pytest.mark.long)
+
+
+@contextmanager
+def bare_cluster(version, replicas, grants=("REPLICATION CLIENT",)):
+    """Replication by position, with writable replicas that log nothing, and too few privileges."""
+    mysqld = find_mariadbd() if version == "mariadb" else find_mysqld(*[version] * (version != "9"))
+    options = {"log-replica-updates" if version == "9" else "log-slave-updates": "OFF"}
+    if version == "mariadb":
+        options |= {"gtid-strict-mode": "OFF", "binlog-format": "MIXED"}
+    else:
+        options |= {"gtid-mode": "OFF", "enforce-gtid-consistency": "OFF"}
+    if version == "5.7":
+        options |= {"master-info-repository": "FILE", "relay-log-info-repository": "FILE"}
+    spec = TopologySpec(replicas=replicas, options=options)
+    topology = MySQLTopology(mysqld, new_folder("orchestray-bare-"), spec, die_with_parent=True)
+    by_position = mysqld.flavour.change_source.replace("POSITION = 1", "POSITION = 0").replace(
+        "slave_pos", "no"
+    )
+    topology.flavour = replace(
+        mysqld.flavour,
+        change_source=by_position,
+        executed="version",
+        grants=grants or mysqld.flavour.grants,
+        reads=(),
+    )
+    topology.start()
+    try:
+        for replica in topology.replicas:
+            del replica.options[mysqld.flavour.read_only]
+            replica.write_configuration()
+            replica.execute("SET GLOBAL read_only = OFF")
+        yield topology
+    finally:
+        topology.stop()
+
+
+def await_writes(client):
+    count = len(client.acknowledged_at)
+    wait_until(lambda: len(client.acknowledged_at) > count + 1, 20, "writes hang")
+
+
+def await_replication(server, client):
+    await_writes(client)
+    last = max(max(rows) for rows in client.acknowledged.values())
+    wait_until(lambda: server.query("SHOW TABLES IN app"), 60)
+    wait_until(lambda: server.query(f"SELECT 1 FROM app.acknowledged WHERE id = {last}"), 60)
+
+
+def carry_out(server, text, lines, client):
+    if lines[:1] == ["[mysqld]"]:
+        server.options |= dict(line.split(" = ") for line in lines[1:])
+        server.write_configuration()
+    elif text == "restart the server":
+        server.stop()
+        await_writes(client)
+        server.start()
+    elif text.startswith("repeat this"):
+        wait_until(lambda: server.query(lines[0])[0]["Value"] == text.split()[-1], 30, text)
+    elif text.startswith("wait until"):
+        await_replication(server, client)
+    else:
+        server.execute(*lines)
+
+
+def follow(report, topology, client):
+    assert "orchestray -c" not in report, "client commands need a running node"
+    servers = {str(server.key): server for server in topology.servers}
+    for names, text, block in _STEP.findall(report):
+        for name in filter(None, names.split(", ")):
+            carry_out(servers[name], text, [line.strip() for line in block.splitlines()], client)
+            await_writes(client)
+
+
+@pytest.mark.parametrize(
+    ("version", "replicas", "policy"),
+    [
+        ("mariadb", 2, "unmanaged"),
+        *(long(version, 2, "unmanaged") for version in ("5.7", "8.0", "9")),
+        *(long(version, 1, "unmanaged") for version in ("5.7", "mariadb")),
+        *(long(version, 2, "lossless") for version in ("9", "mariadb")),
+    ],
+)
+def test_two_rounds_prepare_a_bare_cluster(version, replicas, policy, tmp_path):
+    with (
+        bare_cluster(version, replicas) as topology,
+        writing([topology.master], topology.accounts.application) as client,
+    ):
+        settings = settings_of(
+            topology.accounts.orchestray,
+            topology.master,
+            DurabilityPolicy=policy,
+            RejoinPolicy="none" if policy == "unmanaged" else "rebuild",
+        )
+        for _ in range(2):
+            status, report = check(tmp_path, settings)
+            assert status == 1 and "has no replicas" not in report, report
+            assert version != "5.7" or "log_replica_updates" not in report
+            follow(report, topology, client)
+            for replica in topology.replicas:
+                await_replication(replica, client)
+        for replica in topology.replicas:  # the settings must last
+            replica.restart()
+            await_replication(replica, client)
+
+        status, after = check(tmp_path, settings)
+        problems = re.findall("problem: (.*)", after)
+        assert "plan:" not in after, report + after
+        assert [text for text in problems if replicas > 1 or "after a failover" not in text] == [], after
+        assert version == "mariadb" or "replication account" not in after
+        rows = client.acknowledged[topology.master.port][:]
+        assert rows == list(range(1, len(rows) + 1)), "a write failed"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("replicas", [1, 2])
+@pytest.mark.parametrize("policy", ["unmanaged", "lossless"])
+def test_restarts_do_not_block_semi_sync_that_was_enabled_with_set_global(replicas, policy, tmp_path):
+    with (
+        bare_cluster("mariadb", replicas, grants=()) as topology,
+        writing([topology.master], topology.accounts.application) as client,
+    ):
+        for replica in topology.replicas:
+            replica.execute("SET GLOBAL rpl_semi_sync_slave_enabled = ON", "STOP SLAVE", "START SLAVE")
+        topology.master.execute(
+            "SET GLOBAL rpl_semi_sync_master_timeout = 18446744073709551615",
+            "SET GLOBAL rpl_semi_sync_master_wait_point = AFTER_SYNC",
+            "SET GLOBAL rpl_semi_sync_master_enabled = ON",
+        )
+        settings = settings_of(topology.accounts.orchestray, topology.master, DurabilityPolicy=policy)
+
+        follow(check(tmp_path, settings)[1], topology, client)
+
+        assert [replica.variable("log_slave_updates") for replica in topology.replicas] == ["1"] * replicas
+        assert topology.master.status("Rpl_semi_sync_master_status") == "ON"

@@ -1,0 +1,299 @@
+"""Produces the symptom of each row of the runbook, and runs the commands that the row prescribes."""
+
+import re
+import shlex
+import time
+from contextlib import ExitStack, suppress
+
+import pymysql
+import pytest
+
+from tests.support.changes.by_hand import (
+    backed_up,
+    commit,
+    detach,
+    execute,
+    finding,
+    is_writable,
+    restore,
+    rows_of,
+    run,
+    run_advice,
+)
+from tests.support.changes.healing import healing
+from tests.support.mysql.full_disk import Writers, small_disk, why_no_disk
+from tests.support.mysql.servers import connect
+from tests.support.paths import ROOT
+
+pytestmark = pytest.mark.timeout(300)
+ROWS = re.findall(r"^\| (`.+?) \| .+ \| (.+) \|$", (ROOT / "docs/runbook.md").read_text(), re.MULTILINE)
+TESTED = {"no acting node"}  # it has no command; tests/integration/raft/test_three_nodes.py produces it
+SETTINGS = {"InstancePollSeconds": 1, "RejoinPolicy": "report", "ClusterNameToAlias": {".": "shop"}}
+UNMANAGED = SETTINGS | {"DurabilityPolicy": "unmanaged"}
+
+
+def row(symptom):
+    """Pass the row's commands to the test."""
+    TESTED.add(symptom)
+    (action,) = (action for symptoms, action in ROWS if symptom in symptoms)
+    commands = re.findall("`orchestray -c ([^`]+)`", action)
+    return lambda test: pytest.mark.long(pytest.mark.parametrize("commands", [commands], ids=[""])(test))
+
+
+def follow(cluster, *commands):
+    for command in commands:
+        words = re.sub(r"db(\d):3306", lambda name: str(cluster.servers[int(name[1]) - 1].key), command)
+        run(cluster, *shlex.split(words))
+
+
+@pytest.fixture
+def cluster(program):
+    with healing(program) as cluster:
+        commit(cluster.servers[0])
+        cluster.synchronise()
+        yield cluster
+
+
+def test_every_row_has_a_test():
+    assert len(ROWS) == len(TESTED)
+
+
+def lose_five_rows(cluster):
+    """Leave only a replica that lacks five acknowledged rows, and wait for the refusal."""
+    master, holder, behind = cluster.servers
+    execute(behind, "STOP REPLICA IO_THREAD")
+    rows = commit(master, 2)
+    cluster.node.api(f"refresh/{master.host}/{master.port}")
+    rows |= commit(master, 3)
+    holder.kill()
+    master.kill()
+    execute(behind, "START REPLICA IO_THREAD")
+    cluster.node.wait_said("refused \\(rule", 40)
+    return rows
+
+
+@row("`refused`")
+def test_a_refused_failover_continues_when_the_named_server_starts(cluster, commands):
+    cluster.watch(**SETTINGS).settled()
+    rows = lose_five_rows(cluster)
+    cluster.servers[0].start()
+    assert rows <= rows_of(cluster.master())
+
+
+@row("`refused`")
+@pytest.mark.parametrize("policy", ["lossless", "unmanaged"])
+def test_a_forced_failover_states_its_loss_and_leads_back_to_a_whole_cluster(cluster, commands, policy):
+    old, holder, new = cluster.servers
+    cluster.watch(**SETTINGS).settled()
+    cluster.reload(DurabilityPolicy=policy)
+    lose_five_rows(cluster)
+    preview = run(cluster, "force-master-failover", "-i", old.key, "--accept-loss", "--dry-run")
+    assert "loses at least" in preview.stdout
+
+    follow(cluster, *commands)
+
+    commit(new)
+    line = cluster.node.wait_said(f"promoted {new.key} in place.*")[0]
+    assert "loses at least" in line
+    cluster.supervise(old, holder)
+    cluster.until(
+        lambda: cluster.node.api("v2/recoveries")["Recoveries"][0]["Lost"] == "5 transactions (forced)"
+    )
+    finding(cluster, old, f"first rebuild its replica {holder.key}")
+    for server in (holder, old):
+        run_advice(cluster, cluster.client("rejoin", "-i", server.key).stderr, "rebuild")
+        cluster.until(lambda: all(one["State"] == "done" for one in cluster.operations("rebuild")), 100)
+        cluster.until(lambda server=server: cluster.source_of(server) == new.port)
+    if policy == "unmanaged":
+        new.execute(re.search("run (SET GLOBAL .+?) there", line)[1])
+    cluster.until(lambda: cluster.rehearsal(new)["Loss"]["IsLossless"])
+    commit(new)
+
+
+@pytest.mark.long
+def test_a_later_failover_does_not_rewrite_an_earlier_refusal(cluster):
+    old, holder, _ = cluster.servers
+    cluster.watch(**SETTINGS).settled()
+    lose_five_rows(cluster)
+    old.start()
+    cluster.master([old])
+    holder.start()
+    cluster.settled()
+    time.sleep(2)  # the history has a resolution of one second
+    old.kill()
+    cluster.until(lambda: cluster.node.api("audit-recovery")[0]["IsSuccessful"])
+
+    assert cluster.node.api("v2/recoveries")["Recoveries"][-1]["Sentence"].endswith("came back.")
+
+
+@row("blocked until")
+def test_a_second_failover_starts_once_the_first_is_acknowledged(cluster, commands):
+    cluster.watch(**UNMANAGED, RecoveryPeriodBlockSeconds=3600).await_record()
+    cluster.servers[0].kill()
+    cluster.node.wait_said("promoted .* in place", 30)
+    second = cluster.master()
+    cluster.until(lambda: cluster.rehearsal(second)["SuccessorKey"]["Port"])
+    second.kill()
+    cluster.node.wait_said("automatic recovery is blocked until", 30)
+    follow(cluster, *commands)
+    commit(cluster.master())
+
+
+@row("is not recovered")
+@pytest.mark.parametrize(
+    "pause", ["disable-global-recoveries", "begin-downtime -i db1:3306 -r 'https://wiki/x #3'"]
+)
+def test_recover_overrides_a_pause(cluster, commands, pause):
+    cluster.watch(**SETTINGS).settled()
+    follow(cluster, pause)
+    cluster.servers[0].kill()
+    cluster.node.wait_said("DeadMaster.*is not recovered", 30)
+    follow(cluster, *commands)
+    commit(cluster.master())
+
+
+@row("under maintenance")
+def test_the_end_of_maintenance_starts_the_failover(cluster, commands):
+    cluster.watch(**SETTINGS).settled()
+    follow(cluster, "begin-maintenance -i db1:3306 -r 'ticket #3'")
+    cluster.servers[0].kill()
+    cluster.node.wait_said("DeadMaster.*under maintenance", 30)
+    follow(cluster, *commands)
+    commit(cluster.master())
+
+
+@row("UnreachableMaster")
+def test_an_unreachable_master_is_replaced_on_request(cluster, commands):
+    old, *replicas = cluster.servers
+    cluster.watch(**SETTINGS, UnresponsiveMasterSeconds=60).settled()
+    old.pause()
+    finding(cluster, old, "UnreachableMaster")
+    follow(cluster, *commands)
+    commit(cluster.master(replicas))
+
+
+@row("will hang")
+def test_commits_continue_without_semi_sync(cluster, commands):
+    master, *replicas = cluster.servers
+    cluster.watch(**SETTINGS).settled()
+    cluster.write()
+    for replica in replicas:
+        replica.kill()
+    cluster.node.wait_said("will hang|LockedSemiSyncMaster|for a semi-sync replica", 30)
+    follow(cluster, *commands)
+    cluster.resume()
+    assert is_writable(master)
+
+
+@row("MasterWithStuckCommits")
+def test_recover_reports_the_successor_of_a_master_with_a_full_disk(mysqld, commands):
+    if reason := why_no_disk():
+        pytest.skip(reason)
+    with healing(mysqld) as cluster, small_disk(cluster.servers[0]):
+        old, *replicas = cluster.servers
+        old.execute("SET GLOBAL read_only = 0", "CREATE TABLE app.big (id INT PRIMARY KEY, t LONGTEXT)")
+        cluster.synchronise()
+        cluster.watch(**UNMANAGED, StuckCommitSeconds=2).await_record()
+        Writers(old, cluster.topology.accounts.application)
+        finding(cluster, old, "MasterWithStuckCommits")
+        follow(cluster, *commands)
+        assert any(map(is_writable, replicas))
+
+
+@row("MasterWithStuckCommits")
+def test_a_master_with_too_many_connections_is_replaced_on_request(mysqld, commands):
+    with healing(mysqld) as cluster, ExitStack() as clients:
+        old, *replicas = cluster.servers
+        cluster.watch(**UNMANAGED).await_record()
+        old.execute("SET GLOBAL max_connections = 15")
+
+        def is_reported():
+            with suppress(pymysql.Error):
+                clients.enter_context(connect(old, cluster.topology.accounts.application))
+            return "MasterWithTooManyConnections" in cluster.findings(old)
+
+        cluster.until(is_reported)
+        follow(cluster, *commands)
+        commit(cluster.master(replicas))
+
+
+@row("NoWriteableMaster")
+def test_a_master_that_restarted_read_only_is_made_writable(cluster, commands):
+    master = cluster.servers[0]
+    cluster.watch(**UNMANAGED, RecoverMasterClusterFilters=[]).await_record()
+    master.restart()
+    finding(cluster, master, "NoWriteableMasterStructureWarning")
+    follow(cluster, *commands)
+    commit(master)
+
+
+@row("SecondWriter")
+def test_a_second_writer_is_closed_and_rebuilt(cluster, commands):
+    master, rival, _ = cluster.servers
+    cluster.watch(**UNMANAGED, RecoverMasterClusterFilters=[]).await_record()
+    rival.kill()
+    cluster.node.wait_said(f"{rival.key}: connection refused", 30)
+    master.restart()
+    finding(cluster, master, "NoWriteableMasterStructureWarning")
+    follow(cluster, "set-writeable -i db1:3306")
+    time.sleep(3)  # the node stores the cluster record
+    with cluster.node_down():
+        rival.start()
+        detach(rival)
+        rival.execute("SET GLOBAL read_only = 0")
+        commit(rival)
+    cluster.until(lambda: "SecondWriter" in cluster.findings(master) + cluster.findings(rival))
+    cluster.supervise(rival)
+    follow(cluster, *commands)
+    cluster.until(lambda: cluster.source_of(rival) == master.port and rows_of(rival) == rows_of(master), 100)
+
+
+@row("has lost data")
+@pytest.mark.parametrize("keeps_backup", [True, False])
+def test_either_side_of_a_restored_master_can_be_kept(cluster, commands, keeps_backup):
+    master, replica, _ = cluster.servers
+    backed_up(cluster, [master])
+    rows = commit(master)
+    cluster.synchronise()
+    cluster.watch(**UNMANAGED, RecoverMasterClusterFilters=[]).await_record()
+    master.kill()
+    restore(master)
+    master.start()
+    finding(cluster, master, "has lost data")
+    cluster.supervise(replica)
+
+    follow(cluster, *(commands[:2] if keeps_backup else commands[2:]))
+
+    later = commit(cluster.master())
+    cluster.until(lambda: later <= rows_of(replica), 100)
+    assert (rows <= rows_of(replica)) is not keeps_backup
+
+
+@row("does not replicate from")
+@pytest.mark.parametrize("was_promoted", [True, False])
+def test_a_writable_former_replica_is_followed_or_closed(cluster, commands, was_promoted):
+    old, suspect, _ = cluster.servers
+    cluster.watch(**UNMANAGED).await_record()
+    with cluster.node_down():
+        old.kill()
+        detach(suspect)
+        suspect.execute("SET GLOBAL read_only = 0")
+    cluster.node.wait_said(f"{suspect.key} is writable and does not replicate from", 30)
+
+    follow(cluster, commands[not was_promoted])
+
+    master = cluster.master()
+    assert master is suspect or not was_promoted
+    cluster.until(
+        lambda: (cluster.node.answers("master/shop", 5) or {}).get("Key", {}).get("Port") == master.port
+    )
+
+
+@pytest.mark.long
+def test_problems_lists_a_replica_that_a_duplicate_key_has_stopped(cluster):
+    master, replica, _ = cluster.servers
+    cluster.watch(**UNMANAGED)
+    insert = "INSERT INTO app.written VALUES (1, 0)"
+    replica.execute("SET GLOBAL read_only = 0", "SET sql_log_bin = 0", insert, "SET GLOBAL read_only = 1")
+    master.execute(insert)
+    cluster.until(lambda: f"{replica.key}: not replicating: " in run(cluster, "problems").stdout)

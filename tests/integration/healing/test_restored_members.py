@@ -1,0 +1,225 @@
+"""Restores and reinstalls after which the topology looks healthy, or the wrong server looks like a master."""
+
+import shutil
+
+import pymysql
+import pytest
+
+from services.sandbox.accounts import account_statements
+from services.sandbox.flavours import MARIADB
+from services.sandbox.template import copy_template
+from tests.support.changes.by_hand import (
+    backed_up,
+    commit,
+    execute,
+    finding,
+    follow,
+    is_writable,
+    restore,
+    rows_of,
+    run,
+    run_advice,
+)
+from tests.support.changes.healing import healing
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+
+UNMANAGED = {"InstancePollSeconds": 1, "RejoinPolicy": "report", "DurabilityPolicy": "unmanaged"}
+LOSSLESS = (
+    "SET GLOBAL rpl_semi_sync_source_timeout = 4294967295",
+    "SET GLOBAL rpl_semi_sync_source_wait_point = 'AFTER_SYNC'",
+    "SET GLOBAL rpl_semi_sync_source_enabled = 1",
+)
+
+
+def reinstall(cluster, server, program):
+    server.kill()
+    shutil.rmtree(server.data_directory)
+    copy_template(program, server.data_directory)
+    server.start()
+    flavour, accounts = server.flavour, cluster.topology.accounts
+    grants = (*flavour.grants, *flavour.healing_grants)
+    statements = account_statements(accounts, grants, flavour.reads, table=MARIADB.account_table)
+    server.execute("SET GLOBAL read_only = 0", *statements, "SET GLOBAL read_only = 1")
+
+
+def take_over(cluster, old, new):
+    run(cluster, "graceful-master-takeover-auto", "-i", old.key, "-d", new.key)
+    cluster.until(lambda: cluster.source_of(old) == new.port)
+
+
+def test_an_empty_source_of_a_restored_master_is_neither_advised_as_master_nor_a_donor(program):
+    with healing(program, 1) as cluster:
+        old, new = cluster.servers
+        rows = commit(old)
+        backed_up(cluster, [new])
+        cluster.watch(**UNMANAGED).await_record()
+        take_over(cluster, old, new)
+        with cluster.node_down():
+            new.kill()
+            reinstall(cluster, old, program)
+            restore(new)
+            new.start()
+        advice = finding(cluster, old, f"which its replica {new.key} has")
+        assert "set-writeable" not in advice
+        assert "overrides the write gate" in run(cluster, "set-writeable", "-i", old.key, "--dry-run").stdout
+        assert cluster.client("rebuild", "-i", new.key, "--confirm").returncode
+
+        run_advice(cluster, advice, "reset-replica")
+        run_advice(cluster, finding(cluster, new, "set-writeable"), "set-writeable")
+        assert is_writable(new) and not is_writable(old) and rows_of(new) == rows
+
+
+def test_a_rebuild_from_an_empty_master_needs_accept_loss(program):
+    with healing(program, 1) as cluster:
+        master, replica = cluster.servers
+        rows = commit(master)
+        cluster.synchronise()
+        cluster.watch(**UNMANAGED).await_record()
+        with cluster.node_down():
+            reinstall(cluster, master, program)
+            master.execute("SET GLOBAL read_only = 0", "CREATE USER provisioned")
+        finding(cluster, master, "was restored or reinstalled")
+        refusal = cluster.client("rebuild", "-i", replica.key, "--confirm").stderr
+        assert "may have the only copy of app.written" in refusal and rows_of(replica) == rows
+        cluster.supervise(replica)
+        run_advice(cluster, refusal, "rebuild")
+        cluster.node.wait_said(f"rebuild of {replica.key} done", 180)
+
+
+def test_a_former_master_with_a_new_uuid_would_skip_its_own_transactions(mysqld):
+    with healing(mysqld, 1) as cluster:
+        old, new = cluster.servers
+        backed_up(cluster, [old])
+        cluster.watch(**UNMANAGED).await_record()
+        rows = commit(old)
+        take_over(cluster, old, new)
+        old.kill()
+        restore(old, keeps_uuid=False)
+        old.start()
+        assert "-c rejoin" not in finding(cluster, new, "would skip")
+        assert "would skip" in cluster.client("rejoin", "-i", old.key).stderr
+
+        follow(cluster, old, new)
+        later = commit(new)
+        cluster.until(lambda: rows_of(old) == later)
+        advice = finding(cluster, old, "its own server_id")
+        assert "its own server_id" in str(cluster.rehearsal(new))
+        cluster.supervise(old)
+        run_advice(cluster, advice, "rebuild")
+        cluster.node.wait_said(f"rebuild of {old.key} done", 180)
+        new.kill()
+        assert rows_of(cluster.master([old])) == rows | later
+
+
+def test_a_writable_replica_that_has_skipped_its_own_transactions_is_not_promoted(program):
+    with healing(program, 1) as cluster:
+        old, new = cluster.servers
+        backed_up(cluster, [old])
+        cluster.watch(**UNMANAGED).await_record()
+        commit(old)
+        take_over(cluster, old, new)
+        old.kill()
+        restore(old, keeps_uuid=False)
+        old.start()
+        if cluster.is_mariadb:
+            old.execute("SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")
+        follow(cluster, old, new)
+        commit(new)
+        finding(cluster, old, "its own server_id")
+        old.execute("SET GLOBAL read_only = 0")
+        finding(cluster, old, "is writable")
+        new.kill()
+        cluster.until(lambda: "its own server_id" in str(cluster.node.api("audit-recovery")))
+
+
+def test_writes_from_before_semi_sync_was_disabled_stay_protected(program):
+    with healing(program) as cluster:
+        master, ahead, behind = cluster.servers
+        execute(ahead, "SET GLOBAL rpl_semi_sync_replica_enabled = 1", "STOP REPLICA", "START REPLICA")
+        execute(master, *LOSSLESS)
+        cluster.watch(**UNMANAGED, AheadReplicaWaitSeconds=1).await_record()
+        execute(behind, "STOP REPLICA IO_THREAD")
+        rows = commit(master)
+        cluster.until(lambda: rows_of(ahead) == rows)
+        ahead.stop()
+        run(cluster, "disable-semi-sync-master", "-i", master.key)
+        finding(cluster, master, "enabled is OFF")
+        master.kill()
+        execute(behind, "START REPLICA IO_THREAD")
+        cluster.node.wait_said("before lossless semi-sync ended", 30)
+        assert not is_writable(behind)
+        ahead.start()
+        assert rows_of(cluster.master()) == rows
+
+
+@pytest.mark.parametrize("command", ["reset-replica", "stop-replica"])
+def test_an_sql_thread_that_waits_for_semi_sync_is_named_instead_of_awaited(program, command):
+    with healing(program, 1) as cluster:
+        master, replica = cluster.servers
+        cluster.synchronise()
+        cluster.watch(**UNMANAGED)
+        execute(replica, *LOSSLESS)
+        if (
+            command == "reset-replica" and not cluster.is_mariadb
+        ):  # the SQL thread then queues behind this commit
+            with pytest.raises(pymysql.OperationalError):
+                replica.execute("SET GLOBAL read_only = 0", "CREATE DATABASE waits", timeout_seconds=1)
+        rows = commit(master)
+        cluster.until(lambda: "semi-sync ACK" in str(replica.query("SHOW PROCESSLIST")))
+        run_advice(cluster, cluster.client(command, "-i", replica.key).stderr, "disable-semi-sync-master")
+        cluster.until(lambda: rows_of(replica) == rows)
+        run(cluster, command, "-i", replica.key)
+        assert not cluster.source_of(replica)
+
+
+def test_the_example_hook_copies_a_donor_whose_server_id_has_changed(mariadbd):
+    with healing(mariadbd, 1) as cluster:
+        master, replica = cluster.servers
+        rows = commit(master)
+        master.execute("SET GLOBAL server_id = 4242")
+        cluster.watch(**UNMANAGED).supervise(replica)
+        run(cluster, "rebuild", "-i", replica.key, "--confirm")
+        cluster.node.wait_said(f"rebuild of {replica.key} done", 90)
+        rows |= commit(master)
+        cluster.until(lambda: rows_of(replica) == rows)
+
+
+def test_a_replica_that_was_restored_without_its_relay_log_can_be_moved(program):
+    with healing(program, 2) as cluster:
+        master, sibling, replica = cluster.servers
+        rows = commit(master)
+        cluster.watch(**UNMANAGED).await_record()
+        replica.stop()
+        relay_logs = list(replica.data_directory.glob("relay.*"))
+        assert relay_logs
+        for file in relay_logs:
+            file.unlink()
+        replica.start()
+        rows |= commit(master)
+        run(cluster, "relocate", "-i", replica.key, "-d", sibling.key)
+        run(cluster, "start-replica", "-i", replica.key)
+        cluster.until(lambda: cluster.source_of(replica) == sibling.port and rows_of(replica) == rows)
+
+
+def test_a_detached_replica_is_not_advised_as_a_second_writer(program):
+    with healing(program, 2) as cluster:
+        master, _, replica = cluster.servers
+        cluster.watch(**UNMANAGED | {"DurabilityPolicy": "lossless"}).await_record()
+        execute(replica, "STOP REPLICA", "RESET REPLICA ALL")
+        assert "-c set-writeable" not in finding(cluster, replica, f"{master.key} is still the master")
+
+
+def test_a_manual_promotion_deposes_the_master_although_a_detached_replica_follows_the_successor(program):
+    with healing(program, 2) as cluster:
+        old, new, detached = cluster.servers
+        commit(old)
+        cluster.watch(**UNMANAGED | {"DurabilityPolicy": "lossless"}).await_record()
+        execute(detached, "STOP REPLICA", "RESET REPLICA ALL")
+        finding(cluster, detached, "is still the master")
+        with cluster.node_down():
+            execute(old, "SET GLOBAL read_only = 1")
+            execute(new, "STOP REPLICA", "RESET REPLICA ALL", "SET GLOBAL read_only = 0")
+            follow(cluster, detached, new)
+        run_advice(cluster, finding(cluster, old, "-c rejoin"), "rejoin")
+        assert cluster.source_of(old) == new.port

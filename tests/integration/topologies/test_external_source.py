@@ -1,0 +1,213 @@
+"""Failovers and takeovers of a master that replicates from a server outside its cluster."""
+
+import json
+import re
+
+import pytest
+
+from tests.support.changes.by_hand import (
+    commit,
+    execute,
+    finding,
+    is_writable,
+    run,
+    run_advice,
+    stays_read_only,
+)
+from tests.support.changes.external_source import PASSWORD, with_external_source
+
+pytestmark = pytest.mark.timeout(400)
+long = pytest.mark.long
+
+
+def fed_server(cluster, source, among):
+    def is_fed(server):
+        return (source.status_on(server) or {}).get("Replica_IO_Running") == "Yes"
+
+    (server,) = cluster.until(lambda: list(filter(is_fed, among)))
+    status = source.status_on(server)
+    assert (status["Connect_Retry"], status["Replicate_Wild_Ignore_Table"]) == (7, "outside.skipped%")
+    assert status.get("Channel_Name", status.get("Connection_name")) == source.channel
+    return server
+
+
+@pytest.mark.parametrize("channel", ["", pytest.param("migration", marks=long)])
+def test_the_channel_follows_the_master_through_a_takeover_and_a_failover(program, channel):
+    with with_external_source(program, channel=channel) as (cluster, source):
+        first, second, third = cluster.servers
+        cluster.watch(**source.settings).settled()
+        cluster.write()
+        with source.busy():
+            assert not run(cluster, "graceful-master-takeover", "-i", first.key, "-d", second.key).stderr
+            assert fed_server(cluster, source, cluster.servers) is cluster.settled() is second
+            second.kill()
+            assert fed_server(cluster, source, [first, third]) is cluster.master()
+            cluster.resume()
+        source.await_equal_checksums()
+        cluster.check_data()
+        assert "ErrantGTID" not in cluster.node.said and PASSWORD not in cluster.node.said
+
+
+@long
+@pytest.mark.alone
+@pytest.mark.timeout(900)
+def test_twenty_failovers_under_load_lose_and_repeat_nothing(program):
+    with with_external_source(program) as (cluster, source):
+        cluster.watch(**source.settings).supervise()
+        cluster.settled()
+        cluster.write()
+        seconds = []
+        with source.busy():
+            for _ in range(20):
+                cluster.settled().kill()
+                seconds.append(round(cluster.resume(), 3))
+            assert cluster.settled() is fed_server(cluster, source, cluster.servers)
+        source.await_equal_checksums()
+        cluster.check_data()
+        print("seconds until the next write:", sorted(seconds))
+
+
+@long
+def test_a_finding_names_the_key_and_then_the_account(program):
+    with with_external_source(program) as (cluster, source):
+        master, *replicas = cluster.servers
+        cluster.watch(waits=False, InstancePollSeconds=1, DurabilityPolicy="unmanaged")
+        assert "set-read-only" not in finding(cluster, master, "ExternalSourceFilters")
+        reasons = " ".join(
+            why for entry in cluster.node.api("replication-analysis") for why in entry["Reasons"]
+        )
+        cluster.reload(ExternalSourceFilters=json.loads(re.search(r'Filters": (\[.*?\])', reasons)[1]))
+        finding(cluster, master, "MySQLTopologyCredentialsByHost")
+        cluster.reload(**source.settings)
+        cluster.until(lambda: "ExternalSource" not in cluster.findings(master))
+        master.kill()
+        assert fed_server(cluster, source, replicas) is cluster.master()
+
+
+@long
+def test_a_takeover_that_is_rolled_back_restores_the_channel(program):
+    with with_external_source(program) as (cluster, source):
+        master, candidate, _ = cluster.servers
+        cluster.watch(**source.settings).settled()
+        # The preflight check does not notice this, so the takeover fails only when it moves a replica.
+        user = cluster.topology.accounts.replication.user
+        candidate.execute(
+            "SET GLOBAL read_only = 0",
+            "SET sql_log_bin = 0",
+            f"ALTER USER {user} WITH MAX_CONNECTIONS_PER_HOUR 1",
+            "SET GLOBAL read_only = 1",
+        )
+        refusal = cluster.client("graceful-master-takeover", "-i", master.key, "-d", candidate.key).stderr
+        assert "cannot replicate from" in refusal
+        assert fed_server(cluster, source, cluster.servers) is master and is_writable(master)
+        source.write()
+        source.await_equal_checksums()
+
+
+@long
+def test_a_standby_stays_read_only_until_it_is_promoted(program):
+    with with_external_source(program) as (cluster, source):
+        first, second, third = cluster.servers
+        first.execute("SET GLOBAL read_only = 1")
+        cluster.watch(**source.settings, RecoverNonWriteableMaster=True)
+        with source.busy():
+            assert stays_read_only(first) and "set-writeable" not in cluster.findings(first)
+            run(cluster, "graceful-master-takeover", "-i", first.key, "-d", second.key)
+            assert fed_server(cluster, source, cluster.servers) is second and stays_read_only(second)
+            second.kill()
+            master = fed_server(cluster, source, [first, third])
+            cluster.supervise(second)
+            cluster.until(lambda: cluster.source_of(second) == master.port, 120)
+            assert not any(map(is_writable, cluster.servers)) and not source.status_on(second)
+            assert "still takes writes" in cluster.client("promote-standby", "-i", master.key).stderr
+
+        execute(master, "STOP REPLICA IO_THREAD")
+        source.write()
+        source.server.execute("SET GLOBAL read_only = 1")
+        assert "has not received" in cluster.client("promote-standby", "-i", master.key, "--dry-run").stderr
+        execute(master, "START REPLICA IO_THREAD")
+        run_advice(cluster, cluster.client("promote-standby", "-i", second.key).stderr, "promote-standby")
+        assert is_writable(master) and not source.status_on(master)
+        source.await_equal_checksums()
+        assert cluster.settled() is master and commit(master)
+
+
+@long
+@pytest.mark.parametrize("is_source_dead", [True, False])
+def test_a_standby_is_promoted_if_its_source_is_dead_or_by_force(program, is_source_dead):
+    with with_external_source(program, 1) as (cluster, source):
+        master = cluster.servers[0]
+        master.execute("SET GLOBAL read_only = 1")
+        cluster.watch(**source.settings)
+        cluster.until(lambda: cluster.rehearsal(master).get("ClusterId"))
+        if is_source_dead:
+            source.server.execute("SET sql_log_bin = 0", "ALTER USER feed IDENTIFIED BY 'changed'")
+            assert "may be up and writable" in cluster.client("promote-standby", "-i", master.key).stderr
+            source.server.kill()
+            assert (
+                "it is unknown which" in run(cluster, "promote-standby", "-i", master.key, "--dry-run").stdout
+            )
+            run(cluster, "promote-standby", "-i", master.key)
+        else:
+            run_advice(cluster, cluster.client("promote-standby", "-i", master.key).stderr, "promote-standby")
+            assert is_writable(source.server)
+        assert is_writable(master) and not source.status_on(master)
+
+
+@long
+@pytest.mark.parametrize("is_planned", [True, False])
+def test_a_domain_that_was_loaded_from_a_dump_is_not_applied_again(mariadbd, is_planned):
+    with with_external_source(mariadbd) as (cluster, source):
+        master, *replicas = cluster.servers
+        row = "INSERT INTO outside.fed VALUES (-1)"
+        master.execute("STOP SLAVE", row)
+        source.server.execute("SET gtid_domain_id = 6", row)
+        dumped = f"6-{source.server.port}-1"
+        master.execute(f"SET GLOBAL gtid_slave_pos = CONCAT(@@gtid_binlog_pos, ',{dumped}')", "START SLAVE")
+        cluster.watch(**source.settings).settled()
+        if is_planned:
+            run(cluster, "graceful-master-takeover-auto", "-i", master.key, "-d", replicas[0].key)
+        else:
+            master.kill()
+        fed_server(cluster, source, replicas)
+        source.write()
+        source.await_equal_checksums()
+
+
+@long
+def test_a_standby_is_not_promoted_while_its_source_replicates(program):
+    with with_external_source(program, 1) as (cluster, source):
+        master, outside = cluster.servers[0], source.server
+        master.execute("SET GLOBAL read_only = 1")
+        change = outside.flavour.change_source.format(
+            host=master.host, port=master.port, user="none", password="x"
+        )
+        grant = "GRANT REPLICATION CLIENT ON *.* TO feed"
+        outside.execute(
+            "SET sql_log_bin = 0", grant, change, outside.flavour.start_replica, "SET GLOBAL read_only = 1"
+        )
+        cluster.watch(**source.settings)
+        cluster.until(lambda: cluster.rehearsal(master).get("ClusterId"))
+        assert "is a replica" in cluster.client("promote-standby", "-i", master.key).stderr
+        if not cluster.is_mariadb:
+            outside.execute("STOP REPLICA", "RESET REPLICA ALL", "SET GLOBAL gtid_mode = ON_PERMISSIVE")
+            assert "does not use GTIDs" in cluster.client("promote-standby", "-i", master.key).stderr
+        assert not is_writable(master)
+
+
+@long
+def test_the_channel_does_not_block_a_copy_from_a_master_without_replicas(program):
+    with with_external_source(program, 1) as (cluster, source):
+        old, new = cluster.servers
+        cluster.watch(**source.settings).settled()
+        cluster.write(timeout=60)
+        with source.busy(pause=0.2):
+            cluster.crash_with_extra(old)
+            cluster.until(lambda: "semi-sync ACK" in str(new.query("SHOW PROCESSLIST")))
+            cluster.supervise()
+            cluster.node.wait_said("cannot rejoin automatically|rebuild of", 60)
+            cluster.client("rebuild", "-i", old.key, "--confirm")
+            cluster.until(lambda: cluster.source_of(old), 90)
+            assert cluster.settled() is new and cluster.operations("hold-writes")
+        source.await_equal_checksums()
+        cluster.check_data()

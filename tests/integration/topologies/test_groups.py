@@ -1,0 +1,70 @@
+"""Replication groups and Galera clusters with an asynchronous replica, watched by a real node."""
+
+from contextlib import ExitStack
+
+import pytest
+
+from tests.support.backends.replicated_groups import WatchedGroup
+from tests.support.nodes.node import orchestray
+
+pytestmark = [pytest.mark.timeout(400), pytest.mark.long]
+
+
+@pytest.fixture
+def site(request, kind):
+    with ExitStack() as endings:
+        program = request.getfixturevalue("mariadbd" if kind == "galera" else "mysqld")
+        yield WatchedGroup(kind, program, endings)
+
+
+def findings(site):
+    return str(site.node.api("replication-analysis"))
+
+
+@pytest.mark.parametrize("kind", ["galera", "single-primary", "multi-primary"])
+def test_a_group_stays_one_cluster_and_its_replica_follows_a_working_member(site, kind):
+    group, node = site.group, site.node
+    states = [server["ReplicationGroupMemberState"] for server in node.api("cluster/shop")]
+    assert sorted(states) == ["", "ONLINE", "ONLINE", "ONLINE"]
+
+    with site.outside_group(left := group.servers[0]):
+        site.until(lambda: site.source() is not left)
+        site.write_and_await("after_leaving")
+        assert "set-writeable" not in findings(site) and len(node.api("cluster/shop")) == 4
+    site.until(lambda: group.is_member(left) and not node.api("problems"))
+
+    dead = site.source()
+    dead.kill()
+    site.until(lambda: site.source() is not dead)
+    site.write_and_await("after_a_crash")
+    assert len(node.api("clusters")) == 1
+
+    last = site.source()
+    site.until(lambda: group.members_seen_by(last) == 2)
+    next(server for server in group.servers if server not in (dead, last)).kill()
+    site.until(lambda: "GroupQuorumLost" in findings(site))
+    assert site.replica.variable("read_only") == "1"
+    assert "StuckCommits" not in node.said
+
+
+@pytest.mark.parametrize("kind", ["single-primary"])
+def test_the_cluster_follows_the_primary_whoever_changes_it(site, kind):
+    first, second, third = site.group.servers
+    done = orchestray(
+        "-c", "graceful-master-takeover", "-a", "shop", "-d", str(second.key), "-U", site.node.url
+    )
+    assert done.stdout.strip() == str(second.key), done.stderr + site.node.said
+    assert site.group.is_primary(second)
+    site.until(lambda: site.master_port() == second.port)
+    first.execute(f"SELECT group_replication_set_as_primary('{third.variable('server_uuid')}')")
+    site.until(lambda: site.master_port() == third.port)
+    third.kill()
+    site.write_and_await("after_an_election")
+    assert len(site.node.api("cluster/shop")) == 4
+
+
+@pytest.mark.parametrize("kind", ["galera"])
+def test_a_node_that_rejects_queries_is_not_the_master(site, kind):
+    drained = site.master()
+    drained.execute("SET GLOBAL wsrep_reject_queries = ALL")
+    site.until(lambda: site.master_port() not in (None, drained.port))

@@ -1,0 +1,112 @@
+"""A replication group or Galera cluster with an asynchronous replica."""
+
+import shutil
+import time
+from contextlib import contextmanager
+from types import SimpleNamespace
+
+from services.mysql.dialect import modern_columns
+from services.sandbox.flavours import MARIADB, MYSQL
+from tests.support.backends.galera import Galera
+from tests.support.backends.group_replication import GroupReplication
+from tests.support.mysql.servers import StandaloneServer, short_directory, wait_until
+from tests.support.nodes.node import Node, settings_of
+
+
+class LoggingGalera(Galera):
+    def start(self):
+        for server in self.servers:
+            server.options["wsrep-node-incoming-address"] = str(server.key)
+        super().start()
+
+    def _options(self, number):
+        logged = {"log-bin": "binlog", "log-slave-updates": "ON", "wsrep-gtid-mode": "ON"}
+        return {**super()._options(number), **logged, "server-id": "7", "wsrep-gtid-domain-id": "9"}
+
+
+def with_replica(group, program, flavour, endings):
+    endings.callback(group.destroy)
+    replica = StandaloneServer(
+        program, group.folder / "replica", {"log-bin": "binlog", "log-slave-updates": "ON"}
+    )
+    endings.callback(replica.destroy)
+    group.start()
+    source = group.servers[0]
+    replica.password = source.password
+    replica.set_up()
+    change = flavour.change_source.format(
+        host=source.key.hostname, port=source.port, user=replica.user, password=replica.password
+    )
+    replica.execute(change, flavour.start_replica, "SET GLOBAL read_only = 1")
+    source.execute("CREATE DATABASE arrives")
+    wait_until(lambda: replica.query("SHOW DATABASES LIKE 'arrives'"), 20)
+    accounts = SimpleNamespace(orchestray=source.account)
+    return SimpleNamespace(servers=(*group.servers, replica), master=source, accounts=accounts), replica
+
+
+class WatchedGroup:
+    """A group with a replica, which a real node knows by the alias "shop"."""
+
+    def __init__(self, kind, program, endings, **settings):
+        self.kind = kind
+        if kind == "galera":
+            self.group, flavour = LoggingGalera(program), MARIADB
+        else:
+            self.group, flavour = GroupReplication(program, multi_primary=kind == "multi-primary"), MYSQL
+        topology, self.replica = with_replica(self.group, program, flavour, endings)
+        folder = short_directory()
+        endings.callback(shutil.rmtree, folder, ignore_errors=True)
+        settings = settings_of(
+            topology.accounts.orchestray,
+            self.replica,
+            ProbeActorsMax=1,
+            RecoverIntermediateMasterClusterFilters=["*"],
+            RecoverNonWriteableMaster=True,
+            RecoveryPeriodBlockSeconds=0,
+            RecoveryPeriodBlockMinutes=0,
+            **settings,
+        )
+        node = self.node = Node(folder, settings)
+        endings.callback(node.destroy)
+        node.start()
+        node.wait_instances(topology.servers)
+        self.until(lambda: len(node.api("clusters")) == 1)
+        node.api(f"set-cluster-alias/{node.api('clusters')[0]}?alias=shop")
+        self.until(self.master_port)
+
+    def until(self, condition):
+        return wait_until(lambda: condition() or time.sleep(0.2), 60, lambda: self.node.said)
+
+    def source(self):
+        (row,) = map(modern_columns, self.replica.query("SHOW REPLICA STATUS"))
+        return next(server for server in self.group.servers if server.port == row["Source_Port"])
+
+    def master_port(self):
+        return (self.node.answers("master/shop", 5) or {}).get("Key", {}).get("Port")
+
+    def master(self):
+        """Wait until the node names a member that takes writes."""
+        takes_writes = self.group.is_member if self.kind == "galera" else self.group.is_primary
+
+        def named():
+            port = self.master_port()
+            return [
+                one for one in self.group.servers if one.port == port and one.is_running and takes_writes(one)
+            ]
+
+        return self.until(named)[0]
+
+    def write_and_await(self, name):
+        self.master().execute(f"CREATE DATABASE {name}", timeout_seconds=30)
+        self.until(lambda: self.replica.query(f"SHOW DATABASES LIKE '{name}'"))
+
+    @contextmanager
+    def outside_group(self, server):
+        if self.kind == "galera":
+            self.group.isolate(self.group.servers.index(server), True)
+            yield
+            self.group.isolate(self.group.servers.index(server), False)
+        else:
+            server.execute("STOP GROUP_REPLICATION", timeout_seconds=60)
+            yield
+            self.group.rejoin(server)

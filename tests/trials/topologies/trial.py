@@ -1,0 +1,48 @@
+"""Plays one topology walk. Any failed check or missed deadline after the set-up is a violation."""
+
+import json
+import traceback
+from contextlib import ExitStack
+from dataclasses import asdict
+
+from tests.trials.console import give_cpu_share
+from tests.trials.topologies.group import GroupSite
+from tests.trials.topologies.replicated import ReplicatedSite
+from tests.trials.topologies.walk import GROUPS
+from tests.trials.verdict import Outcome, Verdict, Violation
+from tests.trials.walks.trial import Story
+
+
+def run_topology_walk(walk, program, names, starting, logs, *, keep):
+    story = Story()
+    with ExitStack() as endings:
+        try:
+            with starting:
+                if walk.topology in GROUPS:
+                    site = GroupSite(walk, program, endings, story.note)
+                else:
+                    site = ReplicatedSite(walk, program, names, endings, story.note)
+        except Exception:
+            return Verdict(Outcome.SETUP_ERROR, traceback.format_exc())
+        verdict = _play(walk, site, story)
+        if keep or not verdict.passed:
+            logs.mkdir(parents=True, exist_ok=True)
+            (logs / "walk.log").write_text("\n".join([str(walk), *story.lines, site.node.said]))
+            (logs / "scenario.json").write_text(json.dumps(asdict(walk), indent=1))
+            for server in site.servers:
+                (logs / f"{server.port}.err").write_text(server.log_tail(1000))
+        return verdict
+
+
+def _play(walk, site, story):
+    for event, heals in (("heal", False), *walk.steps, ("heal", False), ("check", False)):
+        story.note(f"EVENT {event}")
+        give_cpu_share(site.node)
+        try:
+            getattr(site, event)()
+            if heals:
+                site.heal()
+        except Exception as error:
+            story.note("".join(traceback.format_tb(error.__traceback__)))
+            return Verdict(Outcome.VIOLATION, "", (Violation(event, repr(error)[:300]),))
+    return Verdict(Outcome.COMMANDED if site.commands else Outcome.RECOVERED, "")

@@ -1,0 +1,34 @@
+"""Behaviour of MariaDB 12 and 13 and of MySQL 26, according to their release notes."""
+
+from services.model.coordinates import BinlogCoordinates
+from services.model.lossless import why_not_lossless
+from services.mysql.channel_options import parse_channel_options
+from services.mysql.dialect import dialect_for
+from services.planning.compatibility import ReplicationPolicy, why_settings_incompatible
+from tests.unit.planning import stories
+
+
+def test_innodb_binary_logs_are_ordered_and_never_lossless():
+    early, late = BinlogCoordinates("binlog-000009.ibb", 700), BinlogCoordinates("binlog-000010.ibb", 0)
+    assert early < late
+    assert "binlog_storage_engine" in why_not_lossless(
+        stories.master(self_coordinates=late, **stories.LOSSLESS)
+    )
+
+
+def test_mariadb_13_always_gets_a_connection_name():
+    assert dialect_for("13.0.1-MariaDB").stop_replica == "STOP REPLICA ''"
+
+
+def test_the_applier_version_is_copied_only_to_servers_that_have_it():
+    options = parse_channel_options({"GTID_ONLY": "1", "APPLIER_VERSION": "2"})
+    assert dialect_for("26.7.0").change_options(options).endswith("TO GTID_ONLY=1, APPLIER_VERSION=2")
+    assert dialect_for("9.7.0").change_options(options).endswith("TO GTID_ONLY=1")
+
+
+def test_a_replica_can_refuse_a_newer_source_despite_the_configuration():
+    source, policy = stories.master(version="26.7.0"), ReplicationPolicy(lower_version_allowed=True)
+    assert not why_settings_incompatible(stories.replica("a"), source, policy)
+    assert "is OFF" in why_settings_incompatible(
+        stories.replica("a", accepts_newer_source=False), source, policy
+    )

@@ -1,0 +1,65 @@
+"""Masters with an external source, as the cluster record, the write gate and the planners see them."""
+
+from dataclasses import replace
+
+from services.model.external_channel import ExternalChannel
+from services.model.records.cluster_record import Membership
+from services.planning.rollback import plan_rollback
+from services.planning.step_kinds import StepKind
+from services.planning.write_gate import Condition, WriteReason
+from tests.unit.planning.recorded_site import BOOTED, Site, opens
+from tests.unit.planning.stories import UUIDS, key
+
+CHANNEL = ExternalChannel(source=key("x"), user="feed", origins=(UUIDS["x"],))
+
+
+def attaches(plan):
+    return any(step.kind is StepKind.ATTACH_EXTERNAL for step in plan.steps)
+
+
+def test_a_migration_master_that_restarts_read_only_is_no_standby():
+    site = Site(external_channels=(CHANNEL,))
+    site.set("m", **BOOTED)
+    assert not site.fails() and opens(site.failover()) and attaches(site.failover())
+    assert Membership.from_json(site["m"].membership.to_json()) == site["m"].membership
+
+
+def test_a_standby_that_restarts_writable_remains_a_standby():
+    site = Site(external_channels=(CHANNEL,), read_only=True)
+    site.set("m", read_only=False, started_at=5000)
+    assert "has restarted writable" in str(site.finding().reasons)
+    assert attaches(site.failover()) and not opens(site.failover())
+    site.set("m", read_only=True)
+    site.set("m", read_only=False)
+    assert opens(site.failover())
+
+
+def test_a_standby_that_loses_its_channel_is_not_made_writable():
+    site = Site(external_channels=(CHANNEL,), read_only=True)
+    site.set("m", external_channels=())
+    assert site.fails(WriteReason.READ_ONLY_ROOT) == {Condition.ROLE}
+    assert "promote-standby" in str(site.finding().reasons) and opens(site.request("promote-standby"))
+
+
+def test_external_transactions_are_not_errant_on_a_replica_that_was_polled_later():
+    site = Site(external_channels=(CHANNEL,), read_only=True)
+    site.set("a", "m:1-5 x:1-3")
+    assert not site["a"].gtid_errant and not opens(site.failover())
+
+
+def test_a_channel_that_cannot_move_stops_a_takeover_but_no_failover():
+    site = Site(external_channels=(replace(CHANNEL, obstacle="it does not use GTID"),))
+    assert "does not use GTID" in site.request("graceful-master-takeover", other="a").reason
+    assert opens(site.failover()) and not attaches(site.failover())
+
+
+def test_the_rollback_of_a_takeover_restores_the_channel_last():
+    site = Site(external_channels=(CHANNEL,))
+    site.set("a", replication_lag_seconds=0)
+    plan = site.request("graceful-master-takeover", other="a")
+    last = plan_rollback(plan.steps[: plan.steps.index(plan.switch) + 1], site.topology.instances)[-1]
+    assert (last.kind, last.instance, last.options.channels) == (
+        StepKind.ATTACH_EXTERNAL,
+        key("m"),
+        (CHANNEL,),
+    )
