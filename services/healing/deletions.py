@@ -25,6 +25,7 @@ from services.mysql.errors import MySQLError
 from services.operations.progress import requested_by
 from services.planning.rejoin.copy_checks import (
     clone_problems,
+    emptied_tables,
     empty_donor_problems,
     local_tables,
     physical_copy_problems,
@@ -128,7 +129,7 @@ class Deletions:
             *refused.values(),
             *(f"its extra transactions are saved in {file}" for file in evidence.files),
         ]
-        if not deletion.is_automatic:
+        if not deletion.is_automatic and Condition.COMPLETE_COPY in refused:
             donor = f" -d {deletion.donor}" if deletion.donor != NO_KEY else ""
             command = f"orchestray -c rebuild -i {deletion.target}{donor} --confirm --accept-loss"
             reasons.append(f"to rebuild it anyway, add --accept-loss (?accept-loss=true): `{command}`")
@@ -310,7 +311,12 @@ class Deletions:
         is_related = shares_origin(facts, *_target_and_master(deletion, view))
         is_member = facts.recorded is not None and facts.recorded.name == facts.server.name
         empty = () if is_related else empty_donor_problems(target, donor, is_member=is_member)
-        facts = replace(facts, local_tables=local_tables(target, donor), copy_problems=(*empty, *problems))
+        facts = replace(
+            facts,
+            local_tables=local_tables(target, donor),
+            emptied_tables=emptied_tables(target, donor),
+            copy_problems=(*empty, *problems),
+        )
         return replace(evidence, facts=facts, uncloned=uncloned)
 
 

@@ -33,6 +33,11 @@ _TABLES = (
     "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) AS name, ENGINE AS engine FROM information_schema.TABLES "
     "WHERE TABLE_TYPE <> 'VIEW' AND TABLE_SCHEMA NOT IN ('information_schema', 'performance_schema')"
 )
+_FRESH_STATISTICS = "SET SESSION information_schema_stats_expiry = 0"
+_ROW_COUNTS = (
+    "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) AS name, TABLE_ROWS AS count "
+    "FROM information_schema.TABLES WHERE ENGINE IN ('MyISAM', 'ARCHIVE')"
+)
 _WITHOUT_OWN_ROWS = frozenset({"BLACKHOLE", "FEDERATED", "MRG_MYISAM"})
 _LOG_TABLES = frozenset({"mysql.general_log", "mysql.slow_log"})
 _INTERNAL = re.compile(r"/(#sql|fts_[0-9a-f]{16}_)", re.IGNORECASE)
@@ -94,6 +99,10 @@ async def read_catalog(key: InstanceKey, login: Login, *, for_clone: bool) -> Ca
             catalog = await _with_all_tables(connection, catalog)
         else:
             catalog = await _with_visible_tables(connection, catalog, settings, for_clone=for_clone)
+        if catalog.other_tables and not _predates_clone(settings):
+            _, counts = await connection.query(f"{_FRESH_STATISTICS}; {_ROW_COUNTS}", timeout=_READ_SECONDS)
+            known = {row["name"]: int(row["count"]) for row in counts if row["count"] is not None}
+            catalog = replace(catalog, row_counts=known)
         return await _with_clone_details(connection, catalog, settings, grants) if for_clone else catalog
 
 
@@ -101,6 +110,11 @@ async def read_emptied_tables(key: InstanceKey, login: Login) -> tuple[str, ...]
     """Return the tables that the server's last clone left empty, or None if they cannot be determined."""
     async with await Connection.open(key, login, timeout=_CONNECT_SECONDS) as connection:
         return await _emptied_tables(connection)
+
+
+def _predates_clone(settings: Row) -> bool:
+    version = str(settings["version"])
+    return "mariadb" in version.lower() or version.startswith("5.")
 
 
 async def _fetch(connection: Connection, query: str) -> list[Row]:
@@ -130,8 +144,7 @@ async def _with_all_tables(connection: Connection, catalog: Catalog) -> Catalog:
 async def _with_visible_tables(
     connection: Connection, catalog: Catalog, settings: Row, *, for_clone: bool
 ) -> Catalog:
-    is_old = "mariadb" in settings["version"].lower() or settings["version"].startswith("5.")
-    view = "INNODB_SYS_TABLES" if is_old else "INNODB_TABLES"
+    view = "INNODB_SYS_TABLES" if _predates_clone(settings) else "INNODB_TABLES"
     innodb = [row["NAME"] for row in await _fetch(connection, f"SELECT NAME FROM information_schema.{view}")]
     files = [
         re.sub(r"(_\d+\.sdi|\.\w+)$", "", "/".join(PurePosixPath(row["file"]).parts[-2:]))

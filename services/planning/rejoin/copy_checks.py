@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 
 from services.model.keys import InstanceKey
@@ -13,6 +13,7 @@ __all__ = [
     "SHOW_TABLES_GRANT",
     "Catalog",
     "clone_problems",
+    "emptied_tables",
     "empty_donor_problems",
     "local_tables",
     "physical_copy_problems",
@@ -34,6 +35,8 @@ class Catalog:
     """Tables that use a storage engine other than InnoDB."""
     knows_other_tables: bool = False
     """Whether ``other_tables`` is known to include every replicated non-InnoDB table."""
+    row_counts: Mapping[str, int] = field(default_factory=dict)
+    """The exact size of each visible MyISAM or ARCHIVE table. It is read only where CLONE exists."""
     engines_and_keyrings: frozenset[str] = frozenset()
     """Active plugins that the server needs to read its data files."""
     lower_case_table_names: int = 0
@@ -56,6 +59,12 @@ class Catalog:
 def local_tables(target: Catalog, donor: Catalog) -> tuple[str, ...]:
     """Return the tables that only the target has."""
     return tuple(sorted(_user_tables(target) - _user_tables(donor)))
+
+
+def emptied_tables(target: Catalog, donor: Catalog) -> tuple[str, ...]:
+    """Return the tables that have rows on the target and none on the donor, as after an earlier CLONE."""
+    filled = (name for name, count in target.row_counts.items() if count)
+    return tuple(sorted(name for name in filled if donor.row_counts.get(name) == 0))
 
 
 def _user_tables(server: Catalog) -> set[str]:

@@ -11,7 +11,7 @@ from enum import Enum
 
 from services.model.gtid_text import format_gtids, parse_gtids
 from services.model.mariadb_gtid import MariadbGtidSet
-from services.model.plurals import pluralize
+from services.model.plurals import name_list, pluralize
 from services.model.transactions import TransactionSet
 
 __all__ = [
@@ -101,6 +101,8 @@ class DeleteFacts:
 
     local_tables: tuple[str, ...] | None = None
     """Tables that the server has and the donor lacks."""
+    emptied_tables: tuple[str, ...] = ()
+    """Tables that have rows on the server, and that an earlier CLONE may have left empty on the donor."""
     has_binlog_filter: bool = False
     copy_problems: tuple[str, ...] | None = None
 
@@ -132,6 +134,8 @@ def delete_gate(facts: DeleteFacts) -> Verdict:
     if facts.is_automatic:
         return Verdict(refused=failed)
     failed.pop(Condition.NOT_PAUSED, None)
+    if facts.emptied_tables:  # --accept-loss accepts an incomplete copy, but not the loss of the last one
+        return Verdict({Condition.NO_LOCAL_DATA: failed.pop(Condition.NO_LOCAL_DATA)}, failed)
     if Condition.COMPLETE_COPY in failed and not facts.accepts_loss:
         return Verdict({Condition.COMPLETE_COPY: failed.pop(Condition.COMPLETE_COPY)}, failed)
     return Verdict(stated=failed)
@@ -224,6 +228,12 @@ def _why_promotion_unsafe(promotion: Promotion) -> str:
 
 
 def _check_no_local_data(facts: DeleteFacts) -> str:
+    if facts.emptied_tables:
+        return (
+            f"it may have the only copy of tables that are empty on the donor "
+            f"({name_list(facts.emptied_tables)}): reload them on the master, or truncate them on this "
+            "server with sql_log_bin = 0"
+        )
     if facts.has_binlog_filter:
         return "it has a binary log filter, so it may have data that was never replicated"
     if facts.local_tables is None:

@@ -122,6 +122,32 @@ def test_clone_does_not_empty_a_myisam_table_unless_that_is_accepted(mysqld, see
         cluster.until(lambda: not cluster.client(*takeover).returncode)
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("is_reloaded", [True, False])
+def test_accept_loss_does_not_delete_the_last_copy_of_a_myisam_table(mysqld, is_reloaded):
+    with healing(mysqld, 1) as cluster:
+        master, target = cluster.servers
+        row, unlogged = "INSERT INTO app.legacy VALUES (1)", "SET sql_log_bin = 0"
+        master.execute("CREATE TABLE app.legacy (id INT) ENGINE = MyISAM", row)
+        cluster.synchronise()
+        cluster.watch(DurabilityPolicy="unmanaged")
+        rebuild = "rebuild", "-i", target.key, "--accept-loss"
+        cluster.until(lambda: not cluster.client(*rebuild, "--dry-run").returncode)
+        master.execute(unlogged, "DELETE FROM app.legacy")  # as an earlier clone would have left it
+
+        refusal = cluster.client(*rebuild, "--confirm").stderr
+
+        assert "empty on the donor (app.legacy)" in refusal and "--accept-loss" not in refusal
+        assert target.query("SELECT id FROM app.legacy")
+        if is_reloaded:
+            master.execute(unlogged, row)
+        else:
+            target.execute(
+                "SET GLOBAL read_only = 0", unlogged, "TRUNCATE app.legacy", "SET GLOBAL read_only = 1"
+            )
+        assert not cluster.client(*rebuild, "--dry-run").returncode
+
+
 def test_clone_is_refused_while_the_engines_are_unknown(mysqld):
     with healing(mysqld, options=WITH_SCHEMA) as cluster:
         master, donor, target = cluster.servers

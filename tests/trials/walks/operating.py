@@ -167,7 +167,7 @@ class Operator:
         tried = []
         for command in wanted:
             succeeded, output = self.run(command)
-            if not succeeded and self._drop_databases(command, output):
+            if not succeeded and (self._drop_databases(command, output) or self._reload(command, output)):
                 succeeded, output = self.run(command)
             tried.append(Command(time.monotonic(), self.console.with_names(command), output))
             self._refused.add(command)
@@ -187,6 +187,18 @@ class Operator:
             target, "SET SESSION sql_log_bin = 0", *(f"DROP DATABASE `{one}`" for one in named[1].split(", "))
         )
         return True
+
+    def _reload(self, command: str, refusal: str) -> bool:
+        """Reload the MyISAM table on the master, if a refused rebuild says that its target has the rows."""
+        site, master = self._site, self._site.observer.master
+        if "reload them on the master" not in refusal:
+            return False
+        site.note(f"on {master}: reload {rows.MYISAM}")
+        with suppress(*UNREACHABLE):
+            held = rows.in_tables(site[self._target(command)], [rows.MYISAM])
+            site.as_admin(master, "SET SESSION sql_log_bin = 0", rows.insert(rows.MYISAM, held))
+            return True
+        return False
 
     def forget_refusals(self) -> None:
         self._refused.clear()
