@@ -59,7 +59,7 @@ def collect_warnings(facts: Facts, topology: Topology, policy: AnalysisPolicy) -
         if is_live and not (is_managed or is_left)
         else "",
         AnalysisCode.GROUP_QUORUM_LOST: lost_quorum_warning(instance),
-        AnalysisCode.GROUP_MEMBER_OFFLINE: offline_member_warning(instance) if is_live else "",
+        AnalysisCode.GROUP_MEMBER_OFFLINE: offline_member_warning(instance, topology) if is_live else "",
         AnalysisCode.EXTERNAL_SOURCE: undeclared
         or (external_channel_warning(facts, policy) if is_master or instance.in_group else ""),
         AnalysisCode.WRITABLE_REPLICA: ""

@@ -30,7 +30,16 @@ def lost_quorum_warning(member: Instance) -> str:
     )
 
 
-def offline_member_warning(member: Instance) -> str:
+def offline_member_warning(member: Instance, topology: Topology) -> str:
+    is_apart = member.is_last_check_valid and member.group_state == "OFFLINE" and not member.read_only
+    if is_apart and any(
+        peer.replication_group_name == member.configured_group and peer.serves_group
+        for peer in topology.instances.values()
+    ):
+        return (
+            f"{member.key} is writable outside its running replication group, so its data can diverge: run "
+            "START GROUP_REPLICATION on it, and put super_read_only = ON in its option file"
+        )
     state = member.replication_group_member_state
     if not member.is_last_check_valid or state not in _OUT_OF_GROUP or not member.has_group_quorum:
         return ""

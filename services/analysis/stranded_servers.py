@@ -29,6 +29,7 @@ from services.planning.lost_data import (
     describe_data_loss,
     is_recorded_server,
     parse_gtids_for,
+    replicas_with_lost_data,
     transactions_on,
 )
 from services.planning.reused_gtids import why_cannot_catch_up
@@ -84,9 +85,11 @@ def _skipped_transactions_warning(replica: Instance, topology: Topology) -> str:
     skipped = skipped_transactions(replica, master) if master is not None and replica.read_only else ""
     if master is None or not skipped or _may_be_replaced(master, topology):
         return ""
+    # Loading a dump writes GTIDs that look like the start of the server's earlier history.
+    dump = "if it was loaded from a later dump, run RESET MASTER there; otherwise " * replica.is_mariadb
     return (
         f"{replica.key} lacks {skipped}, which it skips because they carry its own server_id: "
-        f"{rebuild_advice(replica)}{rebuild_prerequisite(replica, master, topology)}"
+        f"{dump}{rebuild_advice(replica)}{rebuild_prerequisite(replica, master, topology)}"
     )
 
 
@@ -174,7 +177,9 @@ def _rejoin_advice(server: Instance, master: Instance, topology: Topology) -> st
         return f"{why}: compare their data, or clone {key} from {master.key}"
     rebuild = rebuild_advice(server) + rebuild_prerequisite(server, master, topology)
     if why := _why_not_rejoin(server, master):
-        return f"{why}: {rebuild}"
+        is_ahead = any(member.key == key for member in replicas_with_lost_data(master.membership)[0])
+        choice = f"only if you want to keep the current data of {master.key}, " * is_ahead
+        return f"{why}: {choice}{rebuild}"
     start = f"`orchestray -c start-replica -i {key}`"
     if _has_applier_failed(server):
         return f"the SQL thread of {key} has failed: correct the cause and run {start}, or else {rebuild}"

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from services.analysis.codes import AnalysisCode
 from services.analysis.facts import Facts
+from services.model.topology.ancestry import was_never_polled
 
 __all__ = ["ADVICE", "STRUCTURE_PROBLEMS", "advice_for", "lacks_gtid", "structure_problems_of"]
 
@@ -76,7 +77,11 @@ STRUCTURE_PROBLEMS: tuple[tuple[AnalysisCode, Callable[[Facts], bool]], ...] = (
     ),
     (
         AnalysisCode.DIFFERENT_GTID_MODES,
-        lambda f: f.count_replicas > 0 and not f.min_gtid_mode == f.instance.gtid_mode == f.max_gtid_mode,
+        lambda f: (
+            f.count_replicas > 0
+            and not was_never_polled(f.instance)
+            and not f.min_gtid_mode == f.instance.gtid_mode == f.max_gtid_mode
+        ),
     ),
     (AnalysisCode.ERRANT_GTID, lambda f: f.max_gtid_errant != ""),
     (AnalysisCode.NO_WRITEABLE_MASTER, lambda f: f.is_read_only_master),

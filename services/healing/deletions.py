@@ -27,6 +27,7 @@ from services.planning.rejoin.copy_checks import (
     clone_problems,
     emptied_tables,
     empty_donor_problems,
+    incomplete_donor_problems,
     local_tables,
     physical_copy_problems,
     uncloned_tables,
@@ -174,7 +175,7 @@ class Deletions:
         extra = extra_transactions(target, master)
         if not deletion.has_begun:
             has_only_relay_log = extra and not extra_transactions(without_relay_log(target), master)
-            pauses += manual_changes(target)
+            pauses += manual_changes(target, master)
             if not has_only_relay_log:
                 pauses += special_replica_reasons(target)
             if settings.RejoinPolicy != "rebuild":
@@ -307,15 +308,25 @@ class Deletions:
             if by_clone
             else physical_copy_problems(target, donor)
         )
-        facts = evidence.facts
-        is_related = shares_origin(facts, *_target_and_master(deletion, view))
-        is_member = facts.recorded is not None and facts.recorded.name == facts.server.name
-        empty = () if is_related else empty_donor_problems(target, donor, is_member=is_member)
+        (server, master), facts = _target_and_master(deletion, view), evidence.facts
+        is_related = shares_origin(facts, server, master)
+        member = master.membership.member(server.key)
+        is_member = facts.server.name in (
+            facts.recorded and facts.recorded.name,
+            member and member.server_uuid,
+        )
+        is_saved = deletion.has_begun or not facts.save_error
+        lacking: list[str] = []
+        if not is_related:
+            lacking += empty_donor_problems(target, donor, is_member=is_member, is_saved=is_saved)
+        if not is_master and local_tables(target, donor):
+            complete = await read_catalog(master.key, credentials, for_clone=False)
+            lacking += incomplete_donor_problems(target, donor, complete)
         facts = replace(
             facts,
             local_tables=local_tables(target, donor),
             emptied_tables=emptied_tables(target, donor),
-            copy_problems=(*empty, *problems),
+            copy_problems=(*lacking, *problems),
         )
         return replace(evidence, facts=facts, uncloned=uncloned)
 

@@ -167,8 +167,12 @@ class ReturningServers:
                 f"{server.key}: {observe_only_reason('apply RejoinPolicy')}", server.key, view.cluster.name
             )
             return False
-        if policy in _AUTOMATIC and server.is_last_check_valid and master.may_be_waiting_for_ack:
-            await self._rebuilds.donors.unblock(master.key, mandate)  # lets the next attempt read the master
+        # The next attempt must be able to read the master, which must apply what its external source sent.
+        may_be_stuck = master.may_be_waiting_for_ack or (
+            master.external_channels and server.external_channels and server.executed != master.executed
+        )
+        if policy in _AUTOMATIC and server.is_last_check_valid and may_be_stuck:
+            await self._rebuilds.donors.unblock(master.key, mandate)
         if policy == "none" or not server.is_last_check_valid or not master.is_last_check_valid:
             return False
         return await self._rejoin_or_advise(server, master, view, loss, mandate)
@@ -184,7 +188,7 @@ class ReturningServers:
             return False  # the server was repaired in the meantime
         if policy in _AUTOMATIC and is_comparable:
             pauses = await self._rebuilds.deletions.pauses(loss.cluster_id, server, master)
-            if pauses := [*pauses, *manual_changes(server)]:
+            if pauses := [*pauses, *manual_changes(server, master)]:
                 raise RebuildPausedError(f"{'; '.join(pauses)}; {advice}")
             extra = extra_transactions(server, master)
             if policy == "rebuild" and (extra or purged or needs_purged_logs(server, master)):

@@ -28,6 +28,7 @@ __all__ = [
     "unfinished_rebuild_advice",
     "why_gtid_state_incomplete",
     "why_not_comparable",
+    "written_with_id_of",
 ]
 
 _CANNOT_READ_BINLOG = frozenset({1236, 13114})
@@ -168,15 +169,28 @@ def _why_rebuild_needed(deposed: Instance, master: Instance) -> str:
     return "was restored or reset, and would skip the transactions that it wrote" if is_restored else ""
 
 
+def written_with_id_of(server: Instance, master: Instance) -> TransactionSet:
+    """Return the master's transactions that carry the server's server_id, which a replica never applies."""
+    if master.is_mariadb:
+        executed = MariadbGtidSet.parse(master.executed)
+        return executed - executed.without([server.server_id])
+    uuids = master.membership.uuids_of(server.server_id)
+    if server.server_uuid not in dict(master.membership.writers):  # perhaps a master before discovery
+        uuids.append(server.server_uuid)
+    if not any(uuid and uuid in master.executed_gtid_set for uuid in uuids):
+        return GtidSet.EMPTY
+    return GtidSet.parse(master.executed_gtid_set).only(uuids)
+
+
 def skipped_transactions(server: Instance, master: Instance) -> str:
     """Return the GTIDs that a server lacks and cannot replicate, as they carry its own server_id."""
     may_write = not server.read_only and (server.is_co_master or not server.is_replica)
     if may_write or server.server_id == master.server_id or why_not_comparable(server, master):
         return ""
     skipped: TransactionSet = GtidSet.EMPTY
-    if not server.is_mariadb and (uuids := master.membership.uuids_of(server.server_id)):
-        written: TransactionSet = GtidSet.parse(master.executed_gtid_set).only(uuids)
-        skipped = written - executed_or_retrieved(server)
+    if not server.is_mariadb:
+        if written := written_with_id_of(server, master):
+            skipped = written - executed_or_retrieved(server)
     elif f"-{server.server_id}-" in server.gtid_binlog_state:
         # Its position passes over skipped events. A missing entry proves nothing, as a reset removes it.
         ours, theirs = (MariadbGtidSet.parse(host.gtid_binlog_state) for host in (server, master))
@@ -202,6 +216,11 @@ def _extra_transactions_advice(deposed: Instance, master: Instance) -> str:
     """List the choices. Changing GTID sets is offered only if the server could rejoin afterwards."""
     key, new = deposed.key, master.key
     needs_rebuild = reused_gtids(deposed, master) or _why_rebuild_needed(deposed, master)
+    if master.external_channels:  # empty transactions would make the master skip the source's real ones
+        return (
+            f"{new} gets those of its external source by itself; if others remain, save any that you need, "
+            f"then {rebuild_advice(deposed)}"
+        )
     if deposed.is_mariadb or deposed.is_replica or needs_rebuild:
         return f"save any that you need, then {rebuild_advice(deposed)}"
     return (

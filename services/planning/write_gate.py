@@ -16,6 +16,7 @@ from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.cluster_record import ClusterKind, Member, Role, WriteState
+from services.model.rejoin_state import is_refused_by_source
 from services.planning.holdings import exclude_originated_on
 from services.planning.lost_data import (
     describe_data_loss,
@@ -293,7 +294,7 @@ def _check_data_below(
         if replica.membership.master != replica.key or replica.membership.member(root.key) is None:
             # A new replica can have transactions of its own, from its installation.
             held = exclude_originated_on(held, replica, ())
-            if held & executed or replica.has_several_sources or claim is not WriteReason.REQUEST:
+            if (held & executed and not is_refused_by_source(replica)) or replica.has_several_sources:
                 continue
         if lacking := held - executed:
             text = f"{root.key} lacks {format_gtids(lacking)}, which its replica {replica.key} has"

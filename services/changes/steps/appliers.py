@@ -11,11 +11,10 @@ from services.changes.environment import Environment
 from services.changes.journal.recovery_record import remark
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
-from services.changes.steps.relay_logs import channel_of, start_would_discard
+from services.changes.steps.relay_logs import channel_of, relay_log_positions, start_would_discard
 from services.model.coordinates import INNODB_BINLOG_SUFFIX
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError, StatementError
-from services.mysql.literals import quoted_file
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
@@ -146,11 +145,5 @@ async def _change_keeping_relay_log(step: Step, session: FencedSession, options:
         raise StepFailedError(
             step, "its relay log cannot be kept: binlog_storage_engine = innodb has no positions"
         )
-    positions = {
-        "USE_GTID": "no",
-        "LOG_FILE": quoted_file(str(channel["Source_Log_File"])),
-        "LOG_POS": str(int(channel["Read_Source_Log_Pos"])),
-        "RELAY_LOG_FILE": quoted_file(str(channel["Relay_Log_File"])),
-        "RELAY_LOG_POS": str(int(channel["Relay_Log_Pos"])),
-    }
+    positions = relay_log_positions(channel)
     await session.act(session.dialect.change_options(positions | options), step=str(step.number))

@@ -27,6 +27,7 @@ from services.mysql.session import FencedSession
 from services.planning.plan import Step
 
 __all__ = [
+    "UNREADABLE_CHANNEL",
     "ChannelState",
     "at_executed_position",
     "at_position",
@@ -37,7 +38,7 @@ __all__ = [
     "start_statements",
 ]
 
-_UNREADABLE_CHANNEL = (1201, 1872)
+UNREADABLE_CHANNEL = (1201, 1872)
 _SETTING_COLUMNS = re.compile(
     r"Source_(User|Bind|Retry_Count|SSL_.*|TLS_Version|public_key_path)|Get_Source_public_key|Connect_Retry"
     r"|Replicate_.*|SQL_Delay|Auto_Position|Using_Gtid|Network_Namespace|Parallel_Mode"
@@ -110,7 +111,7 @@ async def change_source(
         status = known.status or {}
         gtid_mode = str(status.get("Using_Gtid", "No"))
         uses_gtid = gtid_mode != "No" or str(status.get("Auto_Position")) == "1"
-        if error.errno not in _UNREADABLE_CHANNEL or not uses_gtid:
+        if error.errno not in UNREADABLE_CHANNEL or not uses_gtid:
             raise
         # A channel whose relay log is missing, as after a restore, is unusable until it is reset. That keeps
         # the account and the GTID position, and changing a stopped channel discards its relay log anyway.

@@ -8,9 +8,11 @@ import time
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
+from services.changes.steps.channel_settings import UNREADABLE_CHANNEL
 from services.changes.steps.fencing import fence
 from services.changes.steps.relay_logs import channel_of, start_would_discard
 from services.changes.steps.retrieved import apply_relay_log, why_relay_log_needed
+from services.changes.steps.source_names import source_of
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
 from services.mysql.literals import quoted_file
@@ -71,7 +73,15 @@ async def start_replication(step: Step, env: Environment) -> None:
         lost = await why_relay_log_needed(env, session)
         if lost:
             raise StepFailedError(step, f"starting replication would discard its relay log, and {lost}")
-    await session.act(session.dialect.start_replica, step=str(step.number), timeout=env.timing.stop)
+    try:
+        await session.act(session.dialect.start_replica, step=str(step.number), timeout=env.timing.stop)
+    except StatementError as error:
+        if error.errno not in UNREADABLE_CHANNEL or (channel := await channel_of(session)) is None:
+            raise
+        command = f"orchestray -c relocate -i {step.instance} -d {source_of(channel, env)}"
+        raise StepFailedError(
+            step, f"{error}; if its relay log is missing, reset the channel with `{command}`, then start it"
+        ) from None
     await _wait_running(step, env, session, "Replica_IO_Running", "Replica_SQL_Running")
 
 

@@ -21,8 +21,10 @@ from services.changes.steps.relay_logs import (
     is_applier_behind,
     parse_set,
     read_position,
+    relay_log_positions,
     replicates_by_gtid,
     retrieved_by,
+    start_would_discard,
 )
 from services.changes.steps.replication_account import ReplicationAccount, read_account
 from services.changes.steps.source_names import configured_source
@@ -37,7 +39,14 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import NO_OPTIONS, ExternalOptions
 
-__all__ = ["check_can_move", "external_account", "external_status", "unapplied_part"]
+__all__ = [
+    "catch_up_advice",
+    "check_can_move",
+    "external_account",
+    "external_status",
+    "is_held_back",
+    "unapplied_part",
+]
 
 
 async def external_status(session: FencedSession, channel: ExternalChannel) -> Row | None:
@@ -75,11 +84,43 @@ def _unknown_password(channel: ExternalChannel) -> str:
 
 
 async def check_can_move(step: Step, env: Environment) -> None:
-    """Read the accounts while the channels still exist. Fail if a channel that moves has none."""
+    """Read the accounts while the channels still exist. Fail if one is missing, or a backlog would be lost.
+
+    This precedes stopping the IO thread, because on MariaDB the rollback would discard the relay log.
+    """
     options, session = step.options_as(ExternalOptions), await env.sessions.on(step.instance)
     for channel in options.channels:
         if await external_account(env, session, channel) is None and options.moves:
             raise StepFailedError(step, _unknown_password(channel))
+        if options.is_forced or step.source.is_server_address:
+            continue
+        status = await external_status(session, channel)
+        if status is None or (options.moves and status["Replica_IO_Running"] == "Yes"):
+            continue
+        if is_held_back(status) and unapplied_part(session, status, await executed_on(session)):
+            why = f"its relay log from {channel.source} is not applied"
+            raise StepFailedError(step, f"{why}: {catch_up_advice(session, channel, status)}")
+
+
+def is_held_back(status: Row) -> bool:
+    return status["Replica_SQL_Running"] != "Yes" or bool(int(status["SQL_Delay"] or 0))
+
+
+def catch_up_advice(session: FencedSession, channel: ExternalChannel, status: Row) -> str:
+    """Return how to apply the relay log of a stopped or delayed channel. The obvious statements delete it."""
+    with session.on_channel(channel.name):
+        dialect = session.dialect
+    is_stopped = status["Replica_IO_Running"] == status["Replica_SQL_Running"] == "No"
+    statements = [dialect.start_applier]
+    if dialect.mariadb and is_stopped:
+        statements.insert(0, dialect.change_options(relay_log_positions(status) | {"DELAY": "0"}))
+    elif int(status["SQL_Delay"] or 0) and dialect.mariadb:
+        return f"wait out the delay, or run only {dialect.stop_replica} there and repeat this command"
+    elif int(status["SQL_Delay"] or 0):
+        start = [dialect.start_receiver] if status["Replica_IO_Running"] == "No" else []
+        statements[:0] = [*start, dialect.stop_applier, dialect.change_options({"DELAY": "0"})]
+    script = "; ".join(statements).replace("'", '"')  # the client removes single quotes from errors
+    return f"run exactly these statements on {session.key}, which keep the relay log: {script}"
 
 
 @implements(StepKind.ATTACH_EXTERNAL)
@@ -119,6 +160,8 @@ async def _attach(
         raise StepFailedError(
             step, f"{_unknown_password(channel)}, set it on the channel, and start the channel"
         )
+    if channel.error and await start_would_discard(session):
+        return  # a rollback must keep a relay log that the source may be unable to send again
     if start := start_statements(session, receiver=channel.receives, applier=channel.applies):
         await session.act(*start, step=str(step.number))
     if channel.receives and not channel.error:
@@ -167,12 +210,11 @@ async def _apply_relay_log(
     step: Step, env: Environment, session: FencedSession, *, was_connected: bool
 ) -> None:
     options, status = step.options_as(ExternalOptions), await channel_of(session) or {}
-    is_held_back = status["Replica_SQL_Running"] != "Yes" or int(status["SQL_Delay"] or 0)
-    if options.moves and was_connected and is_held_back:
+    if options.moves and was_connected and is_held_back(status):
         return  # the successor fetches the rest again
     reason = ""
     try:
-        if is_held_back:
+        if is_held_back(status):
             has_backlog = unapplied_part(session, status, await executed_on(session))
             reason = "its SQL thread is stopped or delayed" if has_backlog else ""
         elif replicates_by_gtid(session, status):

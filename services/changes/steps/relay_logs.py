@@ -33,6 +33,7 @@ __all__ = [
     "parse_set",
     "purged_on",
     "read_position",
+    "relay_log_positions",
     "replicates_by_gtid",
     "retrieved_by",
     "search_relay_log",
@@ -122,6 +123,17 @@ async def start_would_discard(session: FencedSession) -> str:
     if channel["Replica_IO_Running"] != "No" or channel["Replica_SQL_Running"] != "No":
         return ""
     return str(parse_set(session, retrieved_by(channel)) - executed)
+
+
+def relay_log_positions(channel: Row) -> dict[str, str]:
+    """Return the options with which CHANGE MASTER keeps the relay log of a stopped MariaDB channel."""
+    return {
+        "USE_GTID": "no",
+        "LOG_FILE": quoted_file(str(channel["Source_Log_File"])),
+        "LOG_POS": str(int(channel["Read_Source_Log_Pos"])),
+        "RELAY_LOG_FILE": quoted_file(str(channel["Relay_Log_File"])),
+        "RELAY_LOG_POS": str(int(channel["Relay_Log_Pos"])),
+    }
 
 
 def has_backlog(session: FencedSession, channel: Row, executed: TransactionSet) -> bool:

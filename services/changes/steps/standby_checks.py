@@ -10,7 +10,13 @@ from dataclasses import dataclass
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
-from services.changes.steps.external_channels import external_account, external_status, unapplied_part
+from services.changes.steps.external_channels import (
+    catch_up_advice,
+    external_account,
+    external_status,
+    is_held_back,
+    unapplied_part,
+)
 from services.changes.steps.relay_logs import executed_on, parse_set, read_position, retrieved_by
 from services.model.external_channel import ExternalChannel
 from services.model.gtid_text import format_gtids
@@ -94,8 +100,8 @@ async def _compare(step: Step, env: Environment, channel: ExternalChannel) -> _C
         )
     if is_active:
         return _Comparison(tuple(notes), f"{source} still takes writes: set it read-only first")
-    if status and backlog and (status["Replica_SQL_Running"] != "Yes" or int(status["SQL_Delay"] or 0)):
-        return _Comparison(tuple(notes), f"start the SQL thread of {key}, without a delay")
+    if status and backlog and is_held_back(status):
+        return _Comparison(tuple(notes), catch_up_advice(session, channel, status))
     is_receiving = status is not None and status["Replica_IO_Running"] == "Yes"
     if last.written is None and (last.may_be_up or is_receiving):
         return _Comparison(

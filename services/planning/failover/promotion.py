@@ -260,6 +260,12 @@ def _consequences(
         and (loss := estimate_loss(failed, frozen.reachable)).at_least
     ):
         yield f"this loses at least {pluralize(loss.at_least, 'transaction')}: {loss.transactions}"
+    known = len(frozen.reachable) + len(frozen.unreachable)
+    if failed.unlisted_replicas and len(failed.registered_replicas) + failed.unlisted_replicas > known:
+        yield (
+            f"{failed.key} had {pluralize(failed.unlisted_replicas, 'replica')} that SHOW REPLICAS omitted, "
+            f"probably for a duplicate server_id: point each to {chosen.key} by hand"
+        )
     if followers.record.protection is Protection.SUSPENDED:
         yield (
             f"{chosen.key} commits without semi-sync: automatic failover is off until a replica has caught up"

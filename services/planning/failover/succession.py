@@ -63,7 +63,8 @@ class SuccessionCheck:
                 reachable=tuple(peer for peer in frozen.reachable if peer.key not in self._diverged),
                 unreachable=tuple(peer for peer in frozen.unreachable if peer.key not in self._diverged),
             )
-        unfit = {peer.key: why for peer in frozen.reachable if (why := _why_unfit(peer, failed))}
+        executed = frozen.failed.executed
+        unfit = {peer.key: why for peer in frozen.reachable if (why := _why_unfit(peer, failed, executed))}
         if unfit and not policy.forced:
             policy = replace(policy, unfit={**policy.unfit, **unfit})
         self.frozen, self.policy = frozen, policy
@@ -190,7 +191,8 @@ class SuccessionCheck:
         return replace(plan, steps=tuple(steps))
 
 
-def _why_unfit(replica: Instance, failed: Instance) -> str:
+def _why_unfit(replica: Instance, failed: Instance, executed: str) -> str:
+    """Return why a replica may not be promoted. ``executed`` is more recent than the record's GTID set."""
     if replica.in_group:
         return "is a member of a replication group"
     if skipped := skipped_transactions(replica, failed):
@@ -198,7 +200,8 @@ def _why_unfit(replica: Instance, failed: Instance) -> str:
     record = failed.membership
     member = record.member(replica.key)
     is_unproven = member is not None and member.was_restored and record.writes is not WriteState.NEVER
-    if is_unproven and (replica.executed or record.gtid_set) and not shares_history(replica, record):
+    known = replace(record, gtid_set=",".join(filter(None, (record.gtid_set, executed))))
+    if is_unproven and (replica.executed or record.gtid_set) and not shares_history(replica, known):
         return f"has never been seen replicating from {failed.key}, and has none of its transactions"
     # A backup taken before the server's promotion still has a channel to the master of that time.
     is_restored = not replica.master_server_id and describe_data_loss(replica, ())

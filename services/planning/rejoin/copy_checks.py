@@ -15,6 +15,7 @@ __all__ = [
     "clone_problems",
     "emptied_tables",
     "empty_donor_problems",
+    "incomplete_donor_problems",
     "local_tables",
     "physical_copy_problems",
     "uncloned_tables",
@@ -77,12 +78,31 @@ def uncloned_tables(server: Catalog) -> tuple[str, ...] | None:
     return tuple(sorted(server.other_tables)) if server.other_tables or server.knows_other_tables else None
 
 
-def empty_donor_problems(target: Catalog, donor: Catalog, *, is_member: bool) -> Iterator[str]:
-    """Yield a problem if a donor that shares no transaction with the target looks freshly installed."""
+def empty_donor_problems(
+    target: Catalog, donor: Catalog, *, is_member: bool, is_saved: bool
+) -> Iterator[str]:
+    """Yield a problem if a donor that shares no transaction with the target looks freshly installed.
+
+    ``is_saved`` means that the target's binary logs had all its transactions, and a file has them now.
+    """
     if local_tables(target, donor) and (is_member or not local_tables(donor, target)):
         yield (
             f"the donor {donor.key} seems to be a new, empty server, so {target.key} may have the only copy "
             f"of {name_list(local_tables(target, donor))}"
+        )
+    elif is_member and not is_saved and _user_tables(target):
+        yield (
+            f"the donor {donor.key} has no transaction in common with {target.key}, which may therefore have "
+            "the only copy of the cluster's data"
+        )
+
+
+def incomplete_donor_problems(target: Catalog, donor: Catalog, master: Catalog) -> Iterator[str]:
+    """Yield a problem if a replica lacks tables that both the target and the master have."""
+    if lacking := sorted(_user_tables(master).intersection(local_tables(target, donor))):
+        yield (
+            f"the donor {donor.key} lacks tables that the master has ({name_list(lacking)}): choose another "
+            f"donor, such as -d {master.key}"
         )
 
 

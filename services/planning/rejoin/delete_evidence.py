@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from services.model.durability_policy import is_excluded_from_automation
+from services.model.durability_policy import is_excluded_from_automation, is_master_in_service
 from services.model.gtid_text import parse_gtids
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
@@ -203,11 +203,12 @@ def operator_pauses(*servers: Instance) -> list[str]:
     ]
 
 
-def manual_changes(server: Instance) -> list[str]:
-    """Describe the signs that a DBA is working on a server that has left its cluster."""
+def manual_changes(server: Instance, master: Instance) -> list[str]:
+    """Describe the signs that a DBA is working on a server that has left its cluster, or on its master."""
     is_stopped = server.is_replica and server.receiver_state is ThreadState.STOPPED
     signs = {
         f"{server.key} is writable": not server.read_only,
+        f"the master {master.key} is read-only": not is_master_in_service(master),
         f"the IO thread of {server.key} was stopped": is_stopped and not server.last_io_errno,
         f"an earlier rebuild of {server.key} did not complete": server.downtime_reason == REBUILDING,
     }

@@ -10,7 +10,7 @@ from services.model.durability_policy import is_excluded_from_automation
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.durability_record import NO_RECORD
-from services.model.rejoin_state import skipped_transactions, why_not_comparable
+from services.model.rejoin_state import skipped_transactions, why_not_comparable, written_with_id_of
 from services.model.tags import INCOMPLETE_COPY
 from services.model.topology.aliases import REBUILDING, is_lost_or_rebuilding
 from services.model.topology.merging import has_lossless_settings
@@ -18,7 +18,7 @@ from services.model.versions import Version
 from services.planning.compatibility import GtidGap, uses_gtid, why_cannot_follow
 from services.planning.eligibility import promotion_rule_rank
 from services.planning.external_sources import detach_external_steps
-from services.planning.lost_data import replicas_with_lost_data
+from services.planning.lost_data import parse_gtids_for, replicas_with_lost_data
 from services.planning.operations.control_replication import disable_source_step
 from services.planning.operations.control_subject import step
 from services.planning.operations.move_checks import MoveRefusedError, Servers
@@ -242,6 +242,10 @@ def _why_not_donor(donor: Instance, target: Instance, master: Instance, request:
         (donor.has_several_sources, "is a multi-source replica"),
         (is_replica and _has_errant(donor, master), "has errant transactions"),
         (skipped_transactions(donor, master), "has skipped transactions that carry its own server_id"),
+        (
+            is_replica and written_with_id_of(target, master) - parse_gtids_for(master, donor.executed),
+            f"has not yet applied all that {target.key} wrote, which {target.key} would skip as a replica",
+        ),
     )
     return next((reason for applies, reason in checks if applies), "")
 

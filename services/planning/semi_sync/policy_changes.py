@@ -127,7 +127,7 @@ class _PolicyPlanner:
         self._is_paused = policy.is_paused or is_excluded_from_automation(master)
         self._has_rebooted = is_pending_writable(master)
         self._count = max(1, master.semi_sync_master_wait_count)
-        self._waits = master.semi_sync_master_enabled and not master.read_only
+        self._waits = master.semi_sync_master_enabled and (master.is_standby or not master.read_only)
         self._is_stuck = is_waiting_for_ack(master.commit_wait)
         self._available = self._count_available()
         self._is_blocked = self._waits and self._available < self._count
@@ -199,7 +199,8 @@ class _PolicyPlanner:
         yield from self._unblock_replicas()
         yield from self._reconnect() if self._has_rebooted and not self._reliable else ()
         joins = list(self._add_replicas())
-        yield from joins if self._is_blocked else ()
+        # Joining cannot release the applier of a standby master, which is read-only.
+        yield from joins if self._is_blocked and not self._master.is_standby else ()
         yield from self._degrade() if self._is_blocked else ()
         yield from self._make_writable() if self._has_rebooted else ()
         yield from () if self._is_blocked else joins
@@ -320,7 +321,9 @@ class _PolicyPlanner:
     def _degrade(self) -> Iterator[Plan]:
         if _has_other_writer(self._master, self._cluster):
             return
-        if self._available:
+        if self._master.is_standby:  # no client relies on its commits
+            yield self._suspend()
+        elif self._available:
             yield self._plan(
                 Transition.LOWER_COUNT, self._confirm_blocked(), *self._wait_count_steps(self._available)
             )
@@ -330,7 +333,8 @@ class _PolicyPlanner:
     def hold(self) -> Iterator[Plan]:
         """Yield a plan to pause writes, as waiting commits block CLONE, backups and MariaDB GTID reads."""
         master, record = self._master, self._record
-        if not self._is_blocked or self._available or self._wanted or self._policy.may_continue:
+        may_continue = self._policy.may_continue or master.is_standby
+        if not self._is_blocked or self._available or self._wanted or may_continue:
             return
         if record != NO_RECORD and record == self._observed_record():
             what = "set it read-only and disconnect its clients, so that a replica can be attached"

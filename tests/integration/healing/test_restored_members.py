@@ -1,6 +1,7 @@
 """Restores and reinstalls after which the topology looks healthy, or the wrong server looks like a master."""
 
 import shutil
+import subprocess
 
 import pymysql
 import pytest
@@ -11,14 +12,17 @@ from services.sandbox.template import copy_template
 from tests.support.changes.by_hand import (
     backed_up,
     commit,
+    detach,
     execute,
     finding,
     follow,
     is_writable,
+    purge_logs,
     restore,
     rows_of,
     run,
     run_advice,
+    stays_read_only,
 )
 from tests.support.changes.healing import healing
 
@@ -223,3 +227,126 @@ def test_a_manual_promotion_deposes_the_master_although_a_detached_replica_follo
             follow(cluster, detached, new)
         run_advice(cluster, finding(cluster, old, "-c rejoin"), "rejoin")
         assert cluster.source_of(old) == new.port
+
+
+def test_a_donor_must_have_applied_what_the_old_master_wrote(program):
+    with healing(program) as cluster:
+        old, new, lagging = cluster.servers
+        old.execute("CREATE TABLE app.busy (id INT PRIMARY KEY)", "INSERT INTO app.busy VALUES (1)")
+        cluster.synchronise()
+        cluster.watch(InstancePollSeconds=1).settled()
+        with lagging.root(200) as link:
+            link.query("BEGIN")
+            link.query("SELECT * FROM app.busy LOCK IN SHARE MODE")
+            old.execute("UPDATE app.busy SET id = 2")
+            rows = commit(old, 20)
+            cluster.until(lambda: rows <= rows_of(new))
+            cluster.crash_with_extra(old)
+            cluster.master([new])
+            cluster.supervise(old)
+            cluster.until(lambda: cluster.source_of(old) == new.port, 100)
+
+            assert rows <= rows_of(old)
+
+
+def test_an_empty_root_is_not_made_writable_at_its_first_discovery(program):
+    with healing(program, 1) as cluster:
+        root, replica = cluster.servers
+        rows = commit(root, 30)
+        cluster.synchronise()
+        reinstall(cluster, root, program)
+        seeds = [str(replica.key)]
+        cluster.watch(**UNMANAGED, RecoverNonWriteableMaster=True, DiscoverySeeds=seeds, waits=False)
+
+        advice = finding(cluster, root, f"which its replica {replica.key} has")
+
+        assert stays_read_only(root)
+        run_advice(cluster, advice, "reset-replica")
+        run(cluster, "set-writeable", "-i", replica.key)
+        assert rows | commit(replica) == rows_of(replica)
+
+
+def test_a_replica_that_lacks_the_masters_tables_is_no_donor(program):
+    with healing(program) as cluster:
+        master, donor, target = cluster.servers
+        cluster.synchronise()
+        donor.execute("SET GLOBAL read_only = 0", "SET sql_log_bin = 0", "DROP TABLE app.written")
+        cluster.watch(**UNMANAGED).await_record()
+
+        refusal = cluster.client("rebuild", "-i", target.key, "-d", donor.key, "--confirm").stderr
+
+        assert f"(app.written): choose another donor, such as -d {master.key}" in refusal
+        run(cluster, "rebuild", "-i", target.key, "-d", master.key, "--dry-run")
+
+
+def test_a_restored_server_that_was_the_master_before_discovery_is_reported(mysqld):
+    with healing(mysqld, 1) as cluster:
+        old, new = cluster.servers
+        backed_up(cluster, [old])
+        commit(old, 20)
+        cluster.synchronise()
+        old.stop()
+        detach(new)
+        new.execute("SET GLOBAL read_only = 0")
+        restore(old)
+        old.start()
+        follow(cluster, old, new)
+        cluster.watch(**UNMANAGED, DiscoverySeeds=[str(new.key)])
+
+        finding(cluster, old, "which it skips")
+        new.kill()
+        assert stays_read_only(old)
+
+
+def test_a_former_master_that_was_loaded_from_a_dump_can_be_promoted(mariadbd):
+    with healing(mariadbd, 1) as cluster:
+        old, new = cluster.servers
+        rows = commit(old, 50)
+        cluster.watch(**UNMANAGED).await_record()
+        take_over(cluster, old, new)
+        rows |= commit(new)
+        reinstall(cluster, old, mariadbd)
+        login = "--no-defaults --user=root --socket"
+        dump = f"mariadb-dump {login}={new.socket_path} --master-data --gtid --databases app"
+        subprocess.run(["sh", "-c", f"{dump} | mariadb {login}={old.socket_path}"], check=True, timeout=60)
+        follow(cluster, old, new)
+        finding(cluster, old, "run RESET MASTER there")
+
+        old.execute("RESET MASTER")
+
+        cluster.until(lambda: cluster.rehearsal(new)["SuccessorKey"]["Port"] == old.port)
+        new.kill()
+        assert rows == rows_of(cluster.master())
+
+
+def test_a_master_with_only_the_schema_is_a_donor_only_if_the_loss_is_accepted(mysqld):
+    with healing(mysqld, 1) as cluster:
+        master, replica = cluster.servers
+        commit(master, 30)
+        cluster.synchronise()
+        purge_logs(cluster, replica)
+        cluster.watch(**UNMANAGED).await_record()
+        with cluster.node_down():
+            reinstall(cluster, master, mysqld)
+            table = "CREATE TABLE app.written (id BIGINT PRIMARY KEY, port INT)"
+            master.execute("SET GLOBAL read_only = 0", "CREATE DATABASE IF NOT EXISTS app", table)
+        finding(cluster, master, "only if you want to keep the current data")
+
+        assert "the only copy" in cluster.client("rebuild", "-i", replica.key, "--confirm").stderr
+        run(cluster, "rebuild", "-i", replica.key, "--accept-loss", "--dry-run")
+
+
+def test_start_replica_names_the_command_that_repairs_a_missing_relay_log(program):
+    with healing(program, 1) as cluster:
+        master, replica = cluster.servers
+        cluster.watch(**UNMANAGED).await_record()
+        replica.stop()
+        for file in replica.data_directory.glob("relay.*"):
+            file.unlink()
+        replica.start()
+
+        run_advice(cluster, cluster.client("start-replica", "-i", replica.key).stderr, "relocate")
+        run(cluster, "start-replica", "-i", replica.key)
+
+        rows = commit(master)
+        cluster.until(lambda: rows <= rows_of(replica))

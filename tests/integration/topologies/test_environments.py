@@ -100,3 +100,17 @@ def test_replicas_that_share_a_server_id_are_reported(mysqld):
         execute(first, "STOP REPLICA", "SET GLOBAL server_id = 4242", "START REPLICA")
         execute(second, "STOP REPLICA", "START REPLICA")
         cluster.until(lambda: "server_id" not in cluster.findings(master))
+
+
+@long
+def test_a_failover_reports_a_replica_that_a_duplicate_server_id_hides(mysqld):
+    with healing(mysqld) as cluster:
+        master, hidden, listed = cluster.servers
+        execute(
+            listed, "STOP REPLICA", f"SET GLOBAL server_id = {hidden.variable('server_id')}", "START REPLICA"
+        )
+        cluster.until(lambda: [row["Port"] for row in master.query("SHOW REPLICAS")] == [listed.port])
+        cluster.watch(**UNMANAGED, waits=False)
+        finding(cluster, master, "omits 1 connected replica")
+        master.kill()
+        cluster.node.wait_said(f"promoted {listed.key} .* had 1 replica that SHOW REPLICAS omitted", 30)

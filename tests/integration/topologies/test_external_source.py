@@ -211,3 +211,64 @@ def test_the_channel_does_not_block_a_copy_from_a_master_without_replicas(progra
             assert cluster.settled() is new and cluster.operations("hold-writes")
         source.await_equal_checksums()
         cluster.check_data()
+
+
+def watched_standby(cluster, source):
+    master = cluster.servers[0]
+    master.execute("SET GLOBAL read_only = 1")
+    cluster.watch(**source.settings)
+    cluster.until(lambda: cluster.rehearsal(master).get("Durability", {}).get("Protection") == "protected")
+    return master
+
+
+@long
+@pytest.mark.parametrize("is_delayed", [True, False])
+def test_a_standby_keeps_its_backlog_through_refusals_and_their_advice(program, is_delayed):
+    with with_external_source(program, 1) as (cluster, source):
+        master = watched_standby(cluster, source)
+        delay = "STOP REPLICA", "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 3600", "START REPLICA"
+        execute(master, *(delay if is_delayed else ["STOP REPLICA SQL_THREAD"]))
+        for _ in range(20):
+            source.write()
+        (log,) = source.server.query("SHOW BINARY LOGS")[-1:]
+        cluster.until(lambda: source.status_on(master)["Read_Source_Log_Pos"] == log["File_size"])
+        source.server.kill()
+        cluster.until(lambda: source.status_on(master)["Replica_IO_Running"] != "Yes")
+
+        for command in ("reset-replica", "graceful-master-takeover-auto"):
+            assert "is not applied" in cluster.client(command, "-i", master.key).stderr
+        refusal = cluster.client("promote-standby", "-i", master.key).stderr
+        if stop := re.search("run only (.+) there", refusal):
+            master.execute(stop[1])
+            refusal = cluster.client("promote-standby", "-i", master.key).stderr
+        master.execute(*re.search("keep the relay log: (.+); to promote", refusal)[1].split("; "))
+        run(cluster, "promote-standby", "-i", master.key)
+
+        assert len(master.query("SELECT id FROM outside.fed")) == 21
+
+
+@long
+def test_a_standby_keeps_applying_when_its_only_replica_restarts(program):
+    with with_external_source(program, 1) as (cluster, source):
+        master = watched_standby(cluster, source)
+        with source.busy(pause=0.1):
+            cluster.servers[1].kill()
+            cluster.servers[1].start()
+            cluster.node.wait_said("restore-protection", 40)
+        source.await_equal_checksums()
+        assert cluster.waits(master) and not is_writable(master)
+
+
+@long
+@pytest.mark.parametrize("is_standby", [True, False])
+def test_the_old_master_of_a_pair_rejoins_although_it_has_fetched_more(program, is_standby):
+    with with_external_source(program, 1) as (cluster, source):
+        new = cluster.servers[1]
+        old = watched_standby(cluster, source) if is_standby else cluster.watch(**source.settings).settled()
+        with source.busy(pause=0.1):
+            old.kill()
+            fed_server(cluster, source, [new])
+            cluster.supervise(old, delay=3)
+            cluster.until(lambda: cluster.source_of(old) == new.port, 90)
+        source.await_equal_checksums()
+        cluster.until(lambda: cluster.waits(new) and is_writable(new) != is_standby)

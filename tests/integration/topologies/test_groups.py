@@ -68,3 +68,10 @@ def test_a_node_that_rejects_queries_is_not_the_master(site, kind):
     drained = site.master()
     drained.execute("SET GLOBAL wsrep_reject_queries = ALL")
     site.until(lambda: site.master_port() not in (None, drained.port))
+
+
+@pytest.mark.parametrize("kind", ["single-primary"])
+def test_a_member_that_is_writable_outside_its_group_is_reported(site, kind):
+    with site.outside_group(left := site.group.servers[2]):
+        left.execute("SET GLOBAL read_only = 0")
+        site.until(lambda: f"{left.key} is writable outside its running" in findings(site))

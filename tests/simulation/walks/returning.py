@@ -207,7 +207,7 @@ class Returning:
 
     def _pauses(self, cluster_id: str, server: Instance, master: Instance) -> tuple[str, ...]:
         switch = ["recoveries are disabled"] * self._leader.is_switched_off(cluster_id)
-        return (*evidence.operator_pauses(server, master), *switch, *evidence.manual_changes(server))
+        return (*evidence.operator_pauses(server, master), *switch, *evidence.manual_changes(server, master))
 
     def _facts(self, server: Instance, master: Instance, loss: Loss, *, is_automatic: bool) -> DeleteFacts:
         """Save the extra transactions, and collect the evidence."""
