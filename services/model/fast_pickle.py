@@ -34,6 +34,8 @@ _MIN_FIELDS_FOR_INIT = 6  # with fewer, changing the class costs more than it sa
 
 def fast_pickle(kind: type[T]) -> type[T]:
     """Speed up a frozen data class that has slots and no subclasses. Use it above ``@dataclass``."""
+    if "__slots__" not in vars(kind):
+        raise TypeError(f"{kind.__name__} needs slots")
     target: Any = kind
     own = fields(target)
     names = [field.name for field in own]

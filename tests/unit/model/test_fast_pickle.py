@@ -49,8 +49,10 @@ def test_what_has_arrived_stays_what_it_is() -> None:
 
 def test_one_of_another_version_is_refused() -> None:
     """A field more or less: never values under the names of others."""
-    with pytest.raises(ValueError, match="zip"):
-        object.__new__(InstanceKey).__setstate__(("a", 1, "more"))  # type: ignore[attr-defined]
+    restore, values = BinlogCoordinates("binlog.000001", 4).__reduce__()
+    for other in (values[:-1], (*values, "more")):
+        with pytest.raises(ValueError, match="values to unpack"):
+            restore(*other)
 
 
 def test_a_class_without_slots_is_refused() -> None:
@@ -59,5 +61,5 @@ def test_a_class_without_slots_is_refused() -> None:
         one: int
         two: int
 
-    with pytest.raises(AttributeError):
+    with pytest.raises(TypeError, match="slots"):
         fast_pickle(Loose)
