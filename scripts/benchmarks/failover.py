@@ -1,12 +1,12 @@
 """Benchmarks on real servers; run by scripts/bench.
 
 failover: a 1+3 topology with lossless semi-sync and clients that write all the time. The master is killed
-(``--how kill``: SIGKILL) or hangs (``--how stop``: SIGSTOP); measured from there: until another server has
-acknowledged a write, until all remaining replicas receive from it; and how many acknowledged writes are
-missing at the end. Then the old master is started again, or continued by SIGCONT, with a client that goes on
-writing to it: for how long it is writable, and how many writes it acknowledges that the new master does not
-have, are reported. In each round two masters fail in a row, so that the second failover shows whether the
-topology is still protected after the first.
+(``--how kill``: SIGKILL), hangs (``--how stop``: SIGSTOP) or loses its network (``--how lost``). Measured
+from there: until another server has acknowledged a write, until all remaining replicas receive from it; and
+how many acknowledged writes are missing at the end. Then the old master is started again, or continued by
+SIGCONT, with a client that goes on writing to it: for how long it is writable, and how many writes it
+acknowledges that the new master does not have, are reported. In each round two masters fail in a row, so that
+the second failover shows whether the topology is still protected after the first.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import statistics
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from importlib import import_module
@@ -32,6 +32,7 @@ from scripts.benchmarks.harness import (
     Writer,
     all_receive,
     cluster,
+    cluster_on_hosts,
     describe,
     wait_at_rest,
     wait_for,
@@ -40,7 +41,7 @@ from scripts.benchmarks.harness import (
 from scripts.benchmarks.load import loaded
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.hosts.namespaces import Namespace
+from tests.support.hosts.namespaces import Namespace, plug
 
 _OTHER_KINDS = {
     "proxysql": "scripts.benchmarks.proxysql",
@@ -70,7 +71,12 @@ def main() -> None:
     failover.add_argument("--kind", choices=("master", *_OTHER_KINDS), default="master")
     failover.add_argument("--clusters", type=int, default=20, metavar="N", help="of --kind many (20)")
     failover.add_argument("--profile", type=Path, metavar="FOLDER", help="of --kind many: profile the actors")
-    failover.add_argument("--how", choices=("kill", "stop"), default="kill", help="SIGKILL or SIGSTOP (kill)")
+    failover.add_argument(
+        "--how",
+        choices=("kill", "stop", "lost"),
+        default="kill",
+        help="SIGKILL, SIGSTOP or a lost host (kill)",
+    )
     failover.add_argument("--wait", type=int, default=3, metavar="N", help="UnresponsiveMasterSeconds (3)")
     failover.add_argument("--flavour", choices=("mysql", "mariadb"), default="mysql")
     failover.add_argument("--replica-net-timeout", type=int, metavar="N", help="of all servers (60)")
@@ -81,6 +87,8 @@ def main() -> None:
     failover.add_argument("--clients", type=int, default=0, metavar="N", help="that poll the API each second")
     failover.add_argument("--bare", action="store_true", help="also measure a script that checks nothing")
     arguments = parser.parse_args()
+    if arguments.how == "lost" and (arguments.kind != "master" or arguments.round_trip or arguments.bare):
+        parser.error("--how lost does not work with --kind, --round-trip or --bare")
     if arguments.kind in _OTHER_KINDS:
         import_module(_OTHER_KINDS[arguments.kind]).run(arguments)
         return
@@ -102,6 +110,10 @@ def spec_of(arguments: argparse.Namespace) -> TopologySpec:
 def run_failovers(arguments: argparse.Namespace, bare: list[float]) -> Iterator[Failover]:
     """Rounds of the node and of the bare script alternate, so that both meet the same conditions."""
     for number in range(1, arguments.rounds + 1):
+        if arguments.how == "lost":
+            with cluster_on_hosts(arguments.flavour, spec_of(arguments)) as (topology, folder, hosts):
+                yield from one_round(number, topology, folder, None, arguments, hosts=hosts)
+            continue
         with cluster(arguments.flavour, spec_of(arguments), arguments.round_trip) as (topology, folder, far):
             yield from one_round(number, topology, folder, far, arguments)
         if arguments.bare:
@@ -110,7 +122,13 @@ def run_failovers(arguments: argparse.Namespace, bare: list[float]) -> Iterator[
 
 
 def one_round(
-    number: int, topology: MySQLTopology, folder: Path, far: Namespace | None, arguments: argparse.Namespace
+    number: int,
+    topology: MySQLTopology,
+    folder: Path,
+    far: Namespace | None,
+    arguments: argparse.Namespace,
+    *,
+    hosts: Sequence[Namespace] = (),
 ) -> Iterator[Failover]:
     servers = list(topology.servers)
     account = topology.accounts.orchestray
@@ -131,7 +149,9 @@ def one_round(
         wait_settled(service, topology.master, servers)
         wait_at_rest(service)
         with polled(service.url, arguments.clients):
-            results = list(two_failovers(topology, service, writer, arguments.how, is_loaded=arguments.load))
+            results = list(
+                two_failovers(topology, service, writer, arguments.how, is_loaded=arguments.load, hosts=hosts)
+            )
         for turn, result in enumerate(results, 1):
             print(
                 f"round {number} failover {turn}: write after {result.write:.3f} s, replicas after "
@@ -152,7 +172,13 @@ def one_round(
 
 
 def two_failovers(
-    topology: MySQLTopology, service: Service, writer: Writer, how: str, *, is_loaded: bool = False
+    topology: MySQLTopology,
+    service: Service,
+    writer: Writer,
+    how: str,
+    *,
+    is_loaded: bool = False,
+    hosts: Sequence[Namespace] = (),
 ) -> Iterator[Failover]:
     """Of a topology that is settled, in a row. Starts the writer."""
     master, servers = topology.master, list(topology.servers)
@@ -162,23 +188,34 @@ def two_failovers(
         others = [server for server in servers if server is not master]
         with loaded(master, topology.accounts.application) if is_loaded else contextlib.nullcontext():
             time.sleep(1.0)
-            result, successor = one_failover(master, others, service, writer, how)
+            result, successor = one_failover(master, others, service, writer, how, hosts=hosts)
         servers, master = others, successor
         yield result
 
 
 def one_failover(
-    master: MySQLServer, others: list[MySQLServer], service: Service, writer: Writer, how: str
+    master: MySQLServer,
+    others: list[MySQLServer],
+    service: Service,
+    writer: Writer,
+    how: str,
+    *,
+    hosts: Sequence[Namespace] = (),
 ) -> tuple[Failover, MySQLServer]:
     failed_at = time.perf_counter()
-    os.kill(master.pid, signal.SIGKILL if how == "kill" else signal.SIGSTOP)
+    if how == "lost":
+        plug(master.host, hosts, is_in=False)
+        bring_back: Callable[[], None] = partial(plug, master.host, hosts, is_in=True)
+    else:
+        os.kill(master.pid, signal.SIGKILL if how == "kill" else signal.SIGSTOP)
+        bring_back = master.resume if how == "stop" else partial(restart, master)
     wait_for("a write elsewhere", lambda: any(s.port in writer.first_at for s in others), 0.01)
     successor = next(server for server in others if server.port in writer.first_at)
     promoted_at = writer.first_at[successor.port]
     remaining = [server for server in others if server is not successor]
     at = wait_for("the replicas", partial(all_receive, remaining, successor), 0.01)
     wait_settled(service, successor, others)
-    writable = come_back(master, master.resume if how == "stop" else partial(restart, master))
+    writable = come_back(master, bring_back)
     acknowledged = dict(writer.acknowledged)
     present = {row["id"] for row in successor.query("SELECT id FROM app.acknowledged")}
     missing = sum(row not in present for row in acknowledged)

@@ -12,7 +12,7 @@ import tempfile
 import threading
 import time
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 import pymysql
@@ -25,7 +25,7 @@ from services.sandbox.binaries import find_mariadbd, find_mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.hosts.distant_hosts import distant
-from tests.support.hosts.namespaces import Namespace, why_none
+from tests.support.hosts.namespaces import Namespace, switched, why_none
 from tests.support.mysql.hosted_servers import HostedTopology
 
 _READ_ONLY = (1290, 1836)
@@ -233,6 +233,23 @@ def cluster(
             endings.callback(topology.stop)
         topology.start().master.execute(TABLE)
         yield topology, folder, far
+
+
+@contextlib.contextmanager
+def cluster_on_hosts(
+    flavour: str, spec: TopologySpec
+) -> Iterator[tuple[MySQLTopology, Path, Sequence[Namespace]]]:
+    """Like `cluster`, but the caller and each server have a network namespace of their own."""
+    if why := why_none():
+        sys.exit(f"bench: --how lost: {why}")
+    mysqld = find_mysqld() if flavour == "mysql" else find_mariadbd()
+    with contextlib.ExitStack() as endings:
+        folder = Path(endings.enter_context(tempfile.TemporaryDirectory(prefix="ob-", dir="/tmp")))
+        own, *hosts = endings.enter_context(switched(spec.servers + 1))
+        endings.enter_context(own.inside())
+        topology = HostedTopology(mysqld, spec, endings, master=hosts[0], replicas=hosts[1:])
+        topology.start().master.execute(TABLE)
+        yield topology, folder, hosts
 
 
 def connect(server: MySQLServer, account: Account) -> pymysql.Connection:

@@ -25,7 +25,8 @@ class WatchPolicy:
 
     poll: float = 5.0
     heartbeat: float = 0.5
-    longest_ping_interval: float = math.inf
+    urgent_ping_timeout: float = math.inf
+    """Replaces a longer ``heartbeat`` as the timeout of pings, which are then sent twice in that time."""
     connect_timeout: float = 2.0
     read_timeout: float = 10.0
     dead_factor: float = 1.0
@@ -43,8 +44,12 @@ class WatchPolicy:
     names: NamePolicy = field(default_factory=NamePolicy)
 
     @property
+    def ping_timeout(self) -> float:
+        return min(self.heartbeat, self.urgent_ping_timeout)
+
+    @property
     def ping_interval(self) -> float:
-        return min(self.heartbeat, self.longest_ping_interval)
+        return min(self.heartbeat, self.urgent_ping_timeout / 2)
 
     @property
     def longest_interval(self) -> float:

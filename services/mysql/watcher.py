@@ -229,7 +229,7 @@ class Watcher:
 
         The ping and the connection attempt each time out after one heartbeat. A failed attempt is reported.
         """
-        heartbeat = self._policy.ping_interval
+        heartbeat = self._policy.ping_timeout
         connecting: asyncio.Future[Connection] | None = None
         began = time.monotonic()  # a failure is dated from the start of the ping
 

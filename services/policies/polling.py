@@ -18,15 +18,15 @@ from services.policies.logins import login
 
 __all__ = ["inventory_policy", "login", "watch_policy"]
 
-_PING_SECONDS = {0: 0.1, 1: 0.1, 2: 0.25}
-"""The ping interval for a short ``UnresponsiveMasterSeconds``. Witnesses need the last second of it."""
+_PING_SECONDS = {0: 0.08, 1: 0.08, 2: 0.25}
+"""The ping timeout for a short ``UnresponsiveMasterSeconds``. Witnesses need the last second of it."""
 
 
 def watch_policy(settings: Settings) -> WatchPolicy:
     return WatchPolicy(
         poll=float(settings.InstancePollSeconds),
         heartbeat=settings.InstanceHeartbeatMilliseconds / 1000,
-        longest_ping_interval=_PING_SECONDS.get(
+        urgent_ping_timeout=_PING_SECONDS.get(
             min(values_in_use(settings, "UnresponsiveMasterSeconds")), math.inf
         ),
         connect_timeout=float(settings.MySQLConnectTimeoutSeconds),

@@ -11,6 +11,7 @@ from enum import Enum
 from services.changes.steps.relay_logs import channel_of, start_would_discard
 from services.model.channel import NETWORK_ERRNOS
 from services.model.instance import Instance
+from services.model.keys import InstanceKey
 from services.mysql.channels_from_rows import apply_replica_status
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
@@ -19,7 +20,9 @@ from services.mysql.session import FencedSession
 __all__ = [
     "Report",
     "WitnessVerdict",
+    "await_attempt",
     "choose_channel",
+    "note_attempt",
     "reconnect",
     "set_net_timeout",
     "stop_seconds",
@@ -33,6 +36,7 @@ _KILL_SECONDS = 1
 _EXIT_SECONDS = 0.05
 _POLL_SECONDS = 0.01
 _STOP_SECONDS = 10.0
+_attempts: dict[InstanceKey, float] = {}
 
 
 class WitnessVerdict(Enum):
@@ -82,6 +86,18 @@ async def reconnect(session: FencedSession, net_timeout: int, *, is_urgent: bool
         await session.act(restore, step="witness")
     if not await start_would_discard(session):  # the SQL thread may have stopped meanwhile
         await session.act(dialect.start_receiver, step="witness", timeout=_STOP_SECONDS)
+
+
+def note_attempt(key: InstanceKey, ends_by: float) -> float:
+    """Remember when a MySQL witness's connection attempt will have timed out. Return the seconds left."""
+    _attempts[key] = ends_by
+    return ends_by - time.monotonic()
+
+
+async def await_attempt(session: FencedSession) -> None:
+    """Let a witness's attempt time out. That is faster than a STOP, which restarts its timeout on MySQL."""
+    if (left := _attempts.pop(session.key, 0.0) - time.monotonic()) > 0:
+        await watch(session, left, was_restarted=True)
 
 
 async def _kill_receiver(session: FencedSession) -> None:

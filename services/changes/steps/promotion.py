@@ -6,6 +6,7 @@ import asyncio
 from functools import partial
 
 from services.changes.environment import Environment
+from services.changes.failover.witness_receiver import await_attempt
 from services.changes.journal.recovery_record import remark
 from services.changes.step_errors import MasterReachableError, StepFailedError, StillReadOnlyError
 from services.changes.steps.actions import implements
@@ -60,6 +61,7 @@ async def stop_receiver(step: Step, env: Environment) -> None:
     """Stop the IO thread. If it hangs while connecting, issuing the STOP suffices: it cannot acknowledge."""
     session = await env.sessions.on(step.instance)
     options = step.options_as(ApplierOptions)
+    await await_attempt(session)
     if options.starts_applier:
         await keep_applier_running(step, session)
     elif session.dialect.mariadb and not options.even_if_stalled:

@@ -22,6 +22,7 @@ from services.changes.failover.witness_receiver import (
     Report,
     WitnessVerdict,
     choose_channel,
+    note_attempt,
     reconnect,
     set_net_timeout,
     watch,
@@ -42,6 +43,8 @@ __all__ = ["Witnesses"]
 
 _ERRORS = (MySQLError, MandateOverError, StoreError)
 _SETTLE_SECONDS = 0.2
+_OVERLAP_SECONDS = _SETTLE_SECONDS + 0.1
+"""A test ends this long before its attempt has surely timed out, so that the failover starts meanwhile."""
 _OPEN_SECONDS = 1.0
 """The connect timeout. A witness that went down with the master must not delay the other witnesses."""
 _log = structlog.get_logger(__name__)
@@ -93,8 +96,8 @@ class Witnesses:
                     report = await watch(session, wait_seconds, was_restarted=True)
                     await set_net_timeout(session, net_timeout)
                 if report.found is WitnessVerdict.DEAD and not session.dialect.mariadb:
-                    # On MySQL, a STOP restarts the timeout of a pending attempt, so waiting is faster.
-                    later = await watch(session, times_out_at - time.monotonic(), was_restarted=True)
+                    left = note_attempt(key, times_out_at) - _OVERLAP_SECONDS
+                    later = await watch(session, left, was_restarted=True)
                     report = later if later.found is WitnessVerdict.ALIVE else report
                 return replace(report, was_restarted=True)
         except _ERRORS as error:

@@ -13,12 +13,12 @@ import os
 import secrets
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-__all__ = ["Namespace", "cut", "mend", "switched", "why_none", "wired"]
+__all__ = ["Namespace", "cut", "mend", "plug", "switched", "why_none", "wired"]
 
 _CLONE_NEWNET = 0x40000000
 _COMMAND_SECONDS = 10
@@ -124,6 +124,20 @@ def mend(one: Namespace, other: Namespace) -> None:
     """After ``cut``."""
     _ip("-n", one.name, "route", "delete", f"{other.address}/32")
     _ip("-n", other.name, "route", "delete", f"{one.address}/32")
+
+
+def plug(address: str, hosts: Sequence[Namespace], *, is_in: bool) -> None:
+    """Connect one of the `switched` hosts, or disconnect it so that its packets vanish without a reply."""
+    (host,) = (host for host in hosts if host.address == address)
+    switch, _, number = host.name.rpartition("-")
+    _ip(
+        "-n",
+        f"{switch}-s",
+        "link",
+        "set",
+        f"port{number}",
+        *(("master", "switch") if is_in else ("nomaster",)),
+    )
 
 
 def _remove(namespace: Namespace) -> None:
