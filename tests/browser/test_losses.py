@@ -29,7 +29,6 @@ def test_the_page_follows_a_loss_from_the_refusal_to_its_exact_size(mysqld, open
             old.variable("server_uuid")
         )
         expect(page.locator(".hook")).to_contain_text("not run")
-        page.screenshot(path="/tmp/shot2.png", full_page=True)
 
         run(cluster, "tag", "-i", new.key, "-t", "rack=r17")
         page.get_by_role("combobox").fill("r17")
