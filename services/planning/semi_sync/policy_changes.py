@@ -197,6 +197,7 @@ class _PolicyPlanner:
             yield self._record_plan(observed)
             return
         yield from self._unblock_replicas()
+        yield from self._unblock_external_channel()
         yield from self._reconnect() if self._has_rebooted and not self._reliable else ()
         joins = list(self._add_replicas())
         # Joining cannot release the applier of a standby master, which is read-only.
@@ -338,7 +339,6 @@ class _PolicyPlanner:
             return
         if record != NO_RECORD and record == self._observed_record():
             what = "set it read-only and disconnect its clients, so that a replica can be attached"
-            # An external channel commits despite read_only, so it would block the copy again.
             semi_sync = (
                 StepKind.SEMI_SYNC_SOURCE_OFF if master.external_channels else StepKind.SEMI_SYNC_SOURCE_ON
             )
@@ -349,6 +349,17 @@ class _PolicyPlanner:
                 step(master, StepKind.CLOSE, what, options=ReadOnlyOptions(fences=True)),
                 step(master, semi_sync, "keep it read-only until a replica acknowledges"),
             )
+
+    def _unblock_external_channel(self) -> Iterator[Plan]:
+        """Yield a plan to disable semi-sync on a held master, whose external channel ignores read_only.
+
+        The hold may have missed the channel, because waiting commits block the polls of a MariaDB successor.
+        """
+        master = self._master
+        is_waiting = master.semi_sync_master_enabled and not self._available and not self._wanted
+        if is_waiting and master.external_channels and master.read_only and self._record.is_held:
+            what = "disable source-side semi-sync, which blocks its external channel and any copy"
+            yield self._plan(Transition.UNBLOCK_APPLIER, step(master, StepKind.SEMI_SYNC_SOURCE_OFF, what))
 
     def _suspend_after_restart(self) -> Iterator[Plan]:
         is_needed = self._record.is_protected or self._master.semi_sync_master_enabled

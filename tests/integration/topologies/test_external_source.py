@@ -213,6 +213,22 @@ def test_the_channel_does_not_block_a_copy_from_a_master_without_replicas(progra
         cluster.check_data()
 
 
+@long
+def test_a_held_master_does_not_let_its_channel_wait_for_a_replica(program):
+    with with_external_source(program, 1) as (cluster, source):
+        old, new = cluster.servers
+        cluster.watch(**source.settings, PreRebuildProcesses=["sleep 100"]).settled()
+        cluster.write(timeout=60)
+        with source.busy(pause=0.2):
+            cluster.crash_with_extra(old)
+            fed_server(cluster, source, [new])
+            cluster.supervise()
+            cluster.node.wait_said("hold-writes of .* done", 60)
+            execute(new, "SET GLOBAL rpl_semi_sync_source_enabled = 1")  # as a hold that missed the channel
+            cluster.node.wait_said(f"unblock-replica of {new.key} done", 20)
+        assert not cluster.waits(new) and not is_writable(new)
+
+
 def watched_standby(cluster, source):
     master = cluster.servers[0]
     master.execute("SET GLOBAL read_only = 1")
