@@ -11,7 +11,7 @@ from services.changes.steps.actions import implements
 from services.changes.steps.channel_settings import at_position, change_source, read_channel
 from services.changes.steps.moving import wait_until_source_has
 from services.changes.steps.pointing import wait_receiving
-from services.changes.steps.promotion import semi_sync_replica_on
+from services.changes.steps.promotion import forget_source, semi_sync_replica_on
 from services.changes.steps.relay_logs import (
     channel_and_executed,
     channel_of,
@@ -31,7 +31,7 @@ from services.mysql.errors import ConnectError, StatementError
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
-from services.planning.step_options import RejoinOptions
+from services.planning.step_options import NO_OPTIONS, RejoinOptions
 
 __all__ = ["copy_channel", "rejoin"]
 
@@ -157,14 +157,24 @@ async def _set_replica_position(step: Step, session: FencedSession) -> str:
     raise StepFailedError(step, "concurrent commits prevented setting gtid_slave_pos: retry under less load")
 
 
-async def _check_no_ring(step: Step, env: Environment) -> None:
-    """Fail if the master has a leftover channel to the server, which would make the two co-masters."""
-    leftover = await channel_of(await env.sessions.on(step.source))
+async def _prevent_ring(step: Step, env: Environment) -> None:
+    """Remove the master's leftover channel to the server, which would make the two co-masters.
+
+    It remains if the master hung during its promotion. A channel that is in use or has a backlog is refused.
+    """
+    master = await env.sessions.on(step.source)
+    leftover = await channel_of(master)
     if leftover is None or source_of(leftover, env) != step.instance:
         return
-    if await channel_of(await env.sessions.on(step.instance)) is None:
+    if await channel_of(await env.sessions.on(step.instance)) is not None:
+        return
+    backlog = parse_set(master, retrieved_by(leftover)) - await executed_on(master)
+    if backlog or leftover["Replica_IO_Running"] != "No":
         reset = f"`orchestray -c reset-replica -i {step.source}`"
         raise StepFailedError(step, f"{step.source} still has a replication channel to it: first run {reset}")
+    await env.journal.note(f"{step.source}: remove its stopped channel to {step.instance}")
+    removal = replace(step, kind=StepKind.FORGET_SOURCE, instance=step.source, options=NO_OPTIONS)
+    await forget_source(removal, env)
 
 
 @implements(StepKind.REJOIN)
@@ -173,7 +183,7 @@ async def rejoin(step: Step, env: Environment) -> None:
 
     Its executed GTID set is read before the source's, because it is read-only and the set cannot grow.
     """
-    await _check_no_ring(step, env)
+    await _prevent_ring(step, env)
     session = await env.sessions.on(step.instance)
     if not await session.is_read_only():
         raise StepFailedError(step, "it is writable")

@@ -350,3 +350,22 @@ def test_start_replica_names_the_command_that_repairs_a_missing_relay_log(progra
 
         rows = commit(master)
         cluster.until(lambda: rows <= rows_of(replica))
+
+
+def test_a_rejoin_removes_the_channel_that_the_successor_has_kept(program):
+    with healing(program, 1) as cluster:
+        old, new = cluster.servers
+        commit(old)
+        cluster.synchronise()
+        cluster.watch(**UNMANAGED).await_record()
+        old.kill()
+        cluster.node.wait_said("promoted .* in place", 30)
+        account = cluster.topology.accounts.replication
+        channel = {"host": old.host, "port": old.port, "user": account.user, "password": account.password}
+        new.execute(new.flavour.change_source.format(**channel))  # as if it had hung before the reset
+        old.start()
+
+        run_advice(cluster, finding(cluster, old, "-c rejoin"), "rejoin")
+
+        assert cluster.source_of(old) == new.port
+        assert not new.query(new.flavour.to_dialect("SHOW REPLICA STATUS"))
