@@ -92,6 +92,7 @@ class Findings:
         self._reminded_at = 0.0
         self._codes: dict[InstanceKey, str] = {}
         self._semi_sync = Debouncer(_GAP_SECONDS)
+        self._blocked = Debouncer(_GAP_SECONDS)
         self._waiting: set[str] = set()  # clusters with a change that has not lasted long enough yet
         self._connecting_since: dict[InstanceKey, float] = {}
         self._reported = -1  # last reported position in the inventory's log of findings
@@ -149,6 +150,7 @@ class Findings:
         master_finding = next((f for f in problems if f.analyzed_instance_key == cluster.master_key), None)
         is_managed = inventory.policy.analysis.durability(cluster.name, cluster.alias).is_managed
         self._report_semi_sync(cluster, master, master_finding, is_managed=is_managed)
+        self._report_blocked_commits(cluster, master_finding, now)
         urgent: _Urgent = tuple(
             (f.analyzed_instance_key, f.analysis) for f in problems if f.actionable or f.is_detected
         )
@@ -254,6 +256,17 @@ class Findings:
             message = f"{master.key}: semi-sync is {now}"
         if gap or before:
             self._event("analysis", message, master.key, cluster.name)
+
+    def _report_blocked_commits(
+        self, cluster: Cluster, finding: ReplicationAnalysis | None, now: float
+    ) -> None:
+        """Report a lack of semi-sync replicas. Clients that retry can hide it from the other checks."""
+        code, key = AnalysisCode.COMMITS_BLOCKED, cluster.master_key
+        text = dict(finding.advice).get(code, "") if finding is not None and not cluster.is_fragment else ""
+        if self._blocked.changed(key, text, now):
+            self._event("analysis", f"{code}: {text}", key, cluster.name)
+        elif self._blocked.waits(key):
+            self._waiting.add(cluster.name)
 
     async def _send_to_leader(self, view: ClusterView) -> None:
         with contextlib.suppress(NodeError):
