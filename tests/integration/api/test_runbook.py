@@ -272,12 +272,15 @@ def test_either_side_of_a_restored_master_can_be_kept(cluster, commands, keeps_b
 @row("does not replicate from")
 @pytest.mark.parametrize("was_promoted", [True, False])
 def test_a_writable_former_replica_is_followed_or_closed(cluster, commands, was_promoted):
-    old, suspect, _ = cluster.servers
-    cluster.watch(**UNMANAGED).await_record()
-    with cluster.node_down():
-        old.kill()
-        detach(suspect)
-        suspect.execute("SET GLOBAL read_only = 0")
+    old, suspect, other = cluster.servers
+    cluster.watch(**UNMANAGED).await_record(suspect, other)
+    # It is split off while the master is up. A promotion after the master's death would just be followed.
+    detach(suspect)
+    suspect.execute("SET GLOBAL read_only = 0")
+    cluster.until(
+        lambda: len({cluster.rehearsal(one).get("ClusterId") for one in (old, suspect)} - {"", None}) == 2
+    )
+    old.kill()
     cluster.node.wait_said(f"{suspect.key} is writable and does not replicate from", 30)
 
     follow(cluster, commands[not was_promoted])

@@ -153,16 +153,17 @@ class Healing:
         self.node.configure(**settings)
         self.node.api("reload-configuration")
 
-    def await_record(self):
-        """Wait until the node has stored a cluster record, which takes a second or two after discovery."""
+    def await_record(self, *members):
+        """Wait until the node has stored a cluster record with these members, which takes a second or two."""
 
         def is_stored():
             with contextlib.closing(
                 sqlite3.connect(f"file:{self.node.database}?mode=ro", uri=True)
             ) as database:
-                return database.execute(
-                    """SELECT 1 FROM settings WHERE value LIKE '%"writes":"writable"%'"""
+                records = database.execute(
+                    """SELECT value FROM settings WHERE value LIKE '%"writes":"writable"%'"""
                 ).fetchall()
+            return any(all(f",{member.port}]" in text for member in members) for (text,) in records)
 
         self.until(is_stored)
 
