@@ -157,6 +157,8 @@ class _RecordUpdate:
         members = [self._master_entry()]
         keys = (inside | {member.key for member in before.members}) - {master.key}
         others = [self._topology.instances[key] for key in keys if key in self._topology.instances]
+        # Until the master is writable again, the write gate needs the uuid under which a member has written.
+        is_interrupted = before.writes is WriteState.WRITABLE and not self._takes_writes
         for key in keys:
             if (server := self._topology.instances.get(key)) is not None:  # otherwise it was forgotten
                 member = before.member(key) or Member(
@@ -166,7 +168,8 @@ class _RecordUpdate:
                     was_restored=not server.replication_running,
                 )
                 if key in inside:
-                    member = self._update_history(_refresh_member(member, server), server, has_lost=has_lost)
+                    member = _refresh_member(member, server, keeps_uuid=is_interrupted)
+                    member = self._update_history(member, server, has_lost=has_lost)
                 was_promoted = not self._takes_writes and has_taken_over(server, member, master)
                 member = replace(member, was_promoted=was_promoted)
                 member = update_orphaned_gtids(member, server, master, others, has_lost=has_lost)
@@ -338,7 +341,7 @@ def _group_kind(server: Instance) -> ClusterKind:
     return ClusterKind.GALERA if server.is_galera_node else ClusterKind.GROUP
 
 
-def _refresh_member(member: Member, server: Instance) -> Member:
+def _refresh_member(member: Member, server: Instance, *, keeps_uuid: bool) -> Member:
     """Update the entry of a server in the master's tree. Its server_uuid is accepted while it replicates."""
     run = member.acknowledging_run
     if server.semi_sync_replica_enabled:
@@ -348,7 +351,7 @@ def _refresh_member(member: Member, server: Instance) -> Member:
     return replace(
         member,
         role=Role.GROUP_MEMBER if server.in_group or server.follows_group_primary else Role.REPLICA,
-        server_uuid=server.server_uuid if server.replication_running else member.server_uuid,
+        server_uuid=server.server_uuid if server.replication_running and not keeps_uuid else member.server_uuid,
         acknowledging_run=run,
         was_restored=member.was_restored
         and not (server.replication_running and server.uptime_seconds > _STARTUP_GRACE_SECONDS),

@@ -335,7 +335,7 @@ def _check_exclusivity(
             objection = (
                 _check_writes(claim, member, other, master)
                 or _check_writable(claim, member, other, master)
-                or _check_unseen_promotion(claim, other, master, known)
+                or _check_unseen_promotion(claim, member, other, master, known)
             )
         elif root.key != server.key and is_recorded_server(other, member, master.membership):
             objection = _check_rival_root(claim, member, root, master, known)
@@ -400,15 +400,22 @@ def _check_writable(
 
 
 def _check_unseen_promotion(
-    claim: WriteReason, replica: Instance, master: Instance, known: Mapping[InstanceKey, Instance]
+    claim: WriteReason,
+    member: Member,
+    replica: Instance,
+    master: Instance,
+    known: Mapping[InstanceKey, Instance],
 ) -> Objection | None:
     """Detect a replica whose own replicas show that it has written more than its last poll reported."""
     if claim.is_promotion or (replica.is_last_check_valid and not replica.read_only):
         return None
+    # A restore from a backup changes the server_uuid.
+    recorded = with_fields(replica, {"server_uuid": member.server_uuid})
     for downstream in known.values():
         if downstream.master_key == replica.key and downstream.is_last_check_valid:
-            extra = extra_writes_from(replica, downstream, master) - transactions_on(replica, master)
-            if extra:
+            written = extra_writes_from(replica, downstream, master)
+            written |= extra_writes_from(recorded, downstream, master)
+            if extra := written - transactions_on(replica, master):
                 state, way = (
                     ("was restored or rebuilt", "")
                     if replica.is_last_check_valid

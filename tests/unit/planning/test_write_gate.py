@@ -445,6 +445,19 @@ def test_a_member_that_wrote_unseen_counts_when_it_has_become_a_replica_elsewher
     assert site.fails() == {Condition.EXCLUSIVITY}
 
 
+@pytest.mark.parametrize("uuid", [UUIDS["a"], OTHER_UUID])
+@pytest.mark.parametrize("receiver", [ThreadState.RUNNING, ThreadState.STOPPED])
+def test_a_member_that_wrote_unseen_counts_after_a_restore_if_its_replica_has_the_writes(uuid, receiver):
+    site = Site()
+    site.kill("m")
+    site.kill("a")
+    site.set("b", "m:1-5 a:1-3", master_key=key("a"), master_uuid=UUIDS["a"])
+    site.set("m", **BOOTED)
+    site.set("a", "m:1-5", server_uuid=uuid, receiver_state=receiver, **BOOTED)
+    site.wait(5)
+    assert site.fails() == {Condition.EXCLUSIVITY}
+
+
 # manual promotions
 
 
