@@ -32,6 +32,7 @@ from services.monitoring.external_changes import (
     tree_origin,
 )
 from services.monitoring.inventory import Inventory
+from services.monitoring.reinstalled_servers import untag_reinstalled
 from services.planning.manual_promotions import find_manual_promotion, why_cannot_follow_promotion
 from services.store.clusters import ClusterRecord
 from services.store.errors import StoreError
@@ -248,6 +249,7 @@ class ClusterIdentities:
 
     async def _record_external_changes(self, topology: Topology) -> None:
         await self._record_imported_failovers(topology)
+        await untag_reinstalled(self._store, topology, self._inventory.registered)
         for cluster_id in list(self._inventory.memberships.pending_cluster_ids):
             await self._record_manual_promotion(cluster_id, topology)
         for deposed in self._deposed:
@@ -295,10 +297,18 @@ class ClusterIdentities:
             if why := why_cannot_follow_promotion(old, new, topology):
                 return why
             if record is not None and self.acts:
+                await self._reinstate(new, old, topology)
                 await self._replace_master(record, old, new)
                 if self._records[record.id].master_key == new.key:
                     return ""
             return f"the cluster of {old.key} has just changed: check its master, then try again"
+
+    async def _reinstate(self, new: Instance, old: Instance, topology: Topology) -> None:
+        """Stop fencing ``new`` for a cluster whose master a restore has made a replica below ``old``."""
+        for deposed in [entry for entry in self._deposed if entry.key == new.key]:
+            record = self._records.get(deposed.cluster_id)
+            if record is not None and has_rejoined(topology, record.master_key, old.key):
+                await self._change_master(record, new.key)
 
     def _find_by_master(self, master: InstanceKey) -> ClusterRecord | None:
         return next((record for record in self._records.values() if record.master_key == master), None)

@@ -18,6 +18,7 @@ from services.planning.semi_sync.commit_holders import (
     after_master_poll,
     after_replica_poll,
     may_be_out_of_order,
+    without_stored_bounds,
 )
 
 __all__ = ["SemiSyncTracker"]
@@ -78,6 +79,7 @@ class SemiSyncTracker:
         # The position of a master that has lost data does not bound what its replicas acknowledged.
         if master.seen_at and not (master.read_only and describe_data_loss(master, replicas)):
             seconds = self._absent_seconds(key, now) if master.departures else 0.0
+            master = master if before.seen_at else without_stored_bounds(master)
             master = after_master_poll(master, replicas, seconds)
         self._put(master)
         is_up, is_lossless = master.last_check_outcome is CheckOutcome.OK, has_lossless_settings(master)

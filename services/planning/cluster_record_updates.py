@@ -351,7 +351,9 @@ def _refresh_member(member: Member, server: Instance, *, keeps_uuid: bool) -> Me
     return replace(
         member,
         role=Role.GROUP_MEMBER if server.in_group or server.follows_group_primary else Role.REPLICA,
-        server_uuid=server.server_uuid if server.replication_running and not keeps_uuid else member.server_uuid,
+        server_uuid=server.server_uuid
+        if server.replication_running and not keeps_uuid
+        else member.server_uuid,
         acknowledging_run=run,
         was_restored=member.was_restored
         and not (server.replication_running and server.uptime_seconds > _STARTUP_GRACE_SECONDS),

@@ -77,11 +77,10 @@ def has_taken_over(replica: Instance, member: Member, master: Instance) -> bool:
 
 
 def has_replaced(master: Instance, server: Instance) -> bool:
-    """Return whether ``server`` is a former master of the cluster in which ``master`` now accepts writes."""
+    """Return whether ``server`` is a former master of the cluster in which ``master`` was last writable."""
     member = master.membership.member(server.key)
     is_former = member is not None and member.role is Role.MASTER and server.key != master.key
-    is_writer = master.is_last_check_valid and not master.read_only
-    return is_former and is_writer and shares_history(server, master.membership)
+    return is_former and not master.read_only and shares_history(server, master.membership)
 
 
 def has_lossless_ended(master: Instance, record: Membership) -> bool:

@@ -233,7 +233,7 @@ def _check_identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> 
         ]
         if not any(peer.master_key == key for peer in newer):
             fix = f"no replica is ahead; if the restore was intended, run {_command('set-writeable', key)}"
-            fix += _follow_promotion_hint(master, newer)
+        fix += _follow_promotion_hint(master, newer)
         return [Objection(Condition.IDENTITY, f"{key} has lost data: {loss}", fix)]
     if all_ahead:
         fix += _follow_promotion_hint(master, (known[peer.key] for peer in ahead if peer.key in known))

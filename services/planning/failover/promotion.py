@@ -21,6 +21,7 @@ from services.planning.failover.followers import (
 )
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
 from services.planning.failover.loss import estimate_loss
+from services.planning.lost_data import extra_writes_from
 from services.planning.plan import FailoverPlan, RankingEntry, SemiSync, Step, StepList
 from services.planning.ranking import PromotionOption
 from services.planning.scheduled_events import enable_events_steps, events_warning
@@ -62,6 +63,9 @@ def build_promotion_plan(
         what = f"verify that its binary log still ends at {place}, where the other replicas will start"
         steps.add(next(steps.stages), StepKind.VERIFY, key, what, place=place)
     _add_repoints(steps, _add_switchover(steps, key, failed, gate), option, followers, place)
+    if gate is None and policy.apply_promotion and _was_left_writable(chosen.instance, frozen.failed):
+        what = "set it read-only, as the failed master was"
+        steps.add(next(steps.stages), StepKind.CLOSE, key, what, required=False)
     _add_final_steps(steps, key, frozen.failed, policy, is_writable=gate is not None)
     if gate is not None:
         steps.add_stage(enable_events_steps(frozen.failed, chosen.instance, policy.durability))
@@ -82,6 +86,11 @@ def build_promotion_plan(
         substitutes=tuple(replica.key for replica in followers.substitutes),
         warning=warning,
     )
+
+
+def _was_left_writable(replica: Instance, failed: Instance) -> bool:
+    """Return whether a replica is writable but unused. One with writes of its own may serve clients."""
+    return not replica.read_only and not extra_writes_from(replica, replica, failed)
 
 
 def _add_fencing(

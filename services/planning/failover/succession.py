@@ -173,7 +173,11 @@ class SuccessionCheck:
         why = f"it has transactions that {failed.key} lost in a restore"
         lost = {key: f"{why}: {rebuild_advice(Instance(key=key))}" for key in sorted(self._diverged)}
         plan = replace(plan, left_out={**plan.left_out, **lost})
-        if self.policy.apply_promotion and all(step.kind is not StepKind.OPEN for step in plan.steps):
+        kinds = {step.kind for step in plan.steps}
+        is_read_only = StepKind.CLOSE in kinds or any(
+            peer.key == plan.successor and peer.read_only for peer in self.frozen.reachable
+        )
+        if self.policy.apply_promotion and StepKind.OPEN not in kinds and is_read_only:
             is_standby = failed.external_channels and failed.membership.kind is ClusterKind.STANDBY
             command = "promote-standby" if is_standby else "set-writeable"
             note = (

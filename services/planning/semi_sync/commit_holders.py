@@ -23,6 +23,7 @@ from services.model.topology.merging import as_promoted, has_lossless_settings
 from services.model.transactions import TransactionSet
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges
 from services.planning.holdings import authored_by, empty_set_for, executed_by, replica_transactions
+from services.planning.lost_data import describe_data_loss, master_before_data_loss
 
 __all__ = [
     "Clients",
@@ -34,6 +35,7 @@ __all__ = [
     "has_reached_position",
     "may_be_out_of_order",
     "with_latest_departures",
+    "without_stored_bounds",
 ]
 
 
@@ -169,6 +171,8 @@ def _restarted_between_polls(master: Instance, before: Instance, after: Instance
 
 
 def _reconfigured_departure(new: Departure, master: Instance, before: Instance, after: Instance) -> Departure:
+    if describe_data_loss(master, ()):  # The replica acknowledged writes under the master's former identity.
+        master = master_before_data_loss(master)
     none = empty_set_for(master, [before])
     if isinstance(none, LogPrefix):
         bound = Position(coordinates=(after if after.master_key == master.key else before).read_coordinates)
@@ -199,6 +203,15 @@ def _lost_relay_log(master: Instance, before: Instance, after: Instance) -> bool
     none = empty_set_for(master, [after])
     had, has = (replica_transactions(master, poll, none) for poll in (before, after))
     return not had.unreadable and not has.unreadable and bool(had.retrieved - has.all)
+
+
+def without_stored_bounds(master: Instance) -> Instance:
+    """Forget the bounds of absent replicas, which may have returned and left again while no node watched."""
+    departures = tuple(
+        replace(entry, bound=NO_POSITION) if entry.cause is DepartureCause.UNREACHABLE else entry
+        for entry in master.departures
+    )
+    return master if departures == master.departures else with_fields(master, {"departures": departures})
 
 
 def after_master_poll(master: Instance, replicas: Sequence[Instance], absent_seconds: float) -> Instance:

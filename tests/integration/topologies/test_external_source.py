@@ -2,6 +2,7 @@
 
 import json
 import re
+import time
 
 import pytest
 
@@ -55,16 +56,22 @@ def test_twenty_failovers_under_load_lose_and_repeat_nothing(program):
     with with_external_source(program) as (cluster, source):
         cluster.watch(**source.settings).supervise()
         cluster.settled()
-        cluster.write()
+        cluster.write(count=None)  # a client that tries the servers in turn would add its own delay
         seconds = []
         with source.busy():
             for _ in range(20):
-                cluster.settled().kill()
-                seconds.append(round(cluster.resume(), 3))
+                master = cluster.settled()
+                killed_at = time.monotonic()
+                master.kill()
+                cluster.resume()
+                writes = cluster.writers.acknowledged
+                resumed_at = min(at for _, port, at in writes if at > killed_at and port != master.port)
+                seconds.append(round(resumed_at - killed_at, 3))
             assert cluster.settled() is fed_server(cluster, source, cluster.servers)
         source.await_equal_checksums()
         cluster.check_data()
         print("seconds until the next write:", sorted(seconds))
+        assert max(seconds) < 0.5
 
 
 @long

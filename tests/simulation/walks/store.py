@@ -117,11 +117,15 @@ class Store:
         self.maintenances: dict[InstanceKey, Maintenance] = {}
         self.switches: list[RecoveriesDisabled] = []
         self.incomplete: set[InstanceKey] = set()
+        self.tags = SimpleNamespace(remove=self._untag)
         self.unclonable: set[InstanceKey] = set()
         self.changes: list[Change] = []
         self.open: list[Change] = []
         self.rebuilds: dict[InstanceKey, str] = {}
         """The servers whose data a rebuild has deleted and not yet replaced, with their clusters."""
+
+    async def _untag(self, _term: object, *, key: InstanceKey, audit: object) -> None:
+        self.incomplete.discard(key)
 
     async def open_recoveries(self) -> list[SimpleNamespace]:
         return [SimpleNamespace(recovery=SimpleNamespace(analysis_entry=change)) for change in self.open]
