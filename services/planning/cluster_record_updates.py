@@ -25,12 +25,12 @@ from services.planning.holdings import authored_by, exclude_originated_on
 from services.planning.lost_data import (
     describe_data_loss,
     has_lossless_ended,
-    has_replaced,
     has_taken_over,
     in_deleted_domains,
     is_second_writer,
     parse_gtids_for,
     records_of,
+    role_elsewhere,
     transactions_on,
 )
 from services.planning.reused_gtids import swap_orphans_on_promotion, update_orphaned_gtids
@@ -372,9 +372,16 @@ def stray_members(cluster: Cluster, topology: Topology) -> tuple[Instance, ...]:
             server = topology.instances.get(server.master_key)
     if master is not None and not master.is_last_check_valid:
         # A restore can bring back a deposed master's old channel, and with it a place in another cluster.
-        suspects = [s for s in topology.instances_of(cluster) if s.is_co_master or s.is_downtimed]
+        # The replicas of a stranger at an intermediate master's address appear to have errant transactions.
+        suspects = [
+            s for s in topology.instances_of(cluster) if s.is_co_master or s.is_downtimed or s.gtid_errant
+        ]
         for other in topology.clusters if suspects else ():
             root = topology.instances.get(other.master_key)
-            if root is not None and root is not master and any(has_replaced(root, s) for s in suspects):
+            if (
+                root is not None
+                and root is not master
+                and any(role_elsewhere(s, master, root) for s in suspects)
+            ):
                 strays[root.key] = root
     return tuple(strays.values())

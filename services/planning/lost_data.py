@@ -29,7 +29,6 @@ __all__ = [
     "has_lossless_ended",
     "has_lost_transactions",
     "has_only_dropped_extra",
-    "has_replaced",
     "has_taken_over",
     "in_deleted_domains",
     "is_recorded_server",
@@ -40,6 +39,7 @@ __all__ = [
     "parse_gtids_for",
     "records_of",
     "replicas_with_lost_data",
+    "role_elsewhere",
     "shares_history",
     "transactions_on",
 ]
@@ -76,11 +76,17 @@ def has_taken_over(replica: Instance, member: Member, master: Instance) -> bool:
     return (member.was_promoted or is_new) and bool(extra_writes_from(replica, replica, master))
 
 
-def has_replaced(master: Instance, server: Instance) -> bool:
-    """Return whether ``server`` is a former master of the cluster in which ``master`` was last writable."""
-    member = master.membership.member(server.key)
-    is_former = member is not None and member.role is Role.MASTER and server.key != master.key
-    return is_former and not master.read_only and shares_history(server, master.membership)
+def role_elsewhere(server: Instance, master: Instance, other: Instance) -> Role | None:
+    """Return the role that a server below ``master`` still has in the cluster of the writable ``other``.
+
+    A former master keeps its role. A replica keeps it only below a master that lacks the cluster's data.
+    """
+    record = other.membership
+    member = record.member(server.key)
+    if member is None or server.key == other.key or other.read_only or not shares_history(server, record):
+        return None
+    is_below_stranger = member.role is Role.REPLICA and not shares_history(master, record)
+    return member.role if member.role is Role.MASTER or (is_below_stranger and not member.has_left) else None
 
 
 def has_lossless_ended(master: Instance, record: Membership) -> bool:

@@ -21,12 +21,12 @@ from services.planning.holdings import exclude_originated_on
 from services.planning.lost_data import (
     describe_data_loss,
     extra_writes_from,
-    has_replaced,
     has_taken_over,
     is_recorded_server,
     parse_gtids_for,
     records_of,
     replicas_with_lost_data,
+    role_elsewhere,
     shares_history,
     transactions_on,
 )
@@ -123,11 +123,8 @@ def write_gate(
         objections += _check_identity(master, known) or _check_data_below(claim, master, known)
     for record in records_of(master, known.values()):
         objections += _check_exclusivity(claim, server, with_fields(master, {"membership": record}), known)
-    for other in known.values() if claim is WriteReason.FAILOVER else ():
-        if other.cluster_name != master.cluster_name and has_replaced(other, server):
-            text = f"{server.key} is a former master of the cluster in which {other.key} accepts writes"
-            fix = f"if it belongs to another cluster now, run {_override_command(claim, master)}"
-            objections.append(Objection(Condition.EXCLUSIVITY, text, fix))
+    if claim is WriteReason.FAILOVER:
+        objections += _check_other_clusters(server, master, known)
     objections += _check_predecessor_role(master, known) if claim.is_promotion else _check_role(claim, master)
     return Verdict(server.key, tuple(objections), override)
 
@@ -345,6 +342,20 @@ def _check_exclusivity(
             yield objection
 
 
+def _check_other_clusters(
+    server: Instance, master: Instance, known: Mapping[InstanceKey, Instance]
+) -> Iterator[Objection]:
+    """Detect a successor that a restore or a stranger has separated from a cluster with a writable master."""
+    for other in known.values():
+        if other.cluster_name != master.cluster_name and (role := role_elsewhere(server, master, other)):
+            what = "former master" if role is Role.MASTER else "replica"
+            text = f"{server.key} is a {what} of the cluster in which {other.key} accepts writes"
+            command = _override_command(WriteReason.FAILOVER, master)
+            yield Objection(
+                Condition.EXCLUSIVITY, text, f"if it belongs to another cluster now, run {command}"
+            )
+
+
 def _root_of(server: Instance, master: Instance, known: Mapping[InstanceKey, Instance]) -> Instance | None:
     """Return the root of the server's replication tree, or None if the server is in the master's tree."""
     for _ in known:
@@ -452,7 +463,8 @@ def _check_rival_root(
         return None
     # The member may no longer be the root: its former source may have been promoted and then lost its writes.
     holder = known[member.key]
-    for author in (holder, *(src for src in known.values() if is_new and src.key == root.former_master_key)):
+    sources = (src for src in known.values() if is_new and src.key == root.former_master_key)
+    for author in (holder, root, *sources):
         written = extra_writes_from(author, holder, master)
         for other in known.values():
             written = written - transactions_on(other, master) if other.master_key == master.key else written

@@ -30,6 +30,7 @@ _FAILOVER_SECONDS = 8
 _SOUND_SECONDS = 7
 _REPLACEMENT_SECONDS = 30
 _PAUSE_SECONDS = 86400
+_AFTER_ALL_EVENTS = 1000
 
 
 class Events:
@@ -282,8 +283,14 @@ class Events:
 
     async def _declare_complete(self, *hosts: Host) -> None:
         """The DBA has replaced an incomplete copy, and removes its tag as the manual says."""
+        if not self._node.is_up:  # he has to wait for the node
+            self._undoing.append((_AFTER_ALL_EVENTS, partial(self._untag, *hosts)))
+        else:
+            await self._untag(*hosts)
+
+    async def _untag(self, *hosts: Host) -> None:
         for host in hosts:
-            if host.key in self._node.store.incomplete:
+            if host.key in self._node.store.incomplete and not host.gaps:
                 await self._commands.run(f"untag -i {host.key} --tag incomplete-copy")
 
     async def _return_address(self, host: Host) -> None:
