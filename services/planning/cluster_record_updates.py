@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from services.model.channel import NETWORK_ERRNOS
@@ -371,17 +371,20 @@ def stray_members(cluster: Cluster, topology: Topology) -> tuple[Instance, ...]:
             strays[server.key] = server
             server = topology.instances.get(server.master_key)
     if master is not None and not master.is_last_check_valid:
-        # A restore can bring back a deposed master's old channel, and with it a place in another cluster.
-        # The replicas of a stranger at an intermediate master's address appear to have errant transactions.
-        suspects = [
-            s for s in topology.instances_of(cluster) if s.is_co_master or s.is_downtimed or s.gtid_errant
-        ]
-        for other in topology.clusters if suspects else ():
-            root = topology.instances.get(other.master_key)
-            if (
-                root is not None
-                and root is not master
-                and any(role_elsewhere(s, master, root) for s in suspects)
-            ):
-                strays[root.key] = root
+        strays |= {root.key: root for root in _other_masters(cluster, master, topology)}
     return tuple(strays.values())
+
+
+def _other_masters(cluster: Cluster, master: Instance, topology: Topology) -> Iterator[Instance]:
+    """Yield the masters of other clusters to which a server of this cluster still belongs."""
+    servers = topology.instances_of(cluster)
+    # A restore can bring back a deposed master's old channel, and with it a place in another cluster.
+    suspects = [(server, Role.MASTER) for server in servers if server.is_co_master or server.is_downtimed]
+    # Below a stranger at its source's address, a replica appears to have errant transactions.
+    suspects += [(server, Role.REPLICA) for server in servers if server.gtid_errant]
+    for other in topology.clusters if suspects else ():
+        root = topology.instances.get(other.master_key)
+        if root is None or root is master:
+            continue
+        if any(role_elsewhere(server, master, root) is role for server, role in suspects):
+            yield root

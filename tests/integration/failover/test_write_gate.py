@@ -9,11 +9,13 @@ from tests.support.changes.by_hand import (
     backed_up,
     commit,
     detach,
+    finding,
     follow,
     is_writable,
     restore,
     rows_of,
     run,
+    run_advice,
     stays_read_only,
 )
 from tests.support.changes.healing import healing
@@ -63,6 +65,20 @@ def test_a_standby_stays_read_only_through_a_failover_until_it_is_made_writable(
         assert stays_read_only(successor)
         assert "overrides" not in run(cluster, "set-writeable", "-i", successor.key).stderr
         assert cluster.settled(set(replicas) - {successor}) is successor
+
+
+def test_a_successor_that_was_left_writable_in_a_standby_is_set_read_only(program):
+    with healing(program, 1) as cluster:
+        master, replica = cluster.servers
+        cluster.synchronise()
+        master.restart()
+        replica.execute("SET GLOBAL read_only = 0")
+        cluster.watch(DurabilityPolicy="unmanaged")
+        master.kill()
+        cluster.until(lambda: any(one["IsSuccessful"] for one in cluster.node.api("audit-recovery")))
+        assert stays_read_only(replica)
+        run_advice(cluster, finding(cluster, replica, "set-writeable"), "set-writeable")
+        assert is_writable(replica)
 
 
 def test_the_old_master_stays_read_only_after_a_promotion_by_hand(program):
