@@ -369,3 +369,22 @@ def test_a_rejoin_removes_the_channel_that_the_successor_has_kept(program):
 
         assert cluster.source_of(old) == new.port
         assert not new.query(new.flavour.to_dialect("SHOW REPLICA STATUS"))
+
+
+def test_a_reinstalled_server_loses_the_tag_of_an_incomplete_copy_but_a_restored_one_keeps_it(mysqld):
+    with healing(mysqld) as cluster:
+        _, reinstalled, restored = cluster.servers
+        backed_up(cluster, [restored])
+        cluster.watch(**UNMANAGED).await_record()
+        for server in (reinstalled, restored):
+            run(cluster, "tag", "-i", server.key, "--tag", "incomplete-copy")
+        restored.kill()
+        restore(restored, keeps_uuid=False)
+        restored.start()
+        reinstall(cluster, reinstalled, mysqld)
+
+        def tagged():
+            return run(cluster, "tagged", "--tag", "incomplete-copy").stdout.split()
+
+        cluster.until(lambda: str(reinstalled.key) not in tagged())
+        assert tagged() == [str(restored.key)]
