@@ -58,6 +58,14 @@ def _refuses_connections(f: Facts) -> bool:
     return f.is_master and refused
 
 
+def _cut_off_advice(f: Facts) -> str:
+    waiting = next((replica.key for replica in f.replicas if replica.is_last_check_valid), "REPLICA")
+    return (
+        "check the network and the firewall between them, and the address that the replicas use; by default "
+        f"a replica retries only once a minute, so then run `orchestray -c restart-replica -i {waiting}`"
+    )
+
+
 def _is_cut_off(f: Facts) -> bool:
     """Return whether no replica can reach the master. Right after a restart, their errors are outdated."""
     return (
@@ -139,7 +147,7 @@ _RULES = (
             is_detected=True,
             recovery=RecoveryKind.LIVING_MASTER,
         ),
-        lambda f: "check the network and the firewall between them, and the address that the replicas use",
+        _cut_off_advice,
         instead_of=_NOT_REPLICATING,
     ),
 )

@@ -407,11 +407,9 @@ class Watcher:
                 if not self._has_replicas:  # no failover waits for it, and hundreds may be down at once
                     await self._wake.wait(self._policy.poll - self._policy.heartbeat)
             else:
-                if (
-                    self._reported is not None
-                    and is_writable_master(self._reported)
-                    and self._server is not None
-                ):
+                # On MariaDB, waiting commits can block even the first poll.
+                may_be_master = self._reported is None or is_writable_master(self._reported)
+                if may_be_master and self._server is not None:
                     await self._commits.take_sample(
                         second, self._server.dialect, timeout=self._policy.heartbeat
                     )

@@ -52,6 +52,10 @@ def why_cannot_follow_promotion(old: Instance, new: Instance, topology: Topology
             new.is_replica and not _has_left(new, old),
             f"{new.key} is a replica of {new.master_key}, so it has not been promoted",
         ),
+        (
+            bool(old.executed) and not new.executed,
+            f"{new.key} has no transactions, so it seems to have been reinstalled rather than promoted",
+        ),
         (not has_member, f"neither {new.key} nor any of its replicas belongs to the cluster of {old.key}"),
     )
     return next((reason for fails, reason in checks if fails), "")

@@ -230,6 +230,8 @@ def _check_identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> 
         ]
         if not any(peer.master_key == key for peer in newer):
             fix = f"no replica is ahead; if the restore was intended, run {_command('set-writeable', key)}"
+        else:  # prefer the replica to a detached server, unless that has already been promoted
+            newer = [peer for peer in newer if not peer.read_only]
         fix += _follow_promotion_hint(master, newer)
         return [Objection(Condition.IDENTITY, f"{key} has lost data: {loss}", fix)]
     if all_ahead:
@@ -473,6 +475,10 @@ def _check_rival_root(
             if author is not holder:
                 text = f"{holder.key} was detached and has {format_gtids(written)} from {author.key}, which"
             text += " may have been promoted by hand"
+            if root.is_last_check_valid and written - transactions_on(root, master):
+                promoted = (
+                    f"to continue with its data, detach it with {_command('reset-replica', holder.key)}"
+                )
             return Objection(Condition.EXCLUSIVITY, text, f"{separate}; {promoted}")
     # Its own record would make it, or one of its replicas, writable again.
     own = root.membership

@@ -15,6 +15,7 @@ from enum import Enum
 
 from services.model.channel import NETWORK_ERRNOS
 from services.model.commit_wait import is_waiting_for_ack
+from services.model.coordinates import IncomparableCoordinatesError
 from services.model.durability_policy import (
     DurabilityPolicy,
     has_restarted,
@@ -57,6 +58,7 @@ class Transition(str, Enum):
     RECONNECT = "reconnect-replica"
     JOIN = "add-semi-sync-replica"
     LEAVE = "remove-semi-sync-replica"
+    RELEASE = "release-commits"
     LOWER_COUNT = "lower-wait-count"
     SUSPEND = "suspend-protection"
     HOLD = "hold-writes"
@@ -66,6 +68,8 @@ class Transition(str, Enum):
 
 
 _RETRY_SECONDS = 60
+_RELEASE_AFTER_SECONDS = 5
+"""A release reconnects a MariaDB replica, which would only prolong a brief network fault."""
 
 
 def due_plans(
@@ -203,6 +207,7 @@ class _PolicyPlanner:
         # Joining cannot release the applier of a standby master, which is read-only.
         yield from joins if self._is_blocked and not self._master.is_standby else ()
         yield from self._degrade() if self._is_blocked else ()
+        yield from self._release_commits()
         yield from self._make_writable() if self._has_rebooted else ()
         yield from () if self._is_blocked else joins
         yield from self._remove_replicas()
@@ -281,11 +286,22 @@ class _PolicyPlanner:
             if not self._is_blocked:
                 steps.insert(0, self._catch_up_step([peer], 1))
             elif not self._master.maintenance:
-                what = "release commits that are waiting for an acknowledgement"
-                steps.append(
-                    step(self._master, StepKind.RELEASE_WRITES, what, source=peer.key, required=False)
-                )
+                steps.append(self._release_step(peer, required=False))
             yield self._plan(Transition.JOIN, *steps)
+
+    def _release_commits(self) -> Iterator[Plan]:
+        """Yield a plan for commits that the replicas received before they began to acknowledge."""
+        master, wait = self._master, self._master.commit_wait
+        is_due = self._is_stuck and wait is not None and wait.seconds >= _RELEASE_AFTER_SECONDS
+        if not is_due or master.read_only or _has_other_writer(master, self._cluster):
+            return
+        ready = [peer for peer in self._reliable if _has_received_all(peer, master)]
+        if len(ready) >= self._count:
+            yield self._plan(Transition.RELEASE, self._release_step(ready[0], required=True))
+
+    def _release_step(self, replica: Instance, *, required: bool) -> Step:
+        what = "release commits that are waiting for an acknowledgement"
+        return step(self._master, StepKind.RELEASE_WRITES, what, source=replica.key, required=required)
 
     def _remove_replicas(self) -> Iterator[Plan]:
         master, wanted = self._master, {peer.key for peer in self._wanted}
@@ -454,6 +470,13 @@ class _PolicyPlanner:
 
 def _with_replicas(record: DurabilityRecord, *replicas: Instance) -> DurabilityRecord:
     return replace(record, replicas=tuple(sorted({*record.replicas, *(replica.key for replica in replicas)})))
+
+
+def _has_received_all(replica: Instance, master: Instance) -> bool:
+    try:
+        return replica.read_coordinates >= master.self_coordinates
+    except IncomparableCoordinatesError:  # waiting commits can hide a MariaDB master's position
+        return master.self_coordinates.is_empty
 
 
 def _was_left_stopped(replica: Instance) -> bool:

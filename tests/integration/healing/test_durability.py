@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from tests.support.changes.by_hand import execute
 from tests.support.changes.healing import healing
 from tests.support.hosts.promises import check_speed
 from tests.support.mysql.servers import general_log, start_general_log
@@ -248,6 +249,27 @@ def test_an_impossible_policy_is_a_finding_and_blocks_nothing(mysqld, why):
 
 
 @pytest.mark.long
+@long
+def test_commits_that_a_replica_received_without_acknowledging_them_are_released(program):
+    with healing(program, 1) as cluster:
+        master, replica = cluster.servers
+
+        def reconnect(semi_sync):
+            enable = f"SET GLOBAL rpl_semi_sync_replica_enabled = {semi_sync}"
+            execute(replica, enable, "STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD")
+
+        cluster.watch().settled()
+        cluster.write(timeout=60)
+        with cluster.node_down():
+            reconnect(0)
+            cluster.until(lambda: cluster.writers.are_blocked_for(1))
+            reconnect(1)
+            assert cluster.writers.are_blocked_for(2)
+        cluster.resume(30)
+        assert cluster.settled() is master
+        cluster.check_data()
+
+
 def test_the_advice_for_a_replica_that_semi_sync_blocks_works(mariadbd):
     with healing(mariadbd, 1) as cluster:
         _, replica = cluster.servers

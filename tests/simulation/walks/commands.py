@@ -123,7 +123,7 @@ class Commands:
             case "set-writeable":
                 host.read_only = False
                 self._judge.made_master(host)
-            case "start-replica":
+            case "start-replica" | "restart-replica":
                 host.start_receiver()
             case "reset-replica":
                 with self._judge.destroying():

@@ -191,6 +191,7 @@ def test_refusals_count_between_two_polls_of_one_run() -> None:
 def test_a_master_that_we_reach_and_its_replicas_do_not(replicas: str) -> None:
     entry = finding("m", server("m", "", UP), *(server(name, "m", CANNOT_CONNECT) for name in replicas))
     assert entry.analysis.value == "MasterCutOffFromReplicas"
+    assert any("`orchestray -c restart-replica -i " in reason for reason in entry.reasons)
     assert entry.actionable
     assert any(mentions(reason, "network error", "2003", "a:3306") for reason in entry.reasons)
 

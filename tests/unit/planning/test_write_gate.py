@@ -15,7 +15,7 @@ from services.planning.cluster_record_updates import SETTLED_SECONDS
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.rehearsal import rehearse
-from services.planning.manual_promotions import find_manual_promotion
+from services.planning.manual_promotions import find_manual_promotion, why_cannot_follow_promotion
 from services.planning.plan import FailoverPlan, Refusal, RefusalCode
 from services.planning.rejoin.delete_evidence import state_at_failover
 from services.planning.step_kinds import StepKind
@@ -456,6 +456,29 @@ def test_a_member_that_wrote_unseen_counts_after_a_restore_if_its_replica_has_th
     site.set("a", "m:1-5", server_uuid=uuid, receiver_state=receiver, **BOOTED)
     site.wait(5)
     assert site.fails() == {Condition.EXCLUSIVITY}
+
+
+@pytest.mark.parametrize("is_promoted", [False, True])
+def test_a_detached_server_is_advised_over_an_intact_replica_only_if_it_was_promoted(is_promoted):
+    site = Site()
+    site.set("m", "m:1-9")
+    site.set("a", "m:1-9")
+    site.kill("m")
+    site.set("b", **DETACHED, read_only=not is_promoted)
+    site.set("m", "m:1-2", **BOOTED)
+    refusal = check_write_gate(WriteReason.RESTARTED, site["m"], site.topology).refusal
+    assert "has lost data" in refusal and ("follow-promotion" in refusal) is is_promoted
+
+
+def test_an_empty_server_is_neither_advised_nor_accepted_as_a_promoted_one():
+    site = Site()
+    site.kill("m")
+    site.set("b", executed_gtid_set="", server_uuid=OTHER_UUID, **DETACHED, **BOOTED)
+    site.set("a", "m:1-5 a:1-3", master_key=key("b"), master_uuid=OTHER_UUID)
+    site.set("m", **BOOTED)
+    refusal = check_write_gate(WriteReason.RESTARTED, site["m"], site.topology).refusal
+    assert f"reset-replica -i {key('a')}" in refusal and "follow-promotion" not in refusal
+    assert "reinstalled" in why_cannot_follow_promotion(site["m"], site["b"], site.topology)
 
 
 # manual promotions
