@@ -42,6 +42,9 @@ _log = structlog.get_logger(__name__)
 BURST_SECONDS = (0.0, 0.025, 0.05, 0.1, 0.2, 0.4)
 """The delay before each check in the burst that follows an event."""
 
+_WATCHED_PAUSE_SECONDS = 0.1
+"""A closed connection ends such a pause. Shorter ones limit the rate if a server closes every connection."""
+
 _PING_OVERDUE = 0.25
 """A ping is overdue after this fraction of the heartbeat interval."""
 
@@ -166,6 +169,8 @@ class Watcher:
             is_urgent = bool(self._burst)
             if self._burst:
                 pause = self._burst.pop(0)
+                if self._server is not None and pause >= _WATCHED_PAUSE_SECONDS:
+                    self._server.connection.watch(self._on_closed_by_server)
                 await self._wake.wait(0.0 if self._is_requested else pause)
             requested, self._is_requested = self._is_requested, False
             try:
@@ -262,6 +267,7 @@ class Watcher:
 
     def _on_connection_lost(self) -> None:
         self._disconnect()
+        self._burst = []  # the late pauses of a burst in progress are too long for a new failure
         self.check_now(burst=True)
 
     def _disconnect(self) -> None:
