@@ -77,3 +77,23 @@ async def test_a_light_poll_reports_the_current_uptime(
 
     await check(mysql_server)
     await check(mariadb_server)
+
+
+async def test_a_connection_that_is_closed_during_a_burst_is_noticed_at_once(
+    mariadb_server: StandaloneServer, monkeypatch
+) -> None:
+    monkeypatch.setattr("services.mysql.watcher.BURST_SECONDS", (0.0, 60.0, 60.0))
+    seen: list[Observation] = []
+    login = Login(mariadb_server.user, mariadb_server.password)
+    watcher = Watcher(mariadb_server.key, login, WatchPolicy(poll=600), seen.append)
+    watcher.start()
+    try:
+        await wait_until_async(lambda: seen)
+        polled = watcher._server
+        (rows,) = await polled.connection.query("SELECT CONNECTION_ID() AS id", timeout=5)
+        watcher.check_now(burst=True)
+        await wait_until_async(lambda: len(watcher._burst) == 1)  # it is in the first long pause
+        mariadb_server.execute(f"KILL {rows[0]['id']}")
+        await wait_until_async(lambda: watcher._server not in (None, polled), 10)
+    finally:
+        await watcher.stop()
