@@ -13,6 +13,7 @@ import pytest
 
 from tests.support.hosts.namespaces import why_none, wired
 from tests.support.mysql.servers import wait_until
+from tests.support.nodes import oldest_ray
 from tests.support.nodes.node import Node
 from tests.support.nodes.ray_cluster import ray_cluster
 from tests.support.paths import ROOT
@@ -47,15 +48,16 @@ def _run_node(start: str, folder: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("start", ["serve", "systemd"])
+@pytest.mark.parametrize("start", ["serve", "systemd", "oldest-ray"])
 def test_a_node_with_a_dashboard_contacts_only_loopback(start: str, tmp_path: Path) -> None:
     if reason := why_none() or ("" if shutil.which("strace") else "strace is not installed"):
         pytest.skip(reason)
     trace = tmp_path / "trace"
     strace = ["strace", "-f", "--seccomp-bpf", "-yy", "-e", "trace=connect,sendto", "-s0", "-o", str(trace)]
+    environment = oldest_ray.environment() if start == "oldest-ray" else None
     with wired() as (host, _):
         command = [*host.within, *strace, sys.executable, "-m", __name__, start, str(tmp_path)]
-        subprocess.run(command, check=True, timeout=170, cwd=ROOT)
+        subprocess.run(command, check=True, timeout=170, cwd=ROOT, env=environment)
 
     contacted = set(_DESTINATION.findall(trace.read_text()))
     assert contacted, "the trace shows Ray's own connections"
