@@ -6,6 +6,7 @@ import argparse
 import base64
 import json
 import os
+import re
 import shutil
 import socket
 import subprocess
@@ -43,8 +44,7 @@ def main() -> None:
     with ExitStack() as endings:
         work = Path(endings.enter_context(tempfile.TemporaryDirectory(prefix="pictures-")))
         _furnish(work)
-        url = _stage(work, endings)
-        _take(url, options.folder, set(filter(None, options.only.split(","))))
+        _take(_stage(work, endings), options.folder, set(filter(None, options.only.split(","))))
 
 
 def _furnish(work: Path) -> None:
@@ -61,8 +61,8 @@ def _furnish(work: Path) -> None:
     os.environ["FONTCONFIG_FILE"] = str(work / "fonts.conf")
 
 
-def _stage(work: Path, endings: ExitStack) -> str:
-    """Clusters and a node that knows them; its address."""
+def _stage(work: Path, endings: ExitStack) -> Service:
+    """Start the clusters, and return a node that knows them."""
     mysqld, topologies = find_mysqld(), {}
     for shown in CLUSTERS:
         topology = topologies[shown.alias] = NamedTopology(mysqld, new_folder("pictures-"), shown)
@@ -73,7 +73,9 @@ def _stage(work: Path, endings: ExitStack) -> str:
     seeds = [str(topology.master.key) for topology in topologies.values()]
     login = {"MySQLTopologyUser": account.user, "MySQLTopologyPassword": account.password}
     service = Service(
-        work, {**SETTINGS, **login, "RecoveryPeriodBlockSeconds": 3600, "DiscoverySeeds": seeds}
+        work,
+        {**SETTINGS, **login, "RecoveryPeriodBlockSeconds": 3600, "DiscoverySeeds": seeds},
+        dashboard=True,
     )
     endings.callback(service.stop)
     get = partial(_get, service.url)
@@ -97,7 +99,7 @@ def _stage(work: Path, endings: ExitStack) -> str:
         return found.items() >= states.items()
 
     await_that(is_as_wanted, f"clusters are {states}")
-    return service.url
+    return service
 
 
 def _get(url: str, path: str) -> Any:
@@ -129,8 +131,22 @@ def _photograph(page: Page) -> bytes:
     return base64.b64decode(shot["data"])
 
 
-def _take(url: str, folder: Path, only: set[str]) -> None:
-    program = shutil.which("chromium")
+def _show_probe(page: Page, service: Service) -> None:
+    """Open a probe's log in Ray's dashboard."""
+    found = re.search(r"Ray dashboard (\S+), token in (\S+)", service.output())
+    assert found is not None, "the node runs with --dashboard"
+    url, token = found[1], Path(found[2]).read_text().strip()
+    page.set_extra_http_headers({"Authorization": f"Bearer {token}"})
+    page.goto(f"{url}/#/actors")
+    link = page.get_by_role("row").filter(has_text="probe-pack:0").get_by_role("link", name="Log").first
+    page.goto(f"{url}/{link.get_attribute('href')}")
+    page.get_by_label("Keyword").fill("read_only")
+    page.get_by_text("lag_seconds").first.wait_for()
+    page.get_by_text("stderr").first.evaluate("tab => scrollBy(0, tab.getBoundingClientRect().top - 170)")
+
+
+def _take(service: Service, folder: Path, only: set[str]) -> None:
+    url, program = service.url, shutil.which("chromium")
     if program is None:
         raise SystemExit("pictures: chromium is missing")
     views = {
@@ -162,6 +178,11 @@ def _take(url: str, folder: Path, only: set[str]) -> None:
             for scheme in ("light", "dark"):
                 page.emulate_media(color_scheme=scheme)
                 (folder / f"{name}-{scheme}.webp").write_bytes(_photograph(page))
+        if not only or "dashboard" in only:
+            page = browser.new_page(viewport={"width": 1280, "height": 800})
+            _show_probe(page, service)
+            page.wait_for_timeout(4 * _SETTLES_MS)
+            (folder / "dashboard.webp").write_bytes(_photograph(page))
         browser.close()
 
 

@@ -97,7 +97,14 @@ class Writer:
 class Service:
     """``orchestray serve`` with the defaults that matter, on a free port."""
 
-    def __init__(self, folder: Path, settings: dict[str, object], host: Namespace | None = None) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        settings: dict[str, object],
+        host: Namespace | None = None,
+        *,
+        dashboard: bool = False,
+    ) -> None:
         self.url = f"http://{host.address if host else '127.0.0.1'}:{free_port()}"
         config = folder / "orchestray.json"
         config.write_text(
@@ -116,8 +123,9 @@ class Service:
         config.chmod(0o600)
         self._log = (folder / "serve.log").open("w+b")
         within = host.within if host else ()
+        options = ["--config", str(config), *["--dashboard"] * dashboard]
         self._process = subprocess.Popen(
-            [*within, sys.executable, "-m", "api.cli.main", "serve", "--config", str(config)],
+            [*within, sys.executable, "-m", "api.cli.main", "serve", *options],
             stdout=self._log, stderr=subprocess.STDOUT,
         )  # fmt: skip
         try:
