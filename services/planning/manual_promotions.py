@@ -54,7 +54,8 @@ def why_cannot_follow_promotion(old: Instance, new: Instance, topology: Topology
         ),
         (
             bool(old.executed) and not new.executed,
-            f"{new.key} has no transactions, so it seems to have been reinstalled rather than promoted",
+            f"{new.key} has no transactions, so it seems to have been reinstalled rather than promoted: "
+            "name the server that has the data with -d",
         ),
         (not has_member, f"neither {new.key} nor any of its replicas belongs to the cluster of {old.key}"),
     )

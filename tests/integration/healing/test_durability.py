@@ -308,3 +308,27 @@ def test_the_recommended_setup_works_as_documented(program):
         cluster.resume()
         assert cluster.settled() is not old
         cluster.check_data()
+
+
+@long
+def test_restart_replica_reconnects_a_waiting_replica_and_keeps_its_relay_log(program):
+    with healing(program, 1) as cluster:
+        master, replica = cluster.servers
+        cluster.synchronise()
+        delay = "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 3600, SOURCE_CONNECT_RETRY = 3600"
+        execute(replica, "STOP REPLICA", delay, "START REPLICA")
+        cluster.watch(waits=False, DurabilityPolicy="unmanaged", RecoverMasterClusterFilters=[])
+        master.execute("INSERT INTO app.written VALUES (424242, 0)")
+
+        def has_received():
+            logs = replica.data_directory.rglob("*relay*.0*")
+            return any((424242).to_bytes(8, "little") in log.read_bytes() for log in logs)
+
+        cluster.until(has_received)
+        master.kill()
+        cluster.until(lambda: not cluster.source_of(replica))
+        cluster.client("restart-replica", "-i", replica.key)  # too early: the master is still down
+        assert has_received()
+        master.start()
+        assert cluster.client("restart-replica", "-i", replica.key).returncode == 0
+        cluster.until(lambda: cluster.source_of(replica))
