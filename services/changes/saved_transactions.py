@@ -48,6 +48,9 @@ class SavedTransactions:
     path: Path | None
     """The file that holds the transactions, or None in a dry run."""
 
+    def has(self, wanted: TransactionSet) -> bool:
+        return type(self.gtids) is type(wanted) and self.gtids >= wanted
+
 
 class TransactionSaver:
     """Saves transactions and remembers the files, so that retried rebuilds do not fill the disk."""
@@ -63,16 +66,32 @@ class TransactionSaver:
             is_same = server is None or (
                 saved.server.key == server.key and not has_restarted_since(saved.server, server)
             )
-            has_all = type(saved.gtids) is type(wanted) and saved.gtids >= wanted
             if (
                 is_same
                 and saved.failover_uid == failover_uid
-                and has_all
+                and saved.has(wanted)
                 and saved.path
                 and saved.path.exists()
             ):
                 return saved
         return None
+
+    async def read(
+        self,
+        server: Instance,
+        wanted: TransactionSet,
+        failover_uid: str,
+        login: Login,
+        account: ReplicationAccount | None,
+    ) -> SavedTransactions:
+        """Return a server's own record of transactions, without saving a new file. Raises SaveError.
+
+        A file that was saved from the server is preferred, because the server may have been rebuilt since.
+        """
+        for saved in reversed(self._saved):
+            if (saved.server.key, saved.failover_uid) == (server.key, failover_uid) and saved.has(wanted):
+                return saved
+        return await self.save(server, wanted, directory=None, login=login, account=account)
 
     async def save(
         self,

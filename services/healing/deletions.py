@@ -282,10 +282,16 @@ class Deletions:
             began = time.time() + (
                 seconds_until(failover.recovery.recovery_start_timestamp) if failover else 0
             )
+            logs = parts
+            if failover and target.key != _old_master(failover).key and _share_a_connection(parts):
+                # A replica logs the IDs of its applier threads. Only the old master's log names the clients.
+                with suppress(SaveError):
+                    credentials = login(self._runner.settings_of(view))
+                    logs = [await self._saver.read(_old_master(failover), wanted, uid, credentials, account)]
             writes = Writes(
                 count=sum(part.dumped.count for part in parts),
-                seconds_after_failover=max(part.dumped.last_written_at for part in parts) - began,
-                share_a_connection=any(part.dumped.share_a_connection for part in parts),
+                seconds_after_failover=max(part.dumped.last_written_at for part in (*parts, *logs)) - began,
+                share_a_connection=_share_a_connection(logs),
             )
             facts = replace(facts, saved=wanted, writes=writes)
         return replace(evidence, facts=facts, files=tuple(str(part.path) for part in parts if part.path))
@@ -377,6 +383,10 @@ def _target_and_master(deletion: Deletion, view: ClusterView) -> tuple[Instance,
     if needs_polls and not (target.is_last_check_valid and master.is_last_check_valid):
         raise ChangeRefusedError(f"{target.key} or its master is unreachable")
     return target, master
+
+
+def _share_a_connection(logs: list[SavedTransactions]) -> bool:
+    return any(log.dumped.share_a_connection for log in logs)
 
 
 def _old_master(failover: FailoverRecord | None) -> Instance:
