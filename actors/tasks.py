@@ -14,7 +14,7 @@ import structlog
 
 from services.host.tasks import TaskSet
 
-__all__ = ["Periodic", "StartFailure", "retry_until_started"]
+__all__ = ["Periodic", "StartFailure", "retry_until_started", "tune_garbage_collector"]
 
 _log = structlog.get_logger(__name__)
 _RESTART_SECONDS = 0.5
@@ -38,7 +38,7 @@ async def retry_until_started(start: Callable[[], Awaitable[None]], failed: Call
             failed(StartFailure(f"cannot start: {error}"))
             await asyncio.sleep(_START_RETRY_SECONDS)
         else:
-            _tune_garbage_collector()
+            tune_garbage_collector()
             return
 
 
@@ -53,7 +53,7 @@ def _inherit_raylet_oom_score() -> None:
             own.write_text(raylet.read_text())
 
 
-def _tune_garbage_collector() -> None:
+def tune_garbage_collector() -> None:
     """Exclude the long-lived startup objects from garbage collection, so that it cannot delay a failover."""
     gc.collect()
     gc.freeze()

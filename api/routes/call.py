@@ -6,6 +6,7 @@ that `api.app` converts to an ``ERROR`` envelope.
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass, field
@@ -37,6 +38,7 @@ from services.views.recoveries import RecoveryLineBuilder
 __all__ = ["Api", "BadRequestError", "Call", "ToCall", "TooManyChangesError", "UnauthorizedError"]
 
 _NUMBER = re.compile(r"[0-9]{1,18}")
+_INSTANCES_PER_TURN = 25
 
 
 class BadRequestError(Exception):
@@ -149,6 +151,16 @@ class Call:
         """Serialise instances from the current snapshot as a JSON list."""
         texts = self.api.texts.of(self.topology)
         return JsonText(f"[{','.join(map(texts.__getitem__, (instance.key for instance in instances)))}]")
+
+    async def many_instances(self, instances: Iterable[Instance]) -> JsonText:
+        """Serialise like `instances`, but let other requests run in between."""
+        texts = self.api.texts.of(self.topology)
+        pieces: list[str] = []
+        for instance in instances:
+            pieces.append(texts[instance.key])
+            if len(pieces) % _INSTANCES_PER_TURN == 0:
+                await asyncio.sleep(0)
+        return JsonText(f"[{','.join(pieces)}]")
 
     def wire(self, instance: Instance) -> dict[str, Any]:
         """Convert a freshly read instance, which may be newer than the snapshot, to its API format."""

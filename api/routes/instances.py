@@ -100,18 +100,18 @@ async def search(call: ToCall) -> Response:
 @route(reads, "problems", "problems/:cluster_name", reply=Bare(list_of(INSTANCE_TYPE)))
 async def problems(call: ToCall) -> Response:
     """List the instances that have problems, except downtimed and ignored instances."""
-    pattern = call.param("cluster_name")
-    ignored = call.settings.ProblemIgnoreHostnameFilters
+    pattern, settings = call.param("cluster_name"), call.settings
+    ignored = settings.ProblemIgnoreHostnameFilters
 
     def matches(candidate: Instance) -> bool:
         return (
-            (bool(candidate.problems) or _is_lagging(candidate, call.settings))
+            (bool(candidate.problems) or _is_lagging(candidate, settings))
             and not candidate.is_downtimed
             and not endpoint_matches(ignored, candidate.key)
             and (not pattern or _matches_like_pattern(candidate.cluster_name, pattern))
         )
 
-    return json_reply(call.instances(filter(matches, call.topology.instances.values())))
+    return json_reply(await call.many_instances(filter(matches, call.topology.instances.values())))
 
 
 @route(reads, "downtimed", "downtimed/:hint", reply=Bare(list_of(INSTANCE_TYPE)))

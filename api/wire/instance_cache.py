@@ -6,11 +6,10 @@ Few servers change between snapshots, and most of those only advance, so their s
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import fields
-from operator import attrgetter
 
 from api.wire.instances import INSTANCE_JSON
 from services.model.instance import Instance
+from services.model.instance_fields import comparison_without
 from services.model.keys import InstanceKey
 from services.model.poll_reports import MOVING_FIELDS
 from services.model.topology.tree import Topology
@@ -22,7 +21,7 @@ _VOLATILE = MOVING_FIELDS | {
     "binlog_coordinates_stale_seconds",
 }  # fmt: skip
 """The instance attributes that affect only the frequently changing JSON fields."""
-_stable_attributes = attrgetter(*(field.name for field in fields(Instance) if field.name not in _VOLATILE))
+_has_same_state = comparison_without(_VOLATILE)
 
 _CachedFragments = dict[InstanceKey, tuple[Instance, Sequence[str], Sequence[str]]]
 """Maps each key to its instance and the results of the first two `JsonWriter` passes."""
@@ -36,7 +35,7 @@ class _InstanceTexts:
         instance = self._topology.instances[key]
         written, lasting, moved = self._pieces.get(key, (None, (), ()))
         if written is not instance:
-            if written is None or _stable_attributes(written) != _stable_attributes(instance):
+            if written is None or not _has_same_state(written, instance):
                 lasting = INSTANCE_JSON.lasting(instance)
             moved = INSTANCE_JSON.moved(lasting, instance)
             self._pieces[key] = instance, lasting, moved

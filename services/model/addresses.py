@@ -12,7 +12,6 @@ from services.model.keys import InstanceKey
 __all__ = ["endpoint_matches", "hostname_matches", "is_address", "is_loopback", "match_nothing"]
 
 
-@lru_cache(maxsize=1024)
 @lru_cache(maxsize=16_384)
 def is_address(host: str) -> bool:
     try:

@@ -19,6 +19,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from functools import lru_cache
 from itertools import groupby
 from typing import ClassVar, NamedTuple
 
@@ -61,6 +62,7 @@ class GtidSet(TransactionSet):
     _runs: tuple[tuple[GtidSource, Bounds], ...]
 
     @classmethod
+    @lru_cache(maxsize=64)  # the servers of a cluster are compared with the same few sets
     def parse(cls, text: str) -> GtidSet:
         """Parse a GTID set as MySQL does; "" is the empty set. Raises GtidSyntaxError."""
         if len(text) > MAX_TEXT_LENGTH:

@@ -1,43 +1,47 @@
-"""Copies instances with modified fields, faster than ``dataclasses.replace``.
+"""Copies and compares instances, faster than the methods of a data class.
 
 For each poll, the Topology actor makes two copies and each gateway makes one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import fields
 from typing import Any
 
+from services.model.fast_pickle import changed_copy
 from services.model.instance import Instance
 
-__all__ = ["FIELD_NAMES", "Changed", "changed_fields", "with_changed_fields", "with_fields"]
+__all__ = [
+    "FIELD_NAMES",
+    "Changed",
+    "changed_fields",
+    "comparison_without",
+    "with_changed_fields",
+    "with_fields",
+]
 
 FIELD_NAMES = tuple(field.name for field in fields(Instance))
-
-_Draft: Any = type("_Draft", (), {"__slots__": FIELD_NAMES})
-"""A mutable class with the fields of `Instance`. A copy has this class until it is frozen."""
 
 
 def _generate(parameters: str, lines: list[str]) -> Callable[..., Any]:
     """Generate a function from source code, as ``dataclass`` does. A loop is several times slower."""
-    names: dict[str, Any] = {"new": object.__new__, "Draft": _Draft}
+    names: dict[str, Any] = {}
     exec("\n    ".join([f"def generated({parameters}):", *lines]), names)  # noqa: S102 - only our field names
     function: Callable[..., Any] = names["generated"]
     return function
 
 
-_copy = _generate(
-    "instance",
-    ["draft = new(Draft)", *(f"draft.{name} = instance.{name}" for name in FIELD_NAMES), "return draft"],
-)
 # Most equal values are identical objects, which need no comparison.
-_COMPARISON = "if a.{1} is not b.{1} and a.{1} != b.{1}: changed.append(({0}, b.{1}))"
+_DIFFERS = "a.{0} is not b.{0} and a.{0} != b.{0}"
 _compare = _generate(
     "a, b",
     [
         "changed = []",
-        *(_COMPARISON.format(*field) for field in enumerate(FIELD_NAMES)),
+        *(
+            f"if {_DIFFERS.format(name)}: changed.append(({number}, b.{name}))"
+            for number, name in enumerate(FIELD_NAMES)
+        ),
         "return tuple(changed)",
     ],
 )
@@ -47,10 +51,7 @@ Changed = tuple[tuple[int, Any], ...]
 
 
 def with_fields(instance: Instance, changes: Mapping[str, Any]) -> Instance:
-    draft = _copy(instance)
-    for name, value in changes.items():
-        setattr(draft, name, value)
-    return _freeze(draft)
+    return changed_copy(instance, changes.items())
 
 
 def changed_fields(before: Instance, after: Instance) -> Changed:
@@ -59,13 +60,10 @@ def changed_fields(before: Instance, after: Instance) -> Changed:
 
 
 def with_changed_fields(instance: Instance, changes: Changed) -> Instance:
-    draft = _copy(instance)
-    for number, value in changes:
-        setattr(draft, FIELD_NAMES[number], value)
-    return _freeze(draft)
+    return changed_copy(instance, [(FIELD_NAMES[number], value) for number, value in changes])
 
 
-def _freeze(draft: Any) -> Instance:
-    draft.__class__ = Instance
-    instance: Instance = draft
-    return instance
+def comparison_without(ignored: Collection[str]) -> Callable[[Instance, Instance], bool]:
+    """Return a function that tells whether two instances are equal, apart from the ``ignored`` fields."""
+    tests = [f"if {_DIFFERS.format(name)}: return False" for name in FIELD_NAMES if name not in ignored]
+    return _generate("a, b", [*tests, "return True"])

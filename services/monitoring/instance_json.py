@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import fields
 from operator import attrgetter
 from typing import Any
@@ -51,7 +52,9 @@ def instance_to_json(instance: Instance) -> str:
     """Serialize an instance, omitting the fields that have default values."""
     values = zip(_STORED, _stored(instance), _STORED_DEFAULTS, strict=True)
     others = {name: value for name, value, default in values if value is not default and value != default}
-    return json.dumps(msgspec.to_builtins(others), separators=(",", ":"))
+    with suppress(UnicodeError):
+        return msgspec.json.encode(others).decode("ascii")
+    return json.dumps(msgspec.to_builtins(others), separators=(",", ":"))  # slower, but escapes all text
 
 
 def instance_from_json(text: str) -> Instance:

@@ -138,7 +138,7 @@ class _Index:
             instance
             for key, instance in changes.instances.items()
             if (before := known.get(key)) is None
-            or before.master_key != instance.master_key
+            or (before.master_key is not instance.master_key and before.master_key != instance.master_key)
             or len(before.channels) != len(instance.channels)
             or before.also_known_as != instance.also_known_as
         ]

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from services.model.fast_pickle import fast_pickle
-from services.model.keys import InstanceKey
+from services.model.keys import InstanceKey, shared_key
 from services.monitoring.measuring.totals import Totals
 
 __all__ = ["SAMPLES_KEPT", "CheckSample", "FlushSample", "QuerySample", "Samples"]
@@ -70,7 +70,7 @@ class Samples:
     def __setstate__(self, state: tuple[Any, ...]) -> None:
         checks, self.queries, self.flushes, self.totals = state
         self.checks = deque(
-            (CheckSample(at, InstanceKey(host, port), *others) for at, host, port, *others in checks),
+            (CheckSample(at, shared_key(host, port), *others) for at, host, port, *others in checks),
             SAMPLES_KEPT,
         )
 

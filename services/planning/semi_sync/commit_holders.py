@@ -225,6 +225,8 @@ def after_master_poll(master: Instance, replicas: Sequence[Instance], absent_sec
 
     def is_passed(position: Position) -> bool:
         needed = max(1, master.semi_sync_master_wait_count)
+        if position in (NO_POSITION, Position()):  # the usual bounds, for which no GTIDs need parsing
+            return position.is_known and len(present) >= needed
         held = (replica_transactions(master, replica, none).all for replica in present)
         passed = (gtids for gtids in held if has_reached_position(gtids, position))
         return len(list(islice(passed, needed))) == needed
