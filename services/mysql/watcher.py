@@ -12,7 +12,6 @@ connection to distinguish a slow server from a dead one.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import time
 from collections.abc import Callable
 from dataclasses import replace
@@ -29,6 +28,7 @@ from services.mysql.classification import Classifier
 from services.mysql.commit_look import CommitSampler, is_writable_master
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import ConnectError, LostError, StatementError
+from services.mysql.lane import Lane
 from services.mysql.last_addresses import LastAddress, remember_address, remember_server
 from services.mysql.poll import PartialPollError, PolledServer
 from services.mysql.server_identity import ReportedNameVerifier
@@ -79,7 +79,7 @@ class Watcher:
         lane: asyncio.Semaphore | None = None,
     ) -> None:
         self.key = key
-        self._lane = lane or asyncio.Semaphore(DEAD_AT_ONCE)
+        self._lane = Lane(lane or asyncio.Semaphore(DEAD_AT_ONCE))
         self._login = login
         self._policy = policy
         self._report = report
@@ -144,6 +144,8 @@ class Watcher:
         """
         if not burst:
             self._is_requested = True
+        else:
+            self._lane.skip()
         if not self._burst:  # do not restart a burst in progress
             self._burst = list(BURST_SECONDS) if burst else []
             self._light = burst and light and self._server is not None
@@ -159,6 +161,7 @@ class Watcher:
     def set_fast_reconnect(self, enabled: bool) -> None:
         """Enable or disable reconnecting to an unreachable server at every heartbeat, without backoff."""
         if enabled and not self._fast_reconnect:
+            self._lane.skip()
             self._wake.wake_up()
         self._fast_reconnect = enabled
 
@@ -173,15 +176,19 @@ class Watcher:
                     self._server.connection.watch(self._on_closed_by_server)
                 await self._wake.wait(0.0 if self._is_requested else pause)
             requested, self._is_requested = self._is_requested, False
+            is_limited = self._failures and not self._burst and not self._fast_reconnect
+            is_in_lane = is_limited and await self._lane.enter()
             try:
-                async with self._concurrency_limit():
-                    observation = await self._check(light=light and not requested)
+                observation = await self._check(light=light and not requested)
             except Exception as error:
                 # A bug in orchestray must not stop the monitoring, or be mistaken for a server failure.
                 _log.exception("check failed", instance=str(self.key))
                 observation = self._failure(
                     CheckOutcome.UNKNOWN, f"internal error: {error}", time.monotonic()
                 )
+            finally:
+                if is_in_lane:
+                    self._lane.leave()
             if _is_conclusive(observation):
                 self._burst = []
             # Always report the last check of a burst: a caller may be waiting for it, and may repeat its
@@ -200,12 +207,6 @@ class Watcher:
                 pause = min(self._interval(), _FULL_AFTER_SECONDS) if self._light else self._interval()
                 self._light = False
                 await self._wait_for_next_poll(pause)
-
-    def _concurrency_limit(self) -> contextlib.AbstractAsyncContextManager[None]:
-        """Return the concurrency limit for unreachable servers, unless the check is urgent."""
-        if self._failures and not self._burst and not self._fast_reconnect:
-            return self._lane
-        return contextlib.nullcontext()
 
     def _interval(self) -> float:
         if self._failures and self._fast_reconnect:

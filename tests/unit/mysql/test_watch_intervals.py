@@ -8,9 +8,11 @@ from itertools import pairwise
 
 import pytest
 
+from services.host.ports import free_port
 from services.model.keys import InstanceKey
 from services.mysql.connection import Login
-from services.mysql.watcher import DEAD_AT_ONCE, Watcher, WatchPolicy
+from services.mysql.watcher import Watcher, WatchPolicy
+from tests.support.mysql.servers import wait_until_async
 
 
 def intervals(policy: WatchPolicy, failures: int) -> list[float]:
@@ -52,15 +54,23 @@ def test_aligned_servers_are_polled_at_the_same_time_whenever_they_were_polled_l
 
 
 @pytest.mark.parametrize(
-    ("failures", "burst", "waits"), [(0, False, False), (1, True, False), (1, False, True)]
+    "hurry",
+    [lambda watcher: watcher.set_fast_reconnect(True), lambda watcher: watcher.check_now(burst=True)],
+    ids=["deposed", "burst"],
 )
-async def test_only_who_is_known_to_be_dead_waits_in_the_lane_of_the_dead(
-    failures: int, burst: bool, waits: bool
-) -> None:
-    lane = asyncio.Semaphore(1)
-    watcher = Watcher(InstanceKey("h", 1), Login("u", "p"), WatchPolicy(), lambda _: None, lane)
-    watcher._failures = failures
-    watcher._burst = [0.0] if burst else []
-    async with watcher._concurrency_limit():
-        assert lane.locked() is waits
-    assert DEAD_AT_ONCE > 1
+async def test_a_dead_server_waits_for_the_lane_until_its_check_becomes_urgent(hurry):
+    lane, reports = asyncio.Semaphore(1), []
+    await lane.acquire()  # as by a connection to another dead server
+    key = InstanceKey("127.0.0.1", free_port())
+    watcher = Watcher(key, Login("u", "p"), WatchPolicy(poll=0.01), reports.append, lane)
+    watcher.start()
+    try:
+        await wait_until_async(lambda: watcher._lane._queued is not None)
+        assert len(reports) == 1  # the first check is never limited
+        hurry(watcher)
+        await wait_until_async(lambda: len(reports) > 1)
+    finally:
+        await watcher.stop()
+    assert lane.locked()
+    lane.release()
+    await asyncio.wait_for(lane.acquire(), 10)
