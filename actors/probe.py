@@ -22,12 +22,13 @@ from actors.logs import configure_logging
 from actors.probe_figures import PUBLISHED_SECONDS, ProbeMetrics, metrics_enabled
 from actors.ray_nodes import own_node_id
 from actors.tasks import Periodic, retry_until_started
+from services.host.timers import share_timers
 from services.host.tls_files import install_copies
 from services.model.instance import Observation
 from services.model.keys import InstanceKey
 from services.model.poll_reports import ChangeLevel
 from services.model.request_errors import NodeError
-from services.monitoring.transport.report_exchange import ReportSender, encode_reports
+from services.monitoring.transport.report_exchange import REPORTS_MAX, ReportSender, encode_reports
 from services.mysql.connection import Login
 from services.mysql.last_addresses import LastAddress
 from services.mysql.watcher import DEAD_AT_ONCE, Watcher, WatchPolicy
@@ -37,8 +38,11 @@ __all__ = ["Assignment", "Place", "Probe"]
 _RETRY_SECONDS = 0.1
 _BATCH_SECONDS = 0.1
 """How long a report without changes is delayed so that it can be batched with others."""
+_MANY_SERVERS_BATCH_SECONDS = 0.35
+"""The same in a probe that polls `_MANY_SERVERS`. A call costs as much CPU time as five polls."""
 _POLL_GROUP_SIZE = 32
-"""Larger groups need fewer report calls, but delay the report of a failing server by some milliseconds."""
+"""Larger groups need fewer wake-ups, but delay the report of a failing server by some milliseconds."""
+_MANY_SERVERS = 200
 _log = structlog.get_logger(__name__)
 
 
@@ -113,6 +117,7 @@ class Probe:
         if changed:
             self._lane = asyncio.Semaphore(assignment.policy.dead_at_once or DEAD_AT_ONCE)
         wanted = set(assignment.keys)
+        share_timers(len(wanted) >= _MANY_SERVERS)
         if wanted != set(self._watchers):  # the dashboard shows each actor's log
             _log.info("polling servers", servers=[str(key) for key in assignment.keys])
         ended = [self._watchers.pop(key) for key in list(self._watchers) if changed or key not in wanted]
@@ -160,11 +165,13 @@ class Probe:
             self._figures.polled(observation)
         news = self._reports.add(observation, time.monotonic())
         # There is no reason to wait once the whole polling group has reported.
-        is_complete = self._reports.queue_length >= self._group_size
+        has_many = len(self._watchers) >= _MANY_SERVERS
+        is_complete = self._reports.queue_length >= (REPORTS_MAX if has_many else self._group_size)
         if news is ChangeLevel.STATE or observation.is_awaited or is_complete:
             self._due.set()
         elif self._batch_timer is None:
-            self._batch_timer = asyncio.get_running_loop().call_later(_BATCH_SECONDS, self._due.set)
+            seconds = _MANY_SERVERS_BATCH_SECONDS if has_many else _BATCH_SECONDS
+            self._batch_timer = asyncio.get_running_loop().call_later(seconds, self._due.set)
 
     async def _send(self) -> None:
         while True:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from services.host.timers import call_later
+
 __all__ = ["Alarm", "ReplyTimeout"]
 
 _LOOP_LAG_FRACTION = 0.25
@@ -31,7 +33,7 @@ class Alarm:
             return
         loop = asyncio.get_running_loop()
         self._waiter = loop.create_future()
-        timer = loop.call_later(seconds, _wake, self._waiter)
+        timer = call_later(loop, seconds, _wake, self._waiter)
         try:
             await self._waiter
         finally:
@@ -55,7 +57,7 @@ class ReplyTimeout:
 
     def _start_timer(self) -> None:
         self._due = self._loop.time() + self._seconds
-        self._timer = self._loop.call_at(self._due, self._on_timeout)
+        self._timer = call_later(self._loop, self._seconds, self._on_timeout)
 
     def _on_timeout(self) -> None:
         if self._restarts_left and self._loop.time() - self._due > _LOOP_LAG_FRACTION * self._seconds:

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from functools import lru_cache
+from operator import itemgetter
 from typing import Any
 
 from services.model.channel import GROUP_CHANNELS, Channel, ChannelTls, ThreadState, channel_fields
 from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
+from services.model.fast_pickle import changed_copy
 from services.model.instance import Instance
 from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY, shared_key
@@ -24,6 +26,7 @@ __all__ = [
     "channel_from_row",
     "default_channel",
     "format_filter_rules",
+    "progress_fields",
 ]
 
 _FILTERS = (
@@ -49,6 +52,22 @@ _TLS_COLUMNS = (
     "Source_TLS_Version",
     "Source_public_key_path",
 )
+_PROGRESS_COLUMNS = frozenset(
+    {
+        "Source_Log_File", "Read_Source_Log_Pos", "Relay_Source_Log_File", "Exec_Source_Log_Pos",
+        "Relay_Log_File", "Relay_Log_Pos", "Retrieved_Gtid_Set", "Gtid_IO_Pos", "Seconds_Behind_Source",
+    }
+)  # fmt: skip
+"""The columns that `_positions` reads."""
+_UNUSED_COLUMNS = frozenset(
+    {
+        "Relay_Log_Space", "Executed_Gtid_Set", "Gtid_Replica_Pos", "Executed_log_entries",
+        "Replica_SQL_Running_State", "Replica_SQL_State", "Replica_received_heartbeats", "Replica_DDL_Groups",
+        "Replica_Transactional_Groups", "Replica_Non_Transactional_Groups", "SQL_Remaining_Delay",
+        "Source_last_event_time", "Replica_last_event_time", "Source_Replica_time_diff",
+    }
+)  # fmt: skip
+"""The columns that change in normal operation, and that no field of a channel depends on."""
 _BLANK = Instance(key=NO_KEY)
 _NO_CHANNEL: dict[str, Any] = {name: getattr(_BLANK, name) for name in channel_fields(Channel())}
 """The values to which the replication fields are reset when a server has no channel."""
@@ -63,6 +82,44 @@ def apply_replica_status(instance: Instance, rows: Sequence[Row]) -> Instance:
         return with_fields(instance, {**_NO_CHANNEL, "channels": channels})
     channel = next(channel for channel, status in zip(channels, modern, strict=True) if status is row)
     return with_fields(instance, {"channels": channels, **channel_fields(channel)})
+
+
+def progress_fields(instance: Instance, before: Sequence[Row], rows: Sequence[Row]) -> dict[str, Any] | None:
+    """Return the new positions of a sole channel that was built from ``before``; None if more has changed."""
+    if not len(before) == len(rows) == len(instance.channels) == 1:
+        return None
+    (channel,), (row,) = instance.channels, rows
+    state, names, progress = _split_columns(tuple(row))
+    if channel.master_key is not instance.master_key or state(row) != state(before[0]):
+        return None
+    fields = _positions(dict(zip(names, progress(row), strict=True)))
+    fields["channels"] = (changed_copy(channel, fields.items()),)
+    fields["replication_lag_seconds"] = fields["seconds_behind_master"]
+    return fields
+
+
+_Getter = Callable[[Row], tuple[Any, ...]]
+
+
+@lru_cache(maxsize=64)
+def _split_columns(columns: tuple[str, ...]) -> tuple[_Getter, tuple[str, ...], _Getter]:
+    """Return a getter for a channel's state, and the modern names and a getter of its progress columns."""
+    own_names = modern_columns(dict(zip(columns, columns, strict=True)))
+    progress = {name: own for name, own in own_names.items() if name in _PROGRESS_COLUMNS}
+    state = (own for name, own in own_names.items() if name not in _PROGRESS_COLUMNS | _UNUSED_COLUMNS)
+    return itemgetter(*state), tuple(progress), itemgetter(*progress.values())
+
+
+def _positions(row: Row) -> dict[str, Any]:
+    behind = row.get("Seconds_Behind_Source")
+    return {
+        "read_coordinates": _coordinates(row["Source_Log_File"], row["Read_Source_Log_Pos"]),
+        "exec_coordinates": _coordinates(row["Relay_Source_Log_File"], row["Exec_Source_Log_Pos"]),
+        "relaylog_coordinates": _coordinates(row["Relay_Log_File"], row["Relay_Log_Pos"], is_relay=True),
+        "retrieved_gtid_set": strip_newlines(row.get("Retrieved_Gtid_Set")),
+        "gtid_io_pos": text(row.get("Gtid_IO_Pos")),
+        "seconds_behind_master": None if behind is None else max(0, int(behind)),
+    }
 
 
 def default_channel(rows: Sequence[Row], name: str | None = None) -> Row | None:
@@ -85,7 +142,6 @@ def _default_row(channels: list[Row]) -> Row | None:
 
 def channel_from_row(row: Row, own_id: int | None = None) -> Channel:
     """Build a channel from a row with MySQL 8.4 column names. Pass ``own_id`` only for a sole channel."""
-    behind = row.get("Seconds_Behind_Source")
     by_server = ("Replicate_Ignore_Server_Ids",) if _ignores_servers(row, own_id) else ()
     filters = format_filter_rules(row, (*_FILTERS, *by_server))
     return Channel(
@@ -101,20 +157,15 @@ def channel_from_row(row: Row, own_id: int | None = None) -> Channel:
         last_io_errno=int(row["Last_IO_Errno"]),
         last_sql_error=text(row["Last_SQL_Error"]),
         last_sql_errno=int(row["Last_SQL_Errno"]),
-        read_coordinates=_coordinates(row["Source_Log_File"], row["Read_Source_Log_Pos"]),
-        exec_coordinates=_coordinates(row["Relay_Source_Log_File"], row["Exec_Source_Log_Pos"]),
-        relaylog_coordinates=_coordinates(row["Relay_Log_File"], row["Relay_Log_Pos"], is_relay=True),
-        retrieved_gtid_set=strip_newlines(row.get("Retrieved_Gtid_Set")),
-        gtid_io_pos=text(row.get("Gtid_IO_Pos")),
         using_oracle_gtid=str(row.get("Auto_Position", 0)) == "1",
         using_mariadb_gtid=str(row.get("Using_Gtid", "No")) != "No",
         has_replication_filters=bool(filters),
         replication_filters=filters,
-        seconds_behind_master=None if behind is None else max(0, int(behind)),
         sql_delay_seconds=int(row.get("SQL_Delay") or 0),
         allow_tls=row.get("Source_SSL_Allowed") == "Yes",
         get_source_public_key=_optional_flag(row, "Get_Source_public_key"),
         tls=_channel_tls(tuple(map(row.get, _TLS_COLUMNS))),
+        **_positions(row),
     )
 
 

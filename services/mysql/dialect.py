@@ -19,7 +19,7 @@ from services.mysql.literals import is_quotable
 __all__ = ["DIALECTS", "Dialect", "dialect_for", "modern_columns"]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class Dialect:
     """The SQL statements for a range of versions of one flavour."""
 

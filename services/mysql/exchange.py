@@ -7,11 +7,11 @@ reset or closed the connection.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import socket
 import ssl
 from collections.abc import Callable, Sequence
 
+from services.host.timers import call_later
 from services.mysql.text_protocol import ReplyReader, Result
 
 __all__ = ["ClosedError", "Exchange", "NoReplyError"]
@@ -51,7 +51,7 @@ class Exchange:
         self._reader = ReplyReader(known)
         reply: asyncio.Future[list[Result]] = self._loop.create_future()
         self._reply = reply
-        timer = self._loop.call_later(timeout, _fail, reply, NoReplyError())
+        timer = call_later(self._loop, timeout, _fail, reply, NoReplyError)
         try:
             self._register()
             if self._socket.send(packet) < len(packet):
@@ -101,7 +101,7 @@ class Exchange:
         """Return the bytes that are available, or b"" if there are none yet. Raises ClosedError at EOF."""
         chunks: list[bytes] = []
         # The TLS layer may hold buffered bytes that the event loop cannot see, so drain the socket.
-        with contextlib.suppress(BlockingIOError, ssl.SSLWantReadError):
+        try:
             while True:
                 chunk = self._socket.recv(_CHUNK_BYTES)
                 if not chunk:
@@ -111,9 +111,11 @@ class Exchange:
                 chunks.append(chunk)
                 if len(chunk) < _CHUNK_BYTES and not isinstance(self._socket, ssl.SSLSocket):
                     break
+        except (BlockingIOError, ssl.SSLWantReadError):
+            pass
         return chunks[0] if len(chunks) == 1 else b"".join(chunks)
 
 
-def _fail(reply: asyncio.Future[list[Result]], error: Exception) -> None:
+def _fail(reply: asyncio.Future[list[Result]], error: Exception | type[Exception]) -> None:
     if not reply.done():
         reply.set_exception(error)

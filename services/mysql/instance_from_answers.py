@@ -19,6 +19,7 @@ from services.mysql.channels_from_rows import (
     apply_gtid_assignment,
     apply_replica_status,
     format_filter_rules,
+    progress_fields,
 )
 from services.mysql.column_values import named_values, text
 from services.mysql.connection import Row
@@ -29,6 +30,7 @@ from services.mysql.instance_from_rows import (
     apply_semi_sync,
     apply_settings,
     apply_variables,
+    variable_fields,
 )
 from services.mysql.poll_queries import NEWER_SOURCE, STRICT_MODE, Topic
 from services.mysql.privileges import is_granted, missing_privileges
@@ -46,6 +48,8 @@ __all__ = [
 Answers = Mapping[Topic, list[Row]]
 _DUMP = "Binlog Dump"
 _SCHEDULER = "event_scheduler"
+_ROUTINE_TOPICS = frozenset({Topic.VARIABLES, Topic.CHANNELS, Topic.LOG, Topic.STATUS})
+_EVENT_TOPICS = frozenset({Topic.EVENTS, Topic.GRANTS, Topic.DUMPS})
 
 
 def discovered_replicas(
@@ -153,26 +157,45 @@ def instance_from_poll(
 
     new = {topic for topic, rows in answers.items() if before.get(topic) is not rows}
 
-    if last is not None and Topic.STATUS in new:
-        uptime = _uptime_if_only_change(before.get(Topic.STATUS, []), answers[Topic.STATUS])
-        if uptime is not None:  # the common case
-            instance = with_fields(instance, {"uptime_seconds": uptime})
-            new.remove(Topic.STATUS)
-            if not new:
-                return instance
-    instance = _apply_results(instance, answers, set(Topic) if last is None else new, policy)
+    progress = _routine_progress(instance, before, answers, new) if last is not None else None
+    if progress is not None:  # the common case, which needs only one copy
+        instance = with_fields(instance, progress)
+    else:
+        instance = _apply_results(instance, answers, set(Topic) if last is None else new, policy)
     if instance.has_innodb_binlog:  # it is as durable as InnoDB, and cannot wait for replicas
         instance = with_fields(instance, {"sync_binlog": 1, "semi_sync_available": False})
     if instance.is_galera_node and Topic.GALERA in answers:
         instance = apply_galera(
             instance, named_values((*answers[Topic.GALERA], *answers[Topic.GALERA_STATUS]))
         )
-    if new & {Topic.EVENTS, Topic.GRANTS, Topic.DUMPS}:
+    if new & _EVENT_TOPICS:
         instance = with_fields(instance, _event_fields(instance, answers))
     # Compute the start time once per connection, so that rounding cannot make it fluctuate.
     if last is None and (now := answers[Topic.SETTINGS][0].get("server_time")):
         instance = with_fields(instance, {"started_at": int(now) - instance.uptime_seconds})
     return instance
+
+
+def _routine_progress(
+    instance: Instance, before: Answers, answers: Answers, new: set[Topic]
+) -> dict[str, Any] | None:
+    """Return the fields to update if the ``new`` topics show only a server's progress, and None otherwise."""
+    if not new <= _ROUTINE_TOPICS or instance.external_channels:
+        return None
+    fields = variable_fields(answers[Topic.VARIABLES][0]) if Topic.VARIABLES in new else {}
+    if fields and fields["server_id"] != instance.server_id:
+        return None
+    if Topic.CHANNELS in new:
+        positions = progress_fields(instance, before[Topic.CHANNELS], answers[Topic.CHANNELS])
+        if positions is None:
+            return None
+        fields |= positions
+    if Topic.STATUS in new:
+        uptime = _uptime_if_only_change(before.get(Topic.STATUS, []), answers[Topic.STATUS])
+        if uptime is None:
+            return None
+        fields["uptime_seconds"] = uptime
+    return fields | _binlog_fields(answers[Topic.LOG]) if Topic.LOG in new else fields
 
 
 def _apply_results(
@@ -239,9 +262,13 @@ def _uptime_if_only_change(before: list[Row], after: list[Row]) -> int | None:
 
 def apply_binlog_status(instance: Instance, log: list[Row]) -> Instance:
     """Return the instance with its current binary log position and binary log filters."""
+    return with_fields(instance, _binlog_fields(log))
+
+
+def _binlog_fields(log: list[Row]) -> dict[str, Any]:
     end = BinlogCoordinates(str(log[0]["File"]), int(log[0]["Position"])) if log else NO_COORDINATES
     filters = format_filter_rules(log[0], ("Binlog_Do_DB", "Binlog_Ignore_DB")) if log else ""
-    return with_fields(instance, {"self_coordinates": end, "binlog_filters": filters})
+    return {"self_coordinates": end, "binlog_filters": filters}
 
 
 def parse_binlog_start(events: list[Row]) -> str:

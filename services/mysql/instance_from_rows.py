@@ -14,7 +14,15 @@ from services.mysql.column_values import flag, named_values, strip_newlines, tex
 from services.mysql.connection import Row
 from services.mysql.poll_queries import GALERA_PROVIDER, REFUSED_CONNECTIONS
 
-__all__ = ["apply_galera", "apply_group", "apply_semi_sync", "apply_settings", "apply_variables", "is_galera"]
+__all__ = [
+    "apply_galera",
+    "apply_group",
+    "apply_semi_sync",
+    "apply_settings",
+    "apply_variables",
+    "is_galera",
+    "variable_fields",
+]
 
 _GALERA_STATES = {"1": "RECOVERING", "2": "ONLINE", "3": "ONLINE", "4": "ONLINE"}
 """The member state for each wsrep_local_state. A donor, and a node that has just been one, keep working."""
@@ -28,22 +36,23 @@ _NO_GROUP: dict[str, Any] = {
 
 
 def apply_variables(instance: Instance, row: Row) -> Instance:
-    """Return the instance updated with the system variables that can change at any time."""
-    return with_fields(
-        instance,
-        {
-            "server_id": int(row["server_id"]),
-            "read_only": flag(row["read_only"]),
-            "super_read_only": flag(row.get("super_read_only", 0)),
-            "binlog_format": text(row.get("binlog_format")),
-            "event_scheduler": row.get("event_scheduler") == "ON",
-            "gtid_mode": text(row.get("gtid_mode")),
-            "executed_gtid_set": strip_newlines(row.get("gtid_executed")),
-            "gtid_purged": strip_newlines(row.get("gtid_purged")),
-            "gtid_binlog_state": text(row.get("gtid_binlog_state")),
-            "gtid_slave_pos": text(row.get("gtid_slave_pos")),
-        },
-    )
+    return with_fields(instance, variable_fields(row))
+
+
+def variable_fields(row: Row) -> dict[str, Any]:
+    """Return the fields for the system variables that can change at any time."""
+    return {
+        "server_id": int(row["server_id"]),
+        "read_only": flag(row["read_only"]),
+        "super_read_only": flag(row.get("super_read_only", 0)),
+        "binlog_format": text(row.get("binlog_format")),
+        "event_scheduler": row.get("event_scheduler") == "ON",
+        "gtid_mode": text(row.get("gtid_mode")),
+        "executed_gtid_set": strip_newlines(row.get("gtid_executed")),
+        "gtid_purged": strip_newlines(row.get("gtid_purged")),
+        "gtid_binlog_state": text(row.get("gtid_binlog_state")),
+        "gtid_slave_pos": text(row.get("gtid_slave_pos")),
+    }
 
 
 def apply_settings(instance: Instance, row: Row) -> Instance:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Sequence
+from functools import lru_cache
 
 from services.model.addresses import is_address
 from services.model.channel import GROUP_CHANNELS
@@ -24,11 +25,13 @@ from services.mysql.poll_queries import (
     READER_COUNTS,
     PollQuery,
     Topic,
+    batch_statement,
     external_channel_queries,
     poll_queries,
+    regular_queries,
     semi_sync_query,
 )
-from services.mysql.semi_sync_heartbeat import AcknowledgementWatch, has_semi_sync_changed, heartbeat_query
+from services.mysql.semi_sync_heartbeat import SemiSyncHeartbeat
 from services.mysql.text_protocol import Result
 from services.mysql.worker_errors import WorkerErrors
 
@@ -71,8 +74,7 @@ class PolledServer:
         self._refusals: dict[Topic, str] = {}  # failed queries, retried only once a minute
         self._last_full_poll_at = float("-inf")
         self._worker_errors = WorkerErrors()
-        self._heartbeat_results: list[Result] = []
-        self._acknowledgements = AcknowledgementWatch()
+        self._heartbeat = SemiSyncHeartbeat(counts_commits=policy.watches_acknowledgements)
         self._readers: list[str] = []
         self._readers_changed = True
         """Whether the replica counts just changed. A new replica's dump thread may show up a poll later."""
@@ -101,21 +103,14 @@ class PolledServer:
         began = time.monotonic()
         everything = began - self._last_full_poll_at >= RARE_SECONDS
         with_readers = everything or self._readers_changed
-        due = [
-            query
-            for query in self._queries
-            if everything
-            or not (
-                (query.is_rare and not (query.topic is Topic.EVENTS and self._watches_events))
-                or (query.follows_readers and not with_readers)
-                or (self._refusals and query.topic in self._refusals)
-            )
-        ]
+        due = self._queries
+        if not everything:
+            due = regular_queries(due, with_readers, self._watches_events)
+            if self._refusals:
+                due = tuple(query for query in due if query.topic not in self._refusals)
         # On MariaDB the events query needs an on-disk temporary table, so it runs only when necessary.
         is_optional = self.dialect.mariadb and not self._policy.watches_events
-        await self._update(
-            [query for query in due if not (is_optional and query.topic is Topic.EVENTS)], timeout
-        )
+        await self._update(_without_events(due) if is_optional else due, timeout)
         if is_optional and self._answers[Topic.VARIABLES][0].get("event_scheduler") == "ON":
             await self._update_events(due, timeout)
         counts = self._reader_counts()
@@ -151,7 +146,7 @@ class PolledServer:
             self._queries += tuple(new)
             await self._update(new, timeout)
 
-    async def _update_events(self, due: list[PollQuery], timeout: float) -> None:
+    async def _update_events(self, due: Sequence[PollQuery], timeout: float) -> None:
         is_known = Topic.EVENTS in self._answers or Topic.EVENTS in self._refusals
         if events := [query for query in (due if is_known else self._queries) if query.topic is Topic.EVENTS]:
             await self._update(events, timeout)
@@ -166,7 +161,7 @@ class PolledServer:
             known.is_mariadb and known.event_scheduler and known.sees_all_events
         )
 
-    async def _update(self, due: list[PollQuery], timeout: float) -> None:
+    async def _update(self, due: Sequence[PollQuery], timeout: float) -> None:
         try:
             self._answers.update(await self._run(due, timeout))
         except StatementError:
@@ -178,7 +173,9 @@ class PolledServer:
 
     def _reader_counts(self) -> list[str]:
         """Return the replica connection counters, or an empty list if the server does not provide them."""
-        rows = [] if Topic.STATUS in self._refusals else self._answers.get(Topic.STATUS, [])
+        if not self.dialect.mariadb or Topic.STATUS in self._refusals:
+            return []
+        rows = self._answers.get(Topic.STATUS, [])
         return [str(row["Value"]) for row in rows if row["Variable_name"] in READER_COUNTS]
 
     async def poll_replica(
@@ -234,13 +231,7 @@ class PolledServer:
         if known is None or not known.semi_sync_master_wait_point or Topic.STATUS in self._refusals:
             await self.connection.ping(timeout=timeout)
             return False
-        self._heartbeat_results = await self.connection.query_texts(
-            heartbeat_query(known, counts_commits=self._policy.watches_acknowledgements),
-            timeout=timeout,
-            known=self._heartbeat_results,
-        )
-        results = [result.rows for result in self._heartbeat_results]
-        return self._acknowledgements.has_new_stall(results) or has_semi_sync_changed(known, results)
+        return await self._heartbeat.has_changed(self.connection, known, timeout=timeout)
 
     async def _run(
         self, queries: Sequence[PollQuery], timeout: float, before: Sequence[str] = ()
@@ -249,7 +240,7 @@ class PolledServer:
         known: list[Result | None] = [None] * len(before)
         for query in queries:
             known += self._results.get(query.topic) or [None] * query.result_sets
-        sql = "; ".join([*before, *(query.statement for query in queries)])
+        sql = "; ".join([*before, batch_statement(tuple(queries))])
         results = await self.connection.query_texts(sql, timeout=timeout, known=known)
         answers, index = {}, len(before)
         for query in queries:
@@ -276,7 +267,7 @@ class PolledServer:
         rows = self._answers.get(Topic.CHANNELS, [])
         return [row for row in rows if not str(row.get("Channel_Name")).startswith(GROUP_CHANNELS)]
 
-    async def _run_separately(self, due: list[PollQuery], timeout: float) -> None:
+    async def _run_separately(self, due: Sequence[PollQuery], timeout: float) -> None:
         """Run the queries separately to find the failing ones. Raises PartialPollError for required ones."""
         errors: list[StatementError] = []
         basics_read = False
@@ -309,3 +300,8 @@ class PolledServer:
                 raise refusal from None
         self._queries = tuple(fallback if other is query else other for other in self._queries)
         return answer
+
+
+@lru_cache(maxsize=256)
+def _without_events(queries: tuple[PollQuery, ...]) -> tuple[PollQuery, ...]:
+    return tuple(query for query in queries if query.topic is not Topic.EVENTS)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from enum import Enum
+from functools import lru_cache
 
 from services.mysql.dialect import Dialect
 from services.mysql.privileges import SHOW_GRANTS
@@ -19,8 +20,10 @@ __all__ = [
     "STRICT_MODE",
     "PollQuery",
     "Topic",
+    "batch_statement",
     "external_channel_queries",
     "poll_queries",
+    "regular_queries",
     "semi_sync_query",
 ]
 
@@ -73,7 +76,7 @@ class Topic(str, Enum):
     APPLIER_SETTINGS = "applier settings"
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class PollQuery:
     topic: Topic
     statement: str
@@ -95,6 +98,7 @@ class PollQuery:
         return replace(self, statement=self.fallback, fallback="", result_sets=number)
 
 
+@lru_cache(maxsize=64)
 def poll_queries(dialect: Dialect, *, performance_schema: bool) -> tuple[PollQuery, ...]:
     """Return the poll queries for a dialect, starting with those that read the replication state."""
     table = (
@@ -127,6 +131,24 @@ def poll_queries(dialect: Dialect, *, performance_schema: bool) -> tuple[PollQue
         PollQuery(Topic.EVENTS, _EVENTS, is_rare=True, is_quiet=True),
     )
     return tuple(query for query in table if query.statement)
+
+
+@lru_cache(maxsize=256)
+def regular_queries(
+    queries: tuple[PollQuery, ...], with_readers: bool, with_events: bool
+) -> tuple[PollQuery, ...]:
+    """Return the queries of a poll that omits the rare ones."""
+    return tuple(
+        query
+        for query in queries
+        if (not query.is_rare or (with_events and query.topic is Topic.EVENTS))
+        and (with_readers or not query.follows_readers)
+    )
+
+
+@lru_cache(maxsize=256)
+def batch_statement(queries: tuple[PollQuery, ...]) -> str:
+    return "; ".join(query.statement for query in queries)
 
 
 GALERA_QUERIES = (

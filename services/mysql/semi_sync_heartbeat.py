@@ -10,9 +10,10 @@ from collections.abc import Sequence
 
 from services.model.instance import Instance
 from services.model.topology.merging import has_lossless_settings
-from services.mysql.connection import Row
+from services.mysql.connection import Connection, Row
+from services.mysql.text_protocol import Result
 
-__all__ = ["AcknowledgementWatch", "has_semi_sync_changed", "heartbeat_query"]
+__all__ = ["AcknowledgementWatch", "SemiSyncHeartbeat", "has_semi_sync_changed", "heartbeat_query"]
 
 _POLLED_BEATS = range(1, 12)
 
@@ -49,6 +50,30 @@ class AcknowledgementWatch:
             self._beats + 1 if _get_counter(results, "wait_sessions") and self._acknowledged == before else 0
         )
         return self._beats in _POLLED_BEATS
+
+
+class SemiSyncHeartbeat:
+    """The heartbeats on one connection. A reply is compared with a poll only if either of them is new."""
+
+    def __init__(self, *, counts_commits: bool) -> None:
+        self._counts_commits = counts_commits
+        self._acknowledgements = AcknowledgementWatch()
+        self._known: Instance | None = None
+        self._query = ""
+        self._results: list[Result] = []
+        self._differs: bool | None = None
+
+    async def has_changed(self, connection: Connection, known: Instance, *, timeout: float) -> bool:
+        """Return whether semi-sync differs from the poll ``known``, or commits have begun to wait."""
+        if known is not self._known:
+            self._known, self._differs = known, None
+            self._query = heartbeat_query(known, counts_commits=self._counts_commits)
+        before = self._results
+        self._results = await connection.query_texts(self._query, timeout=timeout, known=before)
+        results = [result.rows for result in self._results]
+        if self._differs is None or self._results != before:
+            self._differs = has_semi_sync_changed(known, results)
+        return (self._counts_commits and self._acknowledgements.has_new_stall(results)) or self._differs
 
 
 def _get_counter(results: Sequence[Sequence[Row]], suffix: str) -> int | None:

@@ -90,37 +90,46 @@ async def connected_socket(
     key: InstanceKey, deadline: float, timeout: float, threads: ThreadPools = SERVER_THREADS
 ) -> socket.socket:
     loop = asyncio.get_running_loop()
-    failure: ConnectError | None = None
+    # An exception in a local variable would form a reference cycle, and dead servers would cause many.
+    failure = CheckOutcome.UNRESOLVED, "the host name resolved to no addresses"
     for family, address in await _resolve_addresses(key, deadline, threads):
         raw = socket.socket(family, socket.SOCK_STREAM)
         raw.setblocking(False)
         raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         raw.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        connecting = asyncio.ensure_future(loop.sock_connect(raw, address))
+        connecting = asyncio.ensure_future(_try_connect(raw, address))
         try:
             left = deadline + round_trips.allowance(1, key.hostname) - loop.time()
             done, _ = await asyncio.wait({connecting}, timeout=max(0.001, left))
-            if done:
-                connecting.result()
-                round_trips.measure(key.hostname, raw)
-                return raw
-            connecting.cancel()
-            text = f"connection timed out after {timeout:g} s"
-            failure = ConnectError(key, CheckOutcome.UNREACHABLE, text)
-        except ConnectionRefusedError:
-            failure = ConnectError(key, CheckOutcome.REFUSED, "connection refused")
-        except ConnectionResetError:  # the server is shutting down
-            failure = ConnectError(key, CheckOutcome.LOST, "connection reset during the handshake")
-        except OSError as error:
-            # asyncio's own message omits the reason.
-            text = os.strerror(error.errno) if error.errno else os_error_text(error)
-            failure = ConnectError(key, CheckOutcome.UNREACHABLE, text)
         except BaseException:
             connecting.cancel()
             raw.close()
             raise
+        if not done:
+            connecting.cancel()
+            failure = CheckOutcome.UNREACHABLE, f"connection timed out after {timeout:g} s"
+        elif refusal := connecting.result():
+            failure = refusal
+        else:
+            round_trips.measure(key.hostname, raw)
+            return raw
         raw.close()
-    raise failure or ConnectError(key, CheckOutcome.UNRESOLVED, "the host name resolved to no addresses")
+    raise ConnectError(key, *failure)
+
+
+async def _try_connect(raw: socket.socket, address: Any) -> tuple[CheckOutcome, str] | None:
+    """Connect the socket. Return None, or the outcome and the reason of the failure."""
+    try:
+        await asyncio.get_running_loop().sock_connect(raw, address)
+    except OSError as error:
+        error.__traceback__ = None  # it refers to the future that holds the error
+        if isinstance(error, ConnectionRefusedError):
+            return CheckOutcome.REFUSED, "connection refused"
+        if isinstance(error, ConnectionResetError):  # the server is shutting down
+            return CheckOutcome.LOST, "connection reset during the handshake"
+        # asyncio's own message omits the reason.
+        return CheckOutcome.UNREACHABLE, os.strerror(error.errno) if error.errno else os_error_text(error)
+    return None
 
 
 async def await_greeting(key: InstanceKey, raw: socket.socket, deadline: float, timeout: float) -> None:

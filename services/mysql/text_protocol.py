@@ -12,10 +12,9 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from services.model.fast_pickle import fast_pickle
+from services.mysql.result_pattern import Cell, ResultPattern, TextRow
 
 __all__ = ["PING", "ErrorReply", "MalformedError", "ReplyReader", "Result", "TextRow", "query_packet"]
-
-TextRow = dict[str, str | None]
 
 PING = b"\x01\x00\x00\x00\x0e"
 _QUERY = b"\x03"
@@ -28,6 +27,8 @@ _END_BYTES = 9
 _PACKET_MAX = 0xFFFFFF
 """A packet of this size is continued in the next packet."""
 _REPLY_MAX = 256 * 2**20
+_PATTERN_MAX = 2**16
+"""A longer result gets no pattern, which would double its memory."""
 _MORE_RESULTS = 0x0008
 _NAME = 4
 """The index of the column name among the strings of a column definition."""
@@ -53,15 +54,16 @@ class _IncompleteError(Exception):
 @fast_pickle
 @dataclass(frozen=True, slots=True)
 class Result:
-    """The result of one statement. ``raw`` holds the bytes received, ``head`` the column definitions among
-    them, and ``ends`` the offset in ``raw`` at which each row ends."""
+    """The result of one statement. ``head`` holds the column definitions as received, ``body`` the remaining
+    bytes, and ``ends`` the offset in ``body`` at which each row ends."""
 
     rows: list[TextRow]
-    raw: bytes
+    body: bytes
     head: bytes = b""
     names: tuple[str, ...] = ()
     has_next: bool = False
     ends: Sequence[int] = ()
+    pattern: ResultPattern | None = None
 
 
 def query_packet(sql: str) -> bytes:
@@ -76,39 +78,39 @@ class ReplyReader:
         self._known = known
         self._results: list[Result] = []
         self._data = b""
-        self._begin = 0  # offset of the current result
-        self._at = 0  # offset of the next unread byte
+        self._begin = 0  # offset of the current result's head, or of its body once the head has been read
+        self._at = 0  # offset of the next unread row
         self._head, self._names = b"", ()  # type: tuple[bytes, tuple[str, ...]]
         self._rows: list[TextRow] = []
-        self._ends = array("Q")
+        self._ends: list[int] = []
 
     def feed(self, data: bytes) -> list[Result] | None:
         """Add data, and return the results once all have arrived. Raises ErrorReply or MalformedError."""
-        self._data = self._data + data if self._data else data
-        if len(self._data) > _REPLY_MAX:
+        data = self._data = self._data + data if self._data else data
+        if len(data) > _REPLY_MAX:
             raise MalformedError("the reply is too long")
-        while True:
-            number = len(self._results)
-            try:
-                result = self._next_result(self._known[number] if number < len(self._known) else None)
-            except _IncompleteError:
-                return None
-            except (IndexError, ValueError) as error:
-                raise MalformedError(str(error)) from None
-            self._results.append(result)
-            self._begin = self._at = self._begin + len(result.raw)
-            self._head, self._rows, self._ends = b"", [], array("Q")
+        results, earlier = self._results, self._known
+        while self._begin < len(data):
+            known = earlier[len(results)] if len(results) < len(earlier) else None
+            result = None if known is None or self._head else _recognise(known, data, self._begin)
+            if result is not None:
+                self._begin += len(result.head)
+            else:
+                try:
+                    result = self._parse_result(known)
+                except _IncompleteError:
+                    return None
+                except (IndexError, ValueError) as error:
+                    raise MalformedError(str(error)) from None
+            results.append(result)
+            self._begin += len(result.body)
             if not result.has_next:
-                return self._results
+                return results
+        return None
 
-    def _next_result(self, known: Result | None) -> Result:
+    def _parse_result(self, known: Result | None) -> Result:
         if not self._head:
             data, begin = self._data, self._begin
-            if known is not None:
-                if data.startswith(known.raw, begin):
-                    return known
-                if len(data) - begin < len(known.raw) and known.raw.startswith(data[begin:]):
-                    raise _IncompleteError
             first, after = _read_packet(data, begin)
             if first[0] == _ERROR:
                 raise _parse_error(first)
@@ -122,19 +124,23 @@ class ReplyReader:
                 for _ in range(_read_int(first, 0)[0] + 1):  # column definitions and the EOF packet
                     _, after = _read_packet(data, after)
                 self._head, self._names = _parse_columns(data[begin:after])
-            self._at = begin + len(self._head)
-        has_next = self._read_rows(known if known is not None and known.head is self._head else None)
+            self._at = self._begin = begin + len(self._head)
+        similar = known if known is not None and known.head is self._head else None
+        has_next = self._read_rows(similar)
         # Reuse the previous row objects even if the packet sequence numbers differ.
         rows = known.rows if known is not None and known.rows == self._rows else self._rows
-        raw = self._data[self._begin : self._at]
-        return Result(rows, raw, self._head, self._names, has_next, self._ends)
+        body, head, ends = self._data[self._begin : self._at], self._head, array("Q", self._ends)
+        self._head, self._rows, self._ends = b"", [], []
+        return Result(
+            rows, body, head, self._names, has_next, ends, _learn_pattern(similar, rows, body, ends)
+        )
 
     def _read_rows(self, known: Result | None) -> bool:
         """Read the rows, reusing unchanged ones from ``known``, and return whether another result follows."""
         while True:
             number = len(self._rows)
             if known is not None and number < len(known.ends):
-                before = known.raw[known.ends[number - 1] if number else len(known.head) : known.ends[number]]
+                before = known.body[known.ends[number - 1] if number else 0 : known.ends[number]]
                 if self._data.startswith(before, self._at):
                     self._add_row(known.rows[number], self._at + len(before))
                     continue
@@ -151,6 +157,45 @@ class ReplyReader:
         self._rows.append(row)
         self._at = end
         self._ends.append(end - self._begin)
+
+
+def _recognise(known: Result, data: bytes, at: int) -> Result | None:
+    """Return the result at the offset if it equals ``known`` or matches its pattern, and None otherwise."""
+    if not data.startswith(known.head, at):
+        return None
+    at += len(known.head)
+    if data.startswith(known.body, at):
+        return known
+    rows = None if known.pattern is None else known.pattern.read(data, at, known.rows)
+    if rows is None:
+        return None
+    body = data[at : at + len(known.body)]
+    return Result(rows, body, known.head, known.names, known.has_next, known.ends, known.pattern)
+
+
+def _learn_pattern(
+    known: Result | None, rows: list[TextRow], body: bytes, ends: Sequence[int]
+) -> ResultPattern | None:
+    """Return a pattern with gaps for the values that have changed, provided that no row changed its size."""
+    if known is None or known.ends != ends or len(body) > _PATTERN_MAX:
+        return None
+    changing = set(known.pattern.cells if known.pattern is not None else ())
+    for number, (row, before) in enumerate(zip(rows, known.rows, strict=True)):
+        if row is not before:
+            changing.update((number, name) for name, value in row.items() if value != before[name])
+    spans: dict[Cell, tuple[int, int]] = {}
+    for number in {number for number, _ in changing}:
+        at = (ends[number - 1] if number else 0) + 4
+        for name in known.names:
+            if body[at] == _NULL:
+                at += 1
+                spans.pop((number, name), None)  # of columns with the same name, the last one counts
+                continue
+            length, start = _read_int(body, at)
+            at = start + length
+            if (number, name) in changing:
+                spans[number, name] = start, at
+    return ResultPattern(body, spans) if spans else None
 
 
 def _read_packet(data: bytes, at: int) -> tuple[bytes, int]:

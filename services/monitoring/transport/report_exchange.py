@@ -16,12 +16,23 @@ from services.model.instance import Observation
 from services.model.keys import InstanceKey, shared_key
 from services.model.poll_reports import ChangeLevel, Changes, DeltaReport, FullReport, Report, difference
 
-__all__ = ["ReceivedReports", "ReportReader", "ReportSender", "decode_reports", "encode_reports"]
+__all__ = [
+    "REPORTS_MAX",
+    "ReceivedReports",
+    "ReportReader",
+    "ReportSender",
+    "decode_reports",
+    "encode_reports",
+]
 
 Sent = tuple[InstanceKey, Report]
 
-_REPORTS_MAX = 200
+REPORTS_MAX = 200
 """The limit per call. Thousands of reports would block the Topology actor until it is considered hung."""
+_MINOR_REPORTS_MAX = 800
+"""The separate limit for routine reports, which are cheap to merge and must not starve in a mass failure."""
+_MINOR_PER_MAJOR = 3
+"""Each report of a change displaces this many routine ones, so that the next changes need not wait long."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,10 +43,9 @@ class _QueuedObservation:
     """The `difference` from the last report sent, or None if a full report is needed."""
 
     @property
-    def sort_key(self) -> tuple[bool, bool]:
-        """Return a sort key that puts explicitly requested polls first, followed by state changes."""
-        is_minor = self.delta is not None and self.delta[0] is not ChangeLevel.STATE
-        return not self.observation.is_awaited, is_minor
+    def is_minor(self) -> bool:
+        is_routine = self.delta is not None and self.delta[0] is not ChangeLevel.STATE
+        return is_routine and not self.observation.is_awaited
 
 
 def encode_reports(reports: Iterable[Sent]) -> bytes:
@@ -78,9 +88,13 @@ class ReportSender:
     def take(self, now: float) -> list[Sent]:
         """Return the next batch of reports. Call `confirm_delivery` or `failed` before taking another."""
         keys = list(self._waiting)
-        if len(keys) > _REPORTS_MAX:
-            keys.sort(key=lambda key: self._waiting[key].sort_key)
-        self._in_flight = {key: self._waiting.pop(key) for key in keys[:_REPORTS_MAX]}
+        if len(keys) > REPORTS_MAX:
+            minor = [key for key, waiting in self._waiting.items() if waiting.is_minor]
+            major = [key for key, waiting in self._waiting.items() if not waiting.is_minor]
+            major.sort(key=lambda key: not self._waiting[key].observation.is_awaited)
+            keys = major[:REPORTS_MAX]
+            keys += minor[: _MINOR_REPORTS_MAX - _MINOR_PER_MAJOR * len(keys)]
+        self._in_flight = {key: self._waiting.pop(key) for key in keys}
         self._has_backlog = bool(self._waiting)
         return [(key, self._build_report(key, waiting, now)) for key, waiting in self._in_flight.items()]
 

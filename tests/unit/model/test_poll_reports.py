@@ -252,3 +252,16 @@ def test_a_backlog_is_sent_in_parts_and_awaited_reports_go_first() -> None:
         parts.append(sender.take(0.0))
     assert [len(part) for part in parts] == [200, 200, 50]
     assert [key for part in parts for key, _ in part] == [keys[-1], *keys[:-1]]
+
+
+def test_routine_reports_do_not_starve_behind_changes() -> None:
+    sender, keys = ReportSender(), [InstanceKey(f"db{number}", 3306) for number in range(1300)]
+    for key in keys:
+        sender.add(Observation(key=key, outcome=CheckOutcome.REFUSED), 0.0)
+    while sender.take(0.0):
+        sender.confirm_delivery(())
+    for number, key in enumerate(keys):
+        sender.add(
+            Observation(key=key, outcome=CheckOutcome.REFUSED if number < 1000 else CheckOutcome.LOST), 1.0
+        )
+    assert [key for key, _ in sender.take(1.0)] == keys[1000:1200] + keys[:200]

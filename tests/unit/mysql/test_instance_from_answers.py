@@ -24,6 +24,8 @@ _CHANGES: tuple[tuple[Topic, dict[str, Any]], ...] = (
     (Topic.VARIABLES, {"read_only": 0, "gtid_executed": ""}),
     (Topic.CHANNELS, {"Replicate_Ignore_Server_Ids": "7"}),
     (Topic.CHANNELS, {"Source_Host": "elsewhere", "Master_Host": "elsewhere"}),
+    (Topic.CHANNELS, {"Read_Source_Log_Pos": 4711, "Read_Master_Log_Pos": 4711, "Relay_Log_Space": 5}),
+    (Topic.CHANNELS, {"Seconds_Behind_Source": 9, "Seconds_Behind_Master": 9, "Gtid_IO_Pos": "0-1-99"}),
     (Topic.SETTINGS, {"server_uuid": "another"}),
     (Topic.SETTINGS, {"version": "5.5.5"}),
     (Topic.REGISTERED, {"Port": 3307}),
@@ -57,6 +59,16 @@ def test_what_is_made_from_the_last_is_what_is_made_anew(server: str, steps: lis
         instance = instance_from_poll(KEY, answers, policy, last)
         assert instance == replace(instance_from_poll(KEY, answers, policy), started_at=started_at)
         last = answers, instance
+
+
+@pytest.mark.parametrize("server", SERVERS)
+def test_a_change_in_any_column_of_the_replica_status_is_noticed(server):
+    answers = _RECORDED[server]
+    last = answers, instance_from_poll(KEY, answers)
+    for row in answers[Topic.CHANNELS]:
+        for column in row:
+            changed = {**answers, Topic.CHANNELS: [row | {column: "77"}]}
+            assert instance_from_poll(KEY, changed, last=last) == instance_from_poll(KEY, changed), column
 
 
 def _known(row: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from services.mysql import text_protocol
 from services.mysql.text_protocol import ErrorReply, MalformedError, ReplyReader, Result, query_packet
 from tests.unit.mysql.replies import Table, refusal, reply
 
@@ -45,6 +46,38 @@ def test_a_reply_is_read_whatever_was_known_and_however_it_is_cut(
         for table in after
     ]
     assert [result.rows for result in results] == expected
+
+
+_SIMILAR_ROWS = st.lists(
+    st.tuples(*[st.sampled_from([None, "", "1", "2", "12", "ä"])] * 3), min_size=2, max_size=2
+)
+
+
+@given(
+    st.lists(_SIMILAR_ROWS, max_size=3),
+    st.lists(st.tuples(st.integers(0, 5), st.sampled_from("123")), max_size=12),
+    st.integers(0, 999),
+)
+def test_a_series_of_similar_replies_is_read_like_new_ones(starts, changes, cut):
+    known = None
+    for start in starts:
+        rows = [list(row) for row in start]
+        for place, value in changes:
+            rows[place // 3][place % 3] = value
+            data = reply((("a", "b", "a"), [tuple(row) for row in rows]), None)
+            known = read(data, cut, known=known)
+            assert [one.rows for one in known] == [one.rows for one in read(data)]
+
+
+def test_advancing_values_are_read_without_parsing_and_leave_earlier_rows_alone(monkeypatch):
+    def at(uptime):
+        return reply((("name", "value"), [("uptime", uptime), ("read_only", "ON")]))
+
+    second = read(at("11"), known=read(at("10")))
+    monkeypatch.delattr(text_protocol, "_read_strings")
+    (third,) = read(at("12"), known=second)
+    assert [one.rows[0]["value"] for one in (*second, third)] == ["11", "12"]
+    assert third.rows[1] is second[0].rows[1]
 
 
 VARIABLES: Table = ("name", "value"), [("uptime", "5"), ("read_only", "ON")]
