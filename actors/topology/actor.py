@@ -122,6 +122,7 @@ class TopologyActor:
         """Record a promotion, so that the cluster's identity follows the new master."""
         running = self._running
         running.servers.store_sync.clusters.promoted(cluster_id, failed, successor)
+        running.servers.prioritise([failed, successor])
         running.findings.forget_clusters(str(failed), str(successor))
         running.gateways.changed()
 
@@ -130,18 +131,19 @@ class TopologyActor:
         running = self._running
         running.servers.inventory.evidence.witnessed(master, time.monotonic(), failed=failed)
         running.findings.remind(str(master))
-        running.analyse()
+        running.analyse([master])
 
     async def disputed(self, master: InstanceKey, facts: tuple[str, ...]) -> None:
         """Record that the raft members disagree on whether a master is dead. Empty ``facts`` clear this."""
         running = self._running
         running.servers.inventory.evidence.dispute(master, facts, time.monotonic())
-        running.analyse()
+        running.analyse([master])
         running.gateways.changed()
 
     async def changed(self, keys: list[InstanceKey]) -> None:
         """Poll servers that were just changed, and start checking deposed masters at every heartbeat."""
         servers = self._running.servers
+        servers.prioritise(keys)
         await servers.synchronise()
         await servers.polling.probes.renew(keys)
         await servers.polling.probes.poll(keys, burst=True)
@@ -194,7 +196,7 @@ class TopologyActor:
     async def snapshot(self, gateway: str, run: str = "", number: int = 0) -> Push:
         """Return the push that updates a gateway from push ``number`` of ``run``, or else a full snapshot."""
         running = self._running
-        running.servers.inventory.findings(time.monotonic())  # a client may be reading its own change
+        running.servers.inventory.findings(time.monotonic(), ())  # a client may be reading its own change
         return running.gateways.snapshot(gateway, number if run == self._run else 0)
 
     async def listener_files(self) -> dict[str, bytes]:

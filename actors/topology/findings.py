@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Coroutine, Iterator, Mapping
+from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping
 from typing import Any
 
 from actors.clients import LeaderClient
@@ -33,6 +33,8 @@ _REMIND_SECONDS = 0.9  # interval for repeating unresolved problems to the Leade
 _REMIND_IDLE_SECONDS = 10.0  # the interval once a failure is this old and the Leader can do nothing more
 _MANY_CLUSTERS = 30
 _REMIND_REFUSED_SECONDS = 3.9  # among that many clusters, for a failure that the Leader has declined
+_IDLE_REMINDERS_PER_SECOND = 5  # for all clusters together
+_VIEWS_PER_TURN = 10  # further clusters are reported later, unless they can be recovered
 _NO_PROBLEM = "NoProblem"
 _GAP_SECONDS = 3.0
 _UNCOVERED_SECONDS = 10.0
@@ -84,12 +86,14 @@ class Findings:
     def __init__(self, spawn: Callable[[Coroutine[Any, Any, None]], None], event: ReportEvent) -> None:
         self.not_acted_upon: Mapping[InstanceKey, str] = {}
         """The Leader's reasons for not recovering from a finding."""
+        self.has_backlog = False
+        """Whether the last call to `report` postponed any cluster."""
         self._leader = LeaderClient()
         self._spawn = spawn
         self._event = event
         self._urgent: dict[str, tuple[float, _Urgent]] = {}  # by cluster: time and content of last report
         self._urgent_since: dict[str, float] = {}
-        self._reminded_at = 0.0
+        self._remind_at: dict[str, float] = {}
         self._codes: dict[InstanceKey, str] = {}
         self._semi_sync = Debouncer(_GAP_SECONDS)
         self._blocked = Debouncer(_GAP_SECONDS)
@@ -113,28 +117,39 @@ class Findings:
         """Report this cluster's problems with the next analysis, even if they have not changed."""
         if cluster in self._urgent:
             self._urgent[cluster] = 0.0, self._urgent[cluster][1]
+            self._waiting.add(cluster)
 
-    def report(self, inventory: Inventory) -> None:
+    def report(self, inventory: Inventory, urgent: Collection[InstanceKey] = ()) -> None:
         """Report each cluster that needs action to the Leader, immediately and then every second."""
         now = time.monotonic()
-        # In a mass failure, analyses follow each other too quickly to revisit every affected cluster.
-        if remind := len(self._urgent) < _MANY_CLUSTERS or now - self._reminded_at >= _REMIND_SECONDS:
-            self._reminded_at = now
-        findings, topology = inventory.findings(now), inventory.topology(now)
+        findings, topology = inventory.findings(now, urgent), inventory.topology(now)
         self._report_excluded_clusters(topology, inventory.policy.analysis, now)
         changed = findings.clusters.since(self._reported)
         self._reported = findings.clusters.number
         if changed is None:
             changed = [cluster.name for cluster in topology.clusters]
-        due = [name for name in self._urgent if remind or not self._urgent[name][0]]
+        # In a mass failure, analyses follow each other too quickly to revisit every affected cluster.
+        is_busy = len(self._urgent) >= _MANY_CLUSTERS
+        due = [name for name in self._urgent if not is_busy or self._remind_at[name] <= now]
+        first = {cluster.name for cluster in filter(None, map(topology.cluster_of, urgent))}
+        views, self.has_backlog = 0, False
         for name in {*changed, *due, *self._waiting}:
-            cluster = topology.cluster_by_name(name)
+            cluster, problems = topology.cluster_by_name(name), findings.of(name)
             if cluster is None:
-                self._urgent.pop(name, None)
-                self._urgent_since.pop(name, None)
+                self._forget_urgent(name)
                 self._waiting.discard(name)
+            elif name in findings.backlog:  # it is reported after its analysis
+                continue
+            elif views < _VIEWS_PER_TURN or name in first or any(entry.actionable for entry in problems):
+                views += self._report_cluster(cluster, inventory, topology, problems, now)
             else:
-                self._report_cluster(cluster, inventory, topology, findings.of(name), now)
+                self._waiting.add(name)
+                self.has_backlog = True
+
+    def _forget_urgent(self, cluster: str) -> None:
+        self._urgent.pop(cluster, None)
+        self._urgent_since.pop(cluster, None)
+        self._remind_at.pop(cluster, None)
 
     def _report_cluster(
         self,
@@ -143,7 +158,8 @@ class Findings:
         topology: Topology,
         problems: tuple[ReplicationAnalysis, ...],
         now: float,
-    ) -> None:
+    ) -> bool:
+        """Report a cluster's problems, and return whether its view was sent to the Leader."""
         self._waiting.discard(cluster.name)
         self._report_codes(cluster, problems, now)
         master = topology.instances.get(cluster.master_key)
@@ -173,15 +189,18 @@ class Findings:
         is_old = now - self._urgent_since.get(cluster.name, now) > _REMIND_IDLE_SECONDS
         is_busy, pause = len(self._urgent) >= _MANY_CLUSTERS, _REMIND_SECONDS
         if (is_old or is_busy) and can_wait.issuperset(urgent):
-            pause = _REMIND_IDLE_SECONDS
+            pause = max(_REMIND_IDLE_SECONDS, len(self._urgent) / _IDLE_REMINDERS_PER_SECOND)
         elif is_old and is_busy and cluster.master_key in self.not_acted_upon:
             pause = _REMIND_REFUSED_SECONDS
         if urgent == reported and (not urgent or now - reported_at < pause):
-            return
-        self._urgent[cluster.name] = (now, urgent)
+            if urgent:
+                self._remind_at[cluster.name] = reported_at + pause
+            return False
+        self._urgent[cluster.name], self._remind_at[cluster.name] = (now, urgent), now + pause
         if not urgent:
-            del self._urgent[cluster.name], self._urgent_since[cluster.name]
+            self._forget_urgent(cluster.name)
         self._spawn(self._send_to_leader(_view(inventory, topology, cluster, problems, now)))
+        return True
 
     def _report_excluded_clusters(self, topology: Topology, policy: AnalysisPolicy, now: float) -> None:
         """Report clusters excluded from recovery once after startup, to expose a wrong filter early."""
@@ -300,7 +319,7 @@ def _healing_needs(
 def view_of(inventory: Inventory, key: InstanceKey) -> ClusterView | None:
     """Return a server's cluster with its current findings, or None if the server is in no cluster."""
     now = time.monotonic()
-    findings, topology = inventory.findings(now), inventory.topology(now)
+    findings, topology = inventory.findings(now, [key]), inventory.topology(now)
     cluster = topology.cluster_of(key)
     if cluster is None:
         return None

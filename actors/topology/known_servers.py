@@ -44,6 +44,7 @@ _GATHER_SECONDS = 0.05
 """The maximum time that an analysis waits for polls of an unreachable server's neighbours."""
 _log = structlog.get_logger(__name__)
 _FRESH_POLL_SECONDS = 3.0
+_PRIORITY_SECONDS = 30.0
 
 
 class KnownServers:
@@ -57,7 +58,7 @@ class KnownServers:
         *,
         event: ReportEvent,
         spawn: Callable[[Coroutine[Any, Any, None]], None],
-        analyse: Callable[[], None],
+        analyse: Callable[[Collection[InstanceKey]], None],
         show: Callable[[], None],
     ) -> None:
         self.inventory = inventory
@@ -70,6 +71,8 @@ class KnownServers:
         self._show = show
         self._leader = LeaderClient()
         self._is_gathering = False
+        self._urgent: set[InstanceKey] = set()  # servers whose clusters the next analysis must cover
+        self._prioritised: dict[InstanceKey, float] = {}  # until when
         self._polled = asyncio.Event()  # replaced after each report
         self._in_background = BackgroundDiscovery(
             lambda key: self.discover(key, background=False),
@@ -126,8 +129,9 @@ class KnownServers:
 
     async def handle_changes(self, changes: Changes) -> None:
         self.store_sync.save((*changes.polled, *changes.tracked), moved=changes.moved)
+        is_busy = self.inventory.has_backlog
         for key, note in changes.messages:
-            cluster = self.now().cluster_of(key)
+            cluster = (self.inventory.last_topology if is_busy else self.now()).cluster_of(key)
             self._event("check", note, key, cluster.name if cluster is not None else "")
         if deposed := self.store_sync.clusters.deposed_keys:
             for instance in (*changes.polled, *changes.moved, *changes.blocked):
@@ -148,27 +152,42 @@ class KnownServers:
         if changes.has_significant_changes:  # other changes can wait for the push after the next analysis
             self._show()
 
+    def prioritise(self, keys: Collection[InstanceKey]) -> None:
+        """Treat these servers' reports as urgent for a while, because the Leader is changing them."""
+        now = time.monotonic()
+        self._prioritised = {key: until for key, until in self._prioritised.items() if until > now}
+        self._prioritised |= dict.fromkeys(keys, now + _PRIORITY_SECONDS)
+
     def _analyse_soon(self, changes: Changes) -> None:
         """Analyse now, or once the neighbours of a failed server have been polled.
 
         Only those polls can confirm a failure, and analysing after each one would delay the rest. If any
         neighbour is distant, analyse immediately, so that the Leader can open its sessions in the meantime.
         """
-        if self._is_gathering:
+        now = time.monotonic()
+        self._urgent |= changes.urgent
+        self._urgent.update(
+            server.key for server in changes.polled if self._prioritised.get(server.key, 0.0) > now
+        )
+        if self._is_gathering or (self.inventory.has_backlog and not self._urgent):
             return
         neighbours = (self.inventory.instances[key] for key in changes.poll_now)
         if changes.polled or not changes.poll_now or any(server.is_distant for server in neighbours):
-            self._analyse()
+            self._analyse_now()
         else:
             self._is_gathering = True
-            self._spawn(self._analyse_when_polled(changes.poll_now, time.monotonic()))
+            self._spawn(self._analyse_when_polled(changes.poll_now, now))
 
     async def _analyse_when_polled(self, keys: Collection[InstanceKey], since: float) -> None:
         try:
             await self.polled(keys, since=since, until=since + _GATHER_SECONDS)
         finally:
             self._is_gathering = False
-        self._analyse()
+        self._analyse_now()
+
+    def _analyse_now(self) -> None:
+        urgent, self._urgent = self._urgent, set()
+        self._analyse(urgent)
 
     async def _fence_deposed(self, instance: Instance) -> None:
         """Pass a reachable deposed master to the Leader, which fences it before doing anything else."""

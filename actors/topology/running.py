@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+from collections.abc import Collection
 from functools import partial
 from typing import Any
 
@@ -55,6 +56,7 @@ class RunningTopology:
     ) -> None:
         self._spec, self._store = spec, store
         self._warnings: tuple[str, ...] = ()
+        self._has_backlog = asyncio.Event()
         self._undecided = FastPollSelector()
         self._masters = MasterReports()
         self._logins = LoginChecks()
@@ -110,6 +112,7 @@ class RunningTopology:
         self.gateways.changed()
         self._periodic.spawn(servers.polling.adopt())
         self._periodic.run(servers.polling.probes.update_fallback)
+        self._periodic.run(self._work_off_backlog)
         every(1.0, self._tick)
         every(1.0, self._report_masters)
         every(2.0, lambda: self._standby.send(servers.now(), self.settings))
@@ -158,12 +161,27 @@ class RunningTopology:
         if undecided:
             await self.servers.polling.probes.poll(undecided, burst=False)
 
-    def analyse(self) -> None:
-        """Analyse the topology and report the current problems to the Leader."""
+    def analyse(self, urgent: Collection[InstanceKey] = ()) -> None:
+        """Analyse the topology and report the current problems to the Leader.
+
+        If many clusters have changed, those of the ``urgent`` servers go first, and the rest follow in turns.
+        """
+        inventory = self.servers.inventory
         if self.servers.store_sync.is_loaded:  # otherwise downtimes and deposed masters are unknown
-            self.findings.report(self.servers.inventory)
+            self.findings.report(inventory, urgent)
         else:
-            self.servers.inventory.findings(time.monotonic())
+            inventory.findings(time.monotonic(), urgent)
+        if inventory.has_backlog or self.findings.has_backlog:
+            self._has_backlog.set()
+
+    async def _work_off_backlog(self) -> None:
+        """Continue postponed analyses, forever. Two thirds of the time remain for merging reports."""
+        while await self._has_backlog.wait():
+            self._has_backlog.clear()
+            began = time.monotonic()
+            self.analyse()
+            self.gateways.changed()
+            await asyncio.sleep(2 * (time.monotonic() - began))
 
     def report_again(self) -> None:
         """Report all problems again, after a change of registrations or of leadership."""

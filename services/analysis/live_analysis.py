@@ -7,15 +7,13 @@ coordinates from the time when it was created.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import fields
-from operator import attrgetter
-from typing import Any
 
 from services.analysis.codes import RecoveryKind
 from services.analysis.facts import has_just_started, is_lagging, receiver_in_network_error
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.report import ReplicationAnalysis, analyze_instances, sort_findings
 from services.model.instance import Instance
+from services.model.instance_fields import comparison_without
 from services.model.keys import InstanceKey
 from services.model.poll_reports import MOVING_FIELDS
 from services.model.topology.change_log import ChangeLog
@@ -28,8 +26,8 @@ _VOLATILE_FIELDS = MOVING_FIELDS | {
     "channels", "checked_at", "seen_at", "last_seen_timestamp", "last_discovery_latency_ns",
     "binlog_coordinates_stale_seconds", "is_up_to_date", "is_recently_checked", "problems",
 }  # fmt: skip
-"""Fields that change constantly. They cause a new finding only by crossing a threshold in `_fingerprint`."""
-_stable_fields = attrgetter(*(field.name for field in fields(Instance) if field.name not in _VOLATILE_FIELDS))
+"""Fields that change constantly. They cause a new finding only by crossing one of the `_thresholds`."""
+_has_same_state = comparison_without(_VOLATILE_FIELDS)
 _Evidence = Mapping[InstanceKey, object]
 
 
@@ -64,6 +62,8 @@ class LiveAnalysis:
         self, live: LiveTopology, policy: AnalysisPolicy, is_judged: Callable[[InstanceKey], bool]
     ) -> None:
         self.clusters: ChangeLog[str] = ChangeLog()
+        self.backlog: dict[str, None] = {}
+        """The names of the clusters whose findings are outdated because their analysis was postponed."""
         self._live = live
         self._policy = policy
         self._is_judged = is_judged
@@ -112,10 +112,14 @@ class LiveAnalysis:
         topology: Topology,
         failed_witnesses: Collection[InstanceKey],
         disputed: Mapping[InstanceKey, tuple[str, ...]],
+        admits: Callable[[str], bool] | None = None,
     ) -> None:
-        """Update the findings from the latest topology. The other arguments are those of ``analyze``."""
+        """Update the findings from the latest topology. The evidence arguments are those of ``analyze``.
+
+        ``admits`` takes a cluster's id, or its name if it has none. Rejected clusters wait for a later call.
+        """
         try:
-            self._update(topology, failed_witnesses, disputed)
+            self._update(topology, failed_witnesses, disputed, admits)
         except BaseException:
             self._clusters = -1  # force a full analysis on the next call
             raise
@@ -125,6 +129,7 @@ class LiveAnalysis:
         topology: Topology,
         failed_witnesses: Collection[InstanceKey],
         disputed: Mapping[InstanceKey, tuple[str, ...]],
+        admits: Callable[[str], bool] | None,
     ) -> None:
         names, moved = self._affected_clusters(topology)
         evidence = {
@@ -141,11 +146,17 @@ class LiveAnalysis:
         self._topology = topology
         names |= {
             name
-            for name in moved - names
+            for name in moved - names - self.backlog.keys()
             if name in self._findings and self._polled[name] != _poll_order(self._findings[name], topology)
         }
-        for name in names:
+        self.backlog |= dict.fromkeys(names)
+        names = set()
+        for name in list(self.backlog):
             cluster = topology.cluster_by_name(name)
+            if cluster is not None and admits is not None and not admits(cluster.id or name):
+                continue
+            del self.backlog[name]
+            names.add(name)
             findings = analyze_instances(
                 () if cluster is None else topology.instances_of(cluster),
                 topology,
@@ -173,14 +184,16 @@ class LiveAnalysis:
         moved: list[InstanceKey] = []
         for key in instances:
             old, new = self._topology.instances.get(key), topology.instances.get(key)
-            is_same = old is not None and new is not None and self._fingerprint(old) == self._fingerprint(new)
+            is_same = old is not None and new is not None and self._has_same_findings(old, new)
             (moved if is_same else changed).append(key)
         return {*clusters, *_clusters_of(topology, changed)}, _clusters_of(topology, moved)
 
-    def _fingerprint(self, instance: Instance) -> tuple[Any, ...]:
-        """Return all the values that determine whether a server has a finding."""
+    def _has_same_findings(self, old: Instance, new: Instance) -> bool:
+        return _has_same_state(old, new) and self._thresholds(old) == self._thresholds(new)
+
+    def _thresholds(self, instance: Instance) -> tuple[bool, ...]:
+        """Return all that the volatile fields contribute to a server's findings."""
         return (
-            _stable_fields(instance),
             bool(instance.seen_at),
             is_lagging(instance, self._policy),
             instance.binlog_coordinates_stale_seconds > self._policy.locked_semi_sync_seconds,

@@ -31,6 +31,8 @@ class MembershipTracker:
     ) -> None:
         self.records: dict[str, Membership] = {}
         self.unsaved: dict[str, None] = {}  # ordered by oldest change
+        self.backlog: dict[str, bool] = {}
+        """The ids of the clusters that await an update, each with whether its GTID set is due."""
         self._known, self._identities = known, identities
         self._pending: dict[str, Pending] = {}
         self._stale: set[str] = set()
@@ -79,14 +81,17 @@ class MembershipTracker:
             if self.records.get(identity.id, NO_MEMBERSHIP).master != identity.master_key
         )
 
-    def update(self, now: float) -> None:
+    def update(self, now: float, admits: Callable[[str], bool] | None = None) -> None:
+        """Update the records of the changed clusters. Those that ``admits`` rejects wait for a later call."""
         topology, identities = self._known.topology.at(now), self._identities()
-        overdue = set(_cluster_ids(topology, self._gtids_due.take_due(now)))
-        for cluster_id in self._changed_cluster_ids(topology) | overdue:
-            identity = identities.get(cluster_id)
+        for cluster_id in self._changed_cluster_ids(topology):
+            self.backlog.setdefault(cluster_id, False)
+        self.backlog |= dict.fromkeys(_cluster_ids(topology, self._gtids_due.take_due(now)), True)
+        for cluster_id in list(filter(admits, self.backlog) if admits else self.backlog):
+            identity, is_overdue = identities.get(cluster_id), self.backlog.pop(cluster_id)
             master = topology.instances.get(identity.master_key) if identity is not None else None
             if master is not None:
-                self._update(cluster_id, master, topology, is_overdue=cluster_id in overdue)
+                self._update(cluster_id, master, topology, is_overdue=is_overdue)
 
     def _changed_cluster_ids(self, topology: Topology) -> set[str]:
         log = self._known.topology.clusters

@@ -12,13 +12,14 @@ from services.analysis import ReplicationAnalysis
 from services.analysis.live_analysis import LiveAnalysis
 from services.model.commit_wait import is_waiting_for_ack
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
-from services.model.keys import InstanceKey
+from services.model.keys import InstanceKey, shared_key
 from services.model.poll_reports import DeltaReport, Report
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.change_log import ChangeLog
 from services.model.topology.merging import as_promoted, merge, merge_difference
 from services.model.topology.name_table import with_known_names
 from services.model.topology.tree import ClusterIdentity, Topology
+from services.monitoring.analysis_quota import AnalysisQuota
 from services.monitoring.cluster_record_tracker import MembershipTracker
 from services.monitoring.death_evidence import FailureEvidence
 from services.monitoring.earlier_failover import index_by_gtid_origin
@@ -80,6 +81,11 @@ class Inventory(NamedInstances):
         return self._known.topology.at(now)
 
     @property
+    def last_topology(self) -> Topology:
+        """Return the result of the last call to `topology`, without updating it."""
+        return self._known.topology.last
+
+    @property
     def changed_instances(self) -> ChangeLog[InstanceKey]:
         """Return the log of instances that have changed in `topology`."""
         return self._known.topology.instances
@@ -87,14 +93,27 @@ class Inventory(NamedInstances):
     def analysis(self, now: float) -> tuple[ReplicationAnalysis, ...]:
         return self.findings(now).all
 
-    def findings(self, now: float) -> LiveAnalysis:
-        """Update the analysis and return its findings, grouped by cluster."""
-        evidence = self.evidence
-        self.memberships.update(now)
+    def findings(self, now: float, urgent: Iterable[InstanceKey] | None = None) -> LiveAnalysis:
+        """Update the analysis and return its findings, grouped by cluster.
+
+        With ``urgent``, only those servers' clusters and a few others are updated. See `has_backlog`.
+        """
+        evidence, admits = self.evidence, None
+        if urgent is None:
+            self.memberships.update(now)
+        else:
+            quota = AnalysisQuota(self.topology(now), urgent, is_behind=self.has_backlog)
+            self.memberships.update(now, admits := quota.admits)
+            quota.renew(excluded=self.memberships.backlog)  # findings must not rest on an outdated record
         self._known.analysis.update(
-            self.topology(now), evidence.failed_witnesses(now), evidence.disputed(now)
+            self.topology(now), evidence.failed_witnesses(now), evidence.disputed(now), admits
         )
         return self._known.analysis
+
+    @property
+    def has_backlog(self) -> bool:
+        """Return whether the last call to `findings` postponed any cluster."""
+        return bool(self.memberships.backlog or self._known.analysis.backlog)
 
     @property
     def last_findings(self) -> LiveAnalysis:
@@ -115,7 +134,7 @@ class Inventory(NamedInstances):
 
     def _absent_seconds(self, master: InstanceKey, now: float) -> float:
         # Prefer the last snapshot: refreshing it for each master would double the cost of merging reports.
-        cluster = self._known.topology.last.cluster_of(master) or self.topology(now).cluster_of(master)
+        cluster = self.last_topology.cluster_of(master) or self.topology(now).cluster_of(master)
         return self.policy.absent_seconds(cluster.name, cluster.alias) if cluster is not None else 0.0
 
     def identity(self, cluster_id: str) -> ClusterIdentity | None:
@@ -132,6 +151,7 @@ class Inventory(NamedInstances):
             self._awaiting_lookup[key] = explicit or self._awaiting_lookup.get(key, False)
             return False
         given, key = key, self._names.resolve(key)
+        key = shared_key(key.hostname, key.port)
         if key in self._instances or not key.is_server_address:
             return False
         if self.policy.ignores_host(key) or self.policy.ignores_host(given):
@@ -282,6 +302,7 @@ class Inventory(NamedInstances):
         polled: list[Instance] = []
         blocked: list[Instance] = []
         messages: list[tuple[InstanceKey, str]] = []
+        urgent: set[InstanceKey] = set()
         affects_analysis = False
         for reported in observations:
             seen = reported
@@ -307,6 +328,8 @@ class Inventory(NamedInstances):
             worse = has_just_failed(known, merged)
             if worse:
                 poll_now |= self._neighbours(merged)
+            if self._may_need_recovery(merged, has_failed=worse):
+                urgent.add(merged.key)
             affects_analysis = affects_analysis or worse or bool(ended) or has_changed_state(known, merged)
             if seen.instance is not None:
                 polled.append(merged)
@@ -319,11 +342,18 @@ class Inventory(NamedInstances):
             renamed=tuple(renamed),
             poll_now=frozenset(poll_now),
             affects_analysis=affects_analysis or bool(discovered) or bool(renamed),
+            urgent=frozenset(urgent),
             polled=tuple(polled),
             blocked=tuple(blocked),
             messages=tuple(messages),
         )
         return self.semi_sync.settle(changes, now)
+
+    def _may_need_recovery(self, server: Instance, *, has_failed: bool) -> bool:
+        if not server.last_check_outcome.has_replied:
+            return has_failed and bool(self._known.topology.replicas_of(server.key))
+        source = self._instances.get(server.master_key)
+        return has_failed or (source is not None and source.last_check_outcome.is_connection_failure)
 
     def _without_deposed_source(self, instance: Instance) -> Instance:
         """Treat a promoted server as the master, even before its stopped replication channel is removed."""

@@ -24,6 +24,7 @@ __all__ = ["NamedInstances"]
 
 _DUPLICATES_SECONDS = 60.0
 """The cache lifetime for duplicates. A restart can create one without any change in the topology."""
+_SERVERS_PER_SECOND_OF_PAUSE = 500
 
 
 class NamedInstances:
@@ -61,7 +62,9 @@ class NamedInstances:
     def possible_duplicates(self, now: float) -> tuple[tuple[Instance, ...], ...]:
         """Return the groups of instances that may be the same server under different names."""
         version, until, groups = self._duplicates
-        if version != self._known.topology.clusters.number or now >= until:
+        # The search covers all servers, so a large fleet does not repeat it after every change.
+        may_repeat = now >= until - _DUPLICATES_SECONDS + len(self._instances) // _SERVERS_PER_SECOND_OF_PAUSE
+        if now >= until or (version != self._known.topology.clusters.number and may_repeat):
             groups = possible_duplicates(self._instances.values())
             self._duplicates = self._known.topology.clusters.number, now + _DUPLICATES_SECONDS, groups
         return groups

@@ -33,6 +33,8 @@ class Changes:
     tracked: tuple[Instance, ...] = ()
     """Masters whose record of acknowledging replicas has changed and must be stored."""
     affects_analysis: bool = False
+    urgent: frozenset[InstanceKey] = frozenset()
+    """Sources that have failed, and replicas that may have evidence of that. A recovery may be due."""
     polled: tuple[Instance, ...] = ()
     """The updated state of the servers that were polled successfully."""
     blocked: tuple[Instance, ...] = ()

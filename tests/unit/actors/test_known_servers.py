@@ -33,7 +33,7 @@ class Reports:
             Settings,
             event=lambda *_: None,
             spawn=lambda work: self._tasks.append(asyncio.ensure_future(work)),
-            analyse=lambda: self.analysed.append(inventory.instances[REPLICA].receiver_state),
+            analyse=lambda _: self.analysed.append(inventory.instances[REPLICA].receiver_state),
             show=lambda: None,
         )
 

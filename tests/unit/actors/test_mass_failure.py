@@ -1,0 +1,97 @@
+"""After a mass failure the analysis proceeds in turns, and a dead master does not wait for them."""
+
+import time
+
+from services.model.cluster import ClusterIdentity
+from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
+from services.model.keys import InstanceKey
+from tests.unit.actors.test_findings import UTC, Reports, inventory_with
+
+CLUSTERS = range(100)
+
+
+def master(number):
+    key = InstanceKey(f"master{number}", 3306)
+    return Observation(key=key, outcome=CheckOutcome.OK, instance=Instance(key=key, version="9"))
+
+
+def replica(number, **facts):
+    key = InstanceKey(f"replica{number}", 3306)
+    facts = {"receiver_state": ThreadState.RUNNING, "applier_state": ThreadState.RUNNING, **facts}
+    instance = Instance(key=key, version="9", master_key=master(number).key, **facts)
+    return Observation(key=key, outcome=CheckOutcome.OK, instance=instance)
+
+
+def dead(server):
+    return Observation(key=server.key, outcome=CheckOutcome.REFUSED)
+
+
+def fleet():
+    inventory = inventory_with(*map(master, CLUSTERS), *map(replica, CLUSTERS))
+    inventory.findings(time.monotonic())
+    return inventory
+
+
+def observe(inventory, *observations):
+    return inventory.observe(observations, now=time.monotonic(), utc=UTC)
+
+
+def master_dies(inventory, number):
+    cut_off = replica(number, receiver_state=ThreadState.OTHER, last_io_errno=2003)
+    return observe(inventory, dead(master(number)), cut_off)
+
+
+def codes(inventory):
+    return {one.analyzed_instance_key.hostname: one.analysis for one in inventory.last_findings.all}
+
+
+def test_a_dead_master_is_analysed_ahead_of_the_backlog_and_the_rest_follows():
+    inventory = fleet()
+    assert not observe(inventory, *(dead(replica(number)) for number in CLUSTERS[1:])).urgent
+    inventory.findings(time.monotonic(), ())
+    waiting = len(inventory.last_findings.backlog)
+    assert waiting > 50
+
+    inventory.findings(time.monotonic(), master_dies(inventory, 0).urgent)
+    assert codes(inventory)["master0"] == "DeadMaster"
+    assert len(inventory.last_findings.backlog) == waiting
+
+    for _ in range(10):
+        inventory.findings(time.monotonic(), ())
+    assert not inventory.has_backlog
+    assert list(codes(inventory).values()).count("MasterSingleReplicaDead") == 99
+
+
+def test_a_cluster_is_analysed_only_after_its_record_was_updated():
+    inventory = fleet()
+    inventory.set_identities(
+        ClusterIdentity(id=f"id{number}", master_key=master(number).key) for number in CLUSTERS
+    )
+    inventory.findings(time.monotonic())
+    observe(inventory, *(dead(replica(number)) for number in CLUSTERS))
+    inventory.findings(time.monotonic(), ())
+    analysed = {name.replace("master", "id") for name in codes(inventory)}
+    assert analysed
+    assert inventory.memberships.backlog.keys() == {f"id{number}" for number in CLUSTERS} - analysed
+
+
+async def test_outdated_findings_never_reach_the_leader(monkeypatch):
+    reports, inventory, views = Reports(monkeypatch), fleet(), []
+
+    async def consider(view):
+        views.append(view.value)
+        return ()
+
+    reports.consider = consider
+    for number in CLUSTERS:
+        master_dies(inventory, number)
+    inventory.findings(time.monotonic())
+    await reports.make(inventory)
+    assert len(views) == 100  # clusters that can be recovered are never postponed
+
+    observe(inventory, *map(master, CLUSTERS), *map(replica, CLUSTERS))
+    views.clear()
+    reports.findings.forget_reported()
+    await reports.make(inventory)
+    assert inventory.has_backlog
+    assert not [finding for view in views for finding in view.findings if finding.actionable]
