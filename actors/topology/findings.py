@@ -31,6 +31,7 @@ __all__ = ["Findings", "view_of"]
 
 _REMIND_SECONDS = 0.9  # interval for repeating unresolved problems to the Leader
 _REMIND_IDLE_SECONDS = 10.0  # the interval once a failure is this old and the Leader can do nothing more
+_REGISTERED_SECONDS = 1.5
 _MANY_CLUSTERS = 30
 _REMIND_REFUSED_SECONDS = 3.9  # among that many clusters, for a failure that the Leader has declined
 _IDLE_REMINDERS_PER_SECOND = 5  # for all clusters together
@@ -188,7 +189,12 @@ class Findings:
             self._urgent_since[cluster.name] = now
         is_old = now - self._urgent_since.get(cluster.name, now) > _REMIND_IDLE_SECONDS
         is_busy, pause = len(self._urgent) >= _MANY_CLUSTERS, _REMIND_SECONDS
-        if (is_old or is_busy) and can_wait.issuperset(urgent):
+        # The Leader registers a failure, and runs its hooks, once it has seen it for a second.
+        seen_seconds = reported_at - self._urgent_since.get(cluster.name, now)
+        is_unregistered = seen_seconds < _REGISTERED_SECONDS and any(f.is_detected for f in problems)
+        if is_unregistered and is_busy and can_wait.issuperset(urgent):
+            pause = _REGISTERED_SECONDS
+        elif (is_old or is_busy) and can_wait.issuperset(urgent):
             pause = max(_REMIND_IDLE_SECONDS, len(self._urgent) / _IDLE_REMINDERS_PER_SECOND)
         elif is_old and is_busy and cluster.master_key in self.not_acted_upon:
             pause = _REMIND_REFUSED_SECONDS

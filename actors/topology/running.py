@@ -31,7 +31,9 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.request_errors import NodeError, RefusedError, RequestUnconfirmedError, UnavailableError
 from services.monitoring.fast_polling import FastPollSelector
 from services.monitoring.inventory import Inventory
+from services.monitoring.reinstalled_servers import untag_reinstalled
 from services.monitoring.store_sync import StoreSync
+from services.mysql.catalog import is_known_empty
 from services.node.health_warnings import collect_warnings
 from services.node.log_copies import LogForwarder
 from services.node.login_checks import LoginChecks
@@ -117,6 +119,7 @@ class RunningTopology:
         every(1.0, self._report_masters)
         every(2.0, lambda: self._standby.send(servers.now(), self.settings))
         every(1.0, self._copy_audit)
+        every(1.0, self._untag_reinstalled)
         every(2.0, self._follow_credentials_files)
         every(4.0, self._check_logins)
         every(0.5, servers.keep_names)
@@ -196,6 +199,12 @@ class RunningTopology:
         for _, kind, message, *_ in events:
             self._copies.event(kind, message)
         self.gateways.changed(*events)
+
+    async def _untag_reinstalled(self) -> None:
+        servers, is_empty = self.servers, partial(is_known_empty, login=login(self.settings))
+        if servers.store_sync.acts:
+            with contextlib.suppress(StoreError):  # the health check reports store errors
+                await untag_reinstalled(self._store, servers.now(), servers.inventory.registered, is_empty)
 
     async def _copy_audit(self) -> None:
         with contextlib.suppress(StoreError):  # the health check reports store errors

@@ -282,19 +282,37 @@ class Deletions:
             began = time.time() + (
                 seconds_until(failover.recovery.recovery_start_timestamp) if failover else 0
             )
-            logs = parts
-            if failover and target.key != _old_master(failover).key and _share_a_connection(parts):
-                # A replica logs the IDs of its applier threads. Only the old master's log names the clients.
-                with suppress(SaveError):
-                    credentials = login(self._runner.settings_of(view))
-                    logs = [await self._saver.read(_old_master(failover), wanted, uid, credentials, account)]
+            logs = await self._logs_of_clients(parts, wanted, view, failover, account)
             writes = Writes(
                 count=sum(part.dumped.count for part in parts),
                 seconds_after_failover=max(part.dumped.last_written_at for part in (*parts, *logs)) - began,
-                share_a_connection=_share_a_connection(logs),
+                share_a_connection=any(log.dumped.share_a_connection for log in logs) if logs else None,
             )
             facts = replace(facts, saved=wanted, writes=writes)
         return replace(evidence, facts=facts, files=tuple(str(part.path) for part in parts if part.path))
+
+    async def _logs_of_clients(
+        self,
+        parts: list[SavedTransactions],
+        wanted: TransactionSet,
+        view: ClusterView,
+        failover: FailoverRecord | None,
+        account: ReplicationAccount | None,
+    ) -> list[SavedTransactions]:
+        """Return logs of the transactions that identify the clients' connections, or [] if there are none.
+
+        A MySQL replica logs the IDs of its applier threads instead, so the old master's log is needed.
+        """
+        if failover is None or sum(part.dumped.count for part in parts) == 1:
+            return parts
+        author = _old_master(failover)
+        if author.is_mariadb or all(part.server.key == author.key for part in parts):
+            return parts
+        try:
+            credentials = login(self._runner.settings_of(view))
+            return [await self._saver.read(author, wanted, parts[0].failover_uid, credentials, account)]
+        except SaveError:
+            return []
 
     async def _compare_catalogs(
         self, evidence: Evidence, deletion: Deletion, view: ClusterView, donor_key: InstanceKey
@@ -383,10 +401,6 @@ def _target_and_master(deletion: Deletion, view: ClusterView) -> tuple[Instance,
     if needs_polls and not (target.is_last_check_valid and master.is_last_check_valid):
         raise ChangeRefusedError(f"{target.key} or its master is unreachable")
     return target, master
-
-
-def _share_a_connection(logs: list[SavedTransactions]) -> bool:
-    return any(log.dumped.share_a_connection for log in logs)
 
 
 def _old_master(failover: FailoverRecord | None) -> Instance:

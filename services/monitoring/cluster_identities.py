@@ -32,7 +32,6 @@ from services.monitoring.external_changes import (
     tree_origin,
 )
 from services.monitoring.inventory import Inventory
-from services.monitoring.reinstalled_servers import untag_reinstalled
 from services.planning.manual_promotions import find_manual_promotion, why_cannot_follow_promotion
 from services.store.clusters import ClusterRecord
 from services.store.errors import StoreError
@@ -249,7 +248,6 @@ class ClusterIdentities:
 
     async def _record_external_changes(self, topology: Topology) -> None:
         await self._record_imported_failovers(topology)
-        await untag_reinstalled(self._store, topology, self._inventory.registered)
         for cluster_id in list(self._inventory.memberships.pending_cluster_ids):
             await self._record_manual_promotion(cluster_id, topology)
         for deposed in self._deposed:

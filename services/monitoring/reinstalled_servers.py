@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 
 from services.host.times import utc_now
 from services.model.instance import Instance
@@ -11,14 +11,26 @@ from services.model.records.recoveries import AuditEntry
 from services.model.tags import INCOMPLETE_COPY, TagTerm
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import Topology
+from services.mysql.errors import MySQLError
 from services.store.store import Store
 
 __all__ = ["untag_reinstalled"]
 
 
-async def untag_reinstalled(store: Store, topology: Topology, keys: Iterable[InstanceKey]) -> None:
+async def untag_reinstalled(
+    store: Store,
+    topology: Topology,
+    keys: Iterable[InstanceKey],
+    is_empty: Callable[[InstanceKey], Awaitable[bool]],
+) -> None:
+    """Untag the servers among ``keys`` that have no data. Raises StoreError."""
     for server in [topology.instances[key] for key in keys if key in topology.instances]:
         if not server.has_incomplete_copy or not _is_reinstalled(server, topology):
+            continue
+        try:
+            if not await is_empty(server.key):  # a restored server also has no GTIDs while they are reset
+                continue
+        except MySQLError:
             continue
         message = f"{server.key} was reinstalled, so it is no longer tagged {INCOMPLETE_COPY}"
         entry = AuditEntry(at=utc_now(), type="untag", instance=server.key, message=message)

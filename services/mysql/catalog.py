@@ -17,7 +17,11 @@ from services.mysql.literals import quoted_file
 from services.mysql.privileges import SHOW_GRANTS, is_granted, sees_all_tables
 from services.planning.rejoin.copy_checks import Catalog
 
-__all__ = ["read_catalog", "read_emptied_tables"]
+__all__ = ["SCHEMA_QUERIES", "is_known_empty", "read_catalog", "read_emptied_tables", "user_schemas"]
+
+SCHEMA_QUERIES = (SHOW_GRANTS, "SHOW DATABASES")
+_SYSTEM_SCHEMAS = frozenset({"mysql", "sys", "information_schema", "performance_schema"})
+_SHOW_ALL_SCHEMAS = ("SHOW DATABASES", "SHOW VIEW", "SELECT", "EVENT")
 
 _CONNECT_SECONDS = 5.0
 _READ_SECONDS = 30.0
@@ -110,6 +114,20 @@ async def read_emptied_tables(key: InstanceKey, login: Login) -> tuple[str, ...]
     """Return the tables that the server's last clone left empty, or None if they cannot be determined."""
     async with await Connection.open(key, login, timeout=_CONNECT_SECONDS) as connection:
         return await _emptied_tables(connection)
+
+
+def user_schemas(grants: list[Row], databases: list[Row]) -> tuple[list[str], bool]:
+    """Return the user schemas in the results of `SCHEMA_QUERIES`, and whether the account sees them all."""
+    schemas = sorted({row["Database"] for row in databases} - _SYSTEM_SCHEMAS)
+    return schemas, any(is_granted(name, grants) for name in _SHOW_ALL_SCHEMAS)
+
+
+async def is_known_empty(key: InstanceKey, login: Login) -> bool:
+    """Return whether a server certainly has no user schema. Raises MySQLError."""
+    async with await Connection.open(key, login, timeout=_CONNECT_SECONDS) as connection:
+        results = await connection.query("; ".join(SCHEMA_QUERIES), timeout=_READ_SECONDS)
+    schemas, sees_all = user_schemas(*results)
+    return sees_all and not schemas
 
 
 def _predates_clone(settings: Row) -> bool:

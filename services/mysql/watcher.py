@@ -176,7 +176,7 @@ class Watcher:
                     self._server.connection.watch(self._on_closed_by_server)
                 await self._wake.wait(0.0 if self._is_requested else pause)
             requested, self._is_requested = self._is_requested, False
-            is_limited = self._failures and not self._burst and not self._fast_reconnect
+            is_limited = self._failures and not (is_urgent or self._burst or self._fast_reconnect)
             is_in_lane = is_limited and await self._lane.enter()
             try:
                 observation = await self._check(light=light and not requested)

@@ -29,7 +29,15 @@ _BUSY_SECONDS = 5.0
 _BLOCKED_SECONDS = 2.0
 _LOCK_WAIT = re.compile(r"Waiting for .*\block\b")
 _ACK_WAIT = re.compile("Waiting for semi-sync ACK")
-_URGENT_KINDS = frozenset({StepKind.REPOINT, StepKind.FORGET_SOURCE, StepKind.ABORT_APPLIER, StepKind.DRAIN})
+_URGENT_KINDS = frozenset(
+    {
+        StepKind.REPOINT,
+        StepKind.FORGET_SOURCE,
+        StepKind.ABORT_APPLIER,
+        StepKind.DRAIN,
+        StepKind.DETACH_EXTERNAL,
+    }
+)
 
 
 async def stop_both_threads(step: Step, env: Environment, session: FencedSession) -> None:

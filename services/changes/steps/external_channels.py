@@ -10,6 +10,7 @@ from dataclasses import replace
 from services.changes.environment import Environment
 from services.changes.step_errors import NoProgressError, StepFailedError
 from services.changes.steps.actions import implements
+from services.changes.steps.appliers import stop_both_threads
 from services.changes.steps.by_position import wait_relay_log_executed
 from services.changes.steps.channel_settings import change_channel, start_statements
 from services.changes.steps.draining import wait_executed
@@ -190,6 +191,7 @@ async def detach_external(step: Step, env: Environment) -> None:
     """Remove the channels. A master first applies its relay log; a former master has ``step.source``."""
     session, number = await env.sessions.on(step.instance), str(step.number)
     await check_can_move(step, env)
+    names = []
     for channel in step.options_as(ExternalOptions).channels:
         if (status := await external_status(session, channel)) is None:
             continue
@@ -199,7 +201,10 @@ async def detach_external(step: Step, env: Environment) -> None:
                 await _apply_relay_log(
                     step, env, session, was_connected=status["Replica_IO_Running"] == "Yes"
                 )
-            await session.act(session.dialect.stop_replica, step=number, timeout=env.timing.stop)
+        names.append(channel.name)
+    for name in names:  # only now, because stopping one channel may kill the appliers of all
+        with session.on_channel(name):
+            await stop_both_threads(step, env, session)
             await _set_filters(step, session, {})  # they would outlive the channel, and filter the next one
             await session.act(session.dialect.reset_replica_all, step=number, timeout=env.timing.stop)
     if step.source.is_server_address:

@@ -183,7 +183,6 @@ async def rejoin(step: Step, env: Environment) -> None:
 
     Its executed GTID set is read before the source's, because it is read-only and the set cannot grow.
     """
-    await _prevent_ring(step, env)
     session = await env.sessions.on(step.instance)
     if not await session.is_read_only():
         raise StepFailedError(step, "it is writable")
@@ -198,6 +197,7 @@ async def rejoin(step: Step, env: Environment) -> None:
         reason := why_gtid_state_incomplete(parse_set(session, step.gtid_set), executed, theirs)
     ):
         raise StepFailedError(step, reason)
+    await _prevent_ring(step, env)
     await follow(step, env, like=step.options_as(RejoinOptions).template)
 
 

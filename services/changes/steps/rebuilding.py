@@ -15,10 +15,11 @@ from services.model.abilities import Ability
 from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
+from services.mysql.catalog import SCHEMA_QUERIES, user_schemas
 from services.mysql.connection import Connection, Row
 from services.mysql.errors import LostError, MySQLError, StatementError, secret_statement
 from services.mysql.literals import quoted_host, quoted_text
-from services.mysql.privileges import SHOW_GRANTS, is_granted, missing_privileges
+from services.mysql.privileges import SHOW_GRANTS, missing_privileges
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import CopyOptions
@@ -37,8 +38,6 @@ _MUST_MATCH = (
     "SELECT @@version_compile_os, @@version_compile_machine, @@innodb_page_size, @@innodb_data_file_path, "
     "@@global.character_set_server, @@global.collation_server"
 )
-_SYSTEM_SCHEMAS = frozenset({"mysql", "sys", "information_schema", "performance_schema"})
-_SHOW_ALL_SCHEMAS = ("SHOW DATABASES", "SHOW VIEW", "SELECT", "EVENT")
 _RESTART_MARKER = "restart-pending.invalid:1"
 """A dummy entry in clone_valid_donor_list. Only a restart removes it, so its absence proves a restart."""
 
@@ -86,14 +85,14 @@ async def check_rebuild(step: Step, env: Environment) -> None:
 
 async def _check_empty(step: Step, env: Environment) -> None:
     """Fail if the server has any user schema. Tables are not checked, as the account may not see them."""
-    grants, rows = await _query(env, step.instance, SHOW_GRANTS, "SHOW DATABASES")
-    if schemas := sorted({row["Database"] for row in rows} - _SYSTEM_SCHEMAS):
+    schemas, sees_all = user_schemas(*await _query(env, step.instance, *SCHEMA_QUERIES))
+    if schemas:
         raise StepFailedError(
             step,
             f"{step.instance} is not in this cluster and not empty: if its databases are not needed, drop "
             f"them first ({', '.join(schemas[:10])})",
         )
-    if not any(is_granted(name, grants) for name in _SHOW_ALL_SCHEMAS):
+    if not sees_all:
         raise StepFailedError(
             step,
             f"cannot check whether {step.instance} is empty: grant SHOW VIEW ON *.* to orchestray's "

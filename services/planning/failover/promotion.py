@@ -63,7 +63,7 @@ def build_promotion_plan(
         what = f"verify that its binary log still ends at {place}, where the other replicas will start"
         steps.add(next(steps.stages), StepKind.VERIFY, key, what, place=place)
     _add_repoints(steps, _add_switchover(steps, key, failed, gate), option, followers, place)
-    if gate is None and policy.apply_promotion and _was_left_writable(chosen.instance, frozen.failed):
+    if gate is None and policy.apply_promotion and _was_left_writable(chosen.instance, frozen):
         what = "set it read-only, as the failed master was"
         steps.add(next(steps.stages), StepKind.CLOSE, key, what, required=False)
     _add_final_steps(steps, key, frozen.failed, policy, is_writable=gate is not None)
@@ -88,9 +88,14 @@ def build_promotion_plan(
     )
 
 
-def _was_left_writable(replica: Instance, failed: Instance) -> bool:
-    """Return whether a replica is writable but unused. One with writes of its own may serve clients."""
-    return not replica.read_only and not extra_writes_from(replica, replica, failed)
+def _was_left_writable(replica: Instance, frozen: FrozenCluster) -> bool:
+    """Return whether a replica is writable but unused.
+
+    One with writes of its own may serve clients, and one whose IO thread was stopped may be about to.
+    """
+    before_freeze = next((seen for seen in frozen.seen if seen.key == replica.key), replica)
+    was_stopped = before_freeze.receiver_state is ThreadState.STOPPED
+    return not (replica.read_only or was_stopped or extra_writes_from(replica, replica, frozen.failed))
 
 
 def _add_fencing(

@@ -29,6 +29,11 @@ __all__ = [
 _TOLERANCE_SECONDS = 1.0
 """The tolerance for comparing times, because binary logs and the store record whole seconds."""
 _MAX_LISTED = 5
+_CONNECTION_DOUBTS = {
+    False: "",
+    True: "one connection committed several of them",
+    None: "the old master's binary log, which shows who committed them, could not be read",
+}
 
 
 class Condition(str, Enum):
@@ -67,7 +72,8 @@ class Writes:
     count: int
     seconds_after_failover: float
     """The time from the start of the failover to the last extra transaction; negative if that was earlier."""
-    share_a_connection: bool = False
+    share_a_connection: bool | None = False
+    """None if the binary log that identifies the clients' connections could not be read."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -204,7 +210,7 @@ def _why_possibly_acknowledged(facts: DeleteFacts) -> str:
         return f"the last one was written {writes.seconds_after_failover:.0f} s after the failover began"
     if writes.count > facts.max_waiting:
         return f"there are {writes.count}, but at most {facts.max_waiting} could have been waiting"
-    return "one connection committed several of them" if writes.share_a_connection else ""
+    return _CONNECTION_DOUBTS[writes.share_a_connection]
 
 
 def _check_safe_promotions(facts: DeleteFacts) -> str:

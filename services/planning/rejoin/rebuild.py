@@ -23,7 +23,12 @@ from services.planning.operations.control_replication import disable_source_step
 from services.planning.operations.control_subject import step
 from services.planning.operations.move_checks import MoveRefusedError, Servers
 from services.planning.plan import Plan, Refusal, Step, in_sequence
-from services.planning.rejoin.rejoin import RejoinRules, attach_steps, extra_transactions
+from services.planning.rejoin.rejoin import (
+    RejoinRules,
+    attach_steps,
+    extra_transactions,
+    has_leftover_channel,
+)
 from services.planning.semi_sync.blocking_check import first_shortage, is_acknowledging
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import CopyOptions, DelayOptions, ReadOnlyOptions, Threads
@@ -157,6 +162,8 @@ def _check_has_no_replicas(target: Instance, master: Instance, servers: Servers)
     keys = [
         peer.key for peer in servers if key in (peer.master_key, *(link.master_key for link in peer.channels))
     ]
+    if has_leftover_channel(master, target):  # a copy of the master has that channel too
+        keys = [other for other in keys if other not in (master.key, key)]
     if keys:
         raise MoveRefusedError(
             f"{key} has replicas ({', '.join(map(str, keys))}): forget any that are permanently gone, and "

@@ -44,6 +44,7 @@ __all__ = [
     "RejoinRules",
     "attach_steps",
     "extra_transactions",
+    "has_leftover_channel",
     "plan_rejoin",
     "plan_replica_rejoin",
     "stranded_replicas",
@@ -165,10 +166,18 @@ def attach_steps(
     if server.semi_sync_master_enabled:
         steps.append(disable_source_step(server))
     steps += detach_external_steps(server, master=master.key)
+    removal = ""
+    if has_leftover_channel(master, server):
+        if master.maintenance:
+            raise MoveRefusedError(
+                f"{master.key} is in maintenance, but its stopped channel to {server.key} must be removed: "
+                f"first run `orchestray -c end-maintenance -i {master.key}`"
+            )
+        removal = f"remove the stopped channel of {master.key} to it, and "
     join = step(
         server,
         StepKind.REJOIN,
-        f"replicate from {master.key}{like}, provided that it has no extra transactions",
+        f"{removal}replicate from {master.key}{like}, provided that it has no extra transactions",
         source=master.key,
         source_name=master.unresolved_hostname,
         semi_sync_replica=may_acknowledge and _should_acknowledge(template, master),
@@ -177,6 +186,12 @@ def attach_steps(
     )
     events = stop_scheduler_steps(server, required=False) if server.scheduled_events else ()
     return [*steps, *events, *_disable_semi_sync_steps(server, rules), join]
+
+
+def has_leftover_channel(master: Instance, server: Instance) -> bool:
+    """Return whether the master's only channel is a stopped one to the server, which a rejoin removes."""
+    links = [(channel.master_key, channel.receiver_state) for channel in master.channels]
+    return links == [(server.key, ThreadState.STOPPED)]
 
 
 def _disable_semi_sync_steps(server: Instance, rules: RejoinRules) -> list[Step]:

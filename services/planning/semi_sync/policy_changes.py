@@ -25,6 +25,7 @@ from services.model.durability_policy import (
     is_unprotected,
 )
 from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.cluster_record import Role, WriteState
 from services.model.records.durability_record import HELD, NO_RECORD, DurabilityRecord, Protection
 from services.model.topology.merging import has_lossless_settings
@@ -286,7 +287,7 @@ class _PolicyPlanner:
             if not self._is_blocked:
                 steps.insert(0, self._catch_up_step([peer], 1))
             elif not self._master.maintenance:
-                steps.append(self._release_step(peer, required=False))
+                steps.append(self._release_step(peer.key, required=False))
             yield self._plan(Transition.JOIN, *steps)
 
     def _release_commits(self) -> Iterator[Plan]:
@@ -297,11 +298,12 @@ class _PolicyPlanner:
             return
         ready = [peer for peer in self._reliable if _has_received_all(peer, master)]
         if len(ready) >= self._count:
-            yield self._plan(Transition.RELEASE, self._release_step(ready[0], required=True))
+            helper = next((peer.key for peer in ready if not peer.maintenance), NO_KEY)
+            yield self._plan(Transition.RELEASE, self._release_step(helper, required=True))
 
-    def _release_step(self, replica: Instance, *, required: bool) -> Step:
+    def _release_step(self, replica: InstanceKey, *, required: bool) -> Step:
         what = "release commits that are waiting for an acknowledgement"
-        return step(self._master, StepKind.RELEASE_WRITES, what, source=replica.key, required=required)
+        return step(self._master, StepKind.RELEASE_WRITES, what, source=replica, required=required)
 
     def _remove_replicas(self) -> Iterator[Plan]:
         master, wanted = self._master, {peer.key for peer in self._wanted}

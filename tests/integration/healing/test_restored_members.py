@@ -352,8 +352,11 @@ def test_start_replica_names_the_command_that_repairs_a_missing_relay_log(progra
         cluster.until(lambda: rows <= rows_of(replica))
 
 
-def test_a_rejoin_removes_the_channel_that_the_successor_has_kept(program):
-    with healing(program, 1) as cluster:
+@pytest.mark.parametrize(
+    ("flavour", "command"), [("mysqld", "rejoin"), ("mariadbd", "rejoin"), ("mysqld", "rebuild")]
+)
+def test_a_rejoin_or_rebuild_removes_the_channel_that_the_successor_has_kept(request, flavour, command):
+    with healing(request.getfixturevalue(flavour), 1) as cluster:
         old, new = cluster.servers
         commit(old)
         cluster.synchronise()
@@ -365,7 +368,18 @@ def test_a_rejoin_removes_the_channel_that_the_successor_has_kept(program):
         new.execute(new.flavour.change_source.format(**channel))  # as if it had hung before the reset
         old.start()
 
-        run_advice(cluster, finding(cluster, old, "-c rejoin"), "rejoin")
+        advice = finding(cluster, old, "-c rejoin")
+        run(cluster, "begin-maintenance", "-i", new.key, "--reason", "backup", "--owner", "dba")
+        assert "is in maintenance" in cluster.client(command, "-i", old.key, "--dry-run").stderr
+        run(cluster, "end-maintenance", "-i", new.key)
+        assert "remove the stopped channel" in run(cluster, command, "-i", old.key, "--dry-run").stdout
+
+        if command == "rejoin":
+            run_advice(cluster, advice, "rejoin")
+        else:
+            cluster.supervise(old)
+            run(cluster, "rebuild", "-i", old.key, "--confirm")
+            cluster.node.wait_said(f"rebuild of {old.key} (done|was not done)", 120)
 
         assert cluster.source_of(old) == new.port
         assert not new.query(new.flavour.to_dialect("SHOW REPLICA STATUS"))
@@ -381,7 +395,11 @@ def test_a_reinstalled_server_loses_the_tag_of_an_incomplete_copy_but_a_restored
         restored.kill()
         restore(restored, keeps_uuid=False)
         restored.start()
+        detach(restored)
+        restored.execute("RESET BINARY LOGS AND GTIDS")  # as before SET gtid_purged
         reinstall(cluster, reinstalled, mysqld)
+        schema = MARIADB.account_table.partition(".")[0]
+        reinstalled.execute("SET sql_log_bin = 0", f"DROP DATABASE {schema}")
 
         def tagged():
             return run(cluster, "tagged", "--tag", "incomplete-copy").stdout.split()

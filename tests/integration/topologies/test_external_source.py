@@ -49,6 +49,28 @@ def test_the_channel_follows_the_master_through_a_takeover_and_a_failover(progra
         assert "ErrantGTID" not in cluster.node.said and PASSWORD not in cluster.node.said
 
 
+def test_a_takeover_does_not_wait_for_the_rest_of_a_partly_received_transaction(mysqld):
+    with with_external_source(mysqld, replicas=1, channel="migration") as (cluster, source):
+        first, second = cluster.servers
+        cluster.watch(**source.settings).settled()
+        source.server.execute("CREATE TABLE outside.large (text TEXT)")
+        # The IO thread stops at the large row, as it can at any point when a takeover stops it.
+        first.execute("STOP REPLICA", "SET GLOBAL replica_max_allowed_packet = 4096", "START REPLICA")
+        source.server.execute(
+            "BEGIN",
+            "INSERT INTO outside.fed VALUES (-1)",
+            "INSERT INTO outside.large VALUES (REPEAT('x', 60000))",
+            "COMMIT",
+        )
+        cluster.until(lambda: source.status_on(first)["Last_IO_Errno"])
+
+        run(cluster, "graceful-master-takeover-auto", "-i", first.key, "-d", second.key)
+
+        assert cluster.settled() is second and source.status_on(first) is None
+        second.execute("START REPLICA FOR CHANNEL 'migration'")
+        source.await_equal_checksums()
+
+
 @long
 @pytest.mark.alone
 @pytest.mark.timeout(900)

@@ -24,6 +24,7 @@ from services.monitoring.current_registrations import CurrentRegistrations
 from services.monitoring.instance_json import instance_from_json, instance_to_json, lasting_facts
 from services.monitoring.inventory import Inventory
 from services.monitoring.lost_server_downtimes import due_changes
+from services.monitoring.reinstalled_servers import untag_reinstalled
 from services.planning.cluster_record_updates import stray_members
 from services.policies.polling import inventory_policy
 from tests.simulation.recoveries import polls
@@ -89,10 +90,15 @@ class Monitor:
         now, store = self._now(), self._store
         self.inventory.findings(now)
         await self.identities.identify(self.inventory.topology(now))
+        topology, registered = self.inventory.topology(now), self.inventory.registered
+        await untag_reinstalled(cast(Any, store), topology, registered, self._is_empty)
         await self.identities.record_external_changes(self.inventory.topology(now))
         for lifted in due_changes(store.downtimes.values(), self.inventory.topology(now), utc_at(now)).lifted:
             del store.downtimes[lifted.key]
         await self.synchronise()
+
+    async def _is_empty(self, key: InstanceKey) -> bool:
+        return not self._site.by_key[key].executed
 
     async def follow_promotion(self, old: InstanceKey, new: InstanceKey) -> str:
         self.fresh_view_of(old)

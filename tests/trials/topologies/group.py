@@ -34,6 +34,8 @@ class GroupSite(WatchedGroup):
     def _await_group_without(self, server):
         others = [one for one in self.group.servers if one is not server]
         self.until(lambda: all(self.group.members_seen_by(one) == len(others) for one in others))
+        # An isolated Galera node calls itself a member for a moment longer than the others do.
+        self.until(lambda: self.master_port() in [one.port for one in others])
         self._await_replication()
 
     def _kill(self, server):

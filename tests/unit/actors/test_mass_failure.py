@@ -1,7 +1,9 @@
 """After a mass failure the analysis proceeds in turns, and a dead master does not wait for them."""
 
 import time
+from types import SimpleNamespace
 
+from actors.topology import findings
 from services.model.cluster import ClusterIdentity
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.keys import InstanceKey
@@ -95,3 +97,22 @@ async def test_outdated_findings_never_reach_the_leader(monkeypatch):
     await reports.make(inventory)
     assert inventory.has_backlog
     assert not [finding for view in views for finding in view.findings if finding.actionable]
+
+
+async def test_each_of_many_failures_is_repeated_in_time_for_its_detection_and_then_rarely(monkeypatch):
+    reports, inventory, clock, times = Reports(monkeypatch), fleet(), [time.monotonic()], []
+    monkeypatch.setattr(findings, "time", SimpleNamespace(monotonic=lambda: clock[0]))
+
+    async def consider(view):
+        if view.value.cluster.master_key == master(50).key:
+            times.append(second)
+        return ()
+
+    reports.consider = consider
+    observe(inventory, *(dead(server(number)) for number in CLUSTERS for server in (master, replica)))
+    for second in range(15):  # noqa: B007 - `consider` reads it
+        for _ in range(25):
+            await reports.make(inventory)
+        clock[0] += 1
+    assert 1 <= times[1] <= 2
+    assert len(times) <= 3

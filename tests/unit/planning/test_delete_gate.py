@@ -55,6 +55,7 @@ FAULTS = [
     (Condition.UNACKNOWLEDGED, {"writes": LATE, "seen_waiting": gtids("0-1-12..12")}),
     (Condition.UNACKNOWLEDGED, {"max_waiting": 1}),
     (Condition.UNACKNOWLEDGED, {"writes": replace(WRITES, share_a_connection=True)}),
+    (Condition.UNACKNOWLEDGED, {"writes": replace(WRITES, share_a_connection=None)}),
     (Condition.SAFE_PROMOTIONS, {"promotions": None}),
     (Condition.SAFE_PROMOTIONS, {"promotions": (SAFE, replace(SAFE, is_forced=True))}),
     (Condition.SAFE_PROMOTIONS, {"promotions": (Promotion(), SAFE)}),

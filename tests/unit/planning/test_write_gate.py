@@ -8,7 +8,10 @@ import pytest
 from services.analysis import AnalysisCode, RecoveryKind
 from services.analysis.restored_masters import check_write_gate
 from services.model.cluster import ClusterIdentity
+from services.model.commit_wait import CommitWait, WaitCause
+from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import Instance, ThreadState
+from services.model.keys import NO_KEY
 from services.model.records.cluster_record import ClusterKind
 from services.model.records.durability_record import HELD, DurabilityRecord, Protection
 from services.planning.cluster_record_updates import SETTLED_SECONDS
@@ -18,6 +21,7 @@ from services.planning.failover.rehearsal import rehearse
 from services.planning.manual_promotions import find_manual_promotion, why_cannot_follow_promotion
 from services.planning.plan import FailoverPlan, Refusal, RefusalCode
 from services.planning.rejoin.delete_evidence import state_at_failover
+from services.planning.semi_sync.policy_changes import due_plans
 from services.planning.step_kinds import StepKind
 from services.planning.write_gate import Condition, WriteReason
 from tests.support.paths import ROOT
@@ -536,3 +540,31 @@ def test_a_replica_with_the_masters_former_server_id_is_merely_behind():
     site.set("m", "m:1-9", server_id=1)
     site.set("a", receiver_state=ThreadState.OTHER)
     assert opens(site.failover())
+
+
+@pytest.mark.parametrize("was_stopped", [False, True])
+def test_a_writable_successor_of_a_read_only_master_stays_writable_if_a_dba_had_stopped_it(was_stopped):
+    site = Site("a")
+    site.set("m", read_only=True)
+    site.wait(70)
+    site.set("a", read_only=False, **({"receiver_state": ThreadState.STOPPED} if was_stopped else {}))
+    site.kill("m")
+    closes = [step for step in site.failover().steps if step.kind is StepKind.CLOSE]
+    assert [step.instance for step in closes] == ([] if was_stopped else [key("a")])
+
+
+@pytest.mark.parametrize(("in_maintenance", "used"), [("", key("a")), ("a", key("b")), ("ab", NO_KEY)])
+def test_commits_are_released_without_changing_a_replica_in_maintenance(in_maintenance, used):
+    site = Site(**LOSSLESS, semi_sync_master_clients=2)
+    record = DurabilityRecord(protection=Protection.PROTECTED, replicas=(key("a"), key("b")), started_at=1000)
+    site.inventory.set_registered(key("m"), durability=record)
+    for name in "ab":
+        acknowledging = {"semi_sync_replica_enabled": True, "semi_sync_replica_status": True}
+        site.set(name, **acknowledging, read_coordinates=site["m"].self_coordinates)
+    for name in in_maintenance:
+        site.inventory.set_registered(key(name), maintenance="dba: backup")
+    master = replace(
+        site["m"], commit_wait=CommitWait(cause=WaitCause.ACKNOWLEDGEMENT, sessions=3, seconds=6)
+    )
+    plans = due_plans(master, site.cluster[0], DurabilityPolicy(name="lossless"))
+    assert [plan.steps[0].source for plan in plans if plan.name == "release-commits"] == [used]
