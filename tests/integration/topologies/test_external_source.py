@@ -63,10 +63,11 @@ def test_a_takeover_does_not_wait_for_the_rest_of_a_partly_received_transaction(
             "COMMIT",
         )
         cluster.until(lambda: source.status_on(first)["Last_IO_Errno"])
+        first.execute("SET GLOBAL replica_max_allowed_packet = DEFAULT")
 
         run(cluster, "graceful-master-takeover-auto", "-i", first.key, "-d", second.key)
 
-        assert cluster.settled() is second and source.status_on(first) is None
+        assert cluster.settled(seconds=15) is second and source.status_on(first) is None
         second.execute("START REPLICA FOR CHANNEL 'migration'")
         source.await_equal_checksums()
 
