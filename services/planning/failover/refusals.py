@@ -12,6 +12,7 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.log_prefix import LogPrefix
 from services.model.lossless import why_not_lossless
+from services.model.records.cluster_record import WriteState
 from services.model.records.departure import DepartureCause
 from services.model.topology.merging import has_lossless_settings
 from services.planning.eligibility import PromotionPolicy
@@ -128,7 +129,9 @@ def check_acknowledged_writes(
 ) -> Cause | None:
     """Refuse if enough replicas to meet the wait count may have acknowledged a commit the candidate lacks."""
     record, is_seen = frozen.failed.durability, not was_never_seen(frozen.failed)
-    if is_unprotected(frozen.failed) and (is_seen or not record.is_protected):
+    # A standby that was never writable has confirmed nothing, and its successor reads the source again.
+    had_clients = not (frozen.failed.is_standby and frozen.failed.membership.writes is WriteState.NEVER)
+    if had_clients and is_unprotected(frozen.failed) and (is_seen or not record.is_protected):
         text = f"{frozen.failed.key} was unprotected, and may have confirmed commits that no replica has"
         return Cause(RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES, text)
     if not _may_be_lossless(frozen) and not record.is_protected:

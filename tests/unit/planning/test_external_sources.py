@@ -4,6 +4,8 @@ from dataclasses import replace
 
 from services.model.external_channel import ExternalChannel
 from services.model.records.cluster_record import Membership
+from services.model.records.durability_record import DurabilityRecord, Protection
+from services.planning.plan import Refusal
 from services.planning.rollback import plan_rollback
 from services.planning.step_kinds import StepKind
 from services.planning.write_gate import Condition, WriteReason
@@ -63,3 +65,13 @@ def test_the_rollback_of_a_takeover_restores_the_channel_last():
         key("m"),
         (CHANNEL,),
     )
+
+
+def test_an_unprotected_master_is_replaced_only_if_it_is_a_standby():
+    for is_standby in (False, True):
+        site = Site(external_channels=(CHANNEL,), read_only=is_standby)
+        site.inventory.set_registered(key("m"), durability=DurabilityRecord(protection=Protection.SUSPENDED))
+        site.kill("m")
+        decided = site.failover()
+        assert isinstance(decided, Refusal) is not is_standby
+        assert not opens(decided) if is_standby else "was unprotected" in decided.reason
