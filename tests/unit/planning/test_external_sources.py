@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from services.model.durability_policy import DurabilityPolicy
 from services.model.external_channel import ExternalChannel
 from services.model.records.cluster_record import Membership
 from services.model.records.durability_record import DurabilityRecord, Protection
@@ -72,6 +73,6 @@ def test_an_unprotected_master_is_replaced_only_if_it_is_a_standby():
         site = Site(external_channels=(CHANNEL,), read_only=is_standby)
         site.inventory.set_registered(key("m"), durability=DurabilityRecord(protection=Protection.SUSPENDED))
         site.kill("m")
-        decided = site.failover()
+        decided = site.failover(durability=DurabilityPolicy(name="lossless"))
         assert isinstance(decided, Refusal) is not is_standby
         assert not opens(decided) if is_standby else "was unprotected" in decided.reason
