@@ -41,7 +41,7 @@ _URGENT_KINDS = frozenset(
 
 
 async def stop_both_threads(step: Step, env: Environment, session: FencedSession) -> None:
-    """Run STOP REPLICA. During a promotion, kill an applier that delays it; its transaction rolls back."""
+    """Run STOP REPLICA. In an urgent step, kill an applier that delays it; its transaction rolls back."""
     await env.sessions.stopped(step.instance)
     is_urgent = step.kind in _URGENT_KINDS
     timeout = _STOP_SECONDS if is_urgent else env.timing.stop

@@ -298,8 +298,8 @@ class _PolicyPlanner:
             return
         ready = [peer for peer in self._reliable if _has_received_all(peer, master)]
         if len(ready) >= self._count:
-            helper = next((peer.key for peer in ready if not peer.maintenance), NO_KEY)
-            yield self._plan(Transition.RELEASE, self._release_step(helper, required=True))
+            usable = next((peer.key for peer in ready if not peer.maintenance), NO_KEY)
+            yield self._plan(Transition.RELEASE, self._release_step(usable, required=True))
 
     def _release_step(self, replica: InstanceKey, *, required: bool) -> Step:
         what = "release commits that are waiting for an acknowledgement"
