@@ -18,7 +18,7 @@ from services.model.topology.merging import has_lossless_settings
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.candidates import Candidate, StallReason, assess
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
-from services.planning.holdings import executed_by
+from services.planning.holdings import authored_by, executed_by
 from services.planning.lost_data import has_lossless_ended, parse_gtids_for
 from services.planning.plan import Cause, Refusal, RefusalCode
 from services.planning.ranking import PromotionOption, rank
@@ -129,9 +129,8 @@ def check_acknowledged_writes(
 ) -> Cause | None:
     """Refuse if enough replicas to meet the wait count may have acknowledged a commit the candidate lacks."""
     record, is_seen = frozen.failed.durability, not was_never_seen(frozen.failed)
-    # A standby that was never writable has confirmed nothing, and its successor reads the source again.
-    had_clients = not (frozen.failed.is_standby and frozen.failed.membership.writes is WriteState.NEVER)
-    if had_clients and is_unprotected(frozen.failed) and (is_seen or not record.is_protected):
+    is_exposed = is_unprotected(frozen.failed) and (is_seen or not record.is_protected)
+    if is_exposed and not _only_relayed(frozen.failed, option):
         text = f"{frozen.failed.key} was unprotected, and may have confirmed commits that no replica has"
         return Cause(RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES, text)
     if not _may_be_lossless(frozen) and not record.is_protected:
@@ -168,6 +167,15 @@ def check_acknowledged_writes(
         )
     text = f"{'; '.join(reasons)} (lossless semi-sync, wait count {wait_count})"
     return Cause(RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES, text, tuple(unstopped))
+
+
+def _only_relayed(failed: Instance, option: PromotionOption) -> bool:
+    """Return whether the master is a standby whose successor can fetch all it lacks from the source."""
+    if not failed.is_standby or failed.membership.writes is not WriteState.NEVER:
+        return False
+    # A standby that restarts writable is not recorded as writable, but may have taken writes.
+    executed = parse_gtids_for(failed, failed.executed)
+    return isinstance(option.has, LogPrefix) or not authored_by(failed, executed - option.has)
 
 
 def _may_be_lossless(frozen: FrozenCluster) -> bool:
