@@ -35,7 +35,7 @@ def finding_if_dead(
             checked_at=topology.now,
         )
     replicas = tuple(_with_failed_io_thread(replica, topology.now) for replica in replicas)
-    involved = {server.key: server for server in (instance, *replicas)}
+    involved = {server.key: server for server in (*topology.instances_of(cluster), instance, *replicas)}
     simulated = Topology(involved, (cluster,), topology.now, topology.is_live)
     return next(iter(analyze_instances([instance], simulated, policy)), None)
 

@@ -14,7 +14,7 @@ from services.config import Settings, from_mapping
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import NO_KEY
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, AnalysisEntry, Recovery
-from services.model.topology.tree import ClusterIdentity, Topology, TreePolicy, derive
+from services.model.topology.tree import LOST_IN_RECOVERY, ClusterIdentity, Topology, TreePolicy, derive
 from services.planning.plan import FailoverPlan, Refusal
 from services.planning.step_kinds import StepKind
 from services.recovery.failover import outlooks as outlooks_module
@@ -75,6 +75,13 @@ def test_a_healthy_cluster_has_a_successor_and_a_plan_from_the_first_stop_on() -
     stages = [step.stage for step in supposed.rehearsal.steps]
     assert stages == sorted(stages)
     assert set(stages) == set(range(1, max(stages) + 1))
+
+
+def test_the_failure_of_an_old_master_with_indirect_replicas_can_be_predicted() -> None:
+    old = master(**SEEN, is_downtimed=True, downtime_reason=LOST_IN_RECOVERY)
+    down = replica("a", **RUNNING | {"last_check_outcome": CheckOutcome.REFUSED})
+    finding = outlook_of(snapshot(old, down, replica("b", **RUNNING, master_key=key("a")))).supposed.finding
+    assert finding is not None and finding.analysis is AnalysisCode.DEAD_MASTER_AND_REPLICAS
 
 
 def test_what_a_setting_or_a_registration_prevents_is_listed_with_its_fix() -> None:
