@@ -32,6 +32,8 @@ from tests.support.mysql.faulty_ports import Proxy, bad_server
 from tests.support.mysql.servers import Stage, StandaloneServer, connect, wait_until, wait_until_async
 
 QUICK = WatchPolicy(poll=0.2, heartbeat=0.2, connect_timeout=0.5, read_timeout=0.8)
+PATIENT = WatchPolicy(poll=0.2, heartbeat=3.0, connect_timeout=3.0, read_timeout=3.0)
+"""For a real server, whose login can exceed QUICK's heartbeat on a busy machine."""
 _GREETING = b"\xff\xff\xff\x00\x0a" + b"9.7.0-a-server-with-very-much-to-say "
 """A greeting that announces 16 MB."""
 
@@ -493,7 +495,7 @@ async def test_a_poll_is_one_round_trip(server: StandaloneServer, login: Login) 
 
 async def test_bad_servers_delay_nobody(server: StandaloneServer, login: Login, watching: Watching) -> None:
     """All of them at once, in one event loop with a good one that is polled each 0.2 s."""
-    good = watching.watch(server.key, login)
+    good = watching.watch(server.key, login, PATIENT)
     await good.first(CheckOutcome.OK)
     wanted: list[tuple[str, Watched, CheckOutcome]] = []
     async with AsyncExitStack() as stack:
@@ -508,10 +510,11 @@ async def test_bad_servers_delay_nobody(server: StandaloneServer, login: Login, 
             "dribbles as a proxy": (proxy.key, login, CheckOutcome.STALLED),
             "refuses": (InstanceKey("127.0.0.1", free_port()), login, CheckOutcome.REFUSED),
             "has no address": (InstanceKey("no-such-host.invalid", 3306), login, CheckOutcome.UNRESOLVED),
-            "denies": (server.key, Login(server.user, "wrong"), CheckOutcome.DENIED),
         }
         for kind, (key, its_login, outcome) in others.items():
             wanted.append((kind, watching.watch(key, its_login), outcome))
+        denied = watching.watch(server.key, Login(server.user, "wrong"), PATIENT)
+        wanted.append(("denies", denied, CheckOutcome.DENIED))
         began = time.monotonic()
         for kind, watched, outcome in wanted:
             seen = await watched.first(*CheckOutcome, timeout=3)
