@@ -25,6 +25,7 @@ from services.monitoring.cluster_aliases import ClusterAliases
 from services.monitoring.empty_clusters import EmptyClusters
 from services.monitoring.external_changes import (
     Origin,
+    find_adopting_master,
     find_new_master,
     has_rejoined,
     is_reinstated,
@@ -250,19 +251,15 @@ class ClusterIdentities:
         await self._record_imported_failovers(topology)
         for cluster_id in list(self._inventory.memberships.pending_cluster_ids):
             await self._record_manual_promotion(cluster_id, topology)
-        for deposed in self._deposed:
-            record = self._records.get(deposed.cluster_id)
-            if record is None or not deposed.seen_again_at:  # fence it and report its data loss first
-                continue
-            if has_rejoined(topology, deposed.key, record.master_key):
-                await self._record_rejoin(deposed, record.master_key)
-            elif is_reinstated(topology, deposed.key, record.master_key):
-                await self._change_master(record, deposed.key)
+        await self._end_deposals(topology)
         for record in self._superseded_records():
             await self._forget(record, "its master was promoted in another cluster")
         for record in list(self._records.values()):
             if self._has_merged(record, topology):
                 await self._forget(record, "its master has become a replica in another cluster")
+        await self._follow_new_masters(topology)
+
+    async def _follow_new_masters(self, topology: Topology) -> None:
         for cluster in topology.clusters:
             record = self._records.get(cluster.id)
             master = find_new_master(topology, cluster, record.master_key) if record is not None else None
@@ -272,6 +269,18 @@ class ClusterIdentities:
             owner = self._find_by_master(master)
             if owner is None or not any(deposed.cluster_id == owner.id for deposed in self._deposed):
                 await self._change_master(record, master)
+
+    async def _end_deposals(self, topology: Topology) -> None:
+        for deposed in self._deposed:
+            record = self._records.get(deposed.cluster_id)
+            if record is None or not deposed.seen_again_at:  # fence it and report its data loss first
+                continue
+            if has_rejoined(topology, deposed.key, record.master_key):
+                await self._record_rejoin(deposed, record.master_key)
+            elif is_reinstated(topology, deposed.key, record.master_key):
+                await self._change_master(record, deposed.key)
+            elif adopter := find_adopting_master(topology, deposed.key, record.id):
+                await self._record_rejoin(deposed, adopter)  # or it would be fenced if promoted there
 
     async def _record_manual_promotion(self, cluster_id: str, topology: Topology) -> None:
         """Record a manual promotion after the new master was mistaken for a separate cluster."""

@@ -25,6 +25,7 @@ from services.planning.lost_data import may_succeed_unasked
 
 __all__ = [
     "Origin",
+    "find_adopting_master",
     "find_new_master",
     "has_failed_back",
     "has_rejoined",
@@ -83,6 +84,14 @@ def has_rejoined(topology: Topology, key: InstanceKey, master: InstanceKey) -> b
     return (
         instance is not None and instance.read_only and _replicates_from(topology.instances, instance, master)
     )
+
+
+def find_adopting_master(topology: Topology, key: InstanceKey, cluster_id: str) -> InstanceKey | None:
+    """Return the master of another cluster that a deposed master has joined as a read-only replica."""
+    cluster = topology.cluster_of(key)
+    if cluster is None or cluster.id in ("", cluster_id) or cluster.is_fragment:
+        return None
+    return cluster.master_key if has_rejoined(topology, key, cluster.master_key) else None
 
 
 def is_reinstated(topology: Topology, deposed: InstanceKey, successor: InstanceKey) -> bool:

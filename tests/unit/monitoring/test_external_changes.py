@@ -108,6 +108,20 @@ async def test_one_that_does_not_quite_replicate_stays_deposed(
     assert await node.deposed() == [OLD]
 
 
+@pytest.mark.parametrize(
+    ("instead", "is_ended"),
+    [({}, True), ({"read_only": False}, False), ({"receiver_state": ThreadState.OTHER}, False)],
+    ids=str,
+)
+async def test_a_read_only_replica_in_another_cluster_is_no_longer_deposed(
+    node: Node, instead: dict[str, object], is_ended: bool
+) -> None:
+    await node.store.clusters.create(ClusterRecord(id="another", master_key=OTHER))
+    await node.start()
+    await node.see(master(NEW), master(OTHER), replace(replica(OLD, of=OTHER), **instead))
+    assert await node.deposed() == ([] if is_ended else [OLD])
+
+
 async def test_one_that_has_not_been_polled_again_stays_deposed(node: Node) -> None:
     await node.start(seen_again=False)
     assert await node.see(master(NEW), replica(OLD, of=NEW)) == frozenset()
