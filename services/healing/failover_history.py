@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from services.changes.journal.explanation import RecordedDecision, read_explanation
+from services.changes.journal.explanation import RecordedDecision, read_last_decision
 from services.healing.lost_servers import Loss
 from services.host.times import seconds_between, utc_now
 from services.model.instance import Instance
@@ -43,8 +43,8 @@ async def read_failover(store: Store, loss: Loss | None) -> FailoverRecord | Non
 
 
 async def _read_record(store: Store, recovery: Recovery) -> FailoverRecord | None:
-    decisions = read_explanation(await store.journal.entries(recovery.uid)).decisions
-    return FailoverRecord(recovery, decisions[-1]) if decisions else None
+    decision = read_last_decision(await store.journal.entries(recovery.uid))
+    return FailoverRecord(recovery, decision) if decision is not None else None
 
 
 async def promotions_since(

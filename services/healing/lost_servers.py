@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
-import time
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from services.changes.cluster_view import FreshViews
-from services.changes.journal.explanation import read_explanation
+from services.changes.journal.explanation import read_last_decision
 from services.changes.steps.relay_logs import executed_on, parse_set
 from services.host.times import utc_now
 from services.model.instance import Instance
@@ -29,7 +27,6 @@ from services.store.store import Store
 
 __all__ = ["Loss", "Proof", "find_former_cluster", "find_loss", "read_proof", "record_proof"]
 
-_RECORD_WAIT_SECONDS = 10.0
 _PROOF_KIND = "unacknowledged"
 """The kind of an entry in a failover's journal. A DONE entry holds a GTID set from which the successor has
 every transaction that was acknowledged to a client. A FAILED entry holds why this cannot be proved."""
@@ -129,17 +126,12 @@ async def record_proof(
     store: Store, returned: Instance, term: int, session: FencedSession, uid: str, *, views: FreshViews
 ) -> None:
     """Journal the evidence from a deposed master's first fencing. ``returned`` is the poll before it."""
-    deadline = time.monotonic() + _RECORD_WAIT_SECONDS
-    while time.monotonic() < deadline:
-        if all(item.recovery.uid != uid for item in await store.journal.open_recoveries()):
-            break
-        await asyncio.sleep(0.1)  # the failover writes its record last
     entries = await store.journal.entries(uid)
     if not entries:
         return  # the failover has been purged
     proof = Proof(why_not="the failover left no record")
-    if decisions := read_explanation(entries).decisions:
-        frozen = decisions[-1].frozen
+    if (decision := read_last_decision(entries)) is not None:
+        frozen = decision.frozen
         absent = tuple(replica.key for replica in frozen.unreachable if entries[0].term == term)
         polled = (await views.fresh_view_of(returned.key, absent)).instances if absent else ()
         proof = await _collect_proof(session, frozen, returned, polled)

@@ -7,6 +7,7 @@ from abc import abstractmethod
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass, field
+from functools import partial
 
 import structlog
 
@@ -17,6 +18,7 @@ from services.changes.errors import ChangeRefusedError
 from services.changes.hooks import build_hook_context
 from services.changes.results import ChangeResult
 from services.changes.runner import ActiveChange, ChangeRunner
+from services.changes.step_errors import ExecutionError
 from services.integrations.publish.hook_context import HookContext
 from services.integrations.publish.hooks import HookKind
 from services.model.keys import NO_KEY, InstanceKey
@@ -28,6 +30,7 @@ from services.recovery.detections import Detections
 from services.recovery.preconditions import Preconditions
 from services.recovery.reason_events import ReasonEvents
 from services.recovery.start_queue import StartQueue, Urgency
+from services.store.errors import StoreError
 from services.store.recoveries import RecoveryOutcome
 
 __all__ = ["RecoveryChange", "RecoveryContext", "RecoveryRequest", "build_outcome"]
@@ -76,17 +79,20 @@ class RecoveryChange(Change):
     def start(self, mandate: Mandate) -> ActiveChange:
         """Start the recovery in the background. Raises ClusterLockedError if the cluster is locked."""
         active = self.context.runner.start(self, mandate)
-        active.task.add_done_callback(self._on_done)
+        active.task.add_done_callback(partial(self._on_done, active))
         return active
 
-    def _on_done(self, task: asyncio.Task[Recovery]) -> None:
+    def _on_done(self, active: ActiveChange, task: asyncio.Task[Recovery]) -> None:
         error = None if task.cancelled() else task.exception()
         if isinstance(error, ChangeRefusedError) and error.why is not None:
             if error.retry_within is not None:
                 self.context.preconditions.failed(self.backoff_name, error.why, within=error.retry_within)
             if self.is_automatic:
                 self.context.reason_events.report(self.view, self.finding, error.why)
-        if error is not None and self.is_automatic:
+        if active.run is not None and isinstance(error, (ExecutionError, StoreError)):
+            text = f"the recovery of {self.subject} was interrupted, and will be resumed: {error}"
+            self.context.runner.observer.event("recovery", text, self.subject, self.view.cluster.name)
+        elif error is not None and self.is_automatic:
             _log.info("recovery did not complete", cluster=self.view.cluster.name, reason=str(error))
 
     @abstractmethod

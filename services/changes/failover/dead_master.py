@@ -22,6 +22,7 @@ from services.changes.failover.replica_reads import (
     why_commits_hang,
     with_progress,
 )
+from services.changes.journal.explanation import DECISION_KIND, pack_decision
 from services.changes.journal.plans import plan_entry, restore_environment
 from services.changes.journal.recovery_record import Decision
 from services.changes.results import ChangeResult
@@ -275,6 +276,9 @@ class DeadMasterRecovery(Supervisor):
 
     async def _promote(self, plan: FailoverPlan) -> ChangeResult:
         self._executor.announce(plan_entry(self._env, plan))
+        # The delete gate needs the decision when the old master returns, even if this run is interrupted.
+        decision = pack_decision(self._env.record.decisions[-1])
+        self._executor.announce(self._env.entry(DECISION_KIND, decision, phase=JournalPhase.DONE))
         turning = point_of_no_return(plan.steps)
         opening = turning.stage
         self._touched += [step for step in plan.steps if step.stage < opening]

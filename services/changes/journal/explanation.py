@@ -5,7 +5,9 @@
 
 from __future__ import annotations
 
+import base64
 import json
+import zlib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import Any
@@ -25,16 +27,21 @@ from services.planning.plan import Cause, FailoverPlan, RankingEntry, Refusal, R
 from services.version import VERSION
 
 __all__ = [
+    "DECISION_KIND",
     "RECORD_KIND",
     "RecordedDecision",
     "StoredExplanation",
+    "pack_decision",
     "read_explanation",
+    "read_last_decision",
     "record_to_json",
     "replay",
 ]
 
 RECORD_KIND = "record"
-"""The kind of the journal entry that holds the record."""
+"""The kind of the journal entry that holds the record. It is written last, so an interruption loses it."""
+DECISION_KIND = "decision"
+"""The kind of the entry that holds a promotion decision, compressed. It is written before the promotion."""
 
 _MAX_CHARACTERS = 250_000
 """Raft commands are limited in size. If long GTID sets make a record larger, only its steps are stored."""
@@ -111,6 +118,12 @@ def record_to_json(record: RecoveryRecord) -> str:
     return text if len(text) <= _MAX_CHARACTERS else json.dumps(values)
 
 
+def pack_decision(decision: Decision) -> str:
+    """Return the text of a ``DECISION_KIND`` entry, or "" if the decision is too large even compressed."""
+    text = base64.b64encode(zlib.compress(json.dumps(_encode_decision(decision)).encode(), 1)).decode()
+    return text if len(text) <= _MAX_CHARACTERS else ""
+
+
 def _encode_decision(decision: Decision) -> dict[str, Any]:
     frozen, policy = decision.frozen, decision.policy
     candidate, refusal, steps = _outcome(decision.decided)
@@ -164,10 +177,26 @@ def _reason_rows(why: Mapping[InstanceKey, str]) -> list[tuple[str, int, str]]:
     return [(*key_pair(key), text) for key, text in sorted(why.items())]
 
 
-def read_explanation(entries: Iterable[JournalEntry]) -> StoredExplanation:
+def read_last_decision(entries: Sequence[JournalEntry]) -> RecordedDecision | None:
+    """Return the decision that a failover acted on last, even if it was interrupted and resumed."""
+    decisions = read_explanation(entries).decisions or _unpack_last_decision(entries)
+    return decisions[-1] if decisions else None
+
+
+def _unpack_last_decision(entries: Sequence[JournalEntry]) -> tuple[RecordedDecision, ...]:
+    text = next((entry.detail for entry in reversed(entries) if entry.kind == DECISION_KIND), "")
+    if not text:
+        return ()
+    try:
+        return (_decode_decision(json.loads(zlib.decompress(base64.b64decode(text)))),)
+    except zlib.error as error:
+        raise ValueError(f"the decision is damaged: {error}") from None
+
+
+def read_explanation(entries: Sequence[JournalEntry]) -> StoredExplanation:
     """Read the record from a journal. Raises ValueError, KeyError or TypeError if it is malformed.
 
-    The result is empty if the recovery is still running, was interrupted, or was run by an earlier version.
+    The result is empty if the recovery is still running, or was run by an earlier version.
     """
     text = next((entry.detail for entry in entries if entry.kind == RECORD_KIND), "")
     if not text:
@@ -178,7 +207,7 @@ def read_explanation(entries: Iterable[JournalEntry]) -> StoredExplanation:
         StepRun(step=step, began=run["began"], took=run["took"], saw=tuple(run["saw"]), error=run["error"])
         for step, run in zip(steps, values["runs"], strict=True)
     )
-    decisions = tuple(map(_decode_decision, values.get("decisions", ())))
+    decisions = tuple(map(_decode_decision, values.get("decisions", ()))) or _unpack_last_decision(entries)
     return StoredExplanation(version=str(values["version"]), decisions=decisions, steps=tuple(runs))
 
 

@@ -2,7 +2,8 @@
 
 import json
 import shutil
-from contextlib import suppress
+import sqlite3
+from contextlib import closing, suppress
 from dataclasses import replace
 
 import pymysql
@@ -69,6 +70,24 @@ def test_each_master_in_turn_is_rebuilt_without_show_view(program, tmp_path):
             assert cluster.settled(seconds=120) is new
             supervisor.stop()
             assert len(list(tmp_path.glob("*.binlog"))) >= number
+        cluster.check_data()
+
+
+def test_the_old_master_is_rebuilt_after_a_failover_that_was_interrupted(program):
+    with healing(program) as cluster:
+        old = cluster.watch().settled()
+        cluster.write()
+        with closing(sqlite3.connect(cluster.node.database, isolation_level=None)) as store:
+            store.execute(
+                "CREATE TRIGGER failing BEFORE INSERT ON recovery_journal "
+                "WHEN NEW.kind = 'repoint' AND NEW.phase = 'done' BEGIN SELECT RAISE(ABORT, 'full'); END"
+            )
+            _, new = fail_over(cluster)
+            cluster.node.wait_said(f"the recovery of {old.key} was interrupted, and will be resumed")
+            store.execute("DROP TRIGGER failing")
+        cluster.supervise(old)
+        assert cluster.settled(seconds=60) is new
+        assert cluster.operations("rebuild")
         cluster.check_data()
 
 

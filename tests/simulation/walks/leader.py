@@ -180,7 +180,6 @@ class Leader:
         result = await self._run(
             change, work.run(failed, view.replicas_of(key), policy, below=below, strays=view.strays)
         )
-        change.decision = env.record.decisions[-1] if env.record.decisions else None
         if result is not None:
             self._conclude(change, result)
             if result.refusal is not None:

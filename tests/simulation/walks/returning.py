@@ -62,7 +62,7 @@ class Returning:
                 self._leader.say(f"{host.name} is deposed: it is set read-only")
                 host.close()
             change = self._failover(deposed.recovery_uid)
-            if not deposed.seen_again_at and change not in self._store.open:
+            if not deposed.seen_again_at:
                 self._store.clusters.deposed[name] = replace(deposed, seen_again_at=utc_at(self._site.now()))
                 if change is not None:
                     change.proof = self._examine(change, host, polled)

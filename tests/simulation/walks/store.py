@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from types import SimpleNamespace
 from typing import Any
 
-from services.changes.journal.recovery_record import Decision
+from services.changes.journal.explanation import RecordedDecision, read_last_decision
 from services.healing.lost_servers import Proof
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
@@ -20,7 +21,7 @@ from tests.simulation.recoveries.node import Journal
 __all__ = ["Change", "Store"]
 
 
-@dataclass(slots=True, kw_only=True, eq=False)
+@dataclass(kw_only=True, eq=False)
 class Change:
     """A failover, repair or operation, with its journal."""
 
@@ -32,10 +33,14 @@ class Change:
     is_failover: bool
     is_forced: bool = False
     had: str = ""
-    decision: Decision | None = None
     successor: InstanceKey | None = None
     lost: tuple[InstanceKey, ...] = ()
     proof: Proof | None = None
+
+    @cached_property
+    def decision(self) -> RecordedDecision | None:
+        """Read only after the promotion, when no further decision can follow."""
+        return read_last_decision(self.journal.entries)
 
 
 class _Clusters:

@@ -9,9 +9,12 @@ from typing import Any
 import pytest
 
 from services.changes.journal.explanation import (
+    DECISION_KIND,
     RECORD_KIND,
     StoredExplanation,
+    pack_decision,
     read_explanation,
+    read_last_decision,
     record_to_json,
     replay,
 )
@@ -19,7 +22,7 @@ from services.changes.journal.recovery_record import Decision, RecoveryRecord, r
 from services.model.channel import Channel
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance
-from services.model.keys import NO_KEY
+from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_promotion
@@ -126,6 +129,19 @@ def test_a_record_that_is_too_long_for_the_journal_keeps_the_steps() -> None:
     assert len(text) < 1000
     assert json.loads(text)["format"] == 1
     assert read_explanation([entry(text)]).decisions == ()
+
+
+@pytest.mark.parametrize("has_record", [True, False])
+def test_the_decision_of_a_large_cluster_is_read_from_its_own_entry(has_record: bool) -> None:
+    replicas = tuple(replace(master(), key=InstanceKey(f"replica-{number}", 3306)) for number in range(300))
+    frozen = FrozenCluster(cluster_id="c", failed=master(), reachable=(), unreachable=replicas, seen=replicas)
+    policy = PromotionPolicy()
+    decision = Decision(frozen=frozen, policy=policy, first_step=200, decided=plan_promotion(frozen, policy))
+    record = entry(recorded(frozen, policy))
+    assert read_last_decision([record]) is None
+    journal = [replace(entry(pack_decision(decision)), kind=DECISION_KIND), *[record] * has_record]
+    assert len(read_last_decision(journal).frozen.unreachable) == 300
+    assert len(read_explanation(journal).decisions) == has_record
 
 
 def test_replay_compares_the_code_of_a_refusal_and_not_its_wording() -> None:
