@@ -3,6 +3,7 @@
 import json
 import shutil
 import sqlite3
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from dataclasses import replace
 
@@ -89,6 +90,26 @@ def test_the_old_master_is_rebuilt_after_a_failover_that_was_interrupted(program
         assert cluster.settled(seconds=60) is new
         assert cluster.operations("rebuild")
         cluster.check_data()
+
+
+def test_a_replica_that_applied_the_waiting_commits_of_two_clients_is_rebuilt(mysqld):
+    """Its own binary log shows one connection, its applier's, as if the first commit had been confirmed."""
+    with healing(mysqld, 3, options={"replica-parallel-workers": "1"}) as cluster:
+        old, near, *far = cluster.servers
+        cluster.watch(DurabilityPolicy="cross-zone", **cluster.in_zones("aabc")).settled(far)
+        for replica in far:
+            replica.execute("STOP REPLICA IO_THREAD")
+        with ThreadPoolExecutor() as clients:
+            for row in (1, 2):
+                clients.submit(old.execute, f"INSERT INTO app.written VALUES ({row}, 0)")
+            cluster.until(lambda: len(near.query("SELECT id FROM app.written")) == 2)
+            old.kill()
+        near.kill()
+        for replica in far:
+            replica.execute("START REPLICA IO_THREAD")
+        cluster.master(far)
+        cluster.supervise(old, near)
+        cluster.node.wait_said(f"rebuild of {near.key}, requested by RejoinPolicy", 60)
 
 
 def test_a_forced_failover_after_a_power_cut_keeps_the_old_master(mysqld):
