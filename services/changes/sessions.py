@@ -104,6 +104,10 @@ class Sessions:
             if isinstance(error, ConnectError) and error.outcome.is_connection_failure:
                 self._deferred_errors[key] = error
 
+    def retry_failed(self, key: InstanceKey) -> None:
+        """Drop the error that `prepare` has deferred for a server, so that its first use connects again."""
+        self._deferred_errors.pop(key, None)
+
     async def dial(self, key: InstanceKey) -> FencedSession:
         """Open a new session, with the short timeout, on a server that may be dead."""
         previous = self._open.pop(key, None)

@@ -93,14 +93,29 @@ async def check_can_move(step: Step, env: Environment) -> None:
     for channel in options.channels:
         if await external_account(env, session, channel) is None and options.moves:
             raise StepFailedError(step, _unknown_password(channel))
-        if options.is_forced or step.source.is_server_address:
+        if options.is_forced:
             continue
         status = await external_status(session, channel)
         if status is None or (options.moves and status["Replica_IO_Running"] == "Yes"):
             continue
-        if is_held_back(status) and unapplied_part(session, status, await executed_on(session)):
+        if is_held_back(status) and await _has_only_copy(step, env, session, channel, status):
             why = f"its relay log from {channel.source} is not applied"
+            why += f", and {step.source} has not received it" if step.source.is_server_address else ""
             raise StepFailedError(step, f"{why}: {catch_up_advice(session, channel, status)}")
+
+
+async def _has_only_copy(
+    step: Step, env: Environment, session: FencedSession, channel: ExternalChannel, status: Row
+) -> bool:
+    """Return whether the relay log has a backlog that the server's successor, if any, has not received."""
+    executed = await executed_on(session)
+    if not unapplied_part(session, status, executed):
+        return False
+    if not step.source.is_server_address or not replicates_by_gtid(session, status):
+        return True
+    master = await env.sessions.on(step.source)
+    received = parse_set(master, retrieved_by(await external_status(master, channel) or {}))
+    return bool(unapplied_part(session, status, executed | received | await executed_on(master)))
 
 
 def is_held_back(status: Row) -> bool:
@@ -188,7 +203,7 @@ async def _set_filters(step: Step, session: FencedSession, wanted: dict[str, str
 
 @implements(StepKind.DETACH_EXTERNAL)
 async def detach_external(step: Step, env: Environment) -> None:
-    """Remove the channels. A master first applies its relay log; a former master has ``step.source``."""
+    """Remove the channels, after applying their relay logs. For a former master, ``step.source`` is set."""
     session, number = await env.sessions.on(step.instance), str(step.number)
     await check_can_move(step, env)
     names = []
@@ -197,7 +212,8 @@ async def detach_external(step: Step, env: Environment) -> None:
             continue
         with session.on_channel(channel.name):
             await session.act(session.dialect.stop_receiver, step=number, timeout=env.timing.stop)
-            if not step.source.is_server_address:
+            is_master = not step.source.is_server_address
+            if is_master or await _has_only_copy(step, env, session, channel, status):
                 await _apply_relay_log(
                     step, env, session, was_connected=status["Replica_IO_Running"] == "Yes"
                 )

@@ -18,7 +18,7 @@ from services.model.topology.merging import has_lossless_settings
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.candidates import Candidate, StallReason, assess
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
-from services.planning.holdings import authored_by, executed_by
+from services.planning.holdings import executed_by
 from services.planning.lost_data import has_lossless_ended, parse_gtids_for
 from services.planning.plan import Cause, Refusal, RefusalCode
 from services.planning.ranking import PromotionOption, rank
@@ -170,12 +170,11 @@ def check_acknowledged_writes(
 
 
 def _only_relayed(failed: Instance, option: PromotionOption) -> bool:
-    """Return whether the master is a standby whose successor can fetch all it lacks from the source."""
+    """Return whether the master is a standby whose successor has all that it was last seen to have."""
     if not failed.is_standby or failed.membership.writes is not WriteState.NEVER:
         return False
-    # A standby that restarts writable is not recorded as writable, but may have taken writes.
-    executed = parse_gtids_for(failed, failed.executed)
-    return isinstance(option.has, LogPrefix) or not authored_by(failed, executed - option.has)
+    # The source may be unable to resend the rest, and a standby that restarted writable may have written it.
+    return not isinstance(option.has, LogPrefix) and not parse_gtids_for(failed, failed.executed) - option.has
 
 
 def _may_be_lossless(frozen: FrozenCluster) -> bool:

@@ -207,7 +207,7 @@ CONTROLS: Mapping[str, Control] = {
         "Detach a standby cluster from its external source, and make its master writable",
         lambda subject: _why_fenced(subject) or standby.why_not_promote(subject),
         _promote_standby_steps,
-        warning=lambda subject: standby.verdict(subject).warning,
+        warning=standby.warning,
     ),
     "set-writeable": Control(
         "Make an instance writable", _why_fenced, _writable_steps, warning=_gate_warning

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from services.model.durability_policy import is_unprotected
 from services.planning.external_sources import detach_external_steps, source_names
 from services.planning.operations.control_subject import Subject, step
 from services.planning.plan import Step
@@ -9,12 +10,18 @@ from services.planning.step_kinds import StepKind
 from services.planning.step_options import ExternalOptions
 from services.planning.write_gate import Verdict, WriteReason, write_gate
 
-__all__ = ["detach_steps", "verdict", "why_not_promote"]
+__all__ = ["detach_steps", "verdict", "warning", "why_not_promote"]
 
 
 def verdict(subject: Subject) -> Verdict:
     master = subject.instance
     return write_gate(WriteReason.STANDBY, master, master, subject.cluster, override=subject.force)
+
+
+def warning(subject: Subject) -> str:
+    master = subject.instance
+    lapse = f"{master.key} is unprotected: it commits without semi-sync until a replica has caught up"
+    return "; ".join(filter(None, (verdict(subject).warning, lapse if is_unprotected(master) else "")))
 
 
 def why_not_promote(subject: Subject) -> str:

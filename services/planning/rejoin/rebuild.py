@@ -77,7 +77,7 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
     ]
     if target.semi_sync_master_enabled:
         before.append(disable_source_step(target))
-    before += detach_external_steps(target, master=master.key)
+    before += detach_external_steps(target, master=master.key, is_forced=request.accepts_loss)
     if request.is_automatic:
         what = "check that it has no extra transactions beyond those that were saved"
         before.append(step(target, StepKind.CHECK_NO_EXTRA, what, source=master.key))

@@ -178,7 +178,7 @@ def _build_conclusion(
     async def afterwards() -> None:
         if not result.has_successor:
             preconditions.failed(cluster_id, result.error)
-            if result.refusal is not None and view is not None:
+            if result.refusal is not None and view is not None and not _missed_a_replica(run, view):
                 preconditions.refused(view)
             return
         preconditions.succeeded(cluster_id)
@@ -209,12 +209,21 @@ def _build_conclusion(
     )
 
 
+def _missed_a_replica(run: ChangeRun, view: ClusterView) -> bool:
+    """Return whether the failover got no session on a replica that polls reach. A retry may then succeed."""
+    excluded = (replica.key for last in run.env.record.decisions[-1:] for replica in last.frozen.unreachable)
+    polled = (view.instance(key) for key in excluded if not run.env.sessions.has_reached(key))
+    return any(replica is not None and replica.is_last_check_valid for replica in polled)
+
+
 def _summarize(result: ChangeResult, key: InstanceKey, took: float) -> str:
     """Summarize the failover in one line for the audit log and the event log."""
     if not result.has_successor:
         return f"nobody was promoted in place of {key}: {result.error}"
     message = f"promoted {result.successor} in place of {key} in {took:.3f} s"
     message += "" if result.opened else ", and left it read-only"
+    if not result.verified:
+        message += f"; it could not be verified: {result.error}"
     if result.warning:
         message += f"; {result.warning}"
     if result.abandoned:

@@ -10,6 +10,7 @@ No sessions are opened if connections to the master time out: a witness tests it
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
@@ -36,6 +37,7 @@ class _Prepared:
     opening: asyncio.Future[None]
     term: int
     keys: frozenset[InstanceKey]
+    prepared_at: float
 
 
 class PreparedSessions:
@@ -76,6 +78,9 @@ class PreparedSessions:
             self._close(ready)
             ready = None
         ready = ready or self._prepare(view, replicas, mandate)
+        for replica in replicas:
+            if replica.seen_at > ready.prepared_at:  # it may have been restarting then
+                ready.sessions.retry_failed(replica.key)
         return ready.sessions, ready.opening
 
     def _prepare(self, view: ClusterView, replicas: tuple[Instance, ...], mandate: Mandate) -> _Prepared:
@@ -86,7 +91,7 @@ class PreparedSessions:
             standby=self._standby,
         )
         opening = asyncio.ensure_future(sessions.prepare(replicas))
-        return _Prepared(sessions, opening, mandate.term, _keys(replicas))
+        return _Prepared(sessions, opening, mandate.term, _keys(replicas), time.monotonic())
 
     def _expire(self, cluster_id: str, ready: _Prepared) -> None:
         if self._ready.get(cluster_id) is ready:

@@ -332,3 +332,17 @@ def test_restart_replica_reconnects_a_waiting_replica_and_keeps_its_relay_log(pr
         master.start()
         assert cluster.client("restart-replica", "-i", replica.key).returncode == 0
         cluster.until(lambda: cluster.source_of(replica))
+
+
+@pytest.mark.long
+def test_a_replica_that_was_restarting_when_its_master_died_is_promoted(mariadbd):
+    """It is back while the sessions that were opened in advance still hold its refused connection."""
+    with healing(mariadbd, 1) as cluster:
+        master, replica = cluster.servers
+        cluster.watch(InstancePollSeconds=1).settled()
+        replica.stop()
+        cluster.node.wait_said(f"{replica.key}: connection refused")
+        cluster.until(lambda: master.status("Rpl_semi_sync_master_clients") == "0")
+        master.kill()
+        replica.start()
+        assert cluster.master([replica]) is replica

@@ -318,3 +318,36 @@ def test_the_old_master_of_a_pair_rejoins_although_it_has_fetched_more(program, 
             cluster.until(lambda: cluster.source_of(old) == new.port, 90)
         source.await_equal_checksums()
         cluster.until(lambda: cluster.waits(new) and is_writable(new) != is_standby)
+
+
+@long
+def test_an_old_standby_keeps_a_relay_log_that_no_other_server_has(program, tmp_path):
+    with with_external_source(program) as (cluster, source):
+        old, *replicas = cluster.servers
+        old.execute("SET GLOBAL read_only = 1")
+        execute(old, "STOP REPLICA", "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 3600", "START REPLICA")
+        cluster.watch(**source.settings, SavedTransactionsDirectory=str(tmp_path))
+        cluster.until(lambda: cluster.rehearsal(old).get("Durability", {}).get("Protection") == "protected")
+        source.write()
+        log = source.server.query("SHOW BINARY LOGS")[-1]
+        cluster.until(lambda: source.status_on(old)["Read_Source_Log_Pos"] == log["File_size"])
+        source.server.kill()
+        old.pause()
+        cluster.node.wait_said("promoted .* in place of", 30)
+        old.resume()
+        cluster.node.wait_said(f"{old.key} cannot rejoin automatically.*relay log.*has not received it", 30)
+        assert source.status_on(old)["Read_Source_Log_Pos"] == log["File_size"]
+        assert not any(cluster.source_of(old) == replica.port for replica in replicas)
+
+
+@long
+def test_promoting_an_unprotected_standby_warns(program):
+    with with_external_source(program, 1) as (cluster, source):
+        master, replica = cluster.servers
+        master.execute("SET GLOBAL read_only = 1")
+        cluster.watch(**source.settings).until(lambda: cluster.waits(master))
+        replica.stop()
+        cluster.until(lambda: not cluster.waits(master))
+        source.server.kill()
+        done = run(cluster, "promote-standby", "-i", master.key)
+        assert "commits without semi-sync" in done.stdout + done.stderr

@@ -78,8 +78,8 @@ def test_an_unprotected_master_is_replaced_only_if_it_is_a_standby():
         assert not opens(decided) if is_standby else "was unprotected" in decided.reason
 
 
-def test_an_unprotected_standby_is_not_replaced_by_a_replica_that_lacks_its_own_writes():
-    for replicated, is_refused in (("m:1-5", True), ("m:1-6", False)):
+def test_an_unprotected_standby_is_not_replaced_by_a_replica_that_lacks_any_of_its_transactions():
+    for replicated, is_refused in (("m:1-5 x:1-3", True), ("m:1-6 x:1", True), ("m:1-6 x:1-3", False)):
         site = Site(external_channels=(CHANNEL,), read_only=True)
         site.inventory.set_registered(key("m"), durability=DurabilityRecord(protection=Protection.SUSPENDED))
         site.set("m", read_only=False, started_at=5000)
