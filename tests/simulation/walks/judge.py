@@ -98,7 +98,7 @@ class Judge:
         yield
         self._copies = self._existing()
 
-    def wipes(self, host: Host, *, is_paused: bool) -> None:
+    def wipes(self, host: Host, copied: Host, *, is_paused: bool) -> None:
         """Judge an automatic rebuild. Saving makes these mistakes recoverable, but they remain mistakes."""
         if is_paused:
             raise BrokenPromiseError(f"rule 2: {host.name} is wiped during a pause")
@@ -106,7 +106,9 @@ class Judge:
             raise BrokenPromiseError(f"rule 2: the stranger at {host.name} is wiped")
         if self._site.is_clone_incomplete:
             raise BrokenPromiseError(f"rule 2: {host.name} is wiped for an incomplete copy")
-        if extra := host.rows & self._site.confirmed & ~self.master.rows:
+        # If a stranger has taken the master's address, the rows must be on the master that is copied.
+        master = copied if self.master.is_stranger else self.master
+        if extra := host.rows & self._site.confirmed & ~master.rows:
             raise BrokenPromiseError(
                 f"rule 2: {host.name} is wiped with acknowledged writes that the master lacks: "
                 f"{self._shown(extra)}"

@@ -323,7 +323,7 @@ class Returning:
             return f"{verdict.reason}; to rebuild it regardless, add --accept-loss"
         self._leader.say(f"{key} is wiped")
         if is_automatic:
-            self._judge.wipes(host, is_paused=self._is_paused(loss, key))
+            self._judge.wipes(host, self._site.by_key[master.key], is_paused=self._is_paused(loss, key))
         self._judge.counts["automatic rebuilds" if is_automatic else "requested rebuilds"] += 1
         self._wipe(host, stated=host.rows if verdict.stated and not is_automatic else 0)
         self._store.unclonable.discard(key)
