@@ -98,7 +98,8 @@ async def test_a_recovery_that_finds_no_candidate_is_rolled_back(led: Led) -> No
     assert led.moves == [CONFIRMING, PREPARING, CHANGING, WATCHED]
     assert await led.results() == [False]
     ((_, why),) = led.coordinator.consider(view_of())
-    assert "nothing has changed since" in why
+    assert "the last attempt failed" in why
+    assert "nothing has changed since" not in why, "polls reach the replica, so a retry may succeed"
 
 
 async def test_interrupted_while_confirming_nothing_was_begun(
