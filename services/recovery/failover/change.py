@@ -27,6 +27,7 @@ from services.planning.failover.frozen_cluster import indirect_replicas
 from services.policies.recovery import promotion_policy
 from services.recovery.detections import build_analysis_entry
 from services.recovery.downtimes import register_downtimes
+from services.recovery.failover.inherited_channels import with_inherited_channels
 from services.recovery.failover.pre_failover import view_after_hooks
 from services.recovery.failover.ready_sessions import PreparedSessions
 from services.recovery.recovery_change import RecoveryChange, RecoveryContext, RecoveryRequest, build_outcome
@@ -128,6 +129,8 @@ class Failover(RecoveryChange):
         if run.settings.DurabilityPolicy != "unmanaged":
             view = view.with_durability(await runner.store.durability.of_cluster(view.cluster.id))
         failed = view.instance(key) or Instance(key=key)
+        if run.settings.ExternalSourceFilters:
+            failed = await with_inherited_channels(runner.store, view.cluster.id, failed)
         policy = replace(
             promotion_policy(run.settings),
             designated=self.request.designated,

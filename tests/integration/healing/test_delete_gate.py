@@ -2,9 +2,8 @@
 
 import json
 import shutil
-import sqlite3
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import suppress
 from dataclasses import replace
 
 import pymysql
@@ -78,14 +77,9 @@ def test_the_old_master_is_rebuilt_after_a_failover_that_was_interrupted(program
     with healing(program) as cluster:
         old = cluster.watch().settled()
         cluster.write()
-        with closing(sqlite3.connect(cluster.node.database, isolation_level=None)) as store:
-            store.execute(
-                "CREATE TRIGGER failing BEFORE INSERT ON recovery_journal "
-                "WHEN NEW.kind = 'repoint' AND NEW.phase = 'done' BEGIN SELECT RAISE(ABORT, 'full'); END"
-            )
+        with cluster.journal_fails_at("repoint", "done"):
             _, new = fail_over(cluster)
             cluster.node.wait_said(f"the recovery of {old.key} was interrupted, and will be resumed")
-            store.execute("DROP TRIGGER failing")
         cluster.supervise(old)
         assert cluster.settled(seconds=60) is new
         assert cluster.operations("rebuild")

@@ -351,3 +351,18 @@ def test_promoting_an_unprotected_standby_warns(program):
         source.server.kill()
         done = run(cluster, "promote-standby", "-i", master.key)
         assert "commits without semi-sync" in done.stdout + done.stderr
+
+
+@long
+def test_the_channel_survives_a_successor_that_dies_before_it_is_seen_with_it(program):
+    with with_external_source(program) as (cluster, source):
+        old = cluster.watch(**source.settings).settled()
+        with cluster.journal_fails_at("attach-external", "intent"):
+            old.kill()
+            second = cluster.master()
+            (third,) = set(cluster.running) - {second}
+            cluster.until(lambda: cluster.source_of(third) == second.port)
+            cluster.until(lambda: not cluster.node.instances()[str(second.key)]["ReadOnly"])
+            assert not source.status_on(second)
+            second.kill()
+        assert fed_server(cluster, source, [third]) is cluster.master()

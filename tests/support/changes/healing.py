@@ -168,6 +168,17 @@ class Healing:
         self.until(is_stored)
 
     @contextlib.contextmanager
+    def journal_fails_at(self, kind, phase):
+        """Make the store reject that journal entry, which interrupts a failover."""
+        with contextlib.closing(sqlite3.connect(self.node.database, isolation_level=None)) as store:
+            store.execute(
+                "CREATE TRIGGER failing BEFORE INSERT ON recovery_journal "
+                f"WHEN NEW.kind = '{kind}' AND NEW.phase = '{phase}' BEGIN SELECT RAISE(ABORT, 'full'); END"
+            )
+            yield
+            store.execute("DROP TRIGGER failing")
+
+    @contextlib.contextmanager
     def node_down(self):
         self.node.stop()
         yield
