@@ -362,7 +362,8 @@ def test_the_channel_survives_a_successor_that_dies_before_it_is_seen_with_it(pr
             second = cluster.master()
             (third,) = set(cluster.running) - {second}
             cluster.until(lambda: cluster.source_of(third) == second.port)
-            cluster.until(lambda: not cluster.node.instances()[str(second.key)]["ReadOnly"])
+            execute(second, "STOP REPLICA", "RESET REPLICA ALL")  # the first half of the interrupted step
+            cluster.node.api(f"discover/{second.host}/{second.port}")
             assert not source.status_on(second)
             second.kill()
         assert fed_server(cluster, source, [third]) is cluster.master()
