@@ -218,8 +218,8 @@ def _extra_transactions_advice(deposed: Instance, master: Instance) -> str:
     needs_rebuild = reused_gtids(deposed, master) or _why_rebuild_needed(deposed, master)
     if master.external_channels:  # empty transactions would make the master skip the source's real ones
         return (
-            f"{new} gets those of its external source by itself; if others remain, save any that you need, "
-            f"then {rebuild_advice(deposed)}"
+            f"{new} fetches those of its external source while that source is reachable; if any remain, "
+            f"save those that you need, then {rebuild_advice(deposed)}"
         )
     if deposed.is_mariadb or deposed.is_replica or needs_rebuild:
         return f"save any that you need, then {rebuild_advice(deposed)}"

@@ -131,7 +131,7 @@ def catch_up_advice(session: FencedSession, channel: ExternalChannel, status: Ro
     if dialect.mariadb and is_stopped:
         statements.insert(0, dialect.change_options(relay_log_positions(status) | {"DELAY": "0"}))
     elif int(status["SQL_Delay"] or 0) and dialect.mariadb:
-        return f"wait out the delay, or run only {dialect.stop_replica} there and repeat this command"
+        return f"wait out the delay, or run only {dialect.stop_replica} there, then try again"
     elif int(status["SQL_Delay"] or 0):
         start = [dialect.start_receiver] if status["Replica_IO_Running"] == "No" else []
         statements[:0] = [*start, dialect.stop_applier, dialect.change_options({"DELAY": "0"})]
