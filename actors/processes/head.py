@@ -74,11 +74,12 @@ def _main(options: Options) -> None:
             listener.bind(options.forks)
             Path(options.forks).chmod(0o600)
             listener.listen(1024)
+            head = os.getpid()
             if os.fork() == 0:
                 from actors.processes.fork_server import serve
 
                 os.setsid()
-                serve(listener, os.getppid())
+                serve(listener, head)
                 return
     processes = _start_ray(options)
     _close_on_exec()

@@ -23,8 +23,8 @@ WORKER_VARIABLE = "ORCHESTRAY_RAY_WORKER"
 """The variable that holds the path of Ray's default worker script. `actors.ray_start` sets it."""
 SOCKET_VARIABLE = "ORCHESTRAY_FORKS"
 """The variable that holds the fork server's socket path. The default is next to the raylet's socket."""
-RAYLET_VARIABLE = "ORCHESTRAY_RAYLET_PID"
-"""The variable that holds the raylet's PID, because a forked worker is not a child of its raylet."""
+RAYLET_VARIABLE = "RAY_RAYLET_PID"
+"""The variable in which a raylet passes its PID. It is not the parent of a forked or orphaned process."""
 _RAYLET_OPTION = "--raylet-name="
 _TIMEOUT_SECONDS = 300.0
 """The timeout is long because imports are slow on a busy host. Ray applies its own limit as well."""
@@ -37,7 +37,7 @@ def main() -> None:
     command = [os.environ[WORKER_VARIABLE], *sys.argv[1:]]
     raylet = next(word for word in command if word.startswith(_RAYLET_OPTION)).removeprefix(_RAYLET_OPTION)
     path = os.environ.get(SOCKET_VARIABLE) or f"{os.path.dirname(raylet)}/forks"
-    os.environ[RAYLET_VARIABLE] = str(os.getppid())  # read once: the parent changes if the raylet dies
+    os.environ.setdefault(RAYLET_VARIABLE, str(os.getppid()))
     problem = "the fork server exited"
     for _ in range(_TRIES):
         try:

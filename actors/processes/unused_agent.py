@@ -22,7 +22,7 @@ _PORTS = (
 
 
 def main() -> None:
-    raylet = os.getppid()
+    raylet = int(os.environ["RAY_RAYLET_PID"])  # the parent is another process if it has already died
     options = dict(word.removeprefix("--").split("=", 1) for word in sys.argv[1:] if "=" in word)
     for name in _PORTS:
         path = f"{options['session-dir']}/{name}_{options['node-id']}"

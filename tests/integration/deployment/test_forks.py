@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from actors.processes.launch import WORKER_VARIABLE
+from actors.processes.launch import RAYLET_VARIABLE, WORKER_VARIABLE
 from tests.support.mysql.servers import wait_until
 from tests.support.paths import ROOT
 
@@ -162,3 +162,26 @@ def test_a_launcher_that_outlives_its_raylet_leaves_no_server(tmp_path: Path) ->
     request.close()
     output, _ = raylet.communicate(timeout=60)
     assert not json.loads(output)["is_forked"]
+
+
+def _environment_of_a_dead_raylet() -> dict[str, str]:
+    with subprocess.Popen(["true"]) as raylet:
+        return {**os.environ, RAYLET_VARIABLE: str(raylet.pid)}
+
+
+def test_a_launcher_whose_raylet_died_before_it_ran_leaves_no_server(tmp_path: Path) -> None:
+    """This process stands for init, which adopts the launcher and never exits."""
+    (tmp_path / "worker.py").write_text(WORKER)
+    done = subprocess.run(
+        [sys.executable, f"{ROOT}/actors/processes/launch.py", f"--raylet-name={tmp_path}/raylet"],
+        stdout=subprocess.PIPE,
+        env={**_environment_of_a_dead_raylet(), WORKER_VARIABLE: f"{tmp_path}/worker.py", "MARK": ""},
+        check=True,
+        timeout=60,
+    )
+    assert not json.loads(done.stdout)["is_forked"]
+
+
+def test_an_agent_whose_raylet_died_before_it_ran_exits(tmp_path: Path) -> None:
+    agent = [sys.executable, f"{ROOT}/actors/processes/unused_agent.py", f"--session-dir={tmp_path}"]
+    assert subprocess.call([*agent, "--node-id=1"], env=_environment_of_a_dead_raylet(), timeout=20) == 0
