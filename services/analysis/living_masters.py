@@ -85,6 +85,17 @@ def _waiters_text(f: Facts) -> str:
     return "" if f.stuck is None else pluralize(f.stuck.sessions, "connection waits", "connections wait")
 
 
+def _acknowledgement_advice(f: Facts) -> str:
+    waiting = f"{_waiters_text(f)} for a semi-sync replica"
+    disable = f"commit unprotected: `orchestray -c disable-semi-sync-master -i {f.instance.key}`"
+    if not f.count_valid:
+        return f"{waiting}: start one, or {disable}"
+    return (
+        f"{waiting}: check the replicas' disks and network; a healthy replica never acknowledges a commit "
+        f"that it had before it connected, so in that case briefly {disable}"
+    )
+
+
 _STUCK = Problem(
     _Code.MASTER_WITH_STUCK_COMMITS,
     lambda f: _is_stuck(f, WaitCause.SERVER),
@@ -108,13 +119,7 @@ _RULES = (
             description="The master is up, but its commits are stuck waiting for a semi-sync acknowledgement",
             recovery=RecoveryKind.NONE,
         ),
-        lambda f: (
-            f"{_waiters_text(f)} for a semi-sync replica: check the replicas' disks and network, or "
-            "enable semi-sync on another one"
-            if f.count_valid
-            else f"{_waiters_text(f)} for a semi-sync replica: start one, or commit unprotected: "
-            f"`orchestray -c disable-semi-sync-master -i {f.instance.key}`"
-        ),
+        _acknowledgement_advice,
     ),
     _Rule(
         replace(

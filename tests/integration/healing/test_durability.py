@@ -248,25 +248,44 @@ def test_an_impossible_policy_is_a_finding_and_blocks_nothing(mysqld, why):
         cluster.write()
 
 
-@pytest.mark.long
+def _receive_without_acknowledging(cluster, replica):
+    def reconnect(semi_sync):
+        enable = f"SET GLOBAL rpl_semi_sync_replica_enabled = {semi_sync}"
+        execute(replica, enable, "STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD")
+
+    reconnect(0)
+    cluster.until(lambda: cluster.writers.are_blocked_for(1))
+    reconnect(1)
+    assert cluster.writers.are_blocked_for(2)
+
+
 @long
 def test_commits_that_a_replica_received_without_acknowledging_them_are_released(program):
     with healing(program, 1) as cluster:
         master, replica = cluster.servers
-
-        def reconnect(semi_sync):
-            enable = f"SET GLOBAL rpl_semi_sync_replica_enabled = {semi_sync}"
-            execute(replica, enable, "STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD")
-
         cluster.watch().settled()
         cluster.write(timeout=60)
         with cluster.node_down():
-            reconnect(0)
-            cluster.until(lambda: cluster.writers.are_blocked_for(1))
-            reconnect(1)
-            assert cluster.writers.are_blocked_for(2)
+            _receive_without_acknowledging(cluster, replica)
         cluster.resume(30)
         assert cluster.settled() is master
+        cluster.check_data()
+
+
+@long
+def test_without_a_policy_a_finding_names_the_command_that_releases_them(program):
+    with healing(program, 1) as cluster:
+        master, replica = cluster.servers
+        cluster.watch(StuckCommitSeconds=2).settled()
+        cluster.reload(DurabilityPolicy="unmanaged")
+        cluster.write(timeout=90)
+        _receive_without_acknowledging(cluster, replica)
+        advice = f"briefly commit unprotected: `orchestray -c disable-semi-sync-master -i {master.key}`"
+        cluster.until(lambda: advice in cluster.findings(master))
+        assert cluster.client("disable-semi-sync-master", "-i", master.key).returncode == 0
+        cluster.resume()
+        assert cluster.client("enable-semi-sync-master", "-i", master.key).returncode == 0
+        cluster.resume()
         cluster.check_data()
 
 

@@ -78,6 +78,12 @@ def test_another_master_would_not_help_against_a_lock_or_a_missing_acknowledgeme
     assert not entry.actionable
 
 
+@pytest.mark.parametrize("replica", [{}, LOST])
+def test_a_missing_acknowledgement_always_comes_with_a_command(replica: dict[str, Any]) -> None:
+    entry = finding("m", server("m", "", stuck(WaitCause.ACKNOWLEDGEMENT)), server("a", "m", replica))
+    assert any("`orchestray -c disable-semi-sync-master -i m" in reason for reason in entry.reasons)
+
+
 def test_a_master_that_does_not_answer_is_dead_whatever_was_stuck_before() -> None:
     servers = (server("m", "", LOST, stuck()), server("a", "m", CANNOT_CONNECT))
     assert codes(*servers)["m"] == "DeadMaster"
