@@ -72,6 +72,8 @@ def _accept_and_fork(listener: socket.socket, owner: int) -> _ForkRequest | None
     owner_fds, pause = ([], _OWNER_CHECK_SECONDS) if pidfd is None else ([pidfd], None)
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # exited workers leave no zombies
     for name in _PRELOADED:
+        if select.select(owner_fds, [], [], 0)[0]:  # on a busy host, the imports take many seconds
+            return None
         importlib.import_module(name)
     mtimes = _source_mtimes()
     gc.collect()

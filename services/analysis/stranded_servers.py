@@ -9,6 +9,7 @@ from services.model.gtid_text import format_gtids
 from services.model.instance import Instance, ThreadState
 from services.model.records.cluster_record import History, Member, Role
 from services.model.rejoin_state import (
+    copy_completion_commands,
     is_refused_by_source,
     missing_on_successor,
     needs_purged_logs,
@@ -20,7 +21,6 @@ from services.model.rejoin_state import (
     unfinished_rebuild_advice,
     why_not_comparable,
 )
-from services.model.tags import INCOMPLETE_COPY
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.merging import has_lossless_settings
 from services.model.topology.tree import Topology
@@ -103,14 +103,9 @@ def _failed_rebuild_warning(server: Instance, topology: Topology) -> str:
     if master is None or master.key != key or not has_members:
         first = rebuild_prerequisite(server, master, topology) if master and master.key != key else ""
         return unfinished_rebuild_advice(server) + first if is_rebuilding else ""
-    commands = []
-    if server.has_incomplete_copy:
-        commands.append(f"`orchestray -c untag -i {key} --tag {INCOMPLETE_COPY}`")
-    if is_rebuilding:
-        commands.append(f"`orchestray -c end-downtime -i {key}`")
     return (
         f"the rebuild of {key} did not complete, and it is now the master: once its data is complete, run "
-        + " and ".join(commands)
+        + copy_completion_commands(server)
     )
 
 

@@ -8,10 +8,12 @@ from services.model.instance import Instance
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.plurals import pluralize
 from services.model.records.cluster_record import Role
+from services.model.tags import INCOMPLETE_COPY
 from services.model.topology.aliases import REBUILDING
 from services.model.transactions import TransactionSet
 
 __all__ = [
+    "copy_completion_commands",
     "errant_or_extra_gtids",
     "executed_or_retrieved",
     "is_refused_by_source",
@@ -126,6 +128,15 @@ def unfinished_rebuild_advice(server: Instance) -> str:
     )
 
 
+def copy_completion_commands(server: Instance) -> str:
+    """Return the commands that declare a copy complete. A failed rebuild leaves a tag and a downtime."""
+    commands = (
+        (server.has_incomplete_copy, f"untag -i {server.key} --tag {INCOMPLETE_COPY}"),
+        (server.downtime_reason == REBUILDING, f"end-downtime -i {server.key}"),
+    )
+    return " and ".join(f"`orchestray -c {command}`" for is_needed, command in commands if is_needed)
+
+
 def why_gtid_state_incomplete(had: TransactionSet, ours: TransactionSet, theirs: TransactionSet) -> str:
     """Return why a server would execute transactions twice, or "" if it would not.
 
@@ -223,8 +234,8 @@ def _extra_transactions_advice(deposed: Instance, master: Instance) -> str:
         )
     if deposed.is_mariadb or deposed.is_replica or needs_rebuild:
         return f"save any that you need, then {rebuild_advice(deposed)}"
+    # Changing only the GTID sets would leave rows that vanish when the server is promoted and replaced again.
     return (
-        f"save any that you need, then {rebuild_advice(deposed)}, or remove them from its GTID set "
-        f"(`orchestray -c gtid-errant-reset-master -i {key}`) or inject empty transactions on {new} "
-        f"(`orchestray -c gtid-errant-inject-empty -i {key}`) and run `orchestray -c rejoin -i {key}`"
+        f"save any that you need, then {rebuild_advice(deposed)}; or undo their changes on {key} by hand, "
+        "and only then use gtid-errant-inject-empty or gtid-errant-reset-master, followed by rejoin"
     )

@@ -10,9 +10,7 @@ from services.model.addresses import match_nothing
 from services.model.durability_policy import UNMANAGED, DurabilityPolicy
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.rejoin_state import rebuild_advice
-from services.model.tags import INCOMPLETE_COPY
-from services.model.topology.aliases import REBUILDING
+from services.model.rejoin_state import copy_completion_commands, rebuild_advice
 from services.model.versions import Version
 from services.planning.compatibility import ReplicationPolicy
 
@@ -102,11 +100,8 @@ def promotion_bans(failed: Instance, replica: Instance, policy: PromotionPolicy,
     is_imposed = policy.forced and policy.designated == replica.key
     if replica.promotion_rule == "must_not":
         bans.append("promotion rule must_not")
-    if replica.has_incomplete_copy or replica.downtime_reason == REBUILDING:
-        bans.append(
-            "has an incomplete copy of the data (once it is complete: "
-            f"`orchestray -c untag -i {replica.key} --tag {INCOMPLETE_COPY}`)"
-        )
+    if commands := copy_completion_commands(replica):
+        bans.append(f"has an incomplete copy of the data (once it is complete: {commands})")
     if policy.ignores(replica.key):
         bans.append("matches PromotionIgnoreHostnameFilters")
     if replica.sql_delay_seconds > 0 and not is_imposed:

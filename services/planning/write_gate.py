@@ -14,7 +14,7 @@ from typing import Any
 from services.model.gtid_text import format_gtids
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.instance_fields import with_fields
-from services.model.keys import NO_KEY, InstanceKey
+from services.model.keys import InstanceKey
 from services.model.records.cluster_record import ClusterKind, Member, Role, WriteState
 from services.model.rejoin_state import is_refused_by_source
 from services.planning.holdings import exclude_originated_on
@@ -461,7 +461,7 @@ def _check_rival_root(
     # A former master heads its own cluster only if it rejoined and was then promoted again.
     leads_again = member.role is Role.MASTER and root.key == member.key == root.membership.master
     left_unseen = member.role is Role.REPLICA and not member.is_detached
-    if not (leads_again or left_unseen or member.was_promoted) or root.master_key != NO_KEY:
+    if not (leads_again or left_unseen or member.was_promoted):
         return None
     # The member may no longer be the root: its former source may have been promoted and then lost its writes.
     holder = known[member.key]
@@ -475,10 +475,15 @@ def _check_rival_root(
             if author is not holder:
                 text = f"{holder.key} was detached and has {format_gtids(written)} from {author.key}, which"
             text += " may have been promoted by hand"
-            if root.is_last_check_valid and written - transactions_on(root, master):
+            if root.is_replica or (root.is_last_check_valid and written - transactions_on(root, master)):
                 promoted = (
                     f"to continue with its data, detach it with {_command('reset-replica', holder.key)}"
                 )
+            if author is root and _is_former_master(root, master):  # its writes may predate its replacement
+                text = f"{holder.key} has {format_gtids(written)} from the former master {root.key}, which"
+                text += " may have been promoted again by hand"
+                otherwise = f"to continue without those writes, run {_override_command(claim, master)}"
+                return Objection(Condition.EXCLUSIVITY, text, f"{promoted}; {otherwise}")
             return Objection(Condition.EXCLUSIVITY, text, f"{separate}; {promoted}")
     # Its own record would make it, or one of its replicas, writable again.
     own = root.membership
@@ -487,3 +492,9 @@ def _check_rival_root(
         text = f"{root.key} was made writable after {master.key} and has replicas of its own"
         return Objection(Condition.EXCLUSIVITY, text, f"{separate}; {promoted}")
     return None
+
+
+def _is_former_master(server: Instance, master: Instance) -> bool:
+    """Return whether a server was replaced as the master, and has not headed a cluster since."""
+    member = master.membership.member(server.key)
+    return member is not None and member.role is Role.MASTER and server.membership.master != server.key

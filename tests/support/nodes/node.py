@@ -267,7 +267,12 @@ class Node:
                     self.stop()
             self.marked.kill_all()
             self._process.wait(10)
-            wait_until(lambda: not self.marked.processes(), 10, self.marked.processes)
+            wait_until(self._kill_remains, 10, self.marked.processes)
+
+    def _kill_remains(self) -> bool:
+        """A dying raylet may still have started a process. Return whether none is left."""
+        self.marked.kill_all()
+        return not self.marked.processes()
 
     # its output and its API
 

@@ -12,6 +12,7 @@ from services.model.keys import InstanceKey
 from services.model.records.departure import Departure, DepartureCause, Position
 from services.model.records.durability_record import DurabilityRecord, Protection
 from services.model.reported_replica import ReportedReplica
+from services.model.topology.aliases import REBUILDING
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.eligibility import PromotionPolicy, promotion_bans
 from services.planning.failover.frozen_cluster import FrozenCluster
@@ -107,6 +108,14 @@ def test_a_server_with_an_incomplete_copy_is_not_promoted_even_by_force():
     assert (
         "incomplete copy" in promotion_bans(master(), running("a", has_incomplete_copy=True), policy, "")[0]
     )
+
+
+def test_the_ban_names_the_commands_that_lift_it():
+    failed = running("a", is_downtimed=True, downtime_reason=REBUILDING)
+    (untagged,) = promotion_bans(master(), failed, PromotionPolicy(), "")
+    (tagged,) = promotion_bans(master(), replace(failed, has_incomplete_copy=True), PromotionPolicy(), "")
+    assert "-c end-downtime -i a:3306" in untagged and "untag" not in untagged
+    assert "-c end-downtime -i a:3306" in tagged and "-c untag -i a:3306" in tagged
 
 
 CRASHED = master(started_at=1000, last_check_outcome=CheckOutcome.REFUSED, **LOSSLESS)

@@ -65,7 +65,8 @@ def test_it_is_closed_before_anything_else_and_acknowledges_as_the_others_do() -
 def test_one_with_transactions_of_its_own_is_never_touched() -> None:
     reason = refusal(master("m:1-7"), successor(), follower())
     assert mentions(reason, "m:3306", "2 transactions", "a:3306", "m:6-7")
-    assert "gtid-errant-inject-empty -i m:3306" in reason and "-c rebuild -i m:3306" in reason
+    assert "-c rebuild -i m:3306" in reason and "and only then use gtid-errant-inject-empty" in reason
+    assert "-c gtid-errant" not in reason  # pasted alone, it would leave the servers with different rows
 
 
 def test_one_with_a_source_outside_the_cluster_is_told_how_to_leave_it() -> None:

@@ -352,6 +352,16 @@ def test_a_server_that_was_promoted_by_hand_counts_after_it_has_booted_read_only
     assert site.fails() == {Condition.EXCLUSIVITY}
 
 
+@pytest.mark.parametrize("source", [key("b"), replace(key("m"), hostname="//m")], ids=["ring", "detached"])
+def test_it_also_counts_if_it_has_a_source_outside_the_cluster(source):
+    site = Site()
+    site.kill("m")
+    site.set("b", "m:1-5 a:1-3", master_key=key("a"), master_uuid=UUIDS["a"])
+    site.set("a", "m:1-5 a:1-3", master_key=source, **BOOTED)
+    site.set("m", **BOOTED)
+    assert site.fails() == {Condition.EXCLUSIVITY}
+
+
 def test_a_promotion_by_hand_that_keeps_the_channel_blocks_too():
     site = Site()
     site.kill("m")
