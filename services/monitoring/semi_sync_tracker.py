@@ -45,6 +45,7 @@ class SemiSyncTracker:
                 master.semi_sync_master_enabled
                 or master.semi_sync_master_clients
                 or master.departures
+                or master.membership.semi_sync_fields.get("semi_sync_master_enabled")  # before its restart
                 or (not master.seen_at and acknowledges(after))  # its stored settings may be outdated
                 or master.durability.is_protected  # the record is stored before a poll shows the settings
             ):

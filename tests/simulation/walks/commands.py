@@ -90,8 +90,13 @@ class Commands:
             return await self._fail_over(host, others, accepts_loss=accepts_loss)
         if name == "follow-promotion":
             error = await self._node.monitor.follow_promotion(host.key, others[0].key)
-            self._judge.master = self._judge.master if error else others[0]
+            if not error and others[0].takes_writes:
+                self._judge.made_master(others[0])
+            elif not error:
+                self._judge.master = others[0]
             return error
+        if name == "relocate-replicas" and not others:
+            return "there is no server to put in place of the placeholder"
         if name == "relocate-replicas":
             replicas = [one for one in self._site if one.source is host and one is not others[0]]
             moved = [await self._dba.attach(one, others[0]) for one in replicas]
