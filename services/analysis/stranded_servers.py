@@ -124,12 +124,22 @@ def _may_be_replaced(master: Instance, topology: Topology) -> bool:
 
 
 def broken_replicas_advice(facts: Facts, topology: Topology) -> str:
-    """Explain how to repair the replicas' failed SQL threads if a writable master has no working replica."""
+    """Explain how to restart failed or stopped threads if a writable master has no working replica."""
     master = facts.instance
     if facts.count_replicating or not facts.is_valid or master.read_only:
         return ""
-    broken = [r for r in facts.replicas if r.is_last_check_valid and _has_applier_failed(r)]
+    broken = [
+        replica
+        for replica in facts.replicas
+        if replica.is_last_check_valid and (_has_applier_failed(replica) or _is_left_stopped(replica))
+    ]
     return "; ".join(_rejoin_advice(replica, master, topology) for replica in broken[:_MAX_NAMES])
+
+
+def _is_left_stopped(replica: Instance) -> bool:
+    """Return whether the IO thread is stopped, and neither a downtime nor its source explains that."""
+    is_explained = replica.is_downtimed or is_refused_by_source(replica)
+    return replica.receiver_state is ThreadState.STOPPED and replica.read_only and not is_explained
 
 
 def detached_members_warning(facts: Facts, topology: Topology, policy: DurabilityPolicy) -> str:

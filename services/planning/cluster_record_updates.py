@@ -380,8 +380,11 @@ def _other_masters(cluster: Cluster, master: Instance, topology: Topology) -> It
     servers = topology.instances_of(cluster)
     # A restore can bring back a deposed master's old channel, and with it a place in another cluster.
     suspects = [(server, Role.MASTER) for server in servers if server.is_co_master or server.is_downtimed]
-    # Below a stranger at its source's address, a replica appears to have errant transactions.
-    suspects += [(server, Role.REPLICA) for server in servers if server.gtid_errant]
+    # Below a stranger at its source's address, a replica appears to have errant transactions. On MariaDB it
+    # does not if the source was reinstalled with the same server id, but that leaves the source detached.
+    own = master.membership.member(master.key)
+    is_detached = own is not None and own.role is Role.REPLICA
+    suspects += [(server, Role.REPLICA) for server in servers if server.gtid_errant or is_detached]
     for other in topology.clusters if suspects else ():
         root = topology.instances.get(other.master_key)
         if root is None or root is master:

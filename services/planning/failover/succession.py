@@ -10,8 +10,9 @@ from services.model.log_prefix import LogPrefix
 from services.model.records.cluster_record import ClusterKind, History, Role, WriteState
 from services.model.rejoin_state import rebuild_advice, skipped_transactions
 from services.model.topology.merging import has_lossless_settings
+from services.model.transactions import TransactionSet
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.frozen_cluster import FrozenCluster, was_never_seen
+from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
 from services.planning.failover.refusals import accept_loss_advice
 from services.planning.holdings import authored_by, exclude_originated_on, executed_by
 from services.planning.lost_data import (
@@ -91,7 +92,25 @@ class SuccessionCheck:
             return Refusal(
                 cause=Cause(RefusalCode.NOT_COMPARABLE, text), way=accept_loss_advice(self._polled.key)
             )
-        return self._check_inherited_commits(best)
+        return self._check_inherited_commits(best) or self._check_detached_acknowledgers(best)
+
+    def _check_detached_acknowledgers(self, best: PromotionOption) -> Refusal | None:
+        """Refuse if a semi-sync replica was detached before any poll showed it below this master."""
+        failed = self.frozen.failed
+        for holder in filter(acknowledges, self.frozen.strays) if has_lossless_settings(failed) else ():
+            member = failed.membership.member(holder.key)
+            if member is None or member.role is not Role.REPLICA or member.is_detached:
+                continue
+            if missing := authored_by(failed, executed_by(holder, like=best.has) - best.has):
+                return self._refusal_for(holder, missing)
+        return None
+
+    def _refusal_for(self, holder: Instance, missing: TransactionSet) -> Refusal:
+        key = self.frozen.failed.key
+        text = f"{holder.key} has {format_gtids(missing)}, which no replica of {key} has received"
+        follow = f"`orchestray -c follow-promotion -i {key} -d {holder.key}`"
+        way = f"to continue with {holder.key}, run {follow}; otherwise {accept_loss_advice(key)}"
+        return Refusal(cause=Cause(RefusalCode.ACKNOWLEDGED_WRITES_MISSING, text), way=way)
 
     def _check_inherited_commits(self, best: PromotionOption) -> Refusal | None:
         """Refuse if the replica lacks commits of an earlier lossless master that some member still has.
@@ -107,14 +126,7 @@ class SuccessionCheck:
                 map(has_lossless_settings, (failed, holder))
             )
             if is_lossless and (missing := lacking & executed_by(holder, like=best.has)):
-                text = (
-                    f"{holder.key} has {format_gtids(missing)}, which no replica of {failed.key} has received"
-                )
-                follow = f"`orchestray -c follow-promotion -i {failed.key} -d {holder.key}`"
-                way = (
-                    f"to continue with {holder.key}, run {follow}; otherwise {accept_loss_advice(failed.key)}"
-                )
-                return Refusal(cause=Cause(RefusalCode.ACKNOWLEDGED_WRITES_MISSING, text), way=way)
+                return self._refusal_for(holder, missing)
         is_pending = self.policy.durability.is_managed and not failed.durability.is_protected
         if lacking and is_pending and not self._loss and not failed.is_replica:
             text = f"no replica has {format_gtids(lacking)}, which {failed.key} had from earlier masters"
