@@ -1,0 +1,126 @@
+"""A DBA changes servers by hand, mostly while the node is down, and then follows the node's advice."""
+
+import pytest
+
+from tests.integration.healing.test_restored_members import LOSSLESS, UNMANAGED, reinstall, take_over
+from tests.support.changes.by_hand import (
+    commit,
+    detach,
+    execute,
+    finding,
+    follow,
+    is_writable,
+    rows_of,
+    run,
+    run_advice,
+    stays_read_only,
+)
+from tests.support.changes.healing import healing
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
+
+
+def refusal(cluster, words):
+    return cluster.until(lambda: words in (text := str(cluster.node.api("audit-recovery"))) and text, 60)
+
+
+@pytest.mark.parametrize(
+    ("flavour", "command"), [("mysqld", "follow-promotion"), ("mariadbd", "force-master-failover")]
+)
+def test_commits_that_only_a_detached_replica_acknowledged_block_the_failover(request, flavour, command):
+    with healing(request.getfixturevalue(flavour), 1, below_last=1) as cluster:
+        master, behind, holder = cluster.servers
+        for replica in (behind, holder):
+            execute(replica, "SET GLOBAL rpl_semi_sync_replica_enabled = 1", "STOP REPLICA", "START REPLICA")
+        execute(master, *LOSSLESS)
+        earlier = commit(master)
+        cluster.synchronise()
+        cluster.watch(**UNMANAGED).await_record(*cluster.servers)
+        cluster.until(lambda: cluster.rehearsal(master).get("Loss", {}).get("IsLossless"))
+        with cluster.node_down():
+            follow(cluster, holder, master)
+            execute(behind, "STOP REPLICA IO_THREAD")
+            rows = earlier | commit(master)
+            cluster.until(lambda: rows_of(holder) == rows)
+            detach(holder)
+            master.kill()
+            execute(behind, "START REPLICA IO_THREAD")
+        advice = refusal(cluster, f"which no replica of {master.key} has received")
+        assert not is_writable(behind) and not is_writable(holder)
+
+        run_advice(cluster, advice, command)
+
+        if command == "follow-promotion":
+            run_advice(cluster, finding(cluster, holder, "-c set-writeable"), "set-writeable")
+            assert cluster.master() is holder and rows_of(holder) == rows
+        else:
+            assert cluster.master() is behind and rows_of(behind) == earlier
+
+
+def test_the_old_master_stays_read_only_if_its_successor_is_in_a_ring(mariadbd):
+    with healing(mariadbd) as cluster:
+        old, new, other = cluster.servers
+        commit(old)
+        cluster.watch(InstancePollSeconds=1, RejoinPolicy="report").settled()
+        cluster.await_record(*cluster.servers)
+        with cluster.node_down():
+            old.kill()
+            detach(new)
+            new.execute("SET GLOBAL read_only = 0")
+            follow(cluster, other, new)
+            rows = commit(new)
+            cluster.synchronise()
+            new.execute("SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")
+            follow(cluster, new, other)
+            new.execute("SET GLOBAL read_only = 0")
+            old.start()
+        advice = finding(cluster, old, f"{new.key} was detached and has written")
+        assert stays_read_only(old)
+
+        run_advice(cluster, advice, "reset-replica")
+        run_advice(cluster, finding(cluster, old, "-c rejoin"), "rejoin")
+
+        cluster.until(lambda: rows <= rows_of(old))
+        assert cluster.master() is new
+
+
+def test_the_replica_of_a_reinstalled_read_only_server_is_not_promoted_beside_the_master(mariadbd):
+    with healing(mariadbd) as cluster:
+        old, new, leaf = cluster.servers
+        commit(old)
+        cluster.synchronise()
+        cluster.watch(**UNMANAGED).await_record(*cluster.servers)
+        take_over(cluster, old, new)
+        run(cluster, "relocate", "-i", leaf.key, "-d", old.key)
+        cluster.until(lambda: cluster.source_of(leaf) == old.port)
+        with cluster.node_down():
+            reinstall(cluster, old, mariadbd)
+        finding(cluster, new, f"{old.key} has a new identity")
+        run(cluster, "discover", "-i", leaf.key)
+
+        old.kill()
+        execute(leaf, "START REPLICA")
+
+        refusal(cluster, f"{leaf.key} is a replica of the cluster in which {new.key} accepts writes")
+        assert cluster.master() is new
+
+
+def test_the_advice_for_a_stopped_replica_and_for_a_failed_rebuild_works(mariadbd):
+    with healing(mariadbd, 1) as cluster:
+        master, replica = cluster.servers
+        cluster.watch(**UNMANAGED, RebuildProcesses=["false"]).await_record(*cluster.servers)
+        execute(replica, "STOP REPLICA")
+        rows = commit(master)
+        run_advice(cluster, finding(cluster, master, "-c start-replica"), "start-replica")
+        cluster.until(lambda: rows_of(replica) == rows)
+
+        run(cluster, "rebuild", "-i", replica.key, "--confirm")
+        cluster.node.wait_said(f"rebuild of {replica.key} was not done", 90)
+        follow(cluster, replica, master)
+        cluster.until(lambda: "-c end-downtime" in cluster.rehearsal(master).get("Refusal", ""))
+        master.kill()
+        advice = refusal(cluster, "has an incomplete copy")
+
+        run_advice(cluster, advice, "untag")
+        run_advice(cluster, advice, "end-downtime")
+        assert rows_of(cluster.master()) == rows
