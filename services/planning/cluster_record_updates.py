@@ -380,14 +380,22 @@ def _other_masters(cluster: Cluster, master: Instance, topology: Topology) -> It
     servers = topology.instances_of(cluster)
     # A restore can bring back a deposed master's old channel, and with it a place in another cluster.
     suspects = [(server, Role.MASTER) for server in servers if server.is_co_master or server.is_downtimed]
-    # Below a stranger at its source's address, a replica appears to have errant transactions. On MariaDB it
-    # does not if the source was reinstalled with the same server id, but that leaves the source detached.
-    own = master.membership.member(master.key)
-    is_detached = own is not None and own.role is Role.REPLICA
-    suspects += [(server, Role.REPLICA) for server in servers if server.gtid_errant or is_detached]
+    suspects += [(server, Role.REPLICA) for server in servers if _may_be_below_stranger(server, master)]
     for other in topology.clusters if suspects else ():
         root = topology.instances.get(other.master_key)
         if root is None or root is master:
             continue
         if any(role_elsewhere(server, master, root) is role for server, role in suspects):
             yield root
+
+
+def _may_be_below_stranger(server: Instance, master: Instance) -> bool:
+    """Return whether a server has errant transactions, or none in common with its master.
+
+    On MariaDB, transactions are not errant if the master was reinstalled with the server id that wrote them.
+    """
+    if server.gtid_errant:
+        return True
+    if not server.executed or was_never_polled(master):
+        return False
+    return not parse_gtids_for(server, server.executed) & parse_gtids_for(server, master.executed)

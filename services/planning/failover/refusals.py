@@ -79,7 +79,8 @@ def check_earlier_commits(frozen: FrozenCluster, option: PromotionOption) -> Cau
     """Refuse if the candidate has not even reached the point at which lossless semi-sync ended."""
     failed = frozen.failed
     promised = parse_gtids_for(failed, failed.membership.lossless_gtids)
-    if failed.read_only and has_lossless_ended(failed, failed.membership) and _may_have_lost_acks(frozen):
+    was_reset = failed.read_only and has_lossless_ended(failed, failed.membership)
+    if was_reset and _may_have_lost_acks(frozen, option):
         promised = parse_gtids_for(failed, failed.executed_gtid_set or failed.gtid_binlog_state)
     if type(promised) is not type(option.has) or not why_not_lossless(failed):
         return None
@@ -92,12 +93,15 @@ def check_earlier_commits(frozen: FrozenCluster, option: PromotionOption) -> Cau
     return Cause(RefusalCode.ACKNOWLEDGED_WRITES_MISSING, text)
 
 
-def _may_have_lost_acks(frozen: FrozenCluster) -> bool:
-    """Return whether a replica is away or has restarted too, after a restart reset the master's semi-sync.
+def _may_have_lost_acks(frozen: FrozenCluster, option: PromotionOption) -> bool:
+    """Return whether a replica is away, moved or restarted, after a restart reset the master's semi-sync.
 
     Otherwise the transactions that only the master has were still waiting when it crashed.
     """
     failed = frozen.failed
+    moved = (entry for entry in failed.departures if entry.cause is DepartureCause.RECONFIGURED)
+    if not all(has_reached_position(option.has, entry.bound) for entry in moved):
+        return True
     released = {entry.key for entry in failed.departures if entry.is_released}
     recorded = {member.key for member in failed.membership.members if member.acknowledging_run}
     return any(acknowledges(down) and down.key not in released for down in frozen.unreachable) or any(

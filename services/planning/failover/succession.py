@@ -18,6 +18,7 @@ from services.planning.holdings import authored_by, exclude_originated_on, execu
 from services.planning.lost_data import (
     clear_error_1236,
     describe_data_loss,
+    has_lossless_ended,
     master_before_data_loss,
     parse_gtids_for,
     replicas_with_lost_data,
@@ -95,13 +96,20 @@ class SuccessionCheck:
         return self._check_inherited_commits(best) or self._check_detached_acknowledgers(best)
 
     def _check_detached_acknowledgers(self, best: PromotionOption) -> Refusal | None:
-        """Refuse if a semi-sync replica was detached before any poll showed it below this master."""
+        """Refuse if a detached semi-sync replica has commits that the best replica lacks.
+
+        It has no departure if it was detached before any poll showed it below this master.
+        """
         failed = self.frozen.failed
-        for holder in filter(acknowledges, self.frozen.strays) if has_lossless_settings(failed) else ():
+        was_reset = failed.read_only and has_lossless_ended(failed, failed.membership)
+        for holder in self.frozen.strays if has_lossless_settings(failed) or was_reset else ():
             member = failed.membership.member(holder.key)
-            if member is None or member.role is not Role.REPLICA or member.is_detached:
+            if member is None or member.role is not Role.REPLICA or not acknowledges(holder):
                 continue
-            if missing := authored_by(failed, executed_by(holder, like=best.has) - best.has):
+            missing = authored_by(failed, executed_by(holder, like=best.has) - best.has)
+            if member.is_detached:  # the master was polled since, so it lost the rest in a restore
+                missing &= executed_by(failed, like=best.has)
+            if missing:
                 return self._refusal_for(holder, missing)
         return None
 

@@ -24,10 +24,29 @@ def refusal(cluster, words):
     return cluster.until(lambda: words in (text := str(cluster.node.api("audit-recovery"))) and text, 60)
 
 
+def await_polls(cluster, *servers):
+    """Wait for several polls of each server, after which the cluster record shows its state."""
+    for _ in range(4):
+        before = {server: last_seen(cluster, server) for server in servers}
+        cluster.until(lambda before=before: all(last_seen(cluster, s) != seen for s, seen in before.items()))
+
+
+def last_seen(cluster, server):
+    return cluster.node.api(f"instance/{server.key.hostname}/{server.port}")["LastSeenTimestamp"]
+
+
 @pytest.mark.parametrize(
-    ("flavour", "command"), [("mysqld", "follow-promotion"), ("mariadbd", "force-master-failover")]
+    ("flavour", "command", "dies_later"),
+    [
+        ("mysqld", "follow-promotion", False),
+        ("mariadbd", "force-master-failover", False),
+        ("mysqld", "force-master-failover", True),
+        ("mariadbd", "follow-promotion", True),
+    ],
 )
-def test_commits_that_only_a_detached_replica_acknowledged_block_the_failover(request, flavour, command):
+def test_commits_that_only_a_detached_replica_acknowledged_block_the_failover(
+    request, flavour, command, dies_later
+):
     with healing(request.getfixturevalue(flavour), 1, below_last=1) as cluster:
         master, behind, holder = cluster.servers
         for replica in (behind, holder):
@@ -43,8 +62,12 @@ def test_commits_that_only_a_detached_replica_acknowledged_block_the_failover(re
             rows = earlier | commit(master)
             cluster.until(lambda: rows_of(holder) == rows)
             detach(holder)
+            if not dies_later:
+                master.kill()
+        if dies_later:
+            await_polls(cluster, master, holder)
             master.kill()
-            execute(behind, "START REPLICA IO_THREAD")
+        execute(behind, "START REPLICA IO_THREAD")
         advice = refusal(cluster, f"which no replica of {master.key} has received")
         assert not is_writable(behind) and not is_writable(holder)
 
@@ -53,8 +76,41 @@ def test_commits_that_only_a_detached_replica_acknowledged_block_the_failover(re
         if command == "follow-promotion":
             run_advice(cluster, finding(cluster, holder, "-c set-writeable"), "set-writeable")
             assert cluster.master() is holder and rows_of(holder) == rows
+            run(cluster, "rejoin", "-i", behind.key)
+            cluster.until(lambda: rows_of(behind) == rows)
         else:
             assert cluster.master() is behind and rows_of(behind) == earlier
+
+
+@pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
+def test_a_detached_replica_blocks_the_failover_of_a_master_that_restarted_without_semi_sync(
+    request, flavour
+):
+    with healing(request.getfixturevalue(flavour)) as cluster:
+        master, behind, holder = cluster.servers
+        execute(holder, "SET GLOBAL rpl_semi_sync_replica_enabled = 1", "STOP REPLICA", "START REPLICA")
+        execute(master, *LOSSLESS)
+        earlier = commit(master)
+        cluster.synchronise()
+        cluster.watch(**UNMANAGED).await_record(*cluster.servers)
+        cluster.until(lambda: cluster.rehearsal(master).get("Loss", {}).get("IsLossless"))
+        execute(behind, "STOP REPLICA IO_THREAD")
+        rows = earlier | commit(master)
+        cluster.until(lambda: rows_of(holder) == rows)
+        with cluster.node_down():
+            master.restart()
+        finding(cluster, master, "-c set-writeable")
+        detach(holder)
+        await_polls(cluster, master, holder)
+
+        master.kill()
+        execute(behind, "START REPLICA IO_THREAD")
+
+        advice = refusal(cluster, f"which no replica of {master.key} has received")
+        assert not is_writable(behind)
+        run_advice(cluster, advice, "follow-promotion")
+        run_advice(cluster, finding(cluster, holder, "-c set-writeable"), "set-writeable")
+        assert cluster.master() is holder and rows_of(holder) == rows
 
 
 def test_the_old_master_stays_read_only_if_its_successor_is_in_a_ring(mariadbd):
@@ -84,7 +140,8 @@ def test_the_old_master_stays_read_only_if_its_successor_is_in_a_ring(mariadbd):
         assert cluster.master() is new
 
 
-def test_the_replica_of_a_reinstalled_read_only_server_is_not_promoted_beside_the_master(mariadbd):
+@pytest.mark.parametrize("read_only", [1, 0])
+def test_the_replica_of_a_reinstalled_server_is_not_promoted_beside_the_master(mariadbd, read_only):
     with healing(mariadbd) as cluster:
         old, new, leaf = cluster.servers
         commit(old)
@@ -95,8 +152,8 @@ def test_the_replica_of_a_reinstalled_read_only_server_is_not_promoted_beside_th
         cluster.until(lambda: cluster.source_of(leaf) == old.port)
         with cluster.node_down():
             reinstall(cluster, old, mariadbd)
-        finding(cluster, new, f"{old.key} has a new identity")
-        run(cluster, "discover", "-i", leaf.key)
+            old.execute(f"SET GLOBAL read_only = {read_only}")
+        await_polls(cluster, new, old, leaf)
 
         old.kill()
         execute(leaf, "START REPLICA")
