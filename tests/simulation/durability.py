@@ -12,6 +12,7 @@ from collections import Counter
 from dataclasses import dataclass, replace
 from itertools import combinations
 
+from services.model.commit_wait import CommitWait, WaitCause
 from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import CheckOutcome, ThreadState
 from services.model.records.cluster_record import Member, Membership, Role, WriteState
@@ -30,6 +31,7 @@ WAS_WRITABLE = Membership(
     writes=WriteState.WRITABLE,
     started_at=100,
 )
+STUCK = CommitWait(cause=WaitCause.ACKNOWLEDGEMENT, sessions=1, seconds=6)
 
 
 @dataclass
@@ -63,7 +65,7 @@ class Model:
             one.enabled = one.status = rng.random() < 0.3
             one.is_filtered = one.name == "c" and rng.random() < 0.3
         self.count = self.configured_count = rng.choice((1, 1, 2))
-        self.waits = self.read_only = False
+        self.waits = self.read_only = self.is_stuck = False
         self.record, self.started_at, self.confirmed = NO_RECORD, 100, 1
 
     def copy(self):
@@ -81,7 +83,7 @@ class Model:
 
     def commit(self, rng):
         if self.can_commit:
-            self.confirmed += 1
+            self.confirmed, self.is_stuck = self.confirmed + 1, False
             for one in rng.sample(self.acknowledging, self.count) if self.waits else ():
                 one.received = self.confirmed
 
@@ -96,6 +98,7 @@ class Model:
             one.is_up = False
         else:
             one.is_up, one.is_retrying = True, False
+            self.is_stuck = self.waits  # it does not acknowledge a commit that it had before it connected
             if rng.random() < 0.7:  # a restart, not the end of a partition
                 one.enabled, one.status, one.waits = False, False, rng.random() < 0.2
 
@@ -104,6 +107,7 @@ class Model:
             f"m:1-{self.confirmed}",
             **{**(stories.LOSSLESS if self.waits else {}), "semi_sync_master_wait_count": self.count},
             semi_sync_master_clients=len(self.acknowledging),
+            commit_wait=STUCK if self.is_stuck and self.waits else None,
             read_only=self.read_only,
             started_at=self.started_at,
             sync_binlog=1,
@@ -162,8 +166,10 @@ class Model:
                 self.read_only, self.waits = True, False
             case StepKind.SEMI_SYNC_SOURCE_ON:
                 self.waits = True
+            case StepKind.RELEASE_WRITES:
+                self.is_stuck = False
             case _:
-                assert step.kind in (StepKind.CONFIRM_BLOCKED, StepKind.RELEASE_WRITES), step
+                assert step.kind is StepKind.CONFIRM_BLOCKED, step
 
     def check_invariant(self):
         recorded = [one for one in self.replicas if stories.key(one.name) in self.record.replicas]
