@@ -208,8 +208,9 @@ class Events:
             self._operator.stop_node(cleanly=False)
         for name, sizes in {} if site.walk.sync_relay_log else synced.items():
             with self._observer.destroying(name):
-                for log, size in sizes.items():
-                    if log.exists() and log.stat().st_size > size:
+                # Only the open file can lose data: a server syncs a relay log when it starts the next one.
+                for log in sorted(site[name].data_directory.glob("relay.0*"))[-1:]:
+                    if log in sizes and log.stat().st_size > (size := sizes[log]):
                         site.note(f"{name} loses the end of {log.name}")
                         os.truncate(log, size)
         for name in names[:-1]:
