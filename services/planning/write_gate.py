@@ -466,8 +466,14 @@ def _check_rival_root(
     # The member may no longer be the root: its former source may have been promoted and then lost its writes.
     holder = known[member.key]
     sources = (src for src in known.values() if is_new and src.key == root.former_master_key)
-    for author in (holder, root, *sources):
-        written = extra_writes_from(author, holder, master)
+    writes = [(author, extra_writes_from(author, holder, master)) for author in (holder, root, *sources)]
+    source = master.membership.member(root.key)
+    if source is not None and source.was_promoted and not is_recorded_server(root, source, master.membership):
+        # A stranger has taken the address of the promoted member, so that member's identity is unknown.
+        extra = transactions_on(holder, master) - parse_gtids_for(master, master.executed)
+        writes.append((root, exclude_originated_on(extra, master, ())))
+    for author, extra in writes:
+        written = extra
         for other in known.values():
             written = written - transactions_on(other, master) if other.master_key == master.key else written
         if written and author.key != master.key:
