@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from services.analysis.facts import Facts
+from services.analysis.lone_dead_masters import continuation_advice
 from services.analysis.restored_masters import check_write_gate
 from services.model.durability_policy import DurabilityPolicy, is_pending_writable
 from services.model.gtid_text import format_gtids
-from services.model.instance import Instance, ThreadState
+from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.records.cluster_record import History, Member, Role
 from services.model.rejoin_state import (
     copy_completion_commands,
@@ -143,8 +144,11 @@ def _is_left_stopped(replica: Instance) -> bool:
 
 
 def detached_members_warning(facts: Facts, topology: Topology, policy: DurabilityPolicy) -> str:
-    """Explain how former replicas can rejoin a master that has no working replica."""
+    """Explain how former replicas can rejoin a master that has no working replica, or replace a dead one."""
     master = facts.instance
+    # A silent master may only be waiting for a replica.
+    if master.last_check_outcome in (CheckOutcome.REFUSED, CheckOutcome.UNREACHABLE):
+        return continuation_advice(master, topology)
     if facts.count_replicating or (master.read_only and _may_be_replaced(master, topology)):
         return ""
     needs_replica = policy.is_managed or has_lossless_settings(master)

@@ -258,7 +258,7 @@ class DeadMasterRecovery(Supervisor):
             rest = [step for step in rest if step.instance != key]
         lost = dict(plans[-1].left_out)
         outcome = await self._complete(master, turning, rest, lost)
-        return replace(outcome, warning=await why_commits_hang(self._env, master, steps))
+        return _with_warning(outcome, await why_commits_hang(self._env, master, steps))
 
     async def _drain_by_position(self) -> None:
         """Make replicas without GTID apply their relay logs before their positions are compared."""
@@ -304,9 +304,8 @@ class DeadMasterRecovery(Supervisor):
             for key, why in failures.items()
         )
         return replace(
-            outcome,
+            _with_warning(outcome, await self._ensure_semi_sync_replicas(plan, outcome)),
             errors=(*errors, *outcome.errors),
-            warning=await self._ensure_semi_sync_replicas(plan, outcome),
             abandoned=plan.abandoned,
             consequences=plan.consequences,
         )
@@ -415,3 +414,8 @@ class DeadMasterRecovery(Supervisor):
 
     def _next_step(self) -> int:
         return 100 * (1 + max((step.number for step in self._touched), default=0) // 100)
+
+
+def _with_warning(outcome: ChangeResult, warning: str) -> ChangeResult:
+    """Add the advice for hanging commits, unless the successor is unverified and so may be dead."""
+    return replace(outcome, warning=warning) if outcome.verified else outcome

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from services.model.instance import Instance
+from services.model.instance import CheckOutcome, Instance
 from services.model.records.cluster_record import Member, Membership, Role, WriteState
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.tree import ClusterIdentity
@@ -107,4 +107,19 @@ def test_a_successor_that_still_has_its_channel_is_told_to_remove_it() -> None:
 
 def test_what_a_master_wrote_after_its_last_poll_is_no_reason_for_a_rebuild() -> None:
     detached = server("a", "", _has("1-6"), read_only=True, server_uuid="a")
-    assert _commands("m", _master(LOST, LOSSLESS, {"server_uuid": _UUID}), detached) == [_REJOIN]
+    blocked = {**LOST, "last_check_outcome": CheckOutcome.SILENT}
+    assert _commands("m", _master(blocked, LOSSLESS, {"server_uuid": _UUID}), detached) == [_REJOIN]
+
+
+@pytest.mark.parametrize(
+    ("member", "commands"),
+    [
+        ({}, ["follow-promotion -i m:3306 -d a:3306"]),
+        ({"promotion_rule": "must_not"}, []),
+        ({"has_replication_filters": True}, []),
+        ({"executed_gtid_set": ""}, []),
+    ],
+)
+def test_a_dead_master_without_replicas_names_a_member_that_can_continue(member, commands) -> None:
+    detached = server("a", "", _has("1-3"), member, read_only=True, server_uuid="a")
+    assert _commands("m", _master(LOST, LOSSLESS), detached) == commands

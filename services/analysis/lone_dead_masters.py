@@ -1,0 +1,46 @@
+"""Suggests how to continue if a dead master has no replica to promote, but another member has older data."""
+
+from __future__ import annotations
+
+from services.model.instance import Instance
+from services.model.records.cluster_record import Role
+from services.model.topology.tree import Topology
+from services.planning.lost_data import parse_gtids_for, shares_history
+
+__all__ = ["continuation_advice"]
+
+
+def continuation_advice(master: Instance, topology: Topology) -> str:
+    """Name the next command that makes the most complete member the master, or return "" if there is none."""
+    record = master.membership
+    if topology.replicas_of(master.key):
+        return ""
+    known = (topology.instances.get(member.key) for member in record.members if not member.has_left)
+    reachable = [server for server in known if server is not None and server.is_last_check_valid]
+    if not all(server.read_only for server in reachable):  # a writable one may have been promoted already
+        return ""
+    able = [server for server in reachable if _may_continue(server, master)]
+    if not able:
+        return ""
+    best = max(able, key=lambda server: parse_gtids_for(server, server.executed).count)
+    step = f"run `orchestray -c follow-promotion -i {master.key} -d {best.key}`"
+    if best.is_replica:
+        step = f"let it apply its relay log, then run `orchestray -c reset-replica -i {best.key}` first"
+    return (
+        f"{best.key} does not replicate from {master.key}: start {master.key} if you can; "
+        f"to continue with {best.key} and lose the transactions that it lacks, {step}"
+    )
+
+
+def _may_continue(server: Instance, master: Instance) -> bool:
+    record = master.membership
+    member, source = record.member(server.key), record.member(server.master_key)
+    is_left_behind = server.master_key.is_detached or (source is not None and source.role is Role.MASTER)
+    is_unfit = server.has_incomplete_copy or server.has_replication_filters
+    return (
+        member is not None
+        and member.role is Role.REPLICA
+        and (is_left_behind or not server.is_replica)
+        and not (is_unfit or server.promotion_rule == "must_not")
+        and shares_history(server, record)
+    )
