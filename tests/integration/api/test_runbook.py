@@ -19,6 +19,7 @@ from tests.support.changes.by_hand import (
     rows_of,
     run,
     run_advice,
+    stays_read_only,
 )
 from tests.support.changes.healing import healing
 from tests.support.mysql.full_disk import Writers, small_disk, why_no_disk
@@ -124,6 +125,27 @@ def test_a_later_failover_does_not_rewrite_an_earlier_refusal(cluster):
     cluster.until(lambda: cluster.node.api("audit-recovery")[0]["IsSuccessful"])
 
     assert cluster.node.api("v2/recoveries")["Recoveries"][-1]["Sentence"].endswith("came back.")
+
+
+@row("DeadMasterWithoutReplicas")
+def test_a_successor_dies_before_any_replica_follows_it(cluster, commands):
+    old, new, left = cluster.servers
+    rows = rows_of(old)
+    cluster.watch(**UNMANAGED).await_record(*cluster.servers)
+    left.kill()
+    old.kill()
+    cluster.node.wait_said(f"promoted {new.key}", 60)
+    new.kill()
+    left.start()
+
+    for server, command in zip((new, new, left), commands, strict=True):
+        finding(cluster, server, f"-c {command.split()[0]}")
+        follow(cluster, command)
+
+    assert cluster.master() is left and rows_of(left) == rows
+    old.start()
+    new.start()
+    assert stays_read_only(old) and not is_writable(new)
 
 
 @row("blocked until")

@@ -181,26 +181,3 @@ def test_the_advice_for_a_stopped_replica_and_for_a_failed_rebuild_works(mariadb
         run_advice(cluster, advice, "untag")
         run_advice(cluster, advice, "end-downtime")
         assert rows_of(cluster.master()) == rows
-
-
-@pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
-def test_the_advice_restores_writes_if_a_successor_dies_before_any_replica_follows_it(request, flavour):
-    with healing(request.getfixturevalue(flavour)) as cluster:
-        old, new, left = cluster.servers
-        rows = commit(old)
-        cluster.synchronise()
-        cluster.watch(**UNMANAGED).await_record(*cluster.servers)
-        left.kill()
-        old.kill()
-        cluster.node.wait_said(f"promoted {new.key}", 60)
-        new.kill()
-        left.start()
-
-        run_advice(cluster, finding(cluster, new, "-c reset-replica"), "reset-replica")
-        run_advice(cluster, finding(cluster, new, "-c follow-promotion"), "follow-promotion")
-        run_advice(cluster, finding(cluster, left, "-c set-writeable"), "set-writeable")
-
-        assert cluster.master() is left and rows_of(left) == rows
-        old.start()
-        new.start()
-        assert stays_read_only(old) and not is_writable(new)
