@@ -24,6 +24,16 @@ def refusal(cluster, words):
     return cluster.until(lambda: words in (text := str(cluster.node.api("audit-recovery"))) and text, 60)
 
 
+def watch_lossless(cluster, master):
+    """Enable lossless semi-sync, wait until the node has seen it, and return the rows that all have."""
+    execute(master, *LOSSLESS)
+    rows = commit(master)
+    cluster.synchronise()
+    cluster.watch(**UNMANAGED).await_record(*cluster.servers)
+    cluster.until(lambda: cluster.rehearsal(master).get("Loss", {}).get("IsLossless"))
+    return rows
+
+
 def await_polls(cluster, *servers):
     """Wait for several polls of each server, after which the cluster record shows its state."""
     for _ in range(4):
@@ -51,11 +61,7 @@ def test_commits_that_only_a_detached_replica_acknowledged_block_the_failover(
         master, behind, holder = cluster.servers
         for replica in (behind, holder):
             execute(replica, "SET GLOBAL rpl_semi_sync_replica_enabled = 1", "STOP REPLICA", "START REPLICA")
-        execute(master, *LOSSLESS)
-        earlier = commit(master)
-        cluster.synchronise()
-        cluster.watch(**UNMANAGED).await_record(*cluster.servers)
-        cluster.until(lambda: cluster.rehearsal(master).get("Loss", {}).get("IsLossless"))
+        earlier = watch_lossless(cluster, master)
         with cluster.node_down():
             follow(cluster, holder, master)
             execute(behind, "STOP REPLICA IO_THREAD")
@@ -89,11 +95,7 @@ def test_a_detached_replica_blocks_the_failover_of_a_master_that_restarted_witho
     with healing(request.getfixturevalue(flavour)) as cluster:
         master, behind, holder = cluster.servers
         execute(holder, "SET GLOBAL rpl_semi_sync_replica_enabled = 1", "STOP REPLICA", "START REPLICA")
-        execute(master, *LOSSLESS)
-        earlier = commit(master)
-        cluster.synchronise()
-        cluster.watch(**UNMANAGED).await_record(*cluster.servers)
-        cluster.until(lambda: cluster.rehearsal(master).get("Loss", {}).get("IsLossless"))
+        earlier = watch_lossless(cluster, master)
         execute(behind, "STOP REPLICA IO_THREAD")
         rows = earlier | commit(master)
         cluster.until(lambda: rows_of(holder) == rows)
