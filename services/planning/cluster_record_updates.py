@@ -68,7 +68,8 @@ def update_cluster_record(
         demoted = replace(_master_of(record), role=Role.GROUP_MEMBER if master.in_group else Role.REPLICA)
         is_switch = record.member(cluster.master_key) is not None  # see `find_manual_promotion`
         pending = {master.key: ("replica", topology.now)} if is_switch else {}
-        return replace(_with_member(record, demoted), writes=WriteState.NEVER), pending
+        record = _with_orphans(_with_member(record, demoted), master, topology.instances_of(cluster))
+        return replace(record, writes=WriteState.NEVER), pending
     update = _RecordUpdate(record, master, topology, pending)
     return update.record(topology.instances_of(cluster)), update.pending
 
@@ -90,6 +91,17 @@ def _master_of(record: Membership) -> Member:
 def _with_member(record: Membership, member: Member) -> Membership:
     others = (entry for entry in record.members if entry.key != member.key)
     return replace(record, members=tuple(sorted((*others, member), key=lambda entry: entry.key)))
+
+
+def _with_orphans(record: Membership, master: Instance, cluster: Sequence[Instance]) -> Membership:
+    """Record the GTIDs that the source of a restored master will reuse if it is made writable."""
+    if not _master_of(record).was_restored:
+        return record
+    for server in cluster:
+        if server.key != master.key and (member := record.member(server.key)) is not None:
+            member = update_orphaned_gtids(member, server, master, cluster, has_lost=True)
+            record = _with_member(record, member)
+    return record
 
 
 def _with_master(record: Membership, master: Instance, old: Instance, former_role: Role) -> Membership:

@@ -10,7 +10,7 @@ from services.model.addresses import match_nothing
 from services.model.durability_policy import UNMANAGED, DurabilityPolicy
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.rejoin_state import copy_completion_commands, rebuild_advice
+from services.model.rejoin_state import copy_completion_commands, is_refused_by_source, rebuild_advice
 from services.model.versions import Version
 from services.planning.compatibility import ReplicationPolicy
 
@@ -86,12 +86,17 @@ def restrict_to_co_master(
         return policy
     if other is not None and not other.read_only:
         why = f"{other.key}, the other co-master, is writable"
-    elif policy.must_promote_co_master and not policy.forced:
+    elif policy.must_promote_co_master and not policy.forced and not _is_ring_broken(failed, other):
         why = f"CoMasterRecoveryMustPromoteOtherCoMaster: only {failed.master_key} may take its place"
     else:
         return policy
     others = {replica.key: why for replica in replicas if replica.key != failed.master_key}
     return replace(policy, unfit={**policy.unfit, **others})
+
+
+def _is_ring_broken(failed: Instance, other: Instance | None) -> bool:
+    """Return whether each co-master refuses the other, as when a restore has brought back an old channel."""
+    return other is not None and is_refused_by_source(other) and failed.last_io_errno == other.last_io_errno
 
 
 def promotion_bans(failed: Instance, replica: Instance, policy: PromotionPolicy, errant: str) -> list[str]:

@@ -29,6 +29,7 @@ __all__ = [
     "has_lossless_ended",
     "has_lost_transactions",
     "has_only_dropped_extra",
+    "has_restarted_without_lossless",
     "has_taken_over",
     "in_deleted_domains",
     "is_recorded_server",
@@ -77,16 +78,20 @@ def has_taken_over(replica: Instance, member: Member, master: Instance) -> bool:
 
 
 def role_elsewhere(server: Instance, master: Instance, other: Instance) -> Role | None:
-    """Return the role that a server below ``master`` still has in the cluster of the writable ``other``.
+    """Return the role that a server below ``master`` still has in the cluster of ``other``.
 
-    A former master keeps its role. A replica keeps it only below a master that lacks the cluster's data.
+    A former master keeps its role if ``other`` is writable. A replica keeps it only below a master that lacks
+    the cluster's data, and then also if ``other`` is read-only merely because it has restarted.
     """
     record = other.membership
     member = record.member(server.key)
-    if member is None or server.key == other.key or other.read_only or not shares_history(server, record):
+    if member is None or server.key == other.key or not shares_history(server, record):
         return None
+    if member.role is Role.MASTER:
+        return None if other.read_only else member.role
     is_below_stranger = member.role is Role.REPLICA and not shares_history(master, record)
-    return member.role if member.role is Role.MASTER or (is_below_stranger and not member.has_left) else None
+    is_in_use = not other.read_only or record.writes is WriteState.WRITABLE
+    return member.role if is_below_stranger and is_in_use and not member.has_left else None
 
 
 def has_lossless_ended(master: Instance, record: Membership) -> bool:
@@ -95,6 +100,11 @@ def has_lossless_ended(master: Instance, record: Membership) -> bool:
     if not recorded.get("semi_sync_master_enabled") or has_lossless_settings(master):
         return False
     return has_lossless_settings(with_fields(master, recorded))
+
+
+def has_restarted_without_lossless(master: Instance) -> bool:
+    """Return whether a master has lost its lossless settings, and has not been writable since."""
+    return master.read_only and has_lossless_ended(master, master.membership)
 
 
 def has_lost_transactions(before: Instance, after: Instance) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
-from services.model.records.cluster_record import ClusterKind, Membership, Role, WriteState
+from services.model.records.cluster_record import ClusterKind, Member, Membership, Role, WriteState
 from services.model.topology.tree import Topology
 from services.planning.lost_data import (
     has_taken_over,
@@ -31,7 +31,7 @@ def find_manual_promotion(master: Instance, topology: Topology) -> InstanceKey |
     is_below = master.receiver_state is ThreadState.RUNNING or (
         master.is_last_check_valid and master.read_only
     )
-    return root.key if is_below and record.member(root.key) else None
+    return root.key if is_below and _recorded_as(root, record) else None
 
 
 def why_cannot_follow_promotion(old: Instance, new: Instance, topology: Topology) -> str:
@@ -108,7 +108,7 @@ def _replacement_root(master: Instance, topology: Topology) -> InstanceKey | Non
     has_replica = record.writes is not WriteState.WRITABLE and topology.replicas_of(master.key)
     if root is None or root.key == master.key or (has_replica and master.is_last_check_valid):
         return None
-    member = record.member(root.key)
+    member = _recorded_as(root, record)
     if member is None and not _continues_cluster(root, record):
         return None
     is_followed = any(
@@ -117,6 +117,13 @@ def _replacement_root(master: Instance, topology: Topology) -> InstanceKey | Non
     is_new = member is not None and not member.is_writable and root in members
     is_new = is_new and may_succeed_unasked(root, master)
     return root.key if is_followed or (is_new and record.kind is not ClusterKind.STANDBY) else None
+
+
+def _recorded_as(root: Instance, record: Membership) -> Member | None:
+    """Return the server's entry in the record, or None if it has none or is a stranger at that address."""
+    member = record.member(root.key)
+    is_stranger = member is not None and record.gtid_set and not is_recorded_server(root, member, record)
+    return None if is_stranger else member
 
 
 def _continues_cluster(root: Instance, record: Membership) -> bool:

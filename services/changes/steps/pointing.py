@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from services.changes.environment import Environment
 from services.changes.journal.recovery_record import remark
-from services.changes.step_errors import StepFailedError
+from services.changes.step_errors import NoProgressError, StepFailedError
 from services.changes.steps.appliers import pin_relay_log, stop_both_threads
 from services.changes.steps.by_position import stop_for_position
 from services.changes.steps.channel_settings import (
@@ -35,6 +35,7 @@ from services.changes.steps.source_names import configured_source, source_endpoi
 from services.model.coordinates import BinlogCoordinates
 from services.model.transactions import TransactionSet
 from services.mysql.connection import Row
+from services.mysql.errors import ConnectError
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
@@ -100,7 +101,7 @@ async def _stop_before_surplus(step: Step, env: Environment, session: FencedSess
 async def _stop_mariadb(
     step: Step, env: Environment, session: FencedSession, channel: Row, executed: TransactionSet
 ) -> None:
-    """Stop a MariaDB replica. The CHANGE drops its relay log, so first apply what the new source purged."""
+    """Stop a MariaDB replica. The CHANGE drops its relay log, so first apply what would be lost."""
     if channel["Replica_IO_Running"] != "No":
         if step.starts_applier:
             await keep_applier_running(step, session)
@@ -109,10 +110,8 @@ async def _stop_mariadb(
         channel = now or channel
     backlog = parse_set(session, retrieved_by(channel)) - executed
     if backlog and channel["Replica_SQL_Running"] == "Yes" and not int(channel["SQL_Delay"]):
-        needed = backlog & await purged_on(await env.sessions.on(step.source))
-        if needed:
-            await wait_executed(replace(step, gtid_set=str(needed)), env, session)
-            executed = await executed_on(session)
+        await _apply_unavailable(step, env, session, backlog)
+        executed = await executed_on(session)
     try:
         await check_relay_log_safe(step, env.sessions, session, channel, executed)
     except StepFailedError:
@@ -120,6 +119,27 @@ async def _stop_mariadb(
             await pin_relay_log(step, env)
         raise
     await stop_both_threads(step, env, session)
+
+
+async def _apply_unavailable(
+    step: Step, env: Environment, session: FencedSession, backlog: TransactionSet
+) -> None:
+    """Apply the part of the backlog that the new source has purged, or all of it if that source has died."""
+    try:
+        needed = backlog & await purged_on(await env.sessions.on(step.source))
+    except ConnectError:
+        if step.kind is not StepKind.REPOINT:
+            raise
+        # The wait is limited, because it delays the failover of the dead source.
+        limited = replace(env, timing=replace(env.timing, drain_within=env.timing.no_progress))
+        try:
+            await wait_executed(replace(step, gtid_set=str(backlog)), limited, session)
+        except NoProgressError:
+            why = f"{step.source} is unreachable, and it has not applied its relay log, which is kept"
+            raise StepFailedError(step, why) from None
+        return
+    if needed:
+        await wait_executed(replace(step, gtid_set=str(needed)), env, session)
 
 
 async def wait_receiving(step: Step, env: Environment, session: FencedSession) -> None:

@@ -16,10 +16,12 @@ from services.model.gtid_text import parse_gtids
 from services.model.transactions import TransactionSet
 from services.mysql.channels_from_rows import default_channel
 from services.mysql.connection import Row
+from services.mysql.errors import ConnectError
 from services.mysql.instance_from_answers import parse_binlog_start
 from services.mysql.literals import quoted_file
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
 
 __all__ = [
     "channel_and_executed",
@@ -82,10 +84,15 @@ async def check_relay_log_safe(
     left = parse_set(session, retrieved_by(channel)) - executed
     if not left:
         return
-    source = await sessions.on(step.source)
+    is_discarded = session.dialect.mariadb or channel["Replica_SQL_Running"] != "Yes"
+    try:
+        source = await sessions.on(step.source)
+    except ConnectError:
+        if is_discarded or step.kind is not StepKind.REPOINT:
+            raise
+        return  # the new source has died too, and only its replicas are candidates to replace it
     if lacking := left - await executed_on(source):
         raise StepFailedError(step, f"its relay log has transactions that {step.source} lacks: {lacking}")
-    is_discarded = session.dialect.mariadb or channel["Replica_SQL_Running"] != "Yes"
     if is_discarded and (purged := left & await purged_on(source)):
         raise StepFailedError(step, f"its relay log has transactions that {step.source} has purged: {purged}")
 

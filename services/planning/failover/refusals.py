@@ -19,7 +19,7 @@ from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.candidates import Candidate, StallReason, assess
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
 from services.planning.holdings import executed_by
-from services.planning.lost_data import has_lossless_ended, parse_gtids_for
+from services.planning.lost_data import has_restarted_without_lossless, parse_gtids_for
 from services.planning.plan import Cause, Refusal, RefusalCode
 from services.planning.ranking import PromotionOption, rank
 from services.planning.semi_sync.commit_holders import (
@@ -79,8 +79,7 @@ def check_earlier_commits(frozen: FrozenCluster, option: PromotionOption) -> Cau
     """Refuse if the candidate has not even reached the point at which lossless semi-sync ended."""
     failed = frozen.failed
     promised = parse_gtids_for(failed, failed.membership.lossless_gtids)
-    was_reset = failed.read_only and has_lossless_ended(failed, failed.membership)
-    if was_reset and _may_have_lost_acks(frozen, option):
+    if has_restarted_without_lossless(failed) and _may_have_lost_acks(frozen, option):
         promised = parse_gtids_for(failed, failed.executed_gtid_set or failed.gtid_binlog_state)
     if type(promised) is not type(option.has) or not why_not_lossless(failed):
         return None

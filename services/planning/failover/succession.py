@@ -18,11 +18,12 @@ from services.planning.holdings import authored_by, exclude_originated_on, execu
 from services.planning.lost_data import (
     clear_error_1236,
     describe_data_loss,
-    has_lossless_ended,
+    has_restarted_without_lossless,
     master_before_data_loss,
     parse_gtids_for,
     replicas_with_lost_data,
     shares_history,
+    transactions_on,
 )
 from services.planning.plan import Cause, FailoverPlan, Refusal, RefusalCode
 from services.planning.ranking import PromotionOption
@@ -101,8 +102,8 @@ class SuccessionCheck:
         It has no departure if it was detached before any poll showed it below this master.
         """
         failed = self.frozen.failed
-        was_reset = failed.read_only and has_lossless_ended(failed, failed.membership)
-        for holder in self.frozen.strays if has_lossless_settings(failed) or was_reset else ():
+        was_lossless = has_lossless_settings(failed) or has_restarted_without_lossless(failed)
+        for holder in self.frozen.strays if was_lossless else ():
             member = failed.membership.member(holder.key)
             if member is None or member.role is not Role.REPLICA or not acknowledges(holder):
                 continue
@@ -215,6 +216,12 @@ class SuccessionCheck:
         return replace(plan, steps=tuple(steps))
 
 
+def _has_forked(replica: Instance, failed: Instance) -> bool:
+    """Return whether a replica has transactions that the master neither had nor wrote."""
+    extra = transactions_on(replica, failed) - parse_gtids_for(failed, failed.executed)
+    return bool(exclude_originated_on(extra, failed, ()))
+
+
 def _why_unfit(replica: Instance, failed: Instance, executed: str) -> str:
     """Return why a replica may not be promoted. ``executed`` is more recent than the record's GTID set."""
     if replica.in_group:
@@ -223,6 +230,9 @@ def _why_unfit(replica: Instance, failed: Instance, executed: str) -> str:
         return f"lacks {skipped}, which it skips because they carry its own server_id"
     record = failed.membership
     member = record.member(replica.key)
+    # The record alone is no proof: it keeps the GTIDs of a replica that was restored between two polls.
+    if member is not None and member.are_gtids_reused and _has_forked(replica, failed):
+        return f"has {member.orphaned_gtids} from before a restore, and skips new ones with these GTIDs"
     is_unproven = member is not None and member.was_restored and record.writes is not WriteState.NEVER
     known = replace(record, gtid_set=",".join(filter(None, (record.gtid_set, executed))))
     if is_unproven and (replica.executed or record.gtid_set) and not shares_history(replica, known):

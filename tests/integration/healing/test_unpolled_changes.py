@@ -4,12 +4,14 @@ import pytest
 
 from tests.integration.healing.test_restored_members import LOSSLESS, UNMANAGED, reinstall, take_over
 from tests.support.changes.by_hand import (
+    backed_up,
     commit,
     detach,
     execute,
     finding,
     follow,
     is_writable,
+    restore,
     rows_of,
     run,
     run_advice,
@@ -183,3 +185,25 @@ def test_the_advice_for_a_stopped_replica_and_for_a_failed_rebuild_works(mariadb
         run_advice(cluster, advice, "untag")
         run_advice(cluster, advice, "end-downtime")
         assert rows_of(cluster.master()) == rows
+
+
+@pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
+def test_a_replica_that_was_promoted_and_then_restored_does_not_replace_the_master(request, flavour):
+    with healing(request.getfixturevalue(flavour)) as cluster:
+        master, promoted, holder = cluster.servers
+        backed_up(cluster, [promoted])
+        execute(holder, "SET GLOBAL rpl_semi_sync_replica_enabled = 1", "STOP REPLICA", "START REPLICA")
+        earlier = watch_lossless(cluster, master)
+        with cluster.node_down():
+            master.kill()
+            detach(promoted)
+            promoted.execute("SET GLOBAL read_only = 0")
+            follow(cluster, holder, promoted)
+            rows = earlier | commit(promoted)
+            cluster.until(lambda: rows_of(holder) == rows)
+            promoted.stop()
+            restore(promoted)
+            promoted.start()
+
+        refusal(cluster, f"{promoted.key} was restored or rebuilt and has written")
+        assert stays_read_only(promoted) and rows_of(holder) == rows

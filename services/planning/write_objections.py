@@ -1,0 +1,52 @@
+"""The reasons for making a server writable, and the objections that the write gate can raise."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import Enum, auto
+
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+
+__all__ = ["Condition", "Objection", "WriteReason", "command_for", "override_command"]
+
+
+class WriteReason(Enum):
+    RESTARTED = auto()  # a durability policy makes a restarted master writable again
+    READ_ONLY_ROOT = auto()  # RecoverNonWriteableMaster
+    ROLLBACK = auto()  # an abandoned change had set the master read-only
+    REQUEST = auto()  # set-writeable
+    STANDBY = auto()  # promote-standby
+    FAILOVER = auto()
+    TAKEOVER = auto()
+
+    @property
+    def is_promotion(self) -> bool:
+        return self in (WriteReason.FAILOVER, WriteReason.TAKEOVER)
+
+
+class Condition(str, Enum):
+    ROLE = "role"
+    IDENTITY = "identity and data"
+    EXCLUSIVITY = "exclusivity"
+    NO_GROUP = "no group"
+
+
+@dataclass(frozen=True, slots=True)
+class Objection:
+    condition: Condition
+    text: str
+    fix: str = ""
+
+    def __str__(self) -> str:
+        return "; ".join(filter(None, (self.text, self.fix)))
+
+
+def command_for(name: str, key: InstanceKey, more: str = "") -> str:
+    return f"`orchestray -c {name} -i {key}{more and ' '}{more}`"
+
+
+def override_command(claim: WriteReason, master: Instance) -> str:
+    if claim.is_promotion:
+        return command_for("force-master-failover", master.key, "--accept-loss")
+    return command_for("set-writeable", master.key)
