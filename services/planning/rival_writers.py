@@ -9,6 +9,7 @@ from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
 from services.model.records.cluster_record import Member, Role, WriteState
+from services.model.topology.aliases import is_lost_or_rebuilding
 from services.model.transactions import TransactionSet
 from services.planning.holdings import exclude_originated_on
 from services.planning.lost_data import (
@@ -143,7 +144,8 @@ def _check_unseen_promotion(
     # A restore from a backup changes the server_uuid.
     recorded = with_fields(replica, {"server_uuid": member.server_uuid})
     for downstream in known.values():
-        if downstream.master_key == replica.key and (downstream.is_last_check_valid or claim.is_promotion):
+        counts = _has_replicated(downstream, master) if claim.is_promotion else downstream.is_last_check_valid
+        if downstream.master_key == replica.key and counts:
             written = extra_writes_from(replica, downstream, master)
             written |= extra_writes_from(recorded, downstream, master)
             if extra := written - transactions_on(replica, master):
@@ -156,6 +158,12 @@ def _check_unseen_promotion(
                 fix = f"{way}to continue without its writes, run {override_command(claim, master)}"
                 return Objection(Condition.EXCLUSIVITY, f"{text}, so it may have been promoted by hand", fix)
     return None
+
+
+def _has_replicated(server: Instance, master: Instance) -> bool:
+    """Return False for a server whose extra writes may come from an old copy, or an earlier failover."""
+    member = master.membership.member(server.key)
+    return member is not None and not member.was_restored and not is_lost_or_rebuilding(server)
 
 
 def _check_rival_root(
