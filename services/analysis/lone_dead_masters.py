@@ -5,7 +5,7 @@ from __future__ import annotations
 from services.model.instance import Instance
 from services.model.records.cluster_record import Role
 from services.model.topology.tree import Topology
-from services.planning.lost_data import parse_gtids_for, shares_history
+from services.planning.lost_data import parse_gtids_for, shares_history, transactions_on
 
 __all__ = ["continuation_advice"]
 
@@ -22,7 +22,7 @@ def continuation_advice(master: Instance, topology: Topology) -> str:
     able = [server for server in reachable if _may_continue(server, master)]
     if not able:
         return ""
-    best = max(able, key=lambda server: parse_gtids_for(server, server.executed).count)
+    best = max(able, key=lambda server: _completeness(server, master))
     step = f"run `orchestray -c follow-promotion -i {master.key} -d {best.key}`"
     if best.is_replica:
         step = f"let it apply its relay log, then run `orchestray -c reset-replica -i {best.key}` first"
@@ -30,6 +30,12 @@ def continuation_advice(master: Instance, topology: Topology) -> str:
         f"{best.key} does not replicate from {master.key}: start {master.key} if you can; "
         f"to continue with {best.key} and lose the transactions that it lacks, {step}"
     )
+
+
+def _completeness(server: Instance, master: Instance) -> tuple[int, bool, int]:
+    """Rank by the master's transactions, relay log included, so that errant ones only break a tie."""
+    held = transactions_on(server, master)
+    return (held & parse_gtids_for(master, master.executed)).count, not server.sql_delay_seconds, held.count
 
 
 def _may_continue(server: Instance, master: Instance) -> bool:

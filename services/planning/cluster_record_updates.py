@@ -185,7 +185,11 @@ class _RecordUpdate:
                 was_promoted = not self._takes_writes and has_taken_over(server, member, master)
                 member = replace(member, was_promoted=was_promoted)
                 member = update_orphaned_gtids(member, server, master, others, has_lost=has_lost)
-                member = replace(member, is_unconfirmed=self._is_unconfirmed(member, server))
+                member = replace(
+                    member,
+                    is_unconfirmed=self._is_unconfirmed(member, server),
+                    had_orphans=bool(member.orphaned_gtids) if self._takes_writes else member.had_orphans,
+                )
                 members.append(self._confirm_state(member, server, is_detached=key not in inside))
         record = replace(before, members=tuple(sorted(members, key=lambda entry: entry.key)))
         if not master.read_only:

@@ -144,7 +144,7 @@ def _check_unseen_promotion(
     # A restore from a backup changes the server_uuid.
     recorded = with_fields(replica, {"server_uuid": member.server_uuid})
     for downstream in known.values():
-        counts = _has_replicated(downstream, master) if claim.is_promotion else downstream.is_last_check_valid
+        counts = _was_in_step(downstream, master) if claim.is_promotion else downstream.is_last_check_valid
         if downstream.master_key == replica.key and counts:
             written = extra_writes_from(replica, downstream, master)
             written |= extra_writes_from(recorded, downstream, master)
@@ -160,10 +160,12 @@ def _check_unseen_promotion(
     return None
 
 
-def _has_replicated(server: Instance, master: Instance) -> bool:
-    """Return False for a server whose extra writes may come from an old copy, or an earlier failover."""
+def _was_in_step(server: Instance, master: Instance) -> bool:
+    """Return False for a server whose extra writes may be older than the master's outage."""
     member = master.membership.member(server.key)
-    return member is not None and not member.was_restored and not is_lost_or_rebuilding(server)
+    return member is not None and not (
+        member.was_restored or member.had_orphans or is_lost_or_rebuilding(server)
+    )
 
 
 def _check_rival_root(

@@ -82,6 +82,8 @@ class Member:
     """The member's transactions that were missing on both the master and the server that wrote them."""
     are_gtids_reused: bool = False
     """Whether the originating server has since reused some of the orphaned GTIDs for other transactions."""
+    had_orphans: bool = False
+    """Whether it had orphaned GTIDs when the master was last writable. If so, they indicate no promotion."""
 
 
 @fast_pickle

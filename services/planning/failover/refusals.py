@@ -29,6 +29,7 @@ from services.planning.semi_sync.commit_holders import (
 )
 
 __all__ = [
+    "MAX_ABANDONED_TRANSACTIONS",
     "accept_loss_advice",
     "check_abandoned_backlog",
     "check_acknowledged_writes",
@@ -38,7 +39,7 @@ __all__ = [
     "no_candidate_advice",
 ]
 
-_MAX_ABANDONED_TRANSACTIONS = 1000
+MAX_ABANDONED_TRANSACTIONS = 1000
 _MAX_ABANDONED_BYTES = 2**20
 
 
@@ -118,7 +119,7 @@ def check_abandoned_backlog(
     if isinstance(abandoned, LogPrefix):
         is_small = abandoned.size <= _MAX_ABANDONED_BYTES
     else:
-        is_small = abandoned.count <= _MAX_ABANDONED_TRANSACTIONS
+        is_small = abandoned.count <= MAX_ABANDONED_TRANSACTIONS
     holders = [replica for replica in candidates if replica.holds & abandoned]
     maybe_lossless = was_never_seen(frozen.failed) and any(acknowledges(peer.instance) for peer in holders)
     if not why_not_lossless(frozen.failed) or (is_small and not maybe_lossless):

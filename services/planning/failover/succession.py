@@ -13,7 +13,7 @@ from services.model.topology.merging import has_lossless_settings
 from services.model.transactions import TransactionSet
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
-from services.planning.failover.refusals import accept_loss_advice
+from services.planning.failover.refusals import MAX_ABANDONED_TRANSACTIONS, accept_loss_advice
 from services.planning.holdings import authored_by, exclude_originated_on, executed_by
 from services.planning.lost_data import (
     clear_error_1236,
@@ -118,13 +118,17 @@ class SuccessionCheck:
         key = self.frozen.failed.key
         text = f"{holder.key} has {format_gtids(missing)}, which no replica of {key} has received"
         follow = f"`orchestray -c follow-promotion -i {key} -d {holder.key}`"
+        if holder.is_replica:
+            reset = f"`orchestray -c reset-replica -i {holder.key}`"
+            follow = f"{reset} once it has applied its relay log, then {follow}"
         way = f"to continue with {holder.key}, run {follow}; otherwise {accept_loss_advice(key)}"
         return Refusal(cause=Cause(RefusalCode.ACKNOWLEDGED_WRITES_MISSING, text), way=way)
 
     def _check_inherited_commits(self, best: PromotionOption) -> Refusal | None:
         """Refuse if the replica lacks commits of an earlier lossless master that some member still has.
 
-        The semi-sync state of a master that was just promoted by hand does not cover those commits.
+        The semi-sync state of a master that was just promoted by hand does not cover those commits. Without
+        lossless semi-sync, only a large loss is refused.
         """
         failed = self.frozen.failed
         # On MariaDB, a leftover replica position can name transactions that no replica was ever sent.
@@ -135,6 +139,9 @@ class SuccessionCheck:
                 map(has_lossless_settings, (failed, holder))
             )
             if is_lossless and (missing := lacking & executed_by(holder, like=best.has)):
+                return self._refusal_for(holder, missing)
+            # The previous failover leaves a replica behind if it cannot apply its relay log in time.
+            if (missing := lacking & transactions_on(holder, failed)).count > MAX_ABANDONED_TRANSACTIONS:
                 return self._refusal_for(holder, missing)
         is_pending = self.policy.durability.is_managed and not failed.durability.is_protected
         if lacking and is_pending and not self._loss and not failed.is_replica:

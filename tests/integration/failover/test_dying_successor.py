@@ -1,11 +1,10 @@
-"""The successor dies after it was made writable, and before a lagging replica is pointed to it."""
-
-from pathlib import Path
+"""The successor dies after it was made writable, and before its lagging replicas are pointed to it."""
 
 import pytest
 
 from tests.integration.healing.test_restored_members import UNMANAGED
-from tests.support.changes.by_hand import commit, is_writable, rows_of
+from tests.integration.healing.test_unpolled_changes import refusal
+from tests.support.changes.by_hand import commit, execute, finding, is_writable, rows_of, run, run_advice
 from tests.support.changes.healing import healing
 from tests.support.changes.recovery_world import World
 from tests.support.mysql.servers import wait_until
@@ -13,23 +12,83 @@ from tests.support.mysql.servers import wait_until
 pytestmark = [pytest.mark.long, pytest.mark.timeout(200)]
 
 
+def watch(cluster, folder):
+    """The hook runs just before the successor is made writable, and so delays only the re-pointing."""
+    pids = " ".join(str(server.pid) for server in cluster.servers[2:])
+    cluster.synchronise()
+    cluster.watch(**UNMANAGED, FenceProcesses=[f"if mkdir {folder}/once; then kill -STOP {pids}; fi"])
+    cluster.await_record(*cluster.servers)
+
+
+def lagging(replica):
+    return World.block_applier(replica, "LOCK TABLES app.written READ")
+
+
+def await_retrieved(cluster, replica):
+    def has_all():
+        (end,) = cluster.servers[0].query("SHOW MASTER STATUS")
+        return replica.query("SHOW SLAVE STATUS")[0]["Read_Master_Log_Pos"] == end["Position"]
+
+    cluster.until(has_all)
+
+
+def kill_master_and_successor(cluster, rows):
+    old, successor, *others = cluster.servers
+    cluster.until(lambda: rows_of(successor) == rows)
+    old.kill()
+    wait_until(lambda: is_writable(successor), 30, cluster.story)
+    successor.kill()
+    for replica in others:
+        replica.resume()
+
+
 @pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
-def test_the_lagging_replica_replaces_it(request, flavour, tmp_path: Path):
+def test_the_lagging_replica_replaces_it(request, flavour, tmp_path):
     with healing(request.getfixturevalue(flavour)) as cluster:
-        old, successor, lagging = cluster.servers
-        cluster.synchronise()
-        # This hook runs just before the successor is made writable, and so delays only the re-pointing.
-        once = tmp_path / "once"
-        pause = f"if mkdir {once}; then kill -STOP {lagging.pid}; fi"
-        cluster.watch(**UNMANAGED, FenceProcesses=[pause]).await_record(*cluster.servers)
-        with World.block_applier(lagging, "LOCK TABLES app.written READ"):
+        old, successor, replica = cluster.servers
+        watch(cluster, tmp_path)
+        with lagging(replica):
             rows = commit(old)
-            cluster.until(lambda: rows_of(successor) == rows)
-            old.kill()
-            wait_until(lambda: is_writable(successor), 30, cluster.story)
-            successor.kill()
-            lagging.resume()
+            kill_master_and_successor(cluster, rows)
             cluster.node.wait_said(f"still waiting .*replicate from|promoted {successor.key}", 30)
 
-        assert cluster.master() is lagging
-        assert rows_of(lagging) == rows
+        assert cluster.master() is replica
+        assert rows_of(replica) == rows
+
+
+def test_a_large_backlog_on_a_replica_that_was_left_behind_blocks_the_next_failover(mariadbd, tmp_path):
+    with healing(mariadbd, 3) as cluster:
+        old, _, holder, behind = cluster.servers
+        watch(cluster, tmp_path)
+        with lagging(holder):
+            execute(behind, "STOP REPLICA IO_THREAD")
+            rows = commit(old, 1500)
+            await_retrieved(cluster, holder)
+            kill_master_and_successor(cluster, rows)
+            text = refusal(cluster, f"to continue with {holder.key}")
+        assert not is_writable(behind)
+
+        cluster.until(lambda: rows_of(holder) == rows)
+        run_advice(cluster, text, "reset-replica")
+        run_advice(cluster, text, "follow-promotion")
+        run(cluster, "set-writeable", "-i", holder.key)
+        assert cluster.master() is holder
+
+
+def test_the_advice_counts_relay_logs(mariadbd, tmp_path):
+    with healing(mariadbd, 3) as cluster:
+        old, successor, holder, behind = cluster.servers
+        watch(cluster, tmp_path)
+        with lagging(holder):
+            rows = commit(old)
+            cluster.until(lambda: rows_of(behind) == rows)
+            with lagging(behind):
+                rows |= commit(old)
+                await_retrieved(cluster, behind)
+                execute(behind, "STOP REPLICA IO_THREAD")
+                rows |= commit(old)
+                await_retrieved(cluster, holder)
+                kill_master_and_successor(cluster, rows)
+                cluster.node.wait_said(f"promoted {successor.key}", 40)
+
+                assert f"to continue with {holder.key}" in finding(cluster, successor, "to continue with")

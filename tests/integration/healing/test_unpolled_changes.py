@@ -207,3 +207,27 @@ def test_a_replica_that_was_promoted_and_then_restored_does_not_replace_the_mast
 
         refusal(cluster, f"{promoted.key} was restored or rebuilt and has written")
         assert stays_read_only(promoted) and rows_of(holder) == rows
+
+
+@pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
+def test_an_old_errant_write_below_a_restored_replica_is_no_sign_of_a_promotion(request, flavour):
+    with healing(request.getfixturevalue(flavour), 2, below_last=1) as cluster:
+        master, intact, middle, leaf = cluster.servers
+        backed_up(cluster, [middle])
+        cluster.watch(**UNMANAGED).await_record(*cluster.servers)
+        if cluster.is_mariadb:
+            middle.execute("SET SESSION gtid_domain_id = 9", "CREATE DATABASE errant")
+        else:
+            middle.execute("SET GLOBAL super_read_only = 0", "CREATE DATABASE errant")
+        cluster.until(lambda: leaf.query("SHOW DATABASES LIKE 'errant'"))
+        middle.stop()
+        restore(middle)
+        middle.start()
+        execute(leaf, "STOP REPLICA", "START REPLICA")
+        rows = commit(master)
+        cluster.until(lambda: rows_of(middle) == rows_of(intact) == rows)
+        await_polls(cluster, master, middle, leaf)
+        with cluster.node_down():
+            master.kill()
+
+        assert rows_of(cluster.master()) == rows
