@@ -235,7 +235,11 @@ def _page(seen: Evidence) -> Iterator[str]:
     before, after = _commits(seen, MASTER, -math.inf), _commits(seen, seen.master)
     # An isolated master without semi-sync keeps confirming writes. They are lost, so they end no outage.
     lost = {one.acknowledged for one in _missing(seen)}
-    before = [at for at in before if at not in lost]
+    # Nor does a commit that hung after the fault until semi-sync timed out.
+    hung = {
+        one.acknowledged for one in seen.writes if (one.acknowledged or 0) > max(one.sent, seen.injected) + 1
+    }
+    before = [at for at in before if at not in lost and at not in hung]
     is_plain = seen.scenario.fault in DEATHS and not seen.scenario.idle and not seen.scenario.second
     if is_plain and before and after and shown.shown_outage is not None:
         # Clients may be held before the fault, and need a moment to find the new master.

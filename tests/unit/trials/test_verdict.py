@@ -62,12 +62,19 @@ def reporting(**changes: Any) -> Evidence:
     return replace(FAILOVER, recoveries=[replace(PROMOTION, **changes)])
 
 
+def showing_outage(seconds: float) -> Evidence:
+    """Clients wait for 7 s, although the old master confirms one hanging commit after 4 s."""
+    writes = [*WRITES, Write("m", 4, -0.1, 4)]
+    return replace(reporting(shown_outage=seconds), scenario=scenario(), writes=writes)
+
+
 @pytest.mark.parametrize(
     ("seen", "outcome"),
     [
         (FAILOVER, Outcome.FAILED_OVER),
         (REFUSAL, Outcome.REFUSED),
         (STALL, Outcome.STAYED),
+        (showing_outage(6.5), Outcome.FAILED_OVER),
         (replace(FAILOVER, missing=[1], **ASYNC), Outcome.FAILED_OVER),
         (replace(FAILOVER, writes=[*WRITES, Write("m", 4, 7, None)], missing=[4]), Outcome.FAILED_OVER),
         (replace(reporting(lost=("c",)), scenario=scenario(), differing={"c": ""}), Outcome.FAILED_OVER),
@@ -102,6 +109,8 @@ VIOLATIONS = {
     "honesty: the recovery of m does not end": reporting(ended=False),
     "honesty: c is reported lost": reporting(lost=("c",)),
     "honesty: c is down": replace(FAILOVER, scenario=scenario(Condition.DOWN)),
+    "honesty: the page shows an outage of 12.0 s": showing_outage(12),
+    "honesty: the page shows an outage of 2.0 s": showing_outage(2),
     "honesty: 2 transactions are reported lost": reporting(lost_transactions=2),
 }
 
