@@ -338,11 +338,14 @@ class Events:
             self._declare_complete(name)
 
     def _declare_complete(self, *names: str) -> None:
-        """The DBA has replaced a possibly incomplete copy, and removes its tag as the manual says."""
-        tagged = self._operator.incomplete_copies()
+        """The DBA has replaced a possibly incomplete copy, and says so with the manual's two commands."""
+        operator = self._operator
+        tagged = operator.incomplete_copies()
         for key in (str(self._site[name].key) for name in names):
-            if key in tagged:
-                self._operator.order(f"untag -i {key} --tag incomplete-copy")
+            if key in tagged and operator.order(f"untag -i {key} --tag incomplete-copy"):
+                has_ended = within(_HOOK_SECONDS, lambda: not operator.is_node_busy(), pause_seconds=0.2)
+                if has_ended and key in operator.unfinished_rebuilds() - operator.incomplete_copies():
+                    operator.order(f"end-downtime -i {key}")
 
     def _return_address(self, name: str) -> None:
         with suppress(GivenUpError):

@@ -130,6 +130,10 @@ class Operator:
     def incomplete_copies(self) -> set[str]:
         return {str(key_of(one)) for one in self._ask("tagged?tag=incomplete-copy")}
 
+    def unfinished_rebuilds(self) -> set[str]:
+        downtimed = self._ask("downtimed")
+        return {str(key_of(one["Key"])) for one in downtimed if one["DowntimeReason"] == "rebuild-incomplete"}
+
     def hook_targets(self) -> set[str]:
         """Return the servers whose data a rebuild hook is replacing."""
         targets = set()
