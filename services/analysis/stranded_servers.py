@@ -9,6 +9,7 @@ from services.model.durability_policy import DurabilityPolicy, is_pending_writab
 from services.model.gtid_text import format_gtids
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.records.cluster_record import History, Member, Role
+from services.model.records.durability_record import Protection
 from services.model.rejoin_state import (
     copy_completion_commands,
     is_refused_by_source,
@@ -66,7 +67,7 @@ def lost_replica_warning(server: Instance, topology: Topology) -> str:
         return _skipped_transactions_warning(server, topology)
     is_lost = server.is_downtimed and server.downtime_reason == LOST_IN_RECOVERY
     if not is_lost and not is_refused_by_source(server):
-        return ""
+        return _not_started_warning(server, topology)
     master = master_of(server, topology)
     if purged := purged_logs_advice(server, topology.instances.get(server.master_key)):
         return purged + (rebuild_prerequisite(server, master, topology) if master is not None else "")
@@ -78,6 +79,20 @@ def lost_replica_warning(server: Instance, topology: Topology) -> str:
     return (
         f"{lost}; {advice or 'it can rejoin once its cluster has a writable master'}" if is_lost else advice
     )
+
+
+def _not_started_warning(replica: Instance, topology: Topology) -> str:
+    """Warn about a replica of a managed cluster whose replication did not start with the server.
+
+    A crash during a failover can leave it so. If a DBA had downtimed it, nothing else marks it as lost.
+    """
+    is_stopped = replica.receiver_state is replica.applier_state is ThreadState.STOPPED
+    master = master_of(replica, topology) if is_stopped and not replica.master_server_id else None
+    if master is None or master.key != replica.master_key or not replica.read_only:
+        return ""
+    if master.durability.protection is Protection.UNRECORDED or _may_be_replaced(master, topology):
+        return ""
+    return f"replication has not started on {replica.key}; {_rejoin_advice(replica, master, topology)}"
 
 
 def _skipped_transactions_warning(replica: Instance, topology: Topology) -> str:

@@ -336,6 +336,20 @@ def test_a_master_with_only_the_schema_is_a_donor_only_if_the_loss_is_accepted(m
         run(cluster, "rebuild", "-i", replica.key, "--accept-loss", "--dry-run")
 
 
+def test_a_downtimed_replica_whose_channel_a_crash_has_broken_is_reported(program):
+    with healing(program) as cluster:
+        master = cluster.watch(InstancePollSeconds=1).settled()
+        replica = cluster.servers[-1]
+        run(cluster, "begin-downtime", "-i", replica.key, "-u", "1h", "-r", "work")
+        replica.stop()
+        for file in replica.data_directory.glob("relay.*"):
+            file.unlink()
+        replica.start()
+
+        assert "-c start-replica" in finding(cluster, replica, "replication has not started")
+        assert is_writable(master)
+
+
 def test_start_replica_names_the_command_that_repairs_a_missing_relay_log(program):
     with healing(program, 1) as cluster:
         master, replica = cluster.servers
