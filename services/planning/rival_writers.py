@@ -154,7 +154,7 @@ def _check_unseen_promotion(
                     if replica.is_last_check_valid
                     else ("is unreachable", "start it, or, ")
                 )
-                text = f"{replica.key} {state} and has written {format_gtids(extra)}"
+                text = f"{replica.key} {state} and has written {format_gtids(extra)} (on {downstream.key})"
                 fix = f"{way}to continue without its writes, run {override_command(claim, master)}"
                 return Objection(Condition.EXCLUSIVITY, f"{text}, so it may have been promoted by hand", fix)
     return None

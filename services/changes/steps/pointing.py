@@ -135,7 +135,7 @@ async def _apply_unavailable(
         try:
             await wait_executed(replace(step, gtid_set=str(backlog)), limited, session)
         except NoProgressError:
-            why = f"{step.source} is unreachable, and it has not applied its relay log, which is kept"
+            why = f"it has not applied its relay log, which is kept because {step.source} is unreachable"
             raise StepFailedError(step, why) from None
         return
     if needed:

@@ -205,8 +205,12 @@ def test_a_replica_that_was_promoted_and_then_restored_does_not_replace_the_mast
             restore(promoted)
             promoted.start()
 
-        refusal(cluster, f"{promoted.key} was restored or rebuilt and has written")
+        text = refusal(cluster, f"{promoted.key} was restored or rebuilt and has written")
+        assert f"(on {holder.key})" in text
         assert stays_read_only(promoted) and rows_of(holder) == rows
+
+        run_advice(cluster, text, "force-master-failover")
+        assert is_writable(promoted) and rows_of(holder) == rows
 
 
 @pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
