@@ -111,10 +111,11 @@ class DeadMasterRecovery(Supervisor):
         *,
         is_alive: bool = False,
         below: Sequence[Instance] = (),
-        strays: Sequence[Instance] = (),
+        read_strays: Callable[[], Awaitable[Sequence[Instance]]] | None = None,
     ) -> ChangeResult:
         """Stop the IO threads, rank the replicas and promote one. If ``is_alive``, fence the master first.
 
+        ``read_strays`` returns the members outside the master's tree, once the IO threads are stopped.
         After MandateOverError, RecoveryInterruptedError or a journal error, the recovery must be resumed.
         """
         self._policy = restrict_to_co_master(failed, replicas, policy)
@@ -141,7 +142,7 @@ class DeadMasterRecovery(Supervisor):
             reachable=tuple(replicas),
             seen=seen,
             below=tuple(below),
-            strays=tuple(strays),
+            strays=tuple(await read_strays()) if read_strays is not None else (),
         )
         self._frozen = await reread_replicas(self._env, frozen, unstopped)
         await self._drain_by_position()

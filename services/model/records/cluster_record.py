@@ -6,7 +6,7 @@ A server that has lost its channel, group or data looks like a master. The recor
 from __future__ import annotations
 
 import json
-from dataclasses import astuple, dataclass, fields
+from dataclasses import dataclass, fields
 from enum import Enum
 from typing import Any
 
@@ -128,8 +128,8 @@ class Membership:
     def to_json(self) -> str:
         values = {
             "kind": self.kind,
-            "members": [astuple(member) for member in self.members],
-            "master": astuple(self.master),
+            "members": [_member_row(member) for member in self.members],
+            "master": (self.master.hostname, self.master.port),
             **{name: getattr(self, name) for name in ("writes", "started_at", "gtid_set", "semi_sync")},
             "server_id": self.server_id,
             "external_channels": msgspec.to_builtins(self.external_channels),
@@ -163,8 +163,15 @@ class Membership:
             raise ValueError(f"not a cluster record: {error!r}") from None
 
 
+_MEMBER_FIELDS = tuple(field.name for field in fields(Member))
+
+
+def _member_row(member: Member) -> list[object]:
+    return [(member.key.hostname, member.key.port), *(getattr(member, name) for name in _MEMBER_FIELDS[1:])]
+
+
 def _parse_member(values: list[Any]) -> Member:
-    named = dict(zip((field.name for field in fields(Member)), values, strict=False))
+    named = dict(zip(_MEMBER_FIELDS, values, strict=False))
     named.update(key=InstanceKey(*named["key"]), role=Role(named["role"]), history=History(named["history"]))
     return Member(**named)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -11,7 +12,7 @@ from functools import partial
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.changes.change import ChangeRun, Conclusion, Registration
 from services.changes.cluster_states import State
-from services.changes.cluster_view import ClusterView
+from services.changes.cluster_view import ClusterView, FreshViews
 from services.changes.errors import ChangeRefusedError
 from services.changes.failover.dead_master import DeadMasterRecovery
 from services.changes.results import ChangeResult
@@ -62,6 +63,7 @@ class Failover(RecoveryChange):
         super().__init__(context.recovery, view, finding, request)
         self._shared, self._mandate, self.backoff_name = context, mandate, view.cluster.id
         self._is_alive = finding.recovery is RecoveryKind.LIVING_MASTER
+        self._stray_poll: asyncio.Task[tuple[Instance, ...]] | None = None
 
     def urgency(self) -> Urgency:
         return failover_urgency(self.view, self.finding, self.context.runner.settings_of(self.view))
@@ -77,6 +79,8 @@ class Failover(RecoveryChange):
                 yield
             finally:
                 self._opening.cancel()
+                if self._stray_poll is not None:
+                    self._stray_poll.cancel()
                 await self.sessions.close()
 
     async def confirm(self) -> Registration:
@@ -90,23 +94,28 @@ class Failover(RecoveryChange):
             self.context.detections.report(self.view, self.finding, skip_hooks=self.skips_hooks)
             waited = f"confirmed by a majority of the raft members in {time.monotonic() - began:.3f} s"
             self.finding = replace(self.finding, reasons=(*self.finding.reasons, waited, *agreement.facts))
-        await self._poll_unfrozen_servers()
+        if self.finding.recovery is RecoveryKind.LOST_DATA:
+            await self._confirm_lost_data()
+        self._start_stray_poll()
         return Registration(
             build_analysis_entry(self.view, self.finding), MASTER_RECOVERY, "MasterRecoveryGTID"
         )
 
-    async def _poll_unfrozen_servers(self) -> None:
-        """Poll the servers that the freeze skips: detached members, and a master that has lost data."""
-        fresh_view_of = self.context.runner.observer.fresh_view_of
-        if self.finding.recovery is RecoveryKind.LOST_DATA:
-            self.view = await fresh_view_of(self.subject)
-            if not any(finding.recovery is RecoveryKind.LOST_DATA for finding in self.view.findings):
-                raise ChangeRefusedError(f"{self.subject} no longer needs to be replaced")
-        if keys := tuple(stray.key for stray in self.view.strays if stray.is_last_check_valid):
-            with suppress(NodeError):  # fall back on the previous polls
-                polled = await fresh_view_of(keys[0], keys[1:])
-                strays = {stray.key: polled.instance(stray.key) or stray for stray in self.view.strays}
-                self.view = replace(self.view, strays=tuple(strays.values()))
+    async def _confirm_lost_data(self) -> None:
+        self.view = await self.context.runner.observer.fresh_view_of(self.subject)
+        if not any(finding.recovery is RecoveryKind.LOST_DATA for finding in self.view.findings):
+            raise ChangeRefusedError(f"{self.subject} no longer needs to be replaced")
+
+    def _start_stray_poll(self) -> None:
+        """Poll the members outside the tree in the background. Only the choice of a successor needs them."""
+        if self._stray_poll is not None:
+            self._stray_poll.cancel()
+        self._stray_poll = asyncio.create_task(_poll_strays(self.context.runner.observer, self.view.strays))
+
+    async def _polled_strays(self) -> tuple[Instance, ...]:
+        assert self._stray_poll is not None, "a failover is confirmed before it is executed"
+        self.view = replace(self.view, strays=await self._stray_poll)
+        return self.view.strays
 
     async def begin(self, run: ChangeRun) -> None:
         await super().begin(run)
@@ -123,6 +132,7 @@ class Failover(RecoveryChange):
         if not self._is_alive:
             await self.abort_if_reachable(run, hook_seconds)
         self.view = await view_after_hooks(self.context, self.view, self.finding, automatic=self.is_automatic)
+        self._start_stray_poll()
 
     async def execute(self, run: ChangeRun) -> Conclusion:
         view, key, runner = self.view, self.subject, self.context.runner
@@ -141,12 +151,25 @@ class Failover(RecoveryChange):
         descendants = (*indirect_replicas(failed, view.instances), *view.side_replicas)
         with runner.clients.kept_from_failed(view.cluster.id):
             result = await _dead_master_recovery(self._shared, run).run(
-                failed, replicas, policy, is_alive=self._is_alive, below=descendants, strays=view.strays
+                failed,
+                replicas,
+                policy,
+                is_alive=self._is_alive,
+                below=descendants,
+                read_strays=self._polled_strays,
             )
-        return _build_conclusion(self._shared, run, result, view)
+        return _build_conclusion(self._shared, run, result, replace(view, strays=self.view.strays))
 
     def vetoed(self, run: ChangeRun, why: str) -> Conclusion:
         return replace(_build_conclusion(self._shared, run, ChangeResult(errors=(why,))), for_hooks=None)
+
+
+async def _poll_strays(views: FreshViews, strays: tuple[Instance, ...]) -> tuple[Instance, ...]:
+    if keys := tuple(stray.key for stray in strays if stray.is_last_check_valid):
+        with suppress(NodeError):  # fall back on the previous polls
+            polled = await views.fresh_view_of(keys[0], keys[1:])
+            return tuple(polled.instance(stray.key) or stray for stray in strays)
+    return strays
 
 
 def _out_of_service_seconds(master: Instance) -> float:

@@ -21,6 +21,7 @@ from services.changes.sessions import Sessions
 from services.changes.step_errors import ExecutionError
 from services.config import Settings
 from services.model.durability_policy import is_pending_writable
+from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.durability_record import DurabilityRecord
 from services.model.records.recoveries import DeposedMaster
@@ -177,8 +178,12 @@ class Leader:
         policy = replace(promotion_policy(self.settings), designated=designated, forced=forced)
         below = indirect_replicas(failed, view.instances)
         work = DeadMasterRecovery(env, change.cluster_id, key, forced=lambda: self.forced)
+
+        async def strays() -> tuple[Instance, ...]:
+            return view.strays
+
         result = await self._run(
-            change, work.run(failed, view.replicas_of(key), policy, below=below, strays=view.strays)
+            change, work.run(failed, view.replicas_of(key), policy, below=below, read_strays=strays)
         )
         if result is not None:
             self._conclude(change, result)
