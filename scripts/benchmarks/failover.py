@@ -14,6 +14,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import os
+import random
 import signal
 import statistics
 import sys
@@ -187,7 +188,7 @@ def two_failovers(
     for _ in range(2):
         others = [server for server in servers if server is not master]
         with loaded(master, topology.accounts.application) if is_loaded else contextlib.nullcontext():
-            time.sleep(1.0)
+            time.sleep(random.uniform(1.0, 2.0))  # a fixed pause locks onto the node's periodic work
             result, successor = one_failover(master, others, service, writer, how, hosts=hosts)
         servers, master = others, successor
         yield result
