@@ -235,3 +235,29 @@ def test_an_old_errant_write_below_a_restored_replica_is_no_sign_of_a_promotion(
             master.kill()
 
         assert rows_of(cluster.master()) == rows
+
+
+@pytest.mark.parametrize(
+    ("flavour", "during_hook"), [("mysqld", False), ("mariadbd", False), ("mariadbd", True)]
+)
+def test_a_failover_sees_that_a_detached_member_was_promoted_after_its_last_poll(
+    request, flavour, during_hook, tmp_path
+):
+    waiting, promoted = tmp_path / "waiting", tmp_path / "promoted"
+    hook = f"touch {waiting}; until [ -e {promoted} ]; do sleep 0.1; done"
+    with healing(request.getfixturevalue(flavour)) as cluster:
+        master, replica, detached = cluster.servers
+        settings = {"InstancePollSeconds": 300, "PreFailoverProcesses": [hook] * during_hook}
+        cluster.watch(**UNMANAGED | settings).await_record(*cluster.servers)
+        detach(detached)
+        cluster.node.api(f"refresh/{detached.key.hostname}/{detached.port}")
+        if during_hook:
+            master.kill()
+            cluster.until(waiting.exists)
+        detached.execute("SET GLOBAL read_only = 0")
+        commit(detached)
+        promoted.touch()
+        master.kill()
+
+        refusal(cluster, f"follow-promotion -i {master.key} -d {detached.key}")
+        assert not is_writable(replica)

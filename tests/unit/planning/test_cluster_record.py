@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from services.analysis import AnalysisCode
+from services.analysis.lone_dead_masters import continuation_advice
 from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.records.cluster_record import (
@@ -200,6 +201,32 @@ def test_a_master_that_was_pointed_at_a_writable_member_is_replaced_even_if_that
     site.set("a", **DETACHED, read_only=False)
     site.set("m", read_only=True, master_key=key("a"), receiver_state=ThreadState.STOPPED)
     assert find_manual_promotion(site["m"], site.topology) == key("a")
+
+
+@pytest.mark.parametrize("is_master_below", [True, False])
+@pytest.mark.parametrize(("executed", "successor"), [("m:1-5 c:1", key("a")), ("c:1-9", None)])
+def test_a_stranger_at_the_address_of_a_member_does_not_succeed_the_master(
+    executed, successor, is_master_below
+):
+    site = Site()
+    site.set("m", **BOOTED)
+    site.set("a", executed, **DETACHED, read_only=False, server_uuid=UUIDS["c"], started_at=5000)
+    site.set("b", master_key=key("a"))
+    if is_master_below:
+        site.set("m", master_key=key("a"), receiver_state=ThreadState.STOPPED)
+    else:
+        site.kill("m")
+    assert find_manual_promotion(site["m"], site.topology) == successor
+
+
+@pytest.mark.parametrize(("delayed", "named"), [("a", "b"), ("b", "a")])
+def test_the_advice_for_a_lone_dead_master_prefers_an_undelayed_member(delayed, named):
+    site = Site()
+    site.set(delayed, sql_delay_seconds=3600)
+    site.kill("m")
+    for name in "ab":
+        site.set(name, master_key=replace(key("m"), hostname="//m"), receiver_state=ThreadState.STOPPED)
+    assert f"reset-replica -i {key(named)}" in continuation_advice(site["m"], site.topology)
 
 
 def test_the_master_that_takes_back_a_replica_does_not_succeed_a_split_off_server():
