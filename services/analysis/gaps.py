@@ -175,9 +175,21 @@ def second_writer_warning(master: Instance, topology: Topology) -> str:
         return ""
     members = ((member, topology.instances.get(member.key)) for member in master.membership.members)
     return "; ".join(
-        f"{server.key} was promoted while {master.key} was down, and both accept writes: set one of them "
-        f"read-only with `orchestray -c set-read-only -i {server.key}`, and compare their data; if it is a "
-        "separate cluster, forget it and discover it again"
+        _second_writer_advice(server, master)
         for member, server in members
         if server is not None and server.is_last_check_valid and is_second_writer(server, member, master)
+    )
+
+
+def _second_writer_advice(server: Instance, master: Instance) -> str:
+    promoted = f"{server.key} was promoted while {master.key} was down"
+    if master.last_check_outcome.is_connection_failure:
+        return (
+            f"{promoted}, and each may have writes that the other lacks: start {master.key} and compare "
+            f"their data; to continue with {server.key} and lose the writes that it lacks, run "
+            f"`orchestray -c follow-promotion -i {master.key} -d {server.key}`"
+        )
+    return (
+        f"{promoted}, and both accept writes: set one of them read-only with `orchestray -c set-read-only -i "
+        f"{server.key}`, and compare their data; if it is a separate cluster, forget it and discover it again"
     )

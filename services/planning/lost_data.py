@@ -156,6 +156,8 @@ def may_succeed_unasked(successor: Instance, master: Instance) -> bool:
     member = master.membership.member(successor.key)
     if member is not None and member.was_restored and master.is_last_check_valid:
         return False
+    if member is not None and is_second_writer(successor, member, master):
+        return False  # both have taken writes, and only an operator can choose which to keep
     history = parse_gtids_for(successor, master.membership.gtid_set or master.executed)
     return not history or bool(history & parse_gtids_for(successor, successor.executed))
 

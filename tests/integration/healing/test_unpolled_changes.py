@@ -261,3 +261,31 @@ def test_a_failover_sees_that_a_detached_member_was_promoted_after_its_last_poll
 
         refusal(cluster, f"follow-promotion -i {master.key} -d {detached.key}")
         assert not is_writable(replica)
+
+
+@pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
+def test_a_second_writer_succeeds_a_dead_master_that_has_other_writes_only_on_request(request, flavour):
+    with healing(request.getfixturevalue(flavour), 1) as cluster:
+        master, rival = cluster.servers
+        cluster.watch(**UNMANAGED, RecoverMasterClusterFilters=[]).await_record(*cluster.servers)
+        rival.kill()
+        cluster.node.wait_said(f"{rival.key}: connection refused", 30)
+        master.restart()
+        run_advice(cluster, finding(cluster, master, "-c set-writeable"), "set-writeable")
+        commit(master)
+        await_polls(cluster, master)
+        with cluster.node_down():
+            master.kill()
+            rival.start()
+            detach(rival)
+            rival.execute("SET GLOBAL read_only = 0")
+            commit(rival)
+        advice = finding(cluster, master, "writes that the other lacks")
+        await_polls(cluster, rival)
+        assert "was promoted manually" not in str(cluster.node.api("audit"))
+
+        run_advice(cluster, advice, "follow-promotion")
+
+        master.start()
+        finding(cluster, master, f"that {rival.key} lacks")
+        assert is_writable(rival) and not is_writable(master)

@@ -79,6 +79,13 @@ class Observer:
         self._clients.avoided.discard(name)
         self._note(f"{name} is made writable ({by}), with {len(promotion.rows)} rows")
 
+    def followed(self, name: str) -> None:
+        """Record that the DBA has chosen a writable server over the one that was made writable last."""
+        last = max(self._seen.promotions, key=lambda one: one.at, default=None)
+        state = self.read_states().get(name)
+        if last is not None and last.server != name and state is not None and state.writable:
+            self.promoted(name, "DBA")
+
     def _tail(self, name: str) -> None:
         server = self._cluster[name]
         with server.general_log_file.open("rb") as log:

@@ -75,6 +75,8 @@ class Operator:
         site.note(f"  {'ok' if succeeded else 'failed'}: {output[:1500]}")
         if succeeded:
             observer.give_up(given_up, began)
+        if succeeded and " follow-promotion " in command:
+            observer.followed(self._successor(command))
         return succeeded, output
 
     def order(self, words: str) -> bool:
@@ -97,6 +99,9 @@ class Operator:
 
     def _target(self, command: str) -> str:
         return next((name for name, one in self._site.servers.items() if f"-i {one.key}" in command), "")
+
+    def _successor(self, command: str) -> str:
+        return next((name for name, one in self._site.servers.items() if f"-d {one.key}" in command), "")
 
     # Findings
 
@@ -224,7 +229,7 @@ class Operator:
                 and not (name == "set-writeable" and master and master.writable)
             )
         if name == "follow-promotion":
-            new = next((name for name, one in self._site.servers.items() if f"-d {one.key}" in command), "")
+            new = self._successor(command)
             has_rival = any(one.writable for name, one in moment.states.items() if name != new)
             return new == self._site.observer.master or not has_rival
         if name == "disable-semi-sync-master":

@@ -130,6 +130,24 @@ def test_a_member_that_was_promoted_unseen_is_reported_as_a_second_writer(replic
     )
 
 
+@pytest.mark.parametrize("replicas", ["a", "ab"])
+@pytest.mark.parametrize(("was_seen_between", "successor"), [(True, key("a")), (False, None)])
+def test_a_second_writer_does_not_succeed_a_dead_master_unasked(replicas, was_seen_between, successor):
+    site = Site(replicas)
+    site.down |= {"m", "a"}
+    site.set("m", **BOOTED)
+    site.set("m", "m:1-9", read_only=False)
+    if was_seen_between:
+        site.set("a", "m:1-9")
+    site.down |= {"m", "b"}
+    site.poll()
+    site.set("a", "m:1-5 a:1", read_only=False, **DETACHED)
+    site.poll()
+    assert find_manual_promotion(site["m"], site.topology) == successor
+    if successor is None:
+        assert f"follow-promotion -i {key('m')} -d {key('a')}" in " ".join(site.finding().reasons)
+
+
 def test_a_replica_that_takes_writes_while_reconnecting_stops_a_failover():
     site = Site()
     site.kill("m")
