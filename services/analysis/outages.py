@@ -11,6 +11,7 @@ from services.model.records.cluster_record import Role, WriteState
 from services.model.rejoin_state import is_refused_by_source
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import LOST_IN_RECOVERY, Topology
+from services.planning.lost_data import is_recorded_server
 from services.planning.write_gate import WriteReason
 
 __all__ = ["outage_advice", "read_only_ring_warning", "unfinished_promotion_warning"]
@@ -57,11 +58,31 @@ def _master_of_former_cluster(server: Instance, topology: Topology) -> Instance 
     return None
 
 
+def _master_of_replaced_member(server: Instance, topology: Topology) -> Instance | None:
+    """Return the master in service whose replica had this address, if the server lacks its data."""
+    if is_pending_writable(server) or topology.replicas_of(server.key):
+        return None
+    for cluster in topology.clusters:
+        master = topology.instances.get(cluster.master_key)
+        member = master.membership.member(server.key) if master is not None else None
+        if master is None or member is None or member.role is not Role.REPLICA or master.key == server.key:
+            continue
+        is_in_service = master.is_last_check_valid and (not master.read_only or is_pending_writable(master))
+        if is_in_service and not is_recorded_server(server, member, master.membership):
+            return master
+    return None
+
+
 def _read_only_advice(master: Instance, topology: Topology) -> str:
     if writer := _master_of_former_cluster(master, topology):
         return (
             f"{master.key} stays read-only: it was a replica, and {writer.key} is still the master of that "
             "cluster; point it to a source again, and use set-writeable only to start a separate cluster"
+        )
+    if writer := _master_of_replaced_member(master, topology):
+        return (
+            f"{master.key} stays read-only: it has the address of a replica of {writer.key}, but not that "
+            "cluster's data; use set-writeable only to start a separate cluster"
         )
     if refusal := check_write_gate(WriteReason.REQUEST, master, topology).refusal:
         return f"{master.key} stays read-only: {refusal}"

@@ -190,8 +190,9 @@ def _detached_member_advice(former: Instance, member: Member, master: Instance, 
     if former.downtime_reason == REBUILDING:
         return unfinished_rebuild_advice(former) + rebuild_prerequisite(former, master, topology)
     if not is_recorded_server(former, member, master.membership):
-        command = f"`orchestray -c rebuild -i {key} -d {master.key} --confirm`"
-        return f"the former replica {key} has a new identity; if it is empty, {command} makes it a replica"
+        return (
+            f"the former replica {key} has a new identity; if it is empty, {rebuild_advice(former, master)}"
+        )
     return f"{key} has no source; {_rejoin_advice(former, master, topology)}"
 
 

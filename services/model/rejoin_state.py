@@ -108,14 +108,14 @@ def purged_logs_advice(replica: Instance, source: Instance | None) -> str:
     return f"{replica.key} needs binary logs that {source.key} has purged: {rebuild_advice(replica)}"
 
 
-def rebuild_command(server: Instance) -> str:
-    if server.needs_accept_loss:
-        return f"`orchestray -c rebuild -i {server.key} --confirm --accept-loss`"
-    return f"`orchestray -c rebuild -i {server.key} --confirm`"
+def rebuild_command(server: Instance, donor: Instance | None = None) -> str:
+    source = f" -d {donor.key}" if donor is not None else ""
+    accept_loss = " --accept-loss" if server.needs_accept_loss else ""
+    return f"`orchestray -c rebuild -i {server.key}{source} --confirm{accept_loss}`"
 
 
-def rebuild_advice(server: Instance) -> str:
-    advice = f"replace its data with {rebuild_command(server)}"
+def rebuild_advice(server: Instance, donor: Instance | None = None) -> str:
+    advice = f"replace its data with {rebuild_command(server, donor)}"
     if server.needs_accept_loss:
         return f"{advice} (CLONE leaves non-InnoDB tables empty: reload them, or convert them first)"
     return advice

@@ -289,3 +289,28 @@ def test_a_second_writer_succeeds_a_dead_master_that_has_other_writes_only_on_re
         master.start()
         finding(cluster, master, f"that {rival.key} lacks")
         assert is_writable(rival) and not is_writable(master)
+
+
+def test_the_advice_for_a_reinstalled_replica_works_with_a_myisam_table(mysqld):
+    with healing(mysqld, 1) as cluster:
+        master, replica = cluster.servers
+        master.execute("CREATE TABLE app.legacy (id INT) ENGINE = MyISAM")
+        rows = commit(master)
+        cluster.watch(InstancePollSeconds=1).settled()
+        cluster.await_record(*cluster.servers)
+        with cluster.node_down():
+            master.restart()
+            reinstall(cluster, replica, mysqld)
+            replica.execute(
+                "SET GLOBAL read_only = 0", "SET sql_log_bin = 0", "DROP DATABASE IF EXISTS sandbox"
+            )
+        await_polls(cluster, master, replica)
+        replica.execute("SET GLOBAL read_only = 1")
+        assert "-c set-writeable" not in finding(cluster, replica, "stays read-only")
+        cluster.supervise(replica)
+        with pytest.raises(AssertionError, match="non-InnoDB"):
+            run_advice(cluster, finding(cluster, master, "has a new identity"), "rebuild")
+
+        run_advice(cluster, finding(cluster, master, "--accept-loss"), "rebuild")
+
+        cluster.until(lambda: is_writable(master) and rows_of(replica) == rows, 100)

@@ -203,6 +203,16 @@ def test_a_migration_is_followed_unless_the_old_master_went_on_writing(executed,
     assert find_manual_promotion(site["m"], site.topology) == successor
 
 
+def test_an_empty_server_at_the_address_of_a_replica_is_not_offered_as_a_master():
+    site = Site("a")
+    site.set("a", "", **DETACHED, read_only=False, server_uuid=UUIDS["c"], started_at=5000)
+    site.identify("a")
+    site.poll()
+    site.set("a", read_only=True)
+    reasons = [reason for finding in site.inventory.analysis(site.now) for reason in finding.reasons]
+    assert not any("-c set-writeable" in reason for reason in reasons)
+
+
 # promotions by hand
 
 
