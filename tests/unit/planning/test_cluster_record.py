@@ -208,9 +208,9 @@ def test_an_empty_server_at_the_address_of_a_replica_is_not_offered_as_a_master(
     site.set("a", "", **DETACHED, read_only=False, server_uuid=UUIDS["c"], started_at=5000)
     site.identify("a")
     site.poll()
-    site.set("a", read_only=True)
-    reasons = [reason for finding in site.inventory.analysis(site.now) for reason in finding.reasons]
-    assert not any("-c set-writeable" in reason for reason in reasons)
+    site.set("a", read_only=True, started_at=6000)
+    advice = " ".join(site.finding("a").reasons)
+    assert mentions(advice, "m:3306", "separate cluster") and "-c set-writeable" not in advice
 
 
 # promotions by hand
