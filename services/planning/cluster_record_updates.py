@@ -364,9 +364,14 @@ def _refresh_member(member: Member, server: Instance, *, keeps_uuid: bool) -> Me
         run = run if abs(run - server.started_at) <= 1 else server.started_at
     elif abs(run - server.started_at) <= 1:
         run = 0
+    role = Role.REPLICA
+    if server.in_group or server.follows_group_primary:
+        role = Role.GROUP_MEMBER
+    elif member.role is Role.MASTER and not server.is_last_check_valid:
+        role = Role.MASTER  # a dead co-master is in its successor's tree only because of its last poll
     return replace(
         member,
-        role=Role.GROUP_MEMBER if server.in_group or server.follows_group_primary else Role.REPLICA,
+        role=role,
         server_uuid=server.server_uuid
         if server.replication_running and not keeps_uuid
         else member.server_uuid,

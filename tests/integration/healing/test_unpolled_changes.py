@@ -314,3 +314,26 @@ def test_the_advice_for_a_reinstalled_replica_works_with_a_myisam_table(mysqld):
         run_advice(cluster, finding(cluster, master, "--accept-loss"), "rebuild")
 
         cluster.until(lambda: is_writable(master) and rows_of(replica) == rows, 100)
+
+
+@pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
+def test_the_advice_for_a_co_master_that_was_replaced_and_then_restored_works(request, flavour):
+    with healing(request.getfixturevalue(flavour), 1) as cluster:
+        master, other = cluster.servers
+        backed_up(cluster, [master])
+        follow(cluster, master, other)
+        other.execute("SET GLOBAL read_only = 0")
+        rows = commit(other)  # the restore loses none of the old master's own transactions
+        other.execute("SET GLOBAL read_only = 1")
+        master.execute("SET GLOBAL read_only = 0")
+        cluster.until(lambda: rows_of(master) == rows)
+        cluster.watch(**UNMANAGED).await_record(*cluster.servers)
+        master.kill()
+        assert cluster.master([other]) is other
+        await_polls(cluster, other)
+        restore(master)
+        cluster.supervise(master)
+
+        run_advice(cluster, finding(cluster, master, "was restored"), "rebuild")
+
+        cluster.until(lambda: cluster.source_of(master) == other.port and rows_of(master) == rows, 100)
