@@ -240,6 +240,11 @@ def _writes_by_author(
     sources = (src for src in known.values() if is_new and src.key == root.former_master_key)
     for author in (holder, root, *sources):
         yield author, extra_writes_from(author, holder, master)
+    for entry in master.membership.members:  # a member may have been promoted, and then reinstalled
+        server = known.get(entry.key)
+        if entry.role is Role.REPLICA and server is not None and entry.server_uuid != server.server_uuid:
+            recorded = with_fields(server, {"server_uuid": entry.server_uuid})
+            yield recorded, extra_writes_from(recorded, holder, master)
     source = master.membership.member(root.key)
     if source is not None and source.was_promoted and not is_recorded_server(root, source, master.membership):
         # A stranger has taken the address of the promoted member, so that member's identity is unknown.
