@@ -146,7 +146,7 @@ def _detect_departure(
         return replace(new, cause=DepartureCause.RELAY_LOG_LOST) if is_doubtful else None
     if after.master_key == master.key and _lost_relay_log(master, before, after):
         # A reconnect triggers a poll of the master, so that bound covers everything the replica lost.
-        if absence is not None and (absence.bound.is_known or after.master_server_id):
+        if absence is not None and (after.master_server_id or _stayed_within(absence.bound, master, after)):
             new = replace(new, since=absence.since, bound=absence.bound)
         return replace(new, cause=DepartureCause.RELAY_LOG_LOST)
     if after.master_key != master.key or (acknowledges(before) and not acknowledges(after)):
@@ -158,6 +158,15 @@ def _detect_departure(
             return replace(new, cause=DepartureCause.RECONFIGURED, bound=bound)
         return _reconfigured_departure(new, master, before, after)
     return None
+
+
+def _stayed_within(bound: Position, master: Instance, replica: Instance) -> bool:
+    """Return False if the bound is unknown, or the replica has passed it in a reconnect that no poll saw."""
+    none = empty_set_for(master, [replica])
+    if not bound.is_known or not bound.gtids or isinstance(none, LogPrefix):
+        return bound.is_known
+    held = authored_by(master, replica_transactions(master, replica, none).all)
+    return not held - _transactions_at(bound, like=held)
 
 
 def _restarted_between_polls(master: Instance, before: Instance, after: Instance) -> bool:
