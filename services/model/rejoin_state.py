@@ -109,9 +109,10 @@ def purged_logs_advice(replica: Instance, source: Instance | None) -> str:
 
 
 def rebuild_command(server: Instance, donor: Instance | None = None) -> str:
-    source = f" -d {donor.key}" if donor is not None else ""
-    accept_loss = " --accept-loss" if server.needs_accept_loss else ""
-    return f"`orchestray -c rebuild -i {server.key}{source} --confirm{accept_loss}`"
+    target = f"{server.key} -d {donor.key}" if donor is not None else server.key
+    if server.needs_accept_loss:
+        return f"`orchestray -c rebuild -i {target} --confirm --accept-loss`"
+    return f"`orchestray -c rebuild -i {target} --confirm`"
 
 
 def rebuild_advice(server: Instance, donor: Instance | None = None) -> str:
