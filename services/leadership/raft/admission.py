@@ -91,7 +91,10 @@ def supersedes(member: str, new: AnnouncedStatus, old: AnnouncedStatus) -> bool:
 
 def must_yield(me: str, own: AnnouncedStatus, theirs: AnnouncedStatus) -> bool:
     """Return whether a single-node cluster must yield to another working cluster in its ``RaftNodes``."""
-    is_rival = own.members == {me} and theirs.has_leader and theirs.cluster not in ("", own.cluster)
+    # A lone voter is about to elect itself. Waiting for that leaves two leaders until the next handshake.
+    will_lead = len(theirs.members) == 1 and not theirs.is_learner and not theirs.problem
+    is_working = theirs.has_leader or will_lead
+    is_rival = own.members == {me} and is_working and theirs.cluster not in ("", own.cluster)
     if not is_rival or supersedes(me, own, theirs):
         return False
     return len(theirs.members) > 1 or theirs.cluster < own.cluster

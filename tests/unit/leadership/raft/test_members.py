@@ -232,7 +232,8 @@ async def test_of_several_recovered_members_one_leads(members):
     for name in names:
         await recover(members.configs[name], "")
         await members.start(name)
-    await members.until(lambda: sum(bool(node.state().error) for node in members.nodes.values()) == 2)
+    nodes = members.nodes.values()
+    await members.until(lambda: sum("another working raft" in node.state().error for node in nodes) == 2)
     await members.leader()
     assert sum(node.leadership() is not None for node in members.nodes.values()) == 1
 
