@@ -106,8 +106,8 @@ class Judge:
             raise BrokenPromiseError(f"rule 2: the stranger at {host.name} is wiped")
         if self._site.is_clone_incomplete:
             raise BrokenPromiseError(f"rule 2: {host.name} is wiped for an incomplete copy")
-        # If a stranger has taken the master's address, the rows must be on the master that is copied.
-        master = copied if self.master.is_stranger else self.master
+        # If a stranger or an empty server has the master's address, the copied server must have the rows.
+        master = copied if self.master.is_stranger or not self.master.rows else self.master
         if extra := host.rows & self._site.confirmed & ~master.rows:
             raise BrokenPromiseError(
                 f"rule 2: {host.name} is wiped with acknowledged writes that the master lacks: "
