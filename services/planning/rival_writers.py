@@ -144,8 +144,7 @@ def _check_unseen_promotion(
     # A restore from a backup changes the server_uuid.
     recorded = with_fields(replica, {"server_uuid": member.server_uuid})
     for downstream in known.values():
-        counts = _was_in_step(downstream, master) if claim.is_promotion else downstream.is_last_check_valid
-        if downstream.master_key == replica.key and counts:
+        if downstream.master_key == replica.key and _is_witness(claim, downstream, member, master):
             written = extra_writes_from(replica, downstream, master)
             written |= extra_writes_from(recorded, downstream, master)
             if extra := written - transactions_on(replica, master):
@@ -160,12 +159,15 @@ def _check_unseen_promotion(
     return None
 
 
-def _was_in_step(server: Instance, master: Instance) -> bool:
-    """Return False for a server whose extra writes may be older than the master's outage."""
+def _is_witness(claim: WriteReason, server: Instance, source: Member, master: Instance) -> bool:
+    """Return False for a server whose extra writes from ``source`` may be older than the master's outage."""
+    if not claim.is_promotion and server.is_last_check_valid:
+        return True
     member = master.membership.member(server.key)
-    return member is not None and not (
-        member.was_restored or member.had_orphans or is_lost_or_rebuilding(server)
-    )
+    if member is None or member.was_restored or member.had_orphans:
+        return False
+    # What a poll has shown remains true when the witness becomes unreachable.
+    return not is_lost_or_rebuilding(server) if claim.is_promotion else source.role is Role.REPLICA
 
 
 def _check_rival_root(

@@ -337,3 +337,29 @@ def test_the_advice_for_a_co_master_that_was_replaced_and_then_restored_works(re
         run_advice(cluster, finding(cluster, master, "was restored"), "rebuild")
 
         cluster.until(lambda: cluster.source_of(master) == other.port and rows_of(master) == rows, 100)
+
+
+@pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
+def test_the_sign_of_a_promotion_still_counts_when_its_witness_goes_down(request, flavour):
+    with healing(request.getfixturevalue(flavour)) as cluster:
+        master, promoted, witness = cluster.servers
+        settings = {"RecoverMasterClusterFilters": [], "RecoverNonWriteableMaster": True}
+        cluster.watch(**UNMANAGED, **settings).await_record(*cluster.servers)
+        with cluster.node_down():
+            master.kill()
+            detach(promoted)
+            promoted.execute("SET GLOBAL read_only = 0")
+            follow(cluster, witness, promoted)
+            rows = commit(promoted)
+            cluster.until(lambda: rows_of(witness) == rows)
+            promoted.kill()
+            master.start()
+        finding(cluster, master, f"{promoted.key} is unreachable and has written")
+
+        witness.kill()
+
+        cluster.node.wait_said(f"{witness.key}: connection refused", 30)
+        await_polls(cluster, master)
+        assert stays_read_only(master)
+        run_advice(cluster, finding(cluster, master, f"(on {witness.key})"), "set-writeable")
+        assert is_writable(master)
