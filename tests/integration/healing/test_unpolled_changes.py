@@ -341,8 +341,8 @@ def test_the_advice_for_a_co_master_that_was_replaced_and_then_restored_works(re
 
 @pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
 def test_the_sign_of_a_promotion_still_counts_when_its_witness_goes_down(request, flavour):
-    with healing(request.getfixturevalue(flavour)) as cluster:
-        master, promoted, witness = cluster.servers
+    with healing(request.getfixturevalue(flavour), 3) as cluster:
+        master, promoted, witness, _ = cluster.servers
         settings = {"RecoverMasterClusterFilters": [], "RecoverNonWriteableMaster": True}
         cluster.watch(**UNMANAGED, **settings).await_record(*cluster.servers)
         with cluster.node_down():
