@@ -184,10 +184,13 @@ def second_writer_warning(master: Instance, topology: Topology) -> str:
 def _second_writer_advice(server: Instance, master: Instance) -> str:
     promoted = f"{server.key} was promoted while {master.key} was down"
     if master.last_check_outcome.is_connection_failure:
+        follow = f"`orchestray -c follow-promotion -i {master.key} -d {server.key}`"
+        if server.is_replica:
+            follow = f"`orchestray -c reset-replica -i {server.key}`, then {follow}"
         return (
-            f"{promoted}, and each may have writes that the other lacks: start {master.key} and compare "
-            f"their data; to continue with {server.key} and lose the writes that it lacks, run "
-            f"`orchestray -c follow-promotion -i {master.key} -d {server.key}`"
+            f"{promoted}, and each may have writes that the other lacks: start {master.key} read-only and "
+            f"compare their data; to continue with {server.key} and lose the writes that it lacks, run "
+            f"{follow}"
         )
     return (
         f"{promoted}, and both accept writes: set one of them read-only with `orchestray -c set-read-only -i "

@@ -190,9 +190,8 @@ def _detached_member_advice(former: Instance, member: Member, master: Instance, 
     if former.downtime_reason == REBUILDING:
         return unfinished_rebuild_advice(former) + rebuild_prerequisite(former, master, topology)
     if not is_recorded_server(former, member, master.membership):
-        return (
-            f"the former replica {key} has a new identity; if it is empty, {rebuild_advice(former, master)}"
-        )
+        rebuild = rebuild_advice(former, master) + rebuild_prerequisite(former, master, topology)
+        return f"the former replica {key} has a new identity; if it is empty, {rebuild}"
     return f"{key} has no source; {_rejoin_advice(former, master, topology)}"
 
 

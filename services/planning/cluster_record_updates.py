@@ -189,6 +189,7 @@ class _RecordUpdate:
                     member,
                     is_unconfirmed=self._is_unconfirmed(member, server),
                     had_orphans=bool(member.orphaned_gtids) if self._takes_writes else member.had_orphans,
+                    had_errant=bool(server.gtid_errant) if self._takes_writes else member.had_errant,
                 )
                 members.append(self._confirm_state(member, server, is_detached=key not in inside))
         record = replace(before, members=tuple(sorted(members, key=lambda entry: entry.key)))

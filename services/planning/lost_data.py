@@ -156,10 +156,16 @@ def may_succeed_unasked(successor: Instance, master: Instance) -> bool:
     member = master.membership.member(successor.key)
     if member is not None and member.was_restored and master.is_last_check_valid:
         return False
-    if member is not None and is_second_writer(successor, member, master):
-        return False  # both have taken writes, and only an operator can choose which to keep
+    is_rival = member is not None and is_second_writer(successor, member, master)
+    if is_rival and not _started_during_outage(successor, master):
+        return False  # both may have taken writes at once, and only an operator can choose which to keep
     history = parse_gtids_for(successor, master.membership.gtid_set or master.executed)
     return not history or bool(history & parse_gtids_for(successor, successor.executed))
+
+
+def _started_during_outage(server: Instance, master: Instance) -> bool:
+    is_down = bool(master.seen_at) and master.last_check_outcome.is_connection_failure
+    return is_down and server.uptime_seconds < server.seen_at - master.seen_at
 
 
 def is_recorded_server(server: Instance, member: Member, record: Membership) -> bool:

@@ -244,7 +244,8 @@ def _writes_by_author(
         yield author, extra_writes_from(author, holder, master)
     for entry in master.membership.members:  # a member may have been promoted, and then reinstalled
         server = known.get(entry.key)
-        if entry.role is Role.REPLICA and server is not None and entry.server_uuid != server.server_uuid:
+        is_suspect = entry.role is Role.REPLICA and not entry.had_errant
+        if is_suspect and server is not None and entry.server_uuid != server.server_uuid:
             recorded = with_fields(server, {"server_uuid": entry.server_uuid})
             yield recorded, extra_writes_from(recorded, holder, master)
     source = master.membership.member(root.key)

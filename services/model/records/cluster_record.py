@@ -84,6 +84,8 @@ class Member:
     """Whether the originating server has since reused some of the orphaned GTIDs for other transactions."""
     had_orphans: bool = False
     """Whether it had orphaned GTIDs when the master was last writable. If so, they indicate no promotion."""
+    had_errant: bool = False
+    """Whether it had errant transactions when the master was last writable."""
 
 
 @fast_pickle

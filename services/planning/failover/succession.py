@@ -121,7 +121,8 @@ class SuccessionCheck:
         if holder.is_replica:
             reset = f"`orchestray -c reset-replica -i {holder.key}`"
             follow = f"{reset} once it has applied its relay log, then {follow}"
-        way = f"to continue with {holder.key}, run {follow}; otherwise {accept_loss_advice(key)}"
+        start = "" if holder.is_last_check_valid else "start it and "
+        way = f"to continue with {holder.key}, {start}run {follow}; otherwise {accept_loss_advice(key)}"
         return Refusal(cause=Cause(RefusalCode.ACKNOWLEDGED_WRITES_MISSING, text), way=way)
 
     def _check_inherited_commits(self, best: PromotionOption) -> Refusal | None:
@@ -134,7 +135,11 @@ class SuccessionCheck:
         # On MariaDB, a leftover replica position can name transactions that no replica was ever sent.
         logged = executed_by(replace(failed, gtid_slave_pos=""), like=best.has)
         lacking = exclude_originated_on(logged - best.has, failed, ())
-        for holder in self.frozen.strays if lacking else ():
+
+        def usefulness(holder: Instance) -> tuple[int, bool]:
+            return (lacking & transactions_on(holder, failed)).count, holder.is_last_check_valid
+
+        for holder in sorted(self.frozen.strays, key=usefulness, reverse=True) if lacking else ():
             is_lossless = self.policy.durability.is_managed or any(
                 map(has_lossless_settings, (failed, holder))
             )

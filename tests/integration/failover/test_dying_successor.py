@@ -3,7 +3,7 @@
 import pytest
 
 from tests.integration.healing.test_restored_members import UNMANAGED
-from tests.integration.healing.test_unpolled_changes import refusal
+from tests.integration.healing.test_unpolled_changes import await_polls, refusal
 from tests.support.changes.by_hand import commit, execute, finding, is_writable, rows_of, run, run_advice
 from tests.support.changes.healing import healing
 from tests.support.changes.recovery_world import World
@@ -64,6 +64,7 @@ def test_a_large_backlog_on_a_replica_that_was_left_behind_blocks_the_next_failo
             execute(behind, "STOP REPLICA IO_THREAD")
             rows = commit(old, 1500)
             await_retrieved(cluster, holder)
+            await_polls(cluster, old)  # so that the dead master is known to have the rows, too
             kill_master_and_successor(cluster, rows)
             text = refusal(cluster, f"to continue with {holder.key}")
         assert not is_writable(behind)

@@ -263,34 +263,6 @@ def test_a_failover_sees_that_a_detached_member_was_promoted_after_its_last_poll
         assert not is_writable(replica)
 
 
-@pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
-def test_a_second_writer_succeeds_a_dead_master_that_has_other_writes_only_on_request(request, flavour):
-    with healing(request.getfixturevalue(flavour), 1) as cluster:
-        master, rival = cluster.servers
-        cluster.watch(**UNMANAGED, RecoverMasterClusterFilters=[]).await_record(*cluster.servers)
-        rival.kill()
-        cluster.node.wait_said(f"{rival.key}: connection refused", 30)
-        master.restart()
-        run_advice(cluster, finding(cluster, master, "-c set-writeable"), "set-writeable")
-        commit(master)
-        await_polls(cluster, master)
-        with cluster.node_down():
-            master.kill()
-            rival.start()
-            detach(rival)
-            rival.execute("SET GLOBAL read_only = 0")
-            commit(rival)
-        advice = finding(cluster, master, "writes that the other lacks")
-        await_polls(cluster, rival)
-        assert "was promoted manually" not in str(cluster.node.api("audit"))
-
-        run_advice(cluster, advice, "follow-promotion")
-
-        master.start()
-        finding(cluster, master, f"that {rival.key} lacks")
-        assert is_writable(rival) and not is_writable(master)
-
-
 def test_the_advice_for_a_reinstalled_replica_works_with_a_myisam_table(mysqld):
     with healing(mysqld, 1) as cluster:
         master, replica = cluster.servers
@@ -363,3 +335,38 @@ def test_the_sign_of_a_promotion_still_counts_when_its_witness_goes_down(request
         assert stays_read_only(master)
         run_advice(cluster, finding(cluster, master, f"(on {witness.key})"), "set-writeable")
         assert is_writable(master)
+
+
+def test_an_old_errant_write_of_a_reinstalled_member_is_no_sign_of_a_promotion(mysqld):
+    with healing(mysqld, 2, below_last=1) as cluster:
+        master, intact, middle, leaf = cluster.servers
+        cluster.watch(**UNMANAGED).await_record(*cluster.servers)
+        middle.execute("SET GLOBAL super_read_only = 0", "CREATE DATABASE errant")
+        cluster.until(lambda: leaf.query("SHOW DATABASES LIKE 'errant'"))
+        rows = commit(master)
+        await_polls(cluster, master, middle, leaf)
+        with cluster.node_down():
+            reinstall(cluster, middle, mysqld)
+            master.kill()
+
+        assert cluster.master([intact]) is intact and rows_of(intact) == rows
+
+
+def test_the_advice_for_a_reinstalled_intermediate_master_moves_its_replica_first(mysqld):
+    with healing(mysqld, 1, below_last=1) as cluster:
+        master, middle, leaf = cluster.servers
+        rows = commit(master)
+        cluster.synchronise()
+        cluster.watch(**UNMANAGED, RecoverIntermediateMasterClusterFilters=[]).await_record(*cluster.servers)
+        reinstall(cluster, middle, mysqld)
+        middle.execute("SET GLOBAL read_only = 0", "SET sql_log_bin = 0", "DROP DATABASE IF EXISTS sandbox")
+        middle.execute("SET GLOBAL read_only = 1")
+        await_polls(cluster, master, middle, leaf)
+        cluster.supervise(middle)
+        advice = finding(cluster, master, "has a new identity")
+
+        run_advice(cluster, advice, "relocate-replicas")
+        run_advice(cluster, advice, "rebuild")
+
+        rows |= commit(master)
+        cluster.until(lambda: rows_of(middle) == rows_of(leaf) == rows, 100)

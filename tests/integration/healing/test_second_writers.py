@@ -1,0 +1,66 @@
+"""A DBA promotes a member that was unreachable when the restarted master became writable again."""
+
+import pytest
+
+from tests.integration.healing.test_restored_members import UNMANAGED
+from tests.integration.healing.test_unpolled_changes import await_polls
+from tests.support.changes.by_hand import commit, detach, finding, is_writable, run_advice
+from tests.support.changes.healing import healing
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
+
+
+@pytest.fixture(params=["mysqld", "mariadbd"])
+def cluster(request):
+    """A pair whose master has restarted and taken writes while its replica was down."""
+    with healing(request.getfixturevalue(request.param), 1) as cluster:
+        master, rival = cluster.servers
+        cluster.watch(**UNMANAGED, RecoverMasterClusterFilters=[]).await_record(*cluster.servers)
+        rival.kill()
+        cluster.node.wait_said(f"{rival.key}: connection refused", 30)
+        master.restart()
+        run_advice(cluster, finding(cluster, master, "-c set-writeable"), "set-writeable")
+        commit(master)
+        await_polls(cluster, master)
+        yield cluster
+
+
+def start_and_promote(server, *, keeps_channel=False):
+    server.start()
+    if not keeps_channel:
+        detach(server)
+    server.execute("SET GLOBAL read_only = 0")
+    commit(server)
+
+
+@pytest.mark.parametrize("keeps_channel", [False, True])
+def test_it_succeeds_a_dead_master_that_has_other_writes_only_on_request(cluster, keeps_channel):
+    master, rival = cluster.servers
+    with cluster.node_down():
+        master.kill()
+        start_and_promote(rival, keeps_channel=keeps_channel)
+    advice = finding(cluster, master, "writes that the other lacks")
+    await_polls(cluster, rival)
+    assert "was promoted manually" not in str(cluster.node.api("audit"))
+
+    if keeps_channel:
+        run_advice(cluster, advice, "reset-replica")
+    run_advice(cluster, advice, "follow-promotion")
+
+    master.start()
+    finding(cluster, master, f"that {rival.key} lacks")
+    assert is_writable(rival) and not is_writable(master)
+
+
+def test_the_old_master_is_fenced_if_its_successor_was_started_after_its_death(cluster):
+    master, rival = cluster.servers
+    master.kill()
+    finding(cluster, master, "Dead")
+    start_and_promote(rival)
+    cluster.until(lambda: "was promoted manually" in str(cluster.node.api("audit")))
+    with cluster.node_down():
+        master.start()
+        master.execute("SET GLOBAL read_only = 0")
+
+    cluster.until(lambda: not is_writable(master))
+    assert is_writable(rival)
