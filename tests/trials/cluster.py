@@ -135,7 +135,8 @@ class Cluster:
         self.execute(
             name, f"SET {'PERSIST' if can_persist else 'GLOBAL'} {option.replace('-', '_')} = {value}"
         )
-        if not can_persist:
+        # MySQL can apply a persisted value after the IO thread has started, which then fails on a change.
+        if not can_persist or option == "rpl-semi-sync-replica-enabled":
             self[name].options[self.dialect(option)] = str(value)
 
     def set_durability(self, durability: str) -> None:
