@@ -13,8 +13,8 @@ from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.relay_logs import channel_of, relay_log_positions, start_would_discard
 from services.model.coordinates import INNODB_BINLOG_SUFFIX
-from services.mysql.connection import Row
-from services.mysql.errors import MySQLError, StatementError
+from services.mysql.connection import Connection, Row
+from services.mysql.errors import ConnectError, MySQLError, StatementError
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
@@ -24,6 +24,7 @@ __all__ = ["check_applier_not_blocked", "pin_relay_log", "start_without_delay", 
 _STOP_SECONDS = 70.0
 """Unless it is killed, MySQL's applier waits 60 s for the rest of a partly received transaction."""
 _CHECK_SECONDS = 0.25
+_PROBE_SECONDS = 1.0
 _BUSY_SECONDS = 5.0
 """The time that a busy applier is given to finish its transaction before it is killed."""
 _BLOCKED_SECONDS = 2.0
@@ -53,9 +54,24 @@ async def stop_both_threads(step: Step, env: Environment, session: FencedSession
         if is_urgent and not stopping.done():
             with contextlib.suppress(MySQLError):  # if the KILL fails, wait for the STOP
                 await _kill_applier(step, session, stopping)
+            await _wait_while_responding(step, env, stopping)
         await stopping
     finally:
         stopping.cancel()
+
+
+async def _wait_while_responding(step: Step, env: Environment, stopping: asyncio.Task[list[Row]]) -> None:
+    """Wait for the STOP, but raise ConnectError if the server is lost: the wait blocks all other changes."""
+    deadline = time.monotonic() + env.timing.stop
+    while not (await asyncio.wait({stopping}, timeout=_PROBE_SECONDS))[0]:
+        try:
+            await (await Connection.open(step.instance, env.login, timeout=env.timing.statement)).close()
+        except ConnectError as error:
+            if error.outcome.is_connection_failure:
+                if time.monotonic() > deadline and not stopping.done():
+                    raise
+                continue
+        deadline = time.monotonic() + env.timing.stop
 
 
 async def _kill_applier(step: Step, session: FencedSession, stopping: asyncio.Task[list[Row]]) -> None:

@@ -12,7 +12,9 @@ import pytest
 
 from services.changes.executor import Executor
 from services.changes.failover.dead_master import DeadMasterRecovery
+from services.changes.steps.appliers import stop_both_threads
 from services.model.records.recoveries import JournalPhase
+from services.mysql.errors import ConnectError
 from services.mysql.poll import PolledServer
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.rehearsal import rehearse
@@ -351,6 +353,21 @@ async def test_a_promotion_is_announced_while_a_replica_is_slow_to_follow(world)
     await env.sessions.close()
     assert announced == [(chosen.key, False)]
     wait_until(lambda: follows(slow, chosen))
+
+
+async def test_a_replica_that_hangs_while_it_stops_is_given_up(world):
+    replica = world.replicas[0]
+    env = world.environment()
+    env = replace(env, timing=replace(env.timing, stop=1.0))
+    step = Step(number=1, stage=1, kind=StepKind.REPOINT, instance=replica.key, what="stop")
+    session = await env.sessions.on(replica.key)
+    replica.pause()
+    try:
+        with pytest.raises(ConnectError):
+            await asyncio.wait_for(stop_both_threads(step, env, session), 30)
+    finally:
+        replica.resume()
+        await env.sessions.close()
 
 
 async def test_a_heartbeat_notices_changes_of_semi_sync(world):
