@@ -278,7 +278,8 @@ class ClusterIdentities:
             if has_rejoined(topology, deposed.key, record.master_key):
                 await self._record_rejoin(deposed, record.master_key)
             elif is_reinstated(topology, deposed.key, record.master_key):
-                await self._change_master(record, deposed.key)
+                if not await self._is_recovering(record.id):  # a promotion removes the old channel last
+                    await self._change_master(record, deposed.key)
             elif adopter := find_adopting_master(topology, deposed.key, record.id):
                 await self._record_rejoin(deposed, adopter)  # or it would be fenced if promoted there
 
@@ -289,13 +290,15 @@ class ClusterIdentities:
         successor = find_manual_promotion(old, topology) if old is not None else None
         if record is None or old is None or successor is None or successor in self.deposed_keys:
             return
-        if topology.instances[successor].is_replica:  # orchestray's own promotions pass through this state
-            running = await self._store.journal.open_recoveries()
-            if any(item.recovery.analysis_entry.cluster_id == cluster_id for item in running):
-                return
+        if topology.instances[successor].is_replica and await self._is_recovering(cluster_id):
+            return  # orchestray's own promotions pass through this state
         own = self._find_by_master(successor)
         if own is None or not (own.alias or own.promoted_at):  # otherwise it is an established cluster
             await self._replace_master(record, old, topology.instances[successor])
+
+    async def _is_recovering(self, cluster_id: str) -> bool:
+        running = await self._store.journal.open_recoveries()
+        return any(item.recovery.analysis_entry.cluster_id == cluster_id for item in running)
 
     async def follow_promotion(self, old: Instance, new: Instance, topology: Topology) -> str:
         """Record a promotion confirmed by an operator, or return why it is refused. Raises StoreError."""

@@ -25,6 +25,7 @@ from services.planning.ranking import PromotionOption, rank
 from services.planning.semi_sync.commit_holders import (
     clients_of,
     has_reached_position,
+    may_have_discarded_commits,
     with_latest_departures,
 )
 
@@ -141,7 +142,12 @@ def check_acknowledged_writes(
         return None if is_seen else _check_unpolled_master(frozen)
     failed = with_latest_departures(frozen)
     clients = clients_of(failed, (*frozen.reachable, *frozen.unreachable))
-    uncovered = [entry for entry in failed.departures if not has_reached_position(option.has, entry.bound)]
+    uncovered = [
+        entry
+        for entry in failed.departures
+        if not has_reached_position(option.has, entry.bound)
+        or may_have_discarded_commits(frozen, entry, option.has)
+    ]
     released = {entry.key for entry in failed.departures if entry.is_released and entry not in uncovered}
     unstopped = [
         down.key for down in frozen.unreachable if clients.may_include(down) and down.key not in released

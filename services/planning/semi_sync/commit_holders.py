@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
 
-from services.model.instance import CheckOutcome, Instance
+from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.log_prefix import LogPrefix
@@ -21,7 +21,7 @@ from services.model.records.cluster_record import WriteState
 from services.model.records.departure import NO_POSITION, Departure, DepartureCause, Position
 from services.model.topology.merging import as_promoted, has_lossless_settings
 from services.model.transactions import TransactionSet
-from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges
+from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, is_receiving
 from services.planning.holdings import authored_by, empty_set_for, executed_by, replica_transactions
 from services.planning.lost_data import describe_data_loss, master_before_data_loss
 
@@ -34,6 +34,7 @@ __all__ = [
     "clients_of",
     "has_reached_position",
     "may_be_out_of_order",
+    "may_have_discarded_commits",
     "with_latest_departures",
     "without_stored_bounds",
 ]
@@ -124,6 +125,22 @@ def with_latest_departures(frozen: FrozenCluster) -> Instance:
     return failed
 
 
+def may_have_discarded_commits(frozen: FrozenCluster, departure: Departure, held: TransactionSet) -> bool:
+    """Return whether a replica that left a silent master may have been the last one to receive from it.
+
+    A change of source discards the relay log, so the bound can miss the last commits. That matters only if
+    a partition had cut off the replicas that hold ``held``. A crash ends all connections at once.
+    """
+    failed = frozen.failed
+    remaining = {replica.key for replica in (*frozen.reachable, *frozen.unreachable)}
+    has_left = departure.cause is DepartureCause.RECONFIGURED and departure.key not in remaining
+    listed = {replica.server_id for replica in failed.registered_replicas}
+    was_connected = failed.seen_at <= departure.since and (not listed or departure.server_id in listed)
+    if not has_left or not was_connected or not failed.last_check_outcome.is_timeout:
+        return False
+    return not authored_by(failed, held) - _transactions_at(departure.bound, like=held)
+
+
 def may_be_out_of_order(before: Instance, after: Instance) -> bool:
     """Return whether two polls of an unchanged replica overlapped, explaining a lower uptime or position."""
     ended = before.seen_at + before.last_discovery_latency_ns / 1e9
@@ -156,8 +173,16 @@ def _detect_departure(
                 seen = _reconfigured_departure(new, master, before, after).bound.gtids
                 bound = replace(bound, gtids=",".join(filter(None, (bound.gtids, seen))))
             return replace(new, cause=DepartureCause.RECONFIGURED, bound=bound)
+        if after.master_key != master.key and _was_piling_up_relay_log(before):
+            return replace(new, cause=DepartureCause.RECONFIGURED)
         return _reconfigured_departure(new, master, before, after)
     return None
+
+
+def _was_piling_up_relay_log(replica: Instance) -> bool:
+    """Return whether a replica was receiving without applying. A change of source discards that backlog."""
+    is_held_back = replica.applier_state is not ThreadState.RUNNING or replica.sql_delay_seconds > 0
+    return is_receiving(replica) and is_held_back
 
 
 def _stayed_within(bound: Position, master: Instance, replica: Instance) -> bool:

@@ -26,12 +26,12 @@ def refusal(cluster, words):
     return cluster.until(lambda: words in (text := str(cluster.node.api("audit-recovery"))) and text, 60)
 
 
-def watch_lossless(cluster, master):
+def watch_lossless(cluster, master, **settings):
     """Enable lossless semi-sync, wait until the node has seen it, and return the rows that all have."""
     execute(master, *LOSSLESS)
     rows = commit(master)
     cluster.synchronise()
-    cluster.watch(**UNMANAGED).await_record(*cluster.servers)
+    cluster.watch(**UNMANAGED | settings).await_record(*cluster.servers)
     cluster.until(lambda: cluster.rehearsal(master).get("Loss", {}).get("IsLossless"))
     return rows
 
