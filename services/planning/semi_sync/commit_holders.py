@@ -21,7 +21,7 @@ from services.model.records.cluster_record import WriteState
 from services.model.records.departure import NO_POSITION, Departure, DepartureCause, Position
 from services.model.topology.merging import as_promoted, has_lossless_settings
 from services.model.transactions import TransactionSet
-from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, is_receiving
+from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges
 from services.planning.holdings import authored_by, empty_set_for, executed_by, replica_transactions
 from services.planning.lost_data import describe_data_loss, master_before_data_loss
 
@@ -182,7 +182,7 @@ def _detect_departure(
 def _was_piling_up_relay_log(replica: Instance) -> bool:
     """Return whether a replica was receiving without applying. A change of source discards that backlog."""
     is_held_back = replica.applier_state is not ThreadState.RUNNING or replica.sql_delay_seconds > 0
-    return is_receiving(replica) and is_held_back
+    return replica.receiver_state is ThreadState.RUNNING and is_held_back
 
 
 def _stayed_within(bound: Position, master: Instance, replica: Instance) -> bool:
