@@ -16,6 +16,7 @@ from services.planning.failover.frozen_cluster import acknowledges
 from services.planning.lost_data import describe_data_loss
 from services.planning.semi_sync.commit_holders import (
     after_master_poll,
+    after_master_timeout,
     after_replica_poll,
     may_be_out_of_order,
     without_stored_bounds,
@@ -82,6 +83,8 @@ class SemiSyncTracker:
             seconds = self._absent_seconds(key, now) if master.departures else 0.0
             master = master if before.seen_at else without_stored_bounds(master)
             master = after_master_poll(master, replicas, seconds)
+        if master.last_check_outcome.is_timeout:
+            master = after_master_timeout(master, replicas)
         self._put(master)
         is_up, is_lossless = master.last_check_outcome is CheckOutcome.OK, has_lossless_settings(master)
         if (

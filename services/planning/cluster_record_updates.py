@@ -188,8 +188,8 @@ class _RecordUpdate:
                 member = replace(
                     member,
                     is_unconfirmed=self._is_unconfirmed(member, server),
-                    had_orphans=bool(member.orphaned_gtids) if self._takes_writes else member.had_orphans,
-                    had_errant=bool(server.gtid_errant) if self._takes_writes else member.had_errant,
+                    old_orphans=member.orphaned_gtids if self._takes_writes else member.old_orphans,
+                    old_errant=server.gtid_errant if self._takes_writes else member.old_errant,
                 )
                 members.append(self._confirm_state(member, server, is_detached=key not in inside))
         record = replace(before, members=tuple(sorted(members, key=lambda entry: entry.key)))

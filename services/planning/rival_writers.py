@@ -60,7 +60,7 @@ def check_members(
         elif root.key != server.key and is_recorded_server(other, member, master.membership):
             objection = _check_rival_root(claim, member, root, master, known)
         else:
-            objection = None
+            objection = _check_replaced_rival(claim, member, other, master) if root is other else None
         if objection is not None:
             yield objection
 
@@ -147,6 +147,9 @@ def _check_unseen_promotion(
         if downstream.master_key == replica.key and _is_witness(claim, downstream, member, master):
             written = extra_writes_from(replica, downstream, master)
             written |= extra_writes_from(recorded, downstream, master)
+            witness = master.membership.member(downstream.key)
+            if witness is not None and (claim.is_promotion or not downstream.is_last_check_valid):
+                written -= parse_gtids_for(master, witness.old_orphans)
             if extra := written - transactions_on(replica, master):
                 state, way = (
                     ("was restored or rebuilt", "")
@@ -164,7 +167,7 @@ def _is_witness(claim: WriteReason, server: Instance, source: Member, master: In
     if not claim.is_promotion and server.is_last_check_valid:
         return True
     member = master.membership.member(server.key)
-    if member is None or member.was_restored or member.had_orphans:
+    if member is None or member.was_restored:
         return False
     # What a poll has shown remains true when the witness becomes unreachable.
     return not is_lost_or_rebuilding(server) if claim.is_promotion else source.role is Role.REPLICA
@@ -199,6 +202,23 @@ def _check_rival_root(
     if left_unseen and will_return and claim is not WriteReason.ROLLBACK:
         text = f"{root.key} was made writable after {master.key} and has replicas of its own"
         return Objection(Condition.EXCLUSIVITY, text, f"{separate}; {promoted}")
+    return None
+
+
+def _check_replaced_rival(
+    claim: WriteReason, member: Member, server: Instance, master: Instance
+) -> Objection | None:
+    """Detect a member that was the writable master of another member before it lost its identity."""
+    own = server.membership
+    left_unseen = member.role is Role.REPLICA and not member.is_detached
+    was_master = own.master == server.key and own.writes is WriteState.WRITABLE
+    if not left_unseen or not was_master or claim is WriteReason.ROLLBACK:
+        return None
+    for follower in own.members:
+        if follower.key not in (server.key, master.key) and master.membership.member(follower.key):
+            text = f"{server.key} was made writable after {master.key}, with {follower.key} as its replica"
+            fix = f"to continue without its writes, run {override_command(claim, master)}"
+            return Objection(Condition.EXCLUSIVITY, text, fix)
     return None
 
 
@@ -244,10 +264,10 @@ def _writes_by_author(
         yield author, extra_writes_from(author, holder, master)
     for entry in master.membership.members:  # a member may have been promoted, and then reinstalled
         server = known.get(entry.key)
-        is_suspect = entry.role is Role.REPLICA and not entry.had_errant
-        if is_suspect and server is not None and entry.server_uuid != server.server_uuid:
+        if entry.role is Role.REPLICA and server is not None and entry.server_uuid != server.server_uuid:
             recorded = with_fields(server, {"server_uuid": entry.server_uuid})
-            yield recorded, extra_writes_from(recorded, holder, master)
+            written = extra_writes_from(recorded, holder, master)
+            yield recorded, written - parse_gtids_for(master, entry.old_errant)
     source = master.membership.member(root.key)
     if source is not None and source.was_promoted and not is_recorded_server(root, source, master.membership):
         # A stranger has taken the address of the promoted member, so that member's identity is unknown.

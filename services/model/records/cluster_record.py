@@ -82,10 +82,10 @@ class Member:
     """The member's transactions that were missing on both the master and the server that wrote them."""
     are_gtids_reused: bool = False
     """Whether the originating server has since reused some of the orphaned GTIDs for other transactions."""
-    had_orphans: bool = False
-    """Whether it had orphaned GTIDs when the master was last writable. If so, they indicate no promotion."""
-    had_errant: bool = False
-    """Whether it had errant transactions when the master was last writable."""
+    old_orphans: str = ""
+    """Its orphaned GTIDs when the master was last writable, which therefore indicate no promotion."""
+    old_errant: str = ""
+    """Its errant transactions when the master was last writable."""
 
 
 @fast_pickle
@@ -175,6 +175,9 @@ def _member_row(member: Member) -> list[object]:
 def _parse_member(values: list[Any]) -> Member:
     named = dict(zip(_MEMBER_FIELDS, values, strict=False))
     named.update(key=InstanceKey(*named["key"]), role=Role(named["role"]), history=History(named["history"]))
+    for name in ("old_orphans", "old_errant"):  # a stored record may hold only a flag here
+        if isinstance(named.get(name), bool):
+            del named[name]
     return Member(**named)
 
 

@@ -25,7 +25,6 @@ from services.planning.ranking import PromotionOption, rank
 from services.planning.semi_sync.commit_holders import (
     clients_of,
     has_reached_position,
-    may_have_discarded_commits,
     with_latest_departures,
 )
 
@@ -142,12 +141,7 @@ def check_acknowledged_writes(
         return None if is_seen else _check_unpolled_master(frozen)
     failed = with_latest_departures(frozen)
     clients = clients_of(failed, (*frozen.reachable, *frozen.unreachable))
-    uncovered = [
-        entry
-        for entry in failed.departures
-        if not has_reached_position(option.has, entry.bound)
-        or may_have_discarded_commits(frozen, entry, option.has)
-    ]
+    uncovered = [entry for entry in failed.departures if not has_reached_position(option.has, entry.bound)]
     released = {entry.key for entry in failed.departures if entry.is_released and entry not in uncovered}
     unstopped = [
         down.key for down in frozen.unreachable if clients.may_include(down) and down.key not in released
@@ -205,7 +199,7 @@ def _may_be_lossless(frozen: FrozenCluster) -> bool:
 
 _CAUSE_TEXT = {
     DepartureCause.PROMOTED: "failed before any replica had fetched the last commits of the previous master",
-    DepartureCause.RELAY_LOG_LOST: "discarded its relay log in a restart, or had not synced it "
+    DepartureCause.RELAY_LOG_LOST: "discarded its relay log in a restart or reset, or had not synced it "
     "(sync_relay_log), possibly with the only copy of acknowledged transactions",
     DepartureCause.RECONFIGURED: "was just moved or reconfigured, and may have acknowledged transactions "
     "that the other replicas lack",

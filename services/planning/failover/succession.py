@@ -105,7 +105,9 @@ class SuccessionCheck:
         was_lossless = has_lossless_settings(failed) or has_restarted_without_lossless(failed)
         for holder in self.frozen.strays if was_lossless else ():
             member = failed.membership.member(holder.key)
-            if member is None or member.role is not Role.REPLICA or not acknowledges(holder):
+            if member is None or member.role is not Role.REPLICA:
+                continue
+            if not acknowledges(holder) and not member.acknowledging_run:  # a restart can reset the setting
                 continue
             missing = authored_by(failed, executed_by(holder, like=best.has) - best.has)
             if member.is_detached:  # the master was polled since, so it lost the rest in a restore

@@ -29,12 +29,12 @@ __all__ = [
     "Clients",
     "absent_but_connected_replicas",
     "after_master_poll",
+    "after_master_timeout",
     "after_promotion",
     "after_replica_poll",
     "clients_of",
     "has_reached_position",
     "may_be_out_of_order",
-    "may_have_discarded_commits",
     "with_latest_departures",
     "without_stored_bounds",
 ]
@@ -125,20 +125,23 @@ def with_latest_departures(frozen: FrozenCluster) -> Instance:
     return failed
 
 
-def may_have_discarded_commits(frozen: FrozenCluster, departure: Departure, held: TransactionSet) -> bool:
-    """Return whether a replica that left a silent master may have been the last one to receive from it.
+def after_master_timeout(master: Instance, replicas: Sequence[Instance]) -> Instance:
+    """Forget the bounds of replicas that have left a master which is now silent, since its last poll.
 
-    A change of source discards the relay log, so the bound can miss the last commits. That matters only if
-    a partition had cut off the replicas that hold ``held``. A crash ends all connections at once.
+    A change of source discards the relay log, so such a bound can miss the last commits. A partition may have
+    kept those from the other replicas, whereas a crash ends all connections at once.
     """
-    failed = frozen.failed
-    remaining = {replica.key for replica in (*frozen.reachable, *frozen.unreachable)}
-    has_left = departure.cause is DepartureCause.RECONFIGURED and departure.key not in remaining
-    listed = {replica.server_id for replica in failed.registered_replicas}
-    was_connected = failed.seen_at <= departure.since and (not listed or departure.server_id in listed)
-    if not has_left or not was_connected or not failed.last_check_outcome.is_timeout:
-        return False
-    return not authored_by(failed, held) - _transactions_at(departure.bound, like=held)
+    remaining = {replica.key for replica in replicas}
+    listed = {replica.server_id for replica in master.registered_replicas}
+
+    def is_doubtful(entry: Departure) -> bool:
+        was_connected = master.seen_at <= entry.since and (not listed or entry.server_id in listed)
+        return entry.cause is DepartureCause.RECONFIGURED and entry.key not in remaining and was_connected
+
+    departures = tuple(
+        replace(entry, bound=NO_POSITION) if is_doubtful(entry) else entry for entry in master.departures
+    )
+    return master if departures == master.departures else with_fields(master, {"departures": departures})
 
 
 def may_be_out_of_order(before: Instance, after: Instance) -> bool:
@@ -173,9 +176,9 @@ def _detect_departure(
                 seen = _reconfigured_departure(new, master, before, after).bound.gtids
                 bound = replace(bound, gtids=",".join(filter(None, (bound.gtids, seen))))
             return replace(new, cause=DepartureCause.RECONFIGURED, bound=bound)
-        if after.master_key != master.key and _was_piling_up_relay_log(before):
-            return replace(new, cause=DepartureCause.RECONFIGURED)
-        return _reconfigured_departure(new, master, before, after)
+        moved = _reconfigured_departure(new, master, before, after)
+        has_lost_backlog = after.master_key != master.key and _was_piling_up_relay_log(before)
+        return replace(moved, bound=NO_POSITION) if has_lost_backlog else moved
     return None
 
 
@@ -188,10 +191,11 @@ def _was_piling_up_relay_log(replica: Instance) -> bool:
 def _stayed_within(bound: Position, master: Instance, replica: Instance) -> bool:
     """Return False if the bound is unknown, or the replica has passed it in a reconnect that no poll saw."""
     none = empty_set_for(master, [replica])
-    if not bound.is_known or not bound.gtids or isinstance(none, LogPrefix):
+    if not bound.is_known or isinstance(none, LogPrefix):
         return bound.is_known
     held = authored_by(master, replica_transactions(master, replica, none).all)
-    return not held - _transactions_at(bound, like=held)
+    # The bound is emptied once other replicas have passed it, so the master's last poll stands in for it.
+    return not held - (_transactions_at(bound, like=held) if bound.gtids else executed_by(master, like=held))
 
 
 def _restarted_between_polls(master: Instance, before: Instance, after: Instance) -> bool:
@@ -233,6 +237,10 @@ def _has_restarted(before: Instance, after: Instance) -> bool:
 
 def _lost_relay_log(master: Instance, before: Instance, after: Instance) -> bool:
     if _has_restarted(before, after) and after.restart_may_lose_relay_log:
+        return True
+    old, new = before.relaylog_coordinates, after.relaylog_coordinates
+    is_rewound = (new.file_number or 0, new.log_pos) < (old.file_number or 0, old.log_pos)
+    if is_rewound and _was_piling_up_relay_log(before):
         return True
     none = empty_set_for(master, [after])
     had, has = (replica_transactions(master, poll, none) for poll in (before, after))

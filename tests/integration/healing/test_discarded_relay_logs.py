@@ -1,9 +1,21 @@
-"""A DBA resets a semi-sync replica, which discards its relay log, just before the master fails."""
+"""A reset or a restart discards a semi-sync replica's relay log just before the master fails."""
+
+import os
+import signal
+from contextlib import contextmanager
 
 import pytest
 
-from tests.integration.healing.test_unpolled_changes import refusal, watch_lossless
-from tests.support.changes.by_hand import commit, detach, execute, is_writable, rows_of, run_advice
+from tests.integration.healing.test_unpolled_changes import ACKNOWLEDGE, await_polls, refusal, watch_lossless
+from tests.support.changes.by_hand import (
+    commit,
+    detach,
+    execute,
+    is_writable,
+    rows_of,
+    run_advice,
+    stays_read_only,
+)
 from tests.support.changes.healing import healing
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
@@ -13,9 +25,21 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 def cluster(request):
     with healing(request.getfixturevalue(request.param)) as cluster:
         for replica in cluster.servers[1:]:
-            execute(replica, "SET GLOBAL rpl_semi_sync_replica_enabled = 1", "STOP REPLICA", "START REPLICA")
+            execute(replica, *ACKNOWLEDGE)
         watch_lossless(cluster, cluster.servers[0], InstancePollSeconds=300)
         yield cluster
+
+
+@contextmanager
+def paused_node(cluster):
+    processes = list(cluster.node.marked.processes())
+    for pid in processes:
+        os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        for pid in processes:
+            os.kill(pid, signal.SIGCONT)
 
 
 def poll(cluster, *servers):
@@ -23,35 +47,65 @@ def poll(cluster, *servers):
         cluster.node.api(f"refresh/{server.key.hostname}/{server.port}")
 
 
-@pytest.mark.parametrize("failure", ["silence", "crash with a known backlog"])
+@pytest.mark.parametrize("failure", ["silence", "crash", "crash after a reset that keeps the source"])
 def test_the_failover_is_refused_if_only_the_reset_replica_may_have_had_the_last_commits(cluster, failure):
     master, behind, reset = cluster.servers
-    earlier = rows_of(master)
     execute(reset, "STOP REPLICA SQL_THREAD")
     if failure != "silence":
         poll(cluster, reset)
+    earlier = rows_of(master) | commit(master)
+    cluster.until(lambda: rows_of(behind) == earlier)
     execute(behind, "STOP REPLICA IO_THREAD")
     commit(master)
-    detach(reset)
+    execute(reset, "STOP REPLICA", "RESET REPLICA" if "keeps" in failure else "RESET REPLICA ALL")
     master.pause() if failure == "silence" else master.kill()
     execute(behind, "START REPLICA IO_THREAD")
 
     advice = refusal(cluster, "refused (rule 3)")
-    assert not is_writable(behind)
+    master.kill()
+    assert stays_read_only(behind)
 
     run_advice(cluster, advice, "force-master-failover")
     assert is_writable(behind) and rows_of(behind) == earlier
 
 
-@pytest.mark.parametrize("failure", ["silence after more writes", "silence after a poll", "crash"])
+@pytest.mark.parametrize("failure", ["silence after a poll", "crash"])
 def test_the_master_is_replaced_if_the_other_replica_stayed_connected(cluster, failure):
     master, other, reset = cluster.servers
-    rows = rows_of(master)
     detach(reset)
-    if failure == "silence after more writes":
-        rows |= commit(master)
-    elif failure == "silence after a poll":
+    rows = rows_of(master) | commit(master)
+    if failure == "crash":
+        master.kill()
+    else:
         poll(cluster, reset, master)
-    master.kill() if failure == "crash" else master.pause()
+        master.pause()
 
     assert cluster.master([other]) is other and rows_of(other) == rows
+
+
+def test_a_relay_log_counts_as_lost_if_an_absent_replica_returned_and_crashed_between_polls(mariadbd):
+    with healing(mariadbd) as cluster:
+        master, behind, holder = cluster.servers
+        for replica in (behind, holder):
+            execute(replica, *ACKNOWLEDGE)
+        rows = watch_lossless(cluster, master, AbsentReplicaSeconds=0)
+        holder.kill()
+        cluster.node.wait_said(f"{holder.key}: connection refused", 30)
+        for _ in range(2):
+            rows |= commit(master)
+            await_polls(cluster, master)
+        with paused_node(cluster):
+            holder.start()
+            execute(holder, *ACKNOWLEDGE)
+            execute(behind, "STOP REPLICA IO_THREAD")
+            rows |= commit(master)
+            cluster.until(lambda: rows_of(holder) == rows)
+            execute(holder, "STOP REPLICA SQL_THREAD")
+            commit(master)
+            master.kill()
+            holder.kill()
+            holder.start()
+            execute(behind, "START REPLICA IO_THREAD")
+
+        refusal(cluster, f"{holder.key} discarded its relay log")
+        assert not is_writable(holder) and not is_writable(behind)

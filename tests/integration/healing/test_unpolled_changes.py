@@ -21,6 +21,8 @@ from tests.support.changes.healing import healing
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
+ACKNOWLEDGE = ("SET GLOBAL rpl_semi_sync_replica_enabled = 1", "STOP REPLICA", "START REPLICA")
+
 
 def refusal(cluster, words):
     return cluster.until(lambda: words in (text := str(cluster.node.api("audit-recovery"))) and text, 60)
@@ -62,7 +64,7 @@ def test_commits_that_only_a_detached_replica_acknowledged_block_the_failover(
     with healing(request.getfixturevalue(flavour), 1, below_last=1) as cluster:
         master, behind, holder = cluster.servers
         for replica in (behind, holder):
-            execute(replica, "SET GLOBAL rpl_semi_sync_replica_enabled = 1", "STOP REPLICA", "START REPLICA")
+            execute(replica, *ACKNOWLEDGE)
         earlier = watch_lossless(cluster, master)
         with cluster.node_down():
             follow(cluster, holder, master)
@@ -96,7 +98,7 @@ def test_a_detached_replica_blocks_the_failover_of_a_master_that_restarted_witho
 ):
     with healing(request.getfixturevalue(flavour)) as cluster:
         master, behind, holder = cluster.servers
-        execute(holder, "SET GLOBAL rpl_semi_sync_replica_enabled = 1", "STOP REPLICA", "START REPLICA")
+        execute(holder, *ACKNOWLEDGE)
         earlier = watch_lossless(cluster, master)
         execute(behind, "STOP REPLICA IO_THREAD")
         rows = earlier | commit(master)
@@ -192,7 +194,7 @@ def test_a_replica_that_was_promoted_and_then_restored_does_not_replace_the_mast
     with healing(request.getfixturevalue(flavour)) as cluster:
         master, promoted, holder = cluster.servers
         backed_up(cluster, [promoted])
-        execute(holder, "SET GLOBAL rpl_semi_sync_replica_enabled = 1", "STOP REPLICA", "START REPLICA")
+        execute(holder, *ACKNOWLEDGE)
         earlier = watch_lossless(cluster, master)
         with cluster.node_down():
             master.kill()

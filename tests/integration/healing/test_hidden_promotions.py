@@ -1,0 +1,101 @@
+"""A member is promoted or detached by hand, and then a restart, restore or reinstall hides the signs."""
+
+import pytest
+
+from tests.integration.healing.test_restored_members import LOSSLESS, UNMANAGED, reinstall
+from tests.integration.healing.test_unpolled_changes import ACKNOWLEDGE, await_polls, refusal, watch_lossless
+from tests.support.changes.by_hand import (
+    backed_up,
+    commit,
+    detach,
+    execute,
+    finding,
+    follow,
+    is_writable,
+    restore,
+    rows_of,
+    run_advice,
+    stays_read_only,
+)
+from tests.support.changes.healing import healing
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
+
+
+@pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
+def test_the_advice_to_start_the_only_holder_of_the_last_commits_works(request, flavour):
+    with healing(request.getfixturevalue(flavour), 1, below_last=1) as cluster:
+        master, behind, holder = cluster.servers
+        for replica in (behind, holder):
+            execute(replica, *ACKNOWLEDGE)
+        earlier = watch_lossless(cluster, master)
+        with cluster.node_down():
+            follow(cluster, holder, master)
+            execute(behind, "STOP REPLICA IO_THREAD")
+            rows = earlier | commit(master)
+            cluster.until(lambda: rows_of(holder) == rows)
+            detach(holder)
+        await_polls(cluster, master, holder)
+        holder.kill()
+        cluster.node.wait_said(f"{holder.key}: connection refused", 30)
+        master.kill()
+        execute(behind, "START REPLICA IO_THREAD")
+        advice = refusal(cluster, "start it and run")
+
+        holder.start()
+
+        assert stays_read_only(behind)
+        run_advice(cluster, advice, "follow-promotion")
+        run_advice(cluster, finding(cluster, holder, "-c set-writeable"), "set-writeable")
+        assert cluster.master() is holder and rows_of(holder) == rows
+
+
+def test_an_old_errant_write_does_not_hide_a_later_promotion(mysqld):
+    with healing(mysqld, 2, below_last=1) as cluster:
+        master, intact, middle, leaf = cluster.servers
+        for replica in (intact, leaf):
+            execute(replica, *ACKNOWLEDGE)
+        rows = watch_lossless(cluster, master)
+        middle.execute("SET GLOBAL super_read_only = 0", "CREATE DATABASE errant")
+        await_polls(cluster, master, middle, leaf)
+        with cluster.node_down():
+            master.kill()
+            detach(middle)
+            execute(middle, *LOSSLESS, "SET GLOBAL read_only = 0")
+            execute(leaf, *ACKNOWLEDGE)
+            rows |= commit(middle)
+            cluster.until(lambda: rows_of(leaf) == rows)
+            reinstall(cluster, middle, mysqld)
+
+        refusal(cluster, "may have been promoted by hand")
+        assert not is_writable(intact)
+
+
+def test_an_old_orphaned_write_does_not_hide_a_later_promotion(mariadbd):
+    with healing(mariadbd, 2, below_last=1) as cluster:
+        master, intact, middle, leaf = cluster.servers
+
+        def restore_middle():
+            middle.stop()
+            restore(middle)
+            middle.start()
+
+        backed_up(cluster, [middle])
+        cluster.watch(**UNMANAGED).await_record(*cluster.servers)
+        middle.execute("SET SESSION gtid_domain_id = 9", "CREATE DATABASE errant")
+        cluster.until(lambda: leaf.query("SHOW DATABASES LIKE 'errant'"))
+        restore_middle()
+        execute(leaf, "STOP REPLICA", "START REPLICA")
+        rows = commit(master)
+        cluster.until(lambda: rows_of(middle) == rows_of(intact) == rows_of(leaf) == rows)
+        await_polls(cluster, master, middle, leaf)
+        with cluster.node_down():
+            master.kill()
+            detach(middle)
+            middle.execute("SET GLOBAL read_only = 0")
+            rows |= commit(middle)
+            cluster.until(lambda: rows_of(leaf) == rows)
+            restore_middle()
+
+        refusal(cluster, "may have been promoted by hand")
+        assert not is_writable(intact) and not is_writable(middle)
