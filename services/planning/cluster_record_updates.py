@@ -283,14 +283,19 @@ class _RecordUpdate:
         return self._master.seen_at - self.pending[key][1]
 
     def _is_unconfirmed(self, member: Member, server: Instance) -> bool:
-        if server.is_last_check_valid:
-            return member.is_unconfirmed and not server.read_only and not server.replication_running
         before, master = self._before, self._master
         was_master = before.writes is not WriteState.NEVER
         is_reopened = (
             was_master and not master.read_only and before.has_different_start_time(master.started_at)
         )
-        return member.is_unconfirmed or (is_reopened and not member.is_detached)
+        if not server.is_last_check_valid:
+            return member.is_unconfirmed or (is_reopened and not member.is_detached)
+        # A node may have reopened the master in this member's absence, and stopped before it recorded that.
+        was_missed = is_reopened and abs(master.durability.started_at - master.started_at) <= 1
+        is_suspect = member.is_unconfirmed or (
+            was_missed and not member.is_detached and not member.is_writable
+        )
+        return is_suspect and not server.read_only and not server.replication_running
 
     def _confirm_state(self, member: Member, server: Instance, *, is_detached: bool) -> Member:
         """Record a member as detached or writable, but only after a later poll shows the master writable."""
