@@ -8,7 +8,7 @@ the replica acknowledged nothing. Once other replicas pass the bound, a failover
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
 
@@ -125,18 +125,19 @@ def with_latest_departures(frozen: FrozenCluster) -> Instance:
     return failed
 
 
-def after_master_timeout(master: Instance, replicas: Sequence[Instance]) -> Instance:
-    """Forget the bounds of replicas that have left a master which is now silent, since its last poll.
+def after_master_timeout(master: Instance, servers: Mapping[InstanceKey, Instance]) -> Instance:
+    """Forget the bounds of replicas that were detached since the last poll of a master which is now silent.
 
-    A change of source discards the relay log, so such a bound can miss the last commits. A partition may have
-    kept those from the other replicas, whereas a crash ends all connections at once.
+    A reset discards the relay log, so such a bound can miss the last commits. A partition may have kept those
+    from the other replicas, whereas a crash ends all connections at once. Moved replicas are exempt, because
+    a failover moves them itself, and its retry would be refused.
     """
-    remaining = {replica.key for replica in replicas}
     listed = {replica.server_id for replica in master.registered_replicas}
 
     def is_doubtful(entry: Departure) -> bool:
         was_connected = master.seen_at <= entry.since and (not listed or entry.server_id in listed)
-        return entry.cause is DepartureCause.RECONFIGURED and entry.key not in remaining and was_connected
+        is_detached = entry.key in servers and not servers[entry.key].is_replica
+        return entry.cause is DepartureCause.RECONFIGURED and is_detached and was_connected
 
     departures = tuple(
         replace(entry, bound=NO_POSITION) if is_doubtful(entry) else entry for entry in master.departures
@@ -227,10 +228,17 @@ def _reconfigured_departure(new: Departure, master: Instance, before: Instance, 
 
 def _has_restarted(before: Instance, after: Instance) -> bool:
     unseen_seconds = after.seen_at - before.seen_at if before.seen_at and not _is_up(before) else -1.0
+    # A change of source also resets the source's server id.
+    is_moved = after.is_replica and after.master_key != before.master_key and bool(before.started_at)
     return (
         after.uptime_seconds < before.uptime_seconds
         or after.uptime_seconds < unseen_seconds + 1
-        or (before.master_server_id != 0 and after.master_server_id == 0 and not _is_up(before))
+        or (
+            before.master_server_id != 0
+            and after.master_server_id == 0
+            and not _is_up(before)
+            and not is_moved
+        )
         or (before.started_at != 0 and after.started_at > before.started_at + 1)
     )
 

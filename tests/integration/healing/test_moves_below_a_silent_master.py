@@ -1,0 +1,56 @@
+"""A replica that is moved while its master hangs has lost nothing, so it must not block the failover."""
+
+import pymysql
+import pytest
+
+from tests.integration.healing.test_unpolled_changes import ACKNOWLEDGE, await_polls, watch_lossless
+from tests.support.changes.by_hand import commit, execute, finding, rows_of, run
+from tests.support.changes.healing import healing
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
+
+
+@pytest.fixture(params=["mysqld", "mariadbd"])
+def cluster(request):
+    with healing(request.getfixturevalue(request.param)) as cluster:
+        for replica in cluster.servers[1:]:
+            execute(replica, *ACKNOWLEDGE)
+        yield cluster
+
+
+def test_the_master_is_replaced_after_an_operator_has_regrouped_its_replicas(cluster):
+    master, upper, lower = cluster.servers
+    rows = watch_lossless(cluster, master)
+    run(cluster, "disable-global-recoveries")
+    master.pause()
+    finding(cluster, master, "sent nothing")
+    run(cluster, "relocate", "-i", lower.key, "-d", upper.key)
+    await_polls(cluster, lower)
+
+    run(cluster, "enable-global-recoveries")
+
+    assert rows_of(cluster.master([upper, lower])) == rows
+
+
+@pytest.mark.parametrize("interruption", ["failed hook", "node restart"])
+def test_a_failover_that_is_rolled_back_after_a_move_succeeds_when_retried(cluster, interruption, tmp_path):
+    master, preferred, sibling = cluster.servers
+    fails_once = f"test -e {tmp_path}/once || {{ touch {tmp_path}/once; exit 1; }}"
+    hooks = [fails_once] if interruption == "failed hook" else []
+    rows = watch_lossless(cluster, master, InstancePollSeconds=2, FenceProcesses=hooks)
+    run(cluster, "register-candidate", "-i", preferred.key, "--promotion-rule", "prefer")
+    # The lock keeps the preferred replica below its sibling until a poll has seen it there.
+    with pymysql.connect(unix_socket=str(preferred.socket_path), user="root", ssl_disabled=True) as lock:
+        lock.cursor().execute("LOCK TABLES app.written READ")
+        await_polls(cluster, master)
+        execute(preferred, "STOP REPLICA IO_THREAD")
+        rows |= commit(master)
+        master.pause()
+        execute(preferred, "START REPLICA IO_THREAD")
+        route = f"instance/{preferred.key.hostname}/{preferred.port}"
+        cluster.until(lambda: cluster.node.api(route)["MasterKey"]["Port"] == sibling.port)
+        if interruption == "node restart":
+            with cluster.node_down():
+                lock.cursor().execute("UNLOCK TABLES")
+
+    assert rows_of(cluster.master([preferred, sibling])) == rows
