@@ -6,7 +6,13 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.integration.healing.test_unpolled_changes import ACKNOWLEDGE, await_polls, refusal, watch_lossless
+from tests.integration.healing.test_unpolled_changes import (
+    ACKNOWLEDGE,
+    acknowledging,
+    await_polls,
+    refusal,
+    watch_lossless,
+)
 from tests.support.changes.by_hand import (
     commit,
     detach,
@@ -16,16 +22,13 @@ from tests.support.changes.by_hand import (
     run_advice,
     stays_read_only,
 )
-from tests.support.changes.healing import healing
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
 
 @pytest.fixture(params=["mysqld", "mariadbd"])
 def cluster(request):
-    with healing(request.getfixturevalue(request.param)) as cluster:
-        for replica in cluster.servers[1:]:
-            execute(replica, *ACKNOWLEDGE)
+    with acknowledging(request.getfixturevalue(request.param)) as cluster:
         watch_lossless(cluster, cluster.servers[0], InstancePollSeconds=300)
         yield cluster
 
@@ -84,10 +87,8 @@ def test_the_master_is_replaced_if_the_other_replica_stayed_connected(cluster, f
 
 
 def test_a_relay_log_counts_as_lost_if_an_absent_replica_returned_and_crashed_between_polls(mariadbd):
-    with healing(mariadbd) as cluster:
+    with acknowledging(mariadbd) as cluster:
         master, behind, holder = cluster.servers
-        for replica in (behind, holder):
-            execute(replica, *ACKNOWLEDGE)
         rows = watch_lossless(cluster, master, AbsentReplicaSeconds=0)
         holder.kill()
         cluster.node.wait_said(f"{holder.key}: connection refused", 30)

@@ -3,14 +3,20 @@
 import pytest
 
 from tests.integration.healing.test_restored_members import LOSSLESS, UNMANAGED, reinstall
-from tests.integration.healing.test_unpolled_changes import ACKNOWLEDGE, await_polls, refusal, watch_lossless
+from tests.integration.healing.test_unpolled_changes import (
+    ACKNOWLEDGE,
+    acknowledging,
+    await_polls,
+    detached_holder,
+    refusal,
+    watch_lossless,
+)
 from tests.support.changes.by_hand import (
     backed_up,
     commit,
     detach,
     execute,
     finding,
-    follow,
     is_writable,
     restore,
     rows_of,
@@ -24,17 +30,10 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
 @pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
 def test_the_advice_to_start_the_only_holder_of_the_last_commits_works(request, flavour):
-    with healing(request.getfixturevalue(flavour), 1, below_last=1) as cluster:
+    with acknowledging(request.getfixturevalue(flavour), 1, below_last=1) as cluster:
         master, behind, holder = cluster.servers
-        for replica in (behind, holder):
-            execute(replica, *ACKNOWLEDGE)
-        earlier = watch_lossless(cluster, master)
-        with cluster.node_down():
-            follow(cluster, holder, master)
-            execute(behind, "STOP REPLICA IO_THREAD")
-            rows = earlier | commit(master)
-            cluster.until(lambda: rows_of(holder) == rows)
-            detach(holder)
+        with detached_holder(cluster) as (_, rows):
+            assert rows_of(behind) < rows
         await_polls(cluster, master, holder)
         holder.kill()
         cluster.node.wait_said(f"{holder.key}: connection refused", 30)

@@ -3,18 +3,19 @@
 import pymysql
 import pytest
 
-from tests.integration.healing.test_unpolled_changes import ACKNOWLEDGE, await_polls, watch_lossless
+from tests.integration.healing.test_unpolled_changes import (
+    acknowledging,
+    await_polls,
+    watch_lossless,
+)
 from tests.support.changes.by_hand import commit, execute, finding, rows_of, run
-from tests.support.changes.healing import healing
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
 
 @pytest.fixture(params=["mysqld", "mariadbd"])
 def cluster(request):
-    with healing(request.getfixturevalue(request.param)) as cluster:
-        for replica in cluster.servers[1:]:
-            execute(replica, *ACKNOWLEDGE)
+    with acknowledging(request.getfixturevalue(request.param)) as cluster:
         yield cluster
 
 

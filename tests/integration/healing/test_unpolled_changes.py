@@ -1,5 +1,7 @@
 """A DBA changes servers by hand, mostly while the node is down, and then follows the node's advice."""
 
+from contextlib import contextmanager
+
 import pytest
 
 from tests.integration.healing.test_restored_members import LOSSLESS, UNMANAGED, reinstall, take_over
@@ -38,6 +40,32 @@ def watch_lossless(cluster, master, **settings):
     return rows
 
 
+@contextmanager
+def acknowledging(binary, *replicas, **shape):
+    """Yield a cluster in which every replica has semi-sync enabled."""
+    with healing(binary, *replicas, **shape) as cluster:
+        for replica in cluster.servers[1:]:
+            execute(replica, *ACKNOWLEDGE)
+        yield cluster
+
+
+@contextmanager
+def detached_holder(cluster):
+    """With the node down, let only the last server acknowledge some rows, and detach it.
+
+    Yield the rows that all servers have, and all rows.
+    """
+    master, behind, holder = cluster.servers
+    earlier = watch_lossless(cluster, master)
+    with cluster.node_down():
+        follow(cluster, holder, master)
+        execute(behind, "STOP REPLICA IO_THREAD")
+        rows = earlier | commit(master)
+        cluster.until(lambda: rows_of(holder) == rows)
+        detach(holder)
+        yield earlier, rows
+
+
 def await_polls(cluster, *servers):
     """Wait for several polls of each server, after which the cluster record shows its state."""
     for _ in range(4):
@@ -61,17 +89,9 @@ def last_seen(cluster, server):
 def test_commits_that_only_a_detached_replica_acknowledged_block_the_failover(
     request, flavour, command, dies_later
 ):
-    with healing(request.getfixturevalue(flavour), 1, below_last=1) as cluster:
+    with acknowledging(request.getfixturevalue(flavour), 1, below_last=1) as cluster:
         master, behind, holder = cluster.servers
-        for replica in (behind, holder):
-            execute(replica, *ACKNOWLEDGE)
-        earlier = watch_lossless(cluster, master)
-        with cluster.node_down():
-            follow(cluster, holder, master)
-            execute(behind, "STOP REPLICA IO_THREAD")
-            rows = earlier | commit(master)
-            cluster.until(lambda: rows_of(holder) == rows)
-            detach(holder)
+        with detached_holder(cluster) as (earlier, rows):
             if not dies_later:
                 master.kill()
         if dies_later:
