@@ -51,6 +51,7 @@ def test_a_failover_that_is_rolled_back_after_a_move_succeeds_when_retried(clust
         route = f"instance/{preferred.key.hostname}/{preferred.port}"
         cluster.until(lambda: cluster.node.api(route)["MasterKey"]["Port"] == sibling.port)
         if interruption == "node restart":
+            await_polls(cluster, preferred)  # so that the next leader starts from a poll below the sibling
             with cluster.node_down():
                 lock.cursor().execute("UNLOCK TABLES")
 
