@@ -210,8 +210,8 @@ class Preparation:
 
 def bulk_insert(*, payload_bytes: int) -> str:
     """Inserts 2,500 rows. Their ids are negative, unlike those of the clients."""
+    numbers = " UNION ALL ".join(f"SELECT {number} AS i" for number in range(1, 51))  # 5.7 has no WITH
     return (
         "INSERT INTO app.bulk (id, payload) "
-        "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 50) "
-        f"SELECT -(a.i * 50 + b.i), REPEAT('x', {payload_bytes}) FROM n a, n b"
+        f"SELECT -(a.i * 50 + b.i), REPEAT('x', {payload_bytes}) FROM ({numbers}) a, ({numbers}) b"
     )
