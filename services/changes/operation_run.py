@@ -33,7 +33,9 @@ from services.planning.step_options import SwitchOptions
 __all__ = ["OperationRun"]
 
 _ROLLBACK_KIND = "rollback"
-_NOT_ATOMIC = frozenset({StepKind.RESTART_RECEIVER, StepKind.RELEASE_WRITES, StepKind.CLOSE})
+_NOT_ATOMIC = frozenset(
+    {StepKind.RESTART_RECEIVER, StepKind.RELEASE_WRITES, StepKind.ACKNOWLEDGE_RECEIVED, StepKind.CLOSE}
+)
 
 
 class OperationRun(Supervisor):

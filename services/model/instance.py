@@ -215,6 +215,8 @@ class Instance:
     """The start of the last successful check, on the same clock as ``checked_at``."""
     contact_at: float = 0.0
     """The time of the last sign of life, set while checks fail. It is usually later than ``seen_at``."""
+    received_at: float = 0.0
+    """The start of the first check that showed the current ``read_coordinates``."""
     last_seen_timestamp: str = ""  # UTC, 2026-11-22T20:46:24Z
     last_discovery_latency_ns: int = 0
     former_master_key: InstanceKey = NO_KEY

@@ -25,7 +25,7 @@ _NOT_STORED = frozenset(
         # derived for each snapshot, or timestamps that are valid only within this process
         "cluster_name", "cluster_id", "replication_depth", "is_co_master", "ancestry_uuid", "gtid_errant",
         "is_last_check_valid", "is_up_to_date", "is_recently_checked", "problems",
-        "is_distant", "contact_at", "detached_at", "former_master_key",
+        "is_distant", "contact_at", "received_at", "detached_at", "former_master_key",
         "checked_at", "seen_at", "last_check_outcome", "last_check_error",
         "binlog_coordinates_stale_seconds", "lacking_privileges", "missing_grant", "downtimed_at",
         "last_check_errno", "refused_connections", "is_refusing_connections", "commit_wait",

@@ -98,6 +98,7 @@ class StepKind(str, Enum):
     SEMI_SYNC_SOURCE_ON = "semi-sync-source-on", NoOptions, (Ability.SOURCE_VARIABLES,), Undo.NOTHING
     SEMI_SYNC_REPLICA = "semi-sync-replica", SemiSyncOptions, (Ability.REPLICA_VARIABLES,), Undo.NOTHING
     RELEASE_WRITES = "release-writes", NoOptions, (Ability.RELOAD,), Undo.NOTHING
+    ACKNOWLEDGE_RECEIVED = "acknowledge-received", NoOptions, _REPLICATION, Undo.NOTHING
     START_REPLICATION = "start-replication", NoOptions, _REPLICATION, Undo.NOTHING
     STOP_REPLICATION = "stop-replication", NoOptions, _REPLICATION, Undo.THREADS
     CLOSE = "close", ReadOnlyOptions, (Ability.READ_ONLY,), Undo.NOTHING

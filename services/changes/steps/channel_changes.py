@@ -29,7 +29,7 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import DelayOptions
 
-__all__ = ["use_gtid", "use_position"]
+__all__ = ["resume_gtid", "use_gtid", "use_position"]
 
 _RECEIVER, _APPLIER, _BOTH = "receiver", "applier", "both"
 
@@ -63,6 +63,14 @@ async def use_gtid(step: Step, env: Environment) -> None:
             place = quoted_text(await _gtid_position(step, env, channel))
             await session.act(f"SET GLOBAL gtid_slave_pos = {place}", step=str(step.number))
         await change_channel(step, session, session.dialect.by_gtid)
+
+
+async def resume_gtid(step: Step, env: Environment) -> None:
+    """Undo a brief `use_position` without the source's help: both flavours track GTIDs in either mode."""
+    session = await env.sessions.on(step.instance)
+    async with _paused(step, env, session, _BOTH) as channel:
+        if not replicates_by_gtid(session, channel):
+            await change_channel(step, session, session.dialect.by_gtid)
 
 
 async def _gtid_position(step: Step, env: Environment, channel: Row) -> str:

@@ -114,6 +114,7 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
             "is_refusing_connections": bool(known.seen_at)
             and fresh.refused_connections > known.refused_connections,
             "binlog_coordinates_stale_seconds": _seconds_without_writes(known, fresh, began),
+            "received_at": _received_at(known, fresh.read_coordinates, began),
             "semi_sync_unbroken": _is_lossless(fresh)
             and (_starts_clean_history(known, fresh) or _stayed_lossless(known, fresh)),
             "semi_sync_lapse_end": NO_POSITION if has_lapsed else known.semi_sync_lapse_end,
@@ -139,6 +140,7 @@ def merge_difference(known: Instance, seen: DeltaReport, *, now: float, utc: str
     changes = {FIELD_NAMES[number]: value for number, value in seen.changes}
     at, unacknowledged = known.self_coordinates, known.semi_sync_master_no_tx
     writes = changes.get("self_coordinates", at) != at
+    read = changes.get("read_coordinates", known.read_coordinates)
     has_lapsed = changes.get("semi_sync_master_no_tx", unacknowledged) != unacknowledged
     return with_fields(
         known,
@@ -148,6 +150,7 @@ def merge_difference(known: Instance, seen: DeltaReport, *, now: float, utc: str
             "uptime_seconds": seen.uptime_seconds,
             "is_refusing_connections": False,  # otherwise its state would have changed
             "binlog_coordinates_stale_seconds": 0.0 if writes else _accumulated_idle_seconds(known, began),
+            "received_at": _received_at(known, read, began),
             "semi_sync_unbroken": known.semi_sync_unbroken and not has_lapsed,
             "semi_sync_lapse_end": NO_POSITION if has_lapsed else known.semi_sync_lapse_end,
         },
@@ -161,6 +164,10 @@ def _timing_fields(known: Instance, latency_seconds: float, began: float, utc: s
         "last_seen_timestamp": utc,
         "last_discovery_latency_ns": int(latency_seconds * 1e9),
     }
+
+
+def _received_at(known: Instance, read_coordinates: object, began: float) -> float:
+    return known.received_at if known.seen_at and read_coordinates == known.read_coordinates else began
 
 
 def _seconds_without_writes(known: Instance, fresh: Instance, began: float) -> float:

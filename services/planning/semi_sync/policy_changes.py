@@ -37,6 +37,7 @@ from services.planning.plan import Plan, Step, in_sequence
 from services.planning.scheduled_events import start_scheduler_steps
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.commit_holders import clients_of
+from services.planning.semi_sync.cut_off_master import is_cut_off, with_dead_connections
 from services.planning.semi_sync.replica_selection import (
     configured_wait_count,
     eligible_semi_sync_replicas,
@@ -82,9 +83,13 @@ def due_plans(
     """
     is_up = master.is_last_check_valid or master.may_be_waiting_for_ack
     has_source = master.is_replica and not master.is_co_master
-    if not is_up or has_source or master.in_group or _is_unconfirmed_master(master, cluster):
+    if has_source or master.in_group or _is_unconfirmed_master(master, cluster):
         return
-    if policy.is_paused or is_excluded_from_automation(master):
+    if not is_up:
+        if policy.is_managed and is_cut_off(master):
+            servers = with_dead_connections(master, cluster)
+            yield from _PolicyPlanner(master, servers, policy).replica_side_plans()
+    elif policy.is_paused or is_excluded_from_automation(master):
         yield from _PolicyPlanner(master, cluster, policy).restoring_plans() if policy.is_managed else ()
     elif policy.is_managed:
         planner = _PolicyPlanner(master, cluster, policy)
@@ -235,6 +240,12 @@ class _PolicyPlanner:
             proof = self._catch_up_step(self._reliable, count)
             yield self._plan(Transition.PROTECT, proof, *self._wait_count_steps(count))
 
+    def replica_side_plans(self) -> Iterator[Plan]:
+        """Yield the plans for a master that only its replicas can reach: a connected one can still join."""
+        is_due = self._is_blocked and self._record.is_protected and not self._master.read_only
+        if is_due and not self._is_paused and not _has_other_writer(self._master, self._cluster):
+            yield from self._add_replicas(reaches_master=False)
+
     def _record_plan(self, observed: DurabilityRecord) -> Plan:
         is_lapse = self._record.is_protected and not observed.is_protected
         return self._plan(Transition.SUSPEND if is_lapse else Transition.RECORD, self._record_step(observed))
@@ -274,7 +285,7 @@ class _PolicyPlanner:
                 what = "restart its IO thread instead of waiting for its next attempt"
                 yield self._plan(Transition.RECONNECT, step(peer, StepKind.RESTART_RECEIVER, what))
 
-    def _add_replicas(self) -> Iterator[Plan]:
+    def _add_replicas(self, *, reaches_master: bool = True) -> Iterator[Plan]:
         for peer in self._wanted:
             if (peer.semi_sync_replica_enabled and peer.semi_sync_replica_status) or not self._may_join(peer):
                 continue
@@ -286,6 +297,9 @@ class _PolicyPlanner:
                 steps.pop()  # The connection already uses semi-sync, so skip the IO thread restart.
             if not self._is_blocked:
                 steps.insert(0, self._catch_up_step([peer], 1))
+            elif not reaches_master:
+                what = "reconnect by position, which acknowledges what it has already received"
+                steps.append(step(peer, StepKind.ACKNOWLEDGE_RECEIVED, what, source=self._master.key))
             elif not self._master.maintenance:
                 steps.append(self._release_step(peer.key, required=False))
             yield self._plan(Transition.JOIN, *steps)

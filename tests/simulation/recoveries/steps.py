@@ -74,6 +74,7 @@ class Steps:
             StepKind.SEMI_SYNC_REPLICA: self._semi_sync_replica,
             StepKind.RESTART_RECEIVER: self._restart_receiver,
             StepKind.RELEASE_WRITES: self._only_connect,
+            StepKind.ACKNOWLEDGE_RECEIVED: self._only_connect,
             StepKind.DEPOSE: self._depose,
             StepKind.OPEN: self._open,
             StepKind.FORGET_SOURCE: self._forget_source,

@@ -69,6 +69,7 @@ IsReadOnly Reasons Severity
 
 NOT_ON_THE_WIRE = {
     "contact_at",
+    "received_at",
     "detached_at",
     "former_master_key",
     "is_distant",
