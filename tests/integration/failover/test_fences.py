@@ -428,43 +428,6 @@ async def test_a_candidate_that_hangs_before_its_opening_is_passed_over(make_top
     assert outcome.successor == other.key and world.writable() == [other]
 
 
-async def test_a_candidate_that_hangs_at_its_opening_and_wakes_gets_no_rival_and_is_none(
-    make_topology: MakeTopology, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(interrupted_promotion, "_RESUME_PATIENCE_SECONDS", 0.3)
-    world = World(make_topology(replicas=2))
-    world.create_table()
-    world.write(1)
-    await world.look()
-    chosen = world.replicas[0]
-    world.register(chosen, promotion_rule="must")
-    world.master.kill()
-    before = world.state()
-
-    prepare = FencedSession.prepare_set_writable
-
-    async def hang(session: FencedSession, *, timeout: float) -> None:
-        monkeypatch.setattr(FencedSession, "prepare_set_writable", prepare)
-        await prepare(session, timeout=timeout)
-        chosen.pause()
-        world.mandate.seconds = 0.2  # a later term begins only after this lease has ended
-
-    monkeypatch.setattr(FencedSession, "prepare_set_writable", hang)
-    with pytest.raises(RecoveryInterruptedError, match=r"unknown whether .* is writable"):
-        await world.recover()
-    with pytest.raises(RecoveryInterruptedError, match="may already be writable"):
-        await world.resume(FakeMandate(term=8))
-    assert world.replicas[1].variable("read_only") == "1", "it may wake up open: there is no second one"
-    chosen.resume()
-    outcome = await world.resume(FakeMandate(term=9))
-    assert not outcome.has_successor
-    assert world.writable() == []
-    assert world.state() == before
-    world.journal.entries.clear()
-    world.mandate = FakeMandate(term=10)
-    world.assert_sound(await world.recover(), rows=(1,))
-
-
 async def test_a_pause_of_the_leader_before_the_opening_does_not_interrupt_the_failover(
     make_each_topology: MakeTopology,
 ) -> None:

@@ -20,7 +20,7 @@ from services.changes.results import ChangeResult
 from services.changes.sessions import Sessions
 from services.model.gtid import GtidSet
 from services.model.instance import CheckOutcome, Instance, Observation
-from services.model.keys import InstanceKey
+from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.model.topology.merging import merge
 from services.mysql.connection import Login
@@ -309,11 +309,11 @@ class World:
         finally:
             await env.sessions.close()
 
-    async def resume(self, mandate: FakeMandate) -> ChangeResult:
+    async def resume(self, mandate: FakeMandate, *, is_forced: bool = False) -> ChangeResult:
         """Take up what the journal tells, as a later term does."""
         env = self.environment(mandate)
         try:
-            work = DeadMasterRecovery(env, "c", self.master.key)
+            work = DeadMasterRecovery(env, "c", self.master.key, forced=lambda: NO_KEY if is_forced else None)
             return await asyncio.wait_for(work.resume(list(self.journal.entries)), 60)
         finally:
             await env.sessions.close()
