@@ -60,7 +60,8 @@ async def wait_executed(step: Step, env: Environment, session: FencedSession) ->
             started = True
         if not covering and time.monotonic() - began > env.timing.drain_within:
             late = f"it has not applied its relay log after {env.timing.drain_within:g} s"
-            raise NoProgressError(step, f"{late} (FailMasterPromotionIfSQLThreadNotUpToDate)")
+            setting = " (FailMasterPromotionIfSQLThreadNotUpToDate)" if step.kind is StepKind.DRAIN else ""
+            raise NoProgressError(step, late + setting)
         applied = f"{executed} {channel['Relay_Log_File']}:{channel['Relay_Log_Pos']}"
         if await progress.has_ended(f"{applied} {read_position(channel)}"):
             patience = f"for {env.timing.no_progress:g} s"

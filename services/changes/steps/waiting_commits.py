@@ -12,15 +12,18 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 from services.changes.environment import Environment
+from services.changes.journal.recovery_record import remark
+from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.channel_changes import resume_gtid, use_gtid, use_position
 from services.changes.steps.pointing import wait_receiving
 from services.changes.steps.relay_logs import channel_of
+from services.model.coordinates import BinlogCoordinates
 from services.model.keys import NO_KEY
+from services.mysql.errors import StatementError
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
@@ -29,6 +32,7 @@ from services.planning.step_options import Threads
 __all__ = ["commit_counters"]
 
 _STUCK_SECONDS = 0.2
+_APPLY_SECONDS = 2.0
 _DUMP_START_SECONDS = 1.5
 """A MySQL replica looks connected while the master is still ending its previous dump thread."""
 _COUNTERS = (
@@ -48,7 +52,12 @@ async def release_writes(step: Step, env: Environment) -> None:
         return
     if master.dialect.mariadb and await _can_reconnect(on_replica, env):
         await env.decide(step, "by position")
-        await _reconnect_by_position(on_replica, env, use_gtid)
+        try:
+            await use_position(on_replica, env)
+            await wait_receiving(on_replica, env, await env.sessions.on(step.source))
+        finally:
+            await use_gtid(on_replica, env)
+        await wait_receiving(on_replica, env, await env.sessions.on(step.source))
     else:
         what = "QUERY CACHE" if master.dialect.mariadb else "OPTIMIZER_COSTS"
         await master.act(f"FLUSH {what}", step=str(step.number))
@@ -56,28 +65,43 @@ async def release_writes(step: Step, env: Environment) -> None:
 
 @implements(StepKind.ACKNOWLEDGE_RECEIVED)
 async def acknowledge_received(step: Step, env: Environment) -> None:
-    """Release waiting commits through the replica alone. ``step.source`` is its unreachable master."""
-    on_replica = replace(step, threads=Threads.BOTH)
-    if step.number in env.state.decided:  # interrupted while it replicated by position
-        await resume_gtid(on_replica, env)
-    elif await _can_reconnect(on_replica, env):
-        await env.decide(step, "by position")
-        await _reconnect_by_position(on_replica, env, resume_gtid, _DUMP_START_SECONDS)
-
-
-async def _reconnect_by_position(
-    step: Step,
-    env: Environment,
-    restore_gtid: Callable[[Step, Environment], Awaitable[None]],
-    seconds: float = 0.0,
-) -> None:
+    """Release waiting commits through the replica alone. ``step.source`` is its master."""
+    step, replica = replace(step, threads=Threads.BOTH), await env.sessions.on(step.instance)
+    if step.number in env.state.decided:  # it was interrupted, perhaps with its threads stopped
+        await resume_gtid(step, env)
+        return
+    if (await channel_of(replica) or {}).get("Using_Gtid") == "Current_Pos":
+        remark("waiting commits are not released, because it uses MASTER_USE_GTID=current_pos")
+        return
+    await _check_applier(step, env, replica)
+    await env.decide(step, "by position")
     try:
         await use_position(step, env)
-        await wait_receiving(step, env, await env.sessions.on(step.instance))
-        await asyncio.sleep(seconds)
+    except StatementError as error:  # as with GTID_ONLY; a retry would only interrupt it again
+        remark(f"waiting commits are not released: {error.reason}")
+        return
+    try:
+        await wait_receiving(step, env, replica)
+        await asyncio.sleep(_DUMP_START_SECONDS)
     finally:
-        await restore_gtid(step, env)
-    await wait_receiving(step, env, await env.sessions.on(step.instance))
+        await _check_applier(step, env, replica)  # if this fails, the step is planned again
+        await resume_gtid(step, env)
+    await wait_receiving(step, env, replica)
+
+
+async def _check_applier(step: Step, env: Environment, replica: FencedSession) -> None:
+    """Fail if the relay log is not applied promptly. Commits would wait while the IO thread is stopped."""
+    deadline, received = time.monotonic() + _APPLY_SECONDS, None
+    while time.monotonic() < deadline and (channel := await channel_of(replica)) is not None:
+        received = received or _position(channel["Source_Log_File"], channel["Read_Source_Log_Pos"])
+        if _position(channel["Relay_Source_Log_File"], channel["Exec_Source_Log_Pos"]) >= received:
+            return
+        await asyncio.sleep(10 * env.timing.poll)
+    raise StepFailedError(step, f"it has not applied its relay log within {_APPLY_SECONDS:g} s")
+
+
+def _position(file: object, offset: int) -> tuple[int, int]:
+    return BinlogCoordinates(str(file), 0).file_number or 0, int(offset)
 
 
 async def commit_counters(master: FencedSession) -> tuple[int, int]:
@@ -106,9 +130,6 @@ async def _can_reconnect(step: Step, env: Environment) -> bool:
         return False
     replica = await env.sessions.on(step.instance)
     channel = await channel_of(replica)
-    if channel is None or replica.several_sources:
+    if channel is None or replica.several_sources or channel["Using_Gtid"] != "Slave_Pos":
         return False
-    by_gtid = (
-        channel["Using_Gtid"] == "Slave_Pos" if replica.dialect.mariadb else int(channel["Auto_Position"])
-    )
-    return bool(by_gtid) and channel["Replica_SQL_Running"] == "Yes" and not int(channel["SQL_Delay"])
+    return channel["Replica_SQL_Running"] == "Yes" and not int(channel["SQL_Delay"])

@@ -37,6 +37,8 @@ class DurabilityRecord:
     """Whether only replicas in other data centers acknowledged, the last time that this was possible."""
     started_at: int = 0
     """The master's start time when it was last seen writable, 0 if it never was, or `HELD`."""
+    releasing: tuple[InstanceKey, ...] = ()
+    """The GTID replicas that have yet to reconnect by position to release commits, and return to GTID."""
 
     @property
     def is_protected(self) -> bool:
@@ -47,13 +49,17 @@ class DurabilityRecord:
         return self.started_at == HELD
 
     def to_json(self) -> str:
-        return json.dumps(asdict(self))
+        values = asdict(self)
+        if not self.releasing:  # a node of an earlier release rejects unknown fields
+            del values["releasing"]
+        return json.dumps(values)
 
     @classmethod
     def from_json(cls, text: str) -> DurabilityRecord:
         values = json.loads(text)
         values["protection"] = Protection(values["protection"])
-        values["replicas"] = tuple(InstanceKey(**key) for key in values["replicas"])
+        for name in ("replicas", "releasing"):
+            values[name] = tuple(InstanceKey(**key) for key in values.get(name, ()))
         return cls(**values)
 
 

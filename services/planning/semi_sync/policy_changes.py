@@ -37,7 +37,7 @@ from services.planning.plan import Plan, Step, in_sequence
 from services.planning.scheduled_events import start_scheduler_steps
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.commit_holders import clients_of
-from services.planning.semi_sync.cut_off_master import is_cut_off, with_dead_connections
+from services.planning.semi_sync.cut_off_master import count_active_acknowledgers, is_cut_off
 from services.planning.semi_sync.replica_selection import (
     configured_wait_count,
     eligible_semi_sync_replicas,
@@ -81,14 +81,12 @@ def due_plans(
 
     ``is_needed`` means that another server must copy or read the master in order to become its replica.
     """
-    is_up = master.is_last_check_valid or master.may_be_waiting_for_ack
     has_source = master.is_replica and not master.is_co_master
     if has_source or master.in_group or _is_unconfirmed_master(master, cluster):
         return
-    if not is_up:
+    if not _is_up(master):
         if policy.is_managed and is_cut_off(master):
-            servers = with_dead_connections(master, cluster)
-            yield from _PolicyPlanner(master, servers, policy).replica_side_plans()
+            yield from _PolicyPlanner(master, cluster, policy).replica_side_plans()
     elif policy.is_paused or is_excluded_from_automation(master):
         yield from _PolicyPlanner(master, cluster, policy).restoring_plans() if policy.is_managed else ()
     elif policy.is_managed:
@@ -97,6 +95,10 @@ def due_plans(
         yield from planner.hold() if is_needed else ()
     elif master.durability != NO_RECORD:
         yield _plan(Transition.RECORD, master, record_durability_step(master, NO_RECORD))
+
+
+def _is_up(master: Instance) -> bool:
+    return master.is_last_check_valid or master.may_be_waiting_for_ack
 
 
 def _is_unconfirmed_master(master: Instance, cluster: Sequence[Instance]) -> bool:
@@ -138,7 +140,13 @@ class _PolicyPlanner:
         self._has_rebooted = is_pending_writable(master)
         self._count = max(1, master.semi_sync_master_wait_count)
         self._waits = master.semi_sync_master_enabled and (master.is_standby or not master.read_only)
-        self._is_stuck = is_waiting_for_ack(master.commit_wait)
+        self._is_cut_off = not _is_up(master)
+        # A cut-off master that is idle cannot be told from one whose commits wait.
+        self._is_stuck = (
+            count_active_acknowledgers(self._direct) < self._count
+            if self._is_cut_off
+            else is_waiting_for_ack(master.commit_wait)
+        )
         self._available = self._count_available()
         self._is_blocked = self._waits and self._available < self._count
         self._wanted = self._choose_replicas()
@@ -216,6 +224,7 @@ class _PolicyPlanner:
         yield from self._release_commits()
         yield from self._make_writable() if self._has_rebooted else ()
         yield from () if self._is_blocked else joins
+        yield from self._release_by_position()
         yield from self._remove_replicas()
         if not self._is_blocked and self._master.is_last_check_valid:
             yield from () if self._has_rebooted else self._protect()
@@ -242,9 +251,25 @@ class _PolicyPlanner:
 
     def replica_side_plans(self) -> Iterator[Plan]:
         """Yield the plans for a master that only its replicas can reach: a connected one can still join."""
-        is_due = self._is_blocked and self._record.is_protected and not self._master.read_only
-        if is_due and not self._is_paused and not _has_other_writer(self._master, self._cluster):
-            yield from self._add_replicas(reaches_master=False)
+        is_writer = self._record.is_protected and self._waits and not self._master.read_only
+        if is_writer and not self._is_paused and not _has_other_writer(self._master, self._cluster):
+            yield from self._release_by_position()
+            yield from self._add_replicas() if self._is_stuck else ()
+
+    def _release_by_position(self) -> Iterator[Plan]:
+        """Yield the plans for replicas that joined while the master was cut off, until each has succeeded."""
+        record = self._record
+        for peer in self._changeable:
+            is_ready = peer.replication_running and (peer.seconds_behind_master or 0) <= 1
+            is_due = peer.master_key == self._master.key and peer.key in record.releasing
+            if is_due and is_ready and not peer.maintenance:
+                what = "reconnect by position, which acknowledges what it has received, and return to GTID"
+                rest = tuple(key for key in record.releasing if key != peer.key)
+                yield self._plan(
+                    Transition.RELEASE,
+                    step(peer, StepKind.ACKNOWLEDGE_RECEIVED, what, source=self._master.key),
+                    self._record_step(replace(record, releasing=rest)),
+                )
 
     def _record_plan(self, observed: DurabilityRecord) -> Plan:
         is_lapse = self._record.is_protected and not observed.is_protected
@@ -267,6 +292,9 @@ class _PolicyPlanner:
         if record.wait_count > self._count:  # a restart has reset it, or a DBA has lowered it
             full = max(record.full_count, record.wait_count) if self._has_rebooted else 0
             record = with_wait_count(record, self._count, full)
+        if record.releasing:  # Now that the master is reachable, only the return to GTID is still needed.
+            left = {peer.key for peer in self._direct if not (peer.is_last_check_valid and _uses_gtid(peer))}
+            record = replace(record, releasing=tuple(key for key in record.releasing if key in left))
         return _with_replicas(record, *(replica for replica in self._direct if acknowledges(replica)))
 
     def _unblock_replicas(self) -> Iterator[Plan]:
@@ -285,22 +313,19 @@ class _PolicyPlanner:
                 what = "restart its IO thread instead of waiting for its next attempt"
                 yield self._plan(Transition.RECONNECT, step(peer, StepKind.RESTART_RECEIVER, what))
 
-    def _add_replicas(self, *, reaches_master: bool = True) -> Iterator[Plan]:
+    def _add_replicas(self) -> Iterator[Plan]:
         for peer in self._wanted:
             if (peer.semi_sync_replica_enabled and peer.semi_sync_replica_status) or not self._may_join(peer):
                 continue
-            steps = [
-                self._record_step(_with_replicas(self._record, peer)),
-                *set_replica_semi_sync(peer, on=True),
-            ]
+            record = _with_replicas(self._record, peer)
+            if self._is_cut_off and _uses_gtid(peer):  # otherwise restarting its IO thread releases commits
+                record = replace(record, releasing=tuple(sorted({*record.releasing, peer.key})))
+            steps = [self._record_step(record), *set_replica_semi_sync(peer, on=True)]
             if peer.semi_sync_replica_status:
                 steps.pop()  # The connection already uses semi-sync, so skip the IO thread restart.
             if not self._is_blocked:
                 steps.insert(0, self._catch_up_step([peer], 1))
-            elif not reaches_master:
-                what = "reconnect by position, which acknowledges what it has already received"
-                steps.append(step(peer, StepKind.ACKNOWLEDGE_RECEIVED, what, source=self._master.key))
-            elif not self._master.maintenance:
+            elif not self._master.maintenance and not self._is_cut_off:
                 steps.append(self._release_step(peer.key, required=False))
             yield self._plan(Transition.JOIN, *steps)
 
@@ -486,6 +511,10 @@ class _PolicyPlanner:
 
 def _with_replicas(record: DurabilityRecord, *replicas: Instance) -> DurabilityRecord:
     return replace(record, replicas=tuple(sorted({*record.replicas, *(replica.key for replica in replicas)})))
+
+
+def _uses_gtid(replica: Instance) -> bool:
+    return replica.using_oracle_gtid or replica.using_mariadb_gtid
 
 
 def _has_received_all(replica: Instance, master: Instance) -> bool:
