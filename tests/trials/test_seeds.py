@@ -32,7 +32,7 @@ def test_planned_operations(tmp_path: Path) -> None:
 @pytest.mark.usefixtures("mariadbd")
 def test_managed_clusters(tmp_path: Path) -> None:
     verdicts = run_trials(
-        map(scenario_of, (*range(1, 11), 30, 73, 85, 81011, 2935735, 3420045, 2725703)), tmp_path, "--managed"
+        map(scenario_of, (*range(1, 11), 30, 73, 85, 81011, 2935735, 3420045)), tmp_path, "--managed"
     )
 
     assert {seed: one for seed, one in verdicts.items() if not one.passed} == {}

@@ -37,7 +37,13 @@ from services.planning.plan import Plan, Step, in_sequence
 from services.planning.scheduled_events import start_scheduler_steps
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.commit_holders import clients_of
-from services.planning.semi_sync.cut_off_master import count_active_acknowledgers, is_cut_off
+from services.planning.semi_sync.cut_off_master import (
+    count_active_acknowledgers,
+    is_cut_off,
+    pending_releases,
+    with_pending_release,
+    without_needless_releases,
+)
 from services.planning.semi_sync.replica_selection import (
     configured_wait_count,
     eligible_semi_sync_replicas,
@@ -257,19 +263,8 @@ class _PolicyPlanner:
             yield from self._add_replicas() if self._is_stuck else ()
 
     def _release_by_position(self) -> Iterator[Plan]:
-        """Yield the plans for replicas that joined while the master was cut off, until each has succeeded."""
-        record = self._record
-        for peer in self._changeable:
-            is_ready = peer.replication_running and (peer.seconds_behind_master or 0) <= 1
-            is_due = peer.master_key == self._master.key and peer.key in record.releasing
-            if is_due and is_ready and not peer.maintenance:
-                what = "reconnect by position, which acknowledges what it has received, and return to GTID"
-                rest = tuple(key for key in record.releasing if key != peer.key)
-                yield self._plan(
-                    Transition.RELEASE,
-                    step(peer, StepKind.ACKNOWLEDGE_RECEIVED, what, source=self._master.key),
-                    self._record_step(replace(record, releasing=rest)),
-                )
+        for steps in pending_releases(self._master, self._changeable):
+            yield self._plan(Transition.RELEASE, *steps)
 
     def _record_plan(self, observed: DurabilityRecord) -> Plan:
         is_lapse = self._record.is_protected and not observed.is_protected
@@ -292,9 +287,7 @@ class _PolicyPlanner:
         if record.wait_count > self._count:  # a restart has reset it, or a DBA has lowered it
             full = max(record.full_count, record.wait_count) if self._has_rebooted else 0
             record = with_wait_count(record, self._count, full)
-        if record.releasing:  # Now that the master is reachable, only the return to GTID is still needed.
-            left = {peer.key for peer in self._direct if not (peer.is_last_check_valid and _uses_gtid(peer))}
-            record = replace(record, releasing=tuple(key for key in record.releasing if key in left))
+        record = without_needless_releases(record, self._direct)
         return _with_replicas(record, *(replica for replica in self._direct if acknowledges(replica)))
 
     def _unblock_replicas(self) -> Iterator[Plan]:
@@ -318,8 +311,7 @@ class _PolicyPlanner:
             if (peer.semi_sync_replica_enabled and peer.semi_sync_replica_status) or not self._may_join(peer):
                 continue
             record = _with_replicas(self._record, peer)
-            if self._is_cut_off and _uses_gtid(peer):  # otherwise restarting its IO thread releases commits
-                record = replace(record, releasing=tuple(sorted({*record.releasing, peer.key})))
+            record = with_pending_release(record, peer) if self._is_cut_off else record
             steps = [self._record_step(record), *set_replica_semi_sync(peer, on=True)]
             if peer.semi_sync_replica_status:
                 steps.pop()  # The connection already uses semi-sync, so skip the IO thread restart.
@@ -511,10 +503,6 @@ class _PolicyPlanner:
 
 def _with_replicas(record: DurabilityRecord, *replicas: Instance) -> DurabilityRecord:
     return replace(record, replicas=tuple(sorted({*record.replicas, *(replica.key for replica in replicas)})))
-
-
-def _uses_gtid(replica: Instance) -> bool:
-    return replica.using_oracle_gtid or replica.using_mariadb_gtid
 
 
 def _has_received_all(replica: Instance, master: Instance) -> bool:

@@ -36,14 +36,17 @@ def site():
     return site
 
 
-def plans(site, policy=CONTINUE, silent_seconds=10):
-    master = replace(
-        site["m"],
-        is_last_check_valid=False,
-        last_check_outcome=CheckOutcome.UNREACHABLE,
-        seen_at=site.now - silent_seconds,
-    )
-    return list(due_plans(master, site.cluster[0], policy))
+def plans(site, policy=CONTINUE, silent_seconds=10, unreachable="m"):
+    silent = {"is_last_check_valid": False, "last_check_outcome": CheckOutcome.UNREACHABLE}
+    master = replace(site["m"], **silent, seen_at=site.now - silent_seconds)
+    cluster = [replace(one, **silent) if one.key == key(unreachable) else one for one in site.cluster[0]]
+    return list(due_plans(master, cluster, policy))
+
+
+def join(site):
+    record = replace(site["m"].durability, replicas=(key("a"), key("b")), releasing=(key("a"),))
+    site.inventory.set_registered(key("m"), durability=record)
+    site.set("a", semi_sync_replica_enabled=True, semi_sync_replica_status=True)
 
 
 def test_a_connected_replica_is_recorded_and_then_made_to_acknowledge(site):
@@ -52,7 +55,34 @@ def test_a_connected_replica_is_recorded_and_then_made_to_acknowledge(site):
     record, *others = plan.steps
     assert record.options.record.replicas == (key("a"), key("b"))
     assert {step.instance for step in others} == {key("a")}
-    assert others[-1].kind is StepKind.ACKNOWLEDGE_RECEIVED
+    assert record.options.record.releasing == (key("a"),)
+
+
+def test_the_release_is_due_until_it_is_recorded_as_done_but_waits_for_the_applier(site):
+    join(site)
+    (plan,) = plans(site)
+    release, record = plan.steps
+    assert (release.kind, release.instance) == (StepKind.ACKNOWLEDGE_RECEIVED, key("a"))
+    assert record.options.record.releasing == ()
+
+    site.set("a", seconds_behind_master=5)
+    assert plans(site) == []
+
+
+@pytest.mark.parametrize("by_gtid", [True, False])
+def test_once_the_master_is_reachable_only_a_replica_without_gtid_is_reconnected(site, by_gtid):
+    join(site)
+    site.set("a", using_oracle_gtid=by_gtid)
+
+    steps = [step for plan in due_plans(site["m"], site.cluster[0], CONTINUE) for step in plan.steps]
+
+    assert any(step.kind is StepKind.ACKNOWLEDGE_RECEIVED for step in steps) != by_gtid
+
+
+def test_a_pending_release_is_stored_only_while_there_is_one(site):
+    assert "releasing" not in site["m"].durability.to_json()
+    join(site)
+    assert DurabilityRecord.from_json(site["m"].durability.to_json()) == site["m"].durability
 
 
 @pytest.mark.parametrize(
@@ -71,10 +101,16 @@ def test_a_replica_that_is_behind_but_receiving_is_not_replaced(site):
     assert plans(site) == []
 
 
-def test_a_replica_of_an_idle_master_is_not_replaced(site):
+def test_a_replica_whose_acknowledgement_may_have_been_dropped_is_supplemented(site):
     site.set("b", read_coordinates=at(200))
-    site.wait(60)
-    assert plans(site) == []
+    site.wait(5)
+    assert len(plans(site)) == 1
+
+
+@pytest.mark.parametrize(("position", "count"), [(200, 1), (300, 0)])
+def test_an_unreachable_replica_counts_only_while_its_sibling_receives_events(site, position, count):
+    site.set("a", read_coordinates=at(position))
+    assert len(plans(site, unreachable="b")) == count
 
 
 def test_commits_are_not_released_beside_another_writer(site):

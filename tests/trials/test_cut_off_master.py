@@ -1,0 +1,26 @@
+"""The node and the only semi-sync replica lose the master, and a local replica keeps its commits going."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.trials.managed import as_managed
+from tests.trials.running import RUN_SECONDS, run_trials
+from tests.trials.scenario import scenario_of
+
+pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(RUN_SECONDS)]
+
+
+@pytest.mark.usefixtures("mariadbd")
+def test_commits_continue_whichever_direction_is_cut(tmp_path):
+    drawn = as_managed(scenario_of(2725703))
+    scenarios = [
+        replace(drawn, name=f"{flavour}-{direction}", flavour=flavour, direction=direction)
+        for flavour in ("mysql", "mariadb")
+        for direction in ("both", "outgoing", "incoming")
+    ]
+
+    verdicts = run_trials(scenarios, tmp_path, "--managed", "--jobs=3")
+
+    assert drawn.policy == "cross-zone.continue"
+    assert {name: one for name, one in verdicts.items() if not one.passed} == {}
