@@ -34,6 +34,8 @@ class DurabilityPolicy:
     """The value of ``EnforceExactSemiSyncReplicas``."""
     lag_seconds: int = 10
     """The maximum lag at which a replica counts as caught up."""
+    unresponsive_seconds: float = 3
+    """The value of ``UnresponsiveMasterSeconds``."""
     moves_events: bool = False
     """The value of ``MoveScheduledEvents``."""
     is_paused: bool = False

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import Instance
 from services.model.records.durability_record import DurabilityRecord
 from services.planning.failover.frozen_cluster import acknowledges, is_receiving
@@ -14,35 +16,47 @@ from services.planning.semi_sync.replica_selection import record_durability_step
 from services.planning.step_kinds import StepKind
 
 __all__ = [
-    "count_active_acknowledgers",
+    "count_possible_acknowledgers",
     "is_cut_off",
     "pending_releases",
     "with_pending_release",
     "without_needless_releases",
 ]
 
-_CUT_OFF_AFTER_SECONDS = 10
-"""By default, a dead master has been replaced by then, so no plan delays its failover."""
+_WITNESS_SECONDS = 7
+"""This long after ``UnresponsiveMasterSeconds``, the witnesses of a dead master no longer look connected."""
 _STALLED_AFTER_SECONDS = 5
 
 
-def is_cut_off(master: Instance) -> bool:
-    is_silent = master.last_check_outcome.is_timeout and bool(master.seen_at)
-    return is_silent and master.checked_at - master.seen_at >= _CUT_OFF_AFTER_SECONDS
+def is_cut_off(master: Instance, policy: DurabilityPolicy) -> bool:
+    seconds = master.checked_at - master.seen_at if master.seen_at else math.inf
+    return master.last_check_outcome.is_timeout and seconds >= policy.unresponsive_seconds + _WITNESS_SECONDS
 
 
-def count_active_acknowledgers(replicas: Sequence[Instance]) -> int:
-    """Count the semi-sync replicas that still receive events, and unreachable ones while any replica does.
+def count_possible_acknowledgers(replicas: Sequence[Instance]) -> int:
+    """Count the semi-sync replicas, except those that are shown to have lost their connection.
 
-    A running IO thread proves nothing: it notices a partition only after ``replica_net_timeout``.
+    An IO thread notices a partition only after ``replica_net_timeout``. Until then, the evidence is an event
+    that reached a sibling but not this replica. Without one, the master may simply be idle.
     """
-    active = [
-        replica
-        for replica in replicas
-        if is_receiving(replica) and replica.seen_at - replica.received_at < _STALLED_AFTER_SECONDS
-    ]
-    unknown = [replica for replica in replicas if replica.last_check_outcome.is_timeout] if active else []
-    return sum(map(acknowledges, (*active, *unknown)))
+    connected = [replica for replica in replicas if is_receiving(replica)]
+    furthest = max(map(_received_position, connected), default=(0, 0))
+
+    def may_be_connected(replica: Instance) -> bool:
+        is_behind = _received_position(replica) < furthest
+        if replica.last_check_outcome.is_timeout:  # its position is outdated, so only its siblings can tell
+            return not (is_behind and all(map(_has_stalled, connected)))
+        return is_receiving(replica) and not (is_behind and _has_stalled(replica))
+
+    return sum(acknowledges(replica) and may_be_connected(replica) for replica in replicas)
+
+
+def _has_stalled(replica: Instance) -> bool:
+    return replica.seen_at - replica.received_at >= _STALLED_AFTER_SECONDS
+
+
+def _received_position(replica: Instance) -> tuple[int, int]:
+    return replica.read_coordinates.file_number or 0, replica.read_coordinates.log_pos
 
 
 def with_pending_release(record: DurabilityRecord, replica: Instance) -> DurabilityRecord:

@@ -38,7 +38,7 @@ from services.planning.scheduled_events import start_scheduler_steps
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.commit_holders import clients_of
 from services.planning.semi_sync.cut_off_master import (
-    count_active_acknowledgers,
+    count_possible_acknowledgers,
     is_cut_off,
     pending_releases,
     with_pending_release,
@@ -91,7 +91,7 @@ def due_plans(
     if has_source or master.in_group or _is_unconfirmed_master(master, cluster):
         return
     if not _is_up(master):
-        if policy.is_managed and is_cut_off(master):
+        if policy.is_managed and is_cut_off(master, policy):
             yield from _PolicyPlanner(master, cluster, policy).replica_side_plans()
     elif policy.is_paused or is_excluded_from_automation(master):
         yield from _PolicyPlanner(master, cluster, policy).restoring_plans() if policy.is_managed else ()
@@ -147,9 +147,8 @@ class _PolicyPlanner:
         self._count = max(1, master.semi_sync_master_wait_count)
         self._waits = master.semi_sync_master_enabled and (master.is_standby or not master.read_only)
         self._is_cut_off = not _is_up(master)
-        # A cut-off master that is idle cannot be told from one whose commits wait.
         self._is_stuck = (
-            count_active_acknowledgers(self._direct) < self._count
+            count_possible_acknowledgers(self._direct) < self._count
             if self._is_cut_off
             else is_waiting_for_ack(master.commit_wait)
         )
@@ -260,7 +259,7 @@ class _PolicyPlanner:
         is_writer = self._record.is_protected and self._waits and not self._master.read_only
         if is_writer and not self._is_paused and not _has_other_writer(self._master, self._cluster):
             yield from self._release_by_position()
-            yield from self._add_replicas() if self._is_stuck else ()
+            yield from self._add_replicas() if self._is_stuck and self._master.seen_at else ()
 
     def _release_by_position(self) -> Iterator[Plan]:
         for steps in pending_releases(self._master, self._changeable):
