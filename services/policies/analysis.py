@@ -82,6 +82,7 @@ def _durability(default: DurabilityPolicy, by_cluster: _ByCluster, name: str, al
         may_continue=overrides["OnLastReplicaLost"] == "continue"
         if "OnLastReplicaLost" in overrides
         else default.may_continue,
+        unresponsive_seconds=overrides.get("UnresponsiveMasterSeconds", default.unresponsive_seconds),
         moves_events=overrides.get("MoveScheduledEvents", default.moves_events),
     )
 
@@ -93,6 +94,7 @@ def durability_policy(settings: EffectiveSettings) -> DurabilityPolicy:
         uses_priorities=bool(settings.DetectSemiSyncEnforcedQuery),
         is_exact=settings.EnforceExactSemiSyncReplicas,
         lag_seconds=settings.ReasonableReplicationLagSeconds,
+        unresponsive_seconds=settings.UnresponsiveMasterSeconds,
         moves_events=settings.MoveScheduledEvents,
     )
 

@@ -12,12 +12,12 @@ pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(RUN_SECON
 
 
 @pytest.mark.usefixtures("mariadbd")
-def test_commits_continue_whichever_direction_is_cut(tmp_path):
+def test_commits_continue_if_the_semi_sync_replica_receives_nothing(tmp_path):
     drawn = as_managed(scenario_of(2725703))
     scenarios = [
         replace(drawn, name=f"{flavour}-{direction}", flavour=flavour, direction=direction)
         for flavour in ("mysql", "mariadb")
-        for direction in ("both", "outgoing", "incoming")
+        for direction in ("both", "outgoing")
     ]
 
     verdicts = run_trials(scenarios, tmp_path, "--managed", "--jobs=3")

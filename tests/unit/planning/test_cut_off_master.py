@@ -94,6 +94,13 @@ def test_nothing_is_changed_unless_the_policy_allows_it(site, policy):
 
 def test_nothing_is_changed_while_a_failover_may_be_due(site):
     assert plans(site, silent_seconds=9) == []
+    assert plans(site, replace(CONTINUE, unresponsive_seconds=30), silent_seconds=36) == []
+
+
+def test_a_node_that_has_never_reached_the_master_only_completes_a_release(site):
+    assert plans(site, silent_seconds=site.now) == []
+    join(site)
+    assert [plan.name for plan in plans(site, silent_seconds=site.now)] == ["release-commits"]
 
 
 def test_a_replica_that_is_behind_but_receiving_is_not_replaced(site):
@@ -101,10 +108,10 @@ def test_a_replica_that_is_behind_but_receiving_is_not_replaced(site):
     assert plans(site) == []
 
 
-def test_a_replica_whose_acknowledgement_may_have_been_dropped_is_supplemented(site):
+def test_nothing_is_changed_below_an_idle_master(site):
     site.set("b", read_coordinates=at(200))
-    site.wait(5)
-    assert len(plans(site)) == 1
+    site.wait(60)
+    assert plans(site) == plans(site, unreachable="b") == []
 
 
 @pytest.mark.parametrize(("position", "count"), [(200, 1), (300, 0)])
