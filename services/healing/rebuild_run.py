@@ -32,6 +32,7 @@ from services.host.times import utc_now
 from services.model.instance import Instance
 from services.model.records.recoveries import AuditEntry, JournalEntry, JournalPhase
 from services.model.rejoin_state import rebuild_command
+from services.model.request_errors import NodeError, UnknownInstanceError
 from services.model.topology.aliases import REBUILDING
 from services.mysql.errors import MySQLError
 from services.mysql.session import MandateOverError
@@ -51,6 +52,7 @@ _MAX_EVIDENCE_AGE_SECONDS = 2.0
 _ATTEMPTS = 3
 _PAUSE_SECONDS = 1.0
 _RESTART_SECONDS = 60.0
+_LOOKUP_SECONDS = 5.0
 _POLL_SECONDS = 0.05
 _FAILOVER_SECONDS = 1.0
 """A failover that takes longer may be waiting for the donor, so the copy is stopped and restarted later."""
@@ -73,6 +75,7 @@ class RebuildRun(Supervisor):
         self._term_is_over = stop_on_term_end(run.env.mandate, lambda: "")
         self._no_failover_at = time.monotonic()
         self._is_copied = False
+        self._looked_up_after = 0.0
         self._delay_seconds = 0
         self.remarks: list[str] = []
         """Additions to the summary, which name the saved files and warn of an incomplete copy."""
@@ -160,6 +163,7 @@ class RebuildRun(Supervisor):
                 self._no_failover_at = time.monotonic()
                 await self._run_steps([self._step(StepKind.COPY_DATA)])
             self._is_copied = True
+        self._looked_up_after = 0.0
         await self._run_steps([self._step(StepKind.AWAIT_RESTART)])
         await self._planner.await_poll()
         async with self._lock_cluster():
@@ -299,6 +303,18 @@ class RebuildRun(Supervisor):
         """Return whether the store has no open change for the cluster. An interrupted one holds no lock."""
         unfinished = await self._runner.store.journal.open_recoveries()
         return all(item.recovery.analysis_entry.cluster_id != self._planner.cluster_id for item in unfinished)
+
+    async def reconsider(self, step: Step, waited: float) -> None:
+        """Stop waiting for a server that was forgotten, because the wait would hold up other rebuilds."""
+        if step.kind is StepKind.AWAIT_RESTART and waited > self._looked_up_after + _LOOKUP_SECONDS:
+            self._looked_up_after = waited
+            try:
+                await self._runner.observer.fresh_view_of(step.instance)
+            except UnknownInstanceError:
+                self._run.lock.cancelled_by = f"the removal of {step.instance}"
+            except NodeError:
+                pass  # the next lookup will tell
+        await super().reconsider(step, waited)
 
     def stop_reason(self) -> str:
         if self._is_copied or self._runner.states.of(self._planner.cluster_id) is not State.CHANGING:

@@ -73,9 +73,9 @@ class ManagedTrial(Trial):
         seen.recoveries = self._console.recoveries()
         if seen.master not in seen.after or any(unhealed(seen)):
             return False
-        if not stranded(seen):
-            return True
-        return waited > _REPORT_SECONDS and not any(map(self._console.is_rebuilding, stranded(seen)))
+        # A copy can replicate with its donor's channel before its rebuild has ended.
+        is_rebuilding = any(map(self._console.is_rebuilding, seen.after))
+        return not is_rebuilding and (not stranded(seen) or waited > _REPORT_SECONDS)
 
     def _are_equal(self, seen: Evidence) -> bool:
         cluster, partial = self._cluster, {*NOT_APPLYING, Condition.FILTERED}

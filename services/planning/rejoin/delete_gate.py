@@ -262,7 +262,8 @@ def _check_not_paused(facts: DeleteFacts) -> str:
     if facts.pauses:
         return "; ".join(facts.pauses)
     if facts.running_rebuilds >= facts.max_rebuilds:
-        return f"waiting for another rebuild: RebuildConcurrencyMax ({facts.max_rebuilds}) is reached"
+        limit = f"RebuildConcurrencyMax ({facts.max_rebuilds}) is reached"
+        return f"waiting for another rebuild: {limit} (list them with orchestray -c operations)"
     return ""
 
 

@@ -161,6 +161,19 @@ def test_a_clone_delays_no_failover_and_can_be_cancelled_and_repeated(mysqld):
 
 
 @long
+def test_a_rebuild_stops_waiting_for_a_server_that_is_forgotten(mysqld):
+    with healing(mysqld) as cluster:
+        target = cluster.servers[-1]
+        cluster.watch().settled()
+        cluster.client("rebuild", "-i", target.key, "--confirm")
+        cluster.node.wait_said("still waiting after 15 s: .* wait for mysqld to restart", 90)
+
+        cluster.client("forget", "-i", target.key)
+
+        assert f"cancelled by the removal of {target.key}" in str(ended(cluster)["Errors"])
+
+
+@long
 def test_the_next_leader_completes_a_rebuild_and_restores_the_delay(mysqld):
     with healing(mysqld, options=WITH_PROGRESS) as cluster:
         master, donor, target = cluster.servers
