@@ -253,6 +253,11 @@ class DeadMasterRecovery(Supervisor):
         turning = point_of_no_return(steps)
         rest = [step for step in steps if step.number > turning.number]
         what = "made writable" if turning.kind is StepKind.OPEN else "promoted"
+        is_done = any(
+            entry.step_no == turning.number and entry.phase is JournalPhase.DONE for entry in entries
+        )
+        if turning.kind is StepKind.OPEN and not is_done and not self._env.sessions.has_reached(master):
+            what = f"possibly {what}"
         await self._env.journal.note(f"{master} was {what} before the interruption: completing the recovery")
         for key in await externally_moved_replicas(self._env, steps):
             await self._env.journal.note(f"{key} is skipped: it was moved or promoted in the meantime")

@@ -27,7 +27,9 @@ async def promoted_candidate(
     is_forced: Callable[[], bool],
 ) -> InstanceKey | None:
     if opening := [entry for entry in entries if entry.kind == StepKind.OPEN.value]:
-        return await _writable_candidate(env, failed, opening[-1], is_forced)
+        later = (step for step in steps if step.number > opening[-1].step_no)
+        has_followers = any(step.kind is StepKind.REPOINT for step in later)
+        return await _writable_candidate(env, failed, opening[-1], is_forced, has_followers=has_followers)
     if not any(entry.kind == StepKind.DEPOSE.value for entry in entries):
         return None
     candidate = point_of_no_return(steps).source
@@ -35,9 +37,18 @@ async def promoted_candidate(
 
 
 async def _writable_candidate(
-    env: Environment, failed: InstanceKey, opening: JournalEntry, is_forced: Callable[[], bool]
+    env: Environment,
+    failed: InstanceKey,
+    opening: JournalEntry,
+    is_forced: Callable[[], bool],
+    *,
+    has_followers: bool,
 ) -> InstanceKey | None:
-    """Return the candidate if it was made writable, or None. Retry for a while if it is unreachable."""
+    """Return the candidate if it was made writable, or None. Retry for a while if it is unreachable.
+
+    A candidate whose host is lost counts as promoted. It is then replaced and fenced like any other master,
+    but only once its new replicas confirm that they cannot reach it either.
+    """
     key = opening.instance
     if opening.phase is JournalPhase.DONE:
         return key
@@ -49,6 +60,10 @@ async def _writable_candidate(
             session = await env.sessions.on(key)
             is_read_only = await session.is_read_only()
         except (ConnectError, LostError) as error:
+            is_host_lost = error.outcome is CheckOutcome.UNREACHABLE
+            if loop.time() > deadline and is_host_lost and has_followers and not is_forced():
+                await env.journal.note(f"{key} may be writable, so it counts as the master: {error}")
+                return key
             if loop.time() > deadline or is_forced():
                 await _handle_unreachable(env, failed, key, error, is_forced=is_forced())
                 return None
