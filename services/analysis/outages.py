@@ -103,10 +103,15 @@ def unfinished_promotion_warning(server: Instance, topology: Topology) -> str:
     cluster, reset = topology.cluster_of(server.key), f"`orchestray -c reset-replica -i {server.key}`"
     old = topology.instances.get(server.master_key)
     is_below = server.receiver_state is not ThreadState.STOPPED or (old is not None and old.is_replica)
+    reopen = (
+        "; it is also read-only: to resume writes, check its semi-sync settings and use set-writeable"
+        if server.read_only
+        else ""
+    )
     if cluster is not None and cluster.is_fragment and (is_below or is_refused_by_source(server)):
         return (
             f"{server.key} is the master of its cluster, but replicates directly or indirectly from the "
-            f"deposed master {cluster.master_key}; to keep it as the master, run {reset}"
+            f"deposed master {cluster.master_key}; to keep it as the master, run {reset}{reopen}"
         )
     if old is None or server.receiver_state is not ThreadState.STOPPED or old.is_replica:
         return ""
@@ -118,7 +123,7 @@ def unfinished_promotion_warning(server: Instance, topology: Topology) -> str:
         return ""
     return (
         f"{server.key} has replaced {old.key} as the master, but still has a replication channel to it: "
-        f"remove the channel with {reset}"
+        f"remove the channel with {reset}{reopen}"
     )
 
 

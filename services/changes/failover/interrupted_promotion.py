@@ -10,6 +10,7 @@ from services.changes.step_errors import RecoveryInterruptedError
 from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalEntry, JournalPhase
+from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.mysql.errors import ConnectError, LostError
 from services.planning.plan import Step, point_of_no_return
 from services.planning.step_kinds import StepKind
@@ -27,13 +28,27 @@ async def promoted_candidate(
     is_forced: Callable[[], bool],
 ) -> InstanceKey | None:
     if opening := [entry for entry in entries if entry.kind == StepKind.OPEN.value]:
-        later = (step for step in steps if step.number > opening[-1].step_no)
-        has_followers = any(step.kind is StepKind.REPOINT for step in later)
-        return await _writable_candidate(env, failed, opening[-1], is_forced, has_followers=has_followers)
+        is_replaceable = _is_replaceable(steps, opening[-1].step_no)
+        return await _writable_candidate(env, failed, opening[-1], is_forced, is_replaceable=is_replaceable)
     if not any(entry.kind == StepKind.DEPOSE.value for entry in entries):
         return None
     candidate = point_of_no_return(steps).source
     return candidate if await env.cluster.is_master(candidate) else None
+
+
+def _is_replaceable(steps: Sequence[Step], opening: int) -> bool:
+    """Return whether a replica is to follow the candidate. In a lossless cluster it must have all its data.
+
+    The next failover cannot check that reliably, because the candidate's last poll may be old.
+    """
+    followers = [step for step in steps if step.kind is StepKind.REPOINT and step.number > opening]
+    is_lossless = any(
+        step.kind is StepKind.RECORD_DURABILITY
+        or (step.semi_sync is not None and step.semi_sync.timeout_ms >= LOSSLESS_TIMEOUT_MS)
+        for step in steps
+    )
+    candidate_has = [step.gtid_set for step in steps if step.kind is StepKind.DIAL_OLD_MASTER][-1:]
+    return any(not is_lossless or step.gtid_set in candidate_has for step in followers)
 
 
 async def _writable_candidate(
@@ -42,7 +57,7 @@ async def _writable_candidate(
     opening: JournalEntry,
     is_forced: Callable[[], bool],
     *,
-    has_followers: bool,
+    is_replaceable: bool,
 ) -> InstanceKey | None:
     """Return the candidate if it was made writable, or None. Retry for a while if it is unreachable.
 
@@ -61,7 +76,7 @@ async def _writable_candidate(
             is_read_only = await session.is_read_only()
         except (ConnectError, LostError) as error:
             is_host_lost = error.outcome is CheckOutcome.UNREACHABLE
-            if loop.time() > deadline and is_host_lost and has_followers and not is_forced():
+            if loop.time() > deadline and is_host_lost and is_replaceable and not is_forced():
                 await env.journal.note(f"{key} may be writable, so it counts as the master: {error}")
                 return key
             if loop.time() > deadline or is_forced():
