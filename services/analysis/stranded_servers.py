@@ -82,16 +82,23 @@ def lost_replica_warning(server: Instance, topology: Topology) -> str:
 
 
 def _not_started_warning(replica: Instance, topology: Topology) -> str:
-    """Warn about a replica of a managed cluster whose replication did not start with the server.
+    """Warn about a replica of a managed cluster whose replication did not start, or was not restarted.
 
     A crash during a failover can leave it so. If a DBA had downtimed it, nothing else marks it as lost.
+    An abandoned failover leaves a MariaDB replica with a failed SQL thread stopped, to keep its relay log.
     """
     is_stopped = replica.receiver_state is replica.applier_state is ThreadState.STOPPED
-    master = master_of(replica, topology) if is_stopped and not replica.master_server_id else None
+    is_unintended = not replica.master_server_id or _has_applier_failed(replica)
+    master = master_of(replica, topology) if is_stopped and is_unintended else None
     if master is None or master.key != replica.master_key or not replica.read_only:
         return ""
     if master.durability.protection is Protection.UNRECORDED or _may_be_replaced(master, topology):
         return ""
+    if replica.master_server_id:
+        return (
+            f"replication is stopped on {replica.key}: fix the error of its SQL thread, then run "
+            f"`orchestray -c start-replica -i {replica.key}`"
+        )
     return f"replication has not started on {replica.key}; {_rejoin_advice(replica, master, topology)}"
 
 
