@@ -1,5 +1,8 @@
 """A candidate that stops responding after it was sent the statement that makes it writable."""
 
+import socket
+from contextlib import ExitStack
+
 import pytest
 
 from services.changes.failover import interrupted_promotion
@@ -7,6 +10,8 @@ from services.changes.step_errors import RecoveryInterruptedError
 from services.mysql.session import FencedSession
 from services.planning.eligibility import PromotionPolicy
 from tests.support.changes.recovery_world import FakeMandate, World
+from tests.support.mysql.bad_servers import fill_backlog
+from tests.support.mysql.servers import wait_until
 
 pytestmark = pytest.mark.long
 
@@ -17,10 +22,14 @@ async def world(make_each_topology, monkeypatch):
     world = World(make_each_topology(replicas=2))
     world.create_table()
     world.write(1)
+    wait_until(lambda: all(map(world.rows, world.replicas)))
+    return world
+
+
+async def kill_master(world):
     await world.look()
     world.register(world.replicas[0], promotion_rule="must")
     world.master.kill()
-    return world
 
 
 async def hang_candidate(world, monkeypatch):
@@ -41,6 +50,7 @@ async def hang_candidate(world, monkeypatch):
 
 
 async def test_the_failover_waits_for_the_candidate_and_is_then_repeated(world, monkeypatch):
+    await kill_master(world)
     before = world.state()
     await hang_candidate(world, monkeypatch)
     world.replicas[0].resume()
@@ -55,6 +65,7 @@ async def test_the_failover_waits_for_the_candidate_and_is_then_repeated(world, 
 
 async def test_a_forced_failover_promotes_another_replica(world, monkeypatch):
     hung, other = world.replicas
+    await kill_master(world)
     await hang_candidate(world, monkeypatch)
     try:
         assert not (await world.resume(FakeMandate(term=9), is_forced=True)).has_successor
@@ -66,3 +77,30 @@ async def test_a_forced_failover_promotes_another_replica(world, monkeypatch):
 
     assert outcome.successor == other.key
     assert world.writable() == [other]
+
+
+@pytest.mark.parametrize("has_only_copy", [False, True])
+async def test_a_candidate_whose_host_is_lost_counts_as_the_master_unless_it_has_the_only_copy(
+    world, monkeypatch, has_only_copy
+):
+    lost, other = world.replicas
+    if has_only_copy:
+        other.execute(other.flavour.to_dialect("STOP REPLICA IO_THREAD"))
+        world.write(2)
+    await kill_master(world)
+    await hang_candidate(world, monkeypatch)
+    lost.kill()
+    with ExitStack() as sockets:
+        listener = sockets.enter_context(socket.create_server((lost.key.hostname, lost.port), backlog=0))
+        for connection in fill_backlog(listener):  # so that connection attempts time out
+            sockets.enter_context(connection)
+        if has_only_copy:
+            with pytest.raises(RecoveryInterruptedError, match="may already be writable"):
+                await world.resume(FakeMandate(term=9))
+        else:
+            outcome = await world.resume(FakeMandate(term=9))
+            assert (outcome.successor, outcome.verified) == (lost.key, False)
+
+    await world.look()
+    assert world.seen[other.key].master_key == (world.master if has_only_copy else lost).key
+    assert world.writable() == []

@@ -9,6 +9,7 @@ import pytest
 
 from services.model.instance import CheckOutcome, Instance
 from services.model.records.cluster_record import Member, Membership, Role, WriteState
+from services.model.records.durability_record import DurabilityRecord, Protection
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.tree import ClusterIdentity
 from tests.unit.analysis.stories import APPLIER_STOPPED, LOST, RECEIVER_STOPPED, findings, key, server
@@ -52,6 +53,14 @@ def test_a_lost_replica_is_told_to_rejoin_only_if_it_can(
 ) -> None:
     replica = server("a", source, _LEFT_BEHIND, _has(has))
     assert _commands("a", _master({"gtid_purged": purged}), server("old", "", LOST), replica) == [command]
+
+
+def test_a_managed_replica_that_is_stopped_with_a_failed_applier_is_reported() -> None:
+    master = _master({"durability": DurabilityRecord(protection=Protection.PROTECTED)})
+    healthy, stopped = server("b", "m"), (RECEIVER_STOPPED, APPLIER_STOPPED, {"master_server_id": 1})
+    broken = server("a", "m", *stopped, last_sql_error="Duplicate entry")
+    assert _commands("a", master, healthy, broken) == [_START]
+    assert not _commands("a", master, healthy, server("a", "m", *stopped))
 
 
 def test_a_replica_that_its_source_refuses_can_be_rebuilt() -> None:
