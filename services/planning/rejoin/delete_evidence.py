@@ -43,6 +43,8 @@ __all__ = [
     "with_reused_gtids",
 ]
 
+_RESTART_SECONDS = 30
+
 
 def identity_of(server: Instance) -> Identity:
     return Identity(
@@ -101,6 +103,7 @@ def why_commits_not_blocked(
         str(replica.key)
         for replica in frozen.unreachable
         if clients.may_include(replica)
+        and not any(_has_started_without_semi_sync(replica, poll) for poll in absent)
         and (replica.server_id in connected or not any(_has_stayed_down(replica, poll) for poll in absent))
     ]
     if len(unstopped) >= max(1, failed.semi_sync_master_wait_count):
@@ -115,6 +118,17 @@ def _has_stayed_down(then: Instance, now: Instance) -> bool:
     """Return whether a server refused every connection, meaning that its host was up and mysqld was down."""
     are_refused = then.last_check_outcome is now.last_check_outcome is CheckOutcome.REFUSED
     return are_refused and (then.key, then.last_seen_timestamp) == (now.key, now.last_seen_timestamp)
+
+
+def _has_started_without_semi_sync(then: Instance, now: Instance) -> bool:
+    """Return whether a server that was down has just started, and does not acknowledge.
+
+    The two polls must be too close together for another run, or a change of its settings, in between.
+    """
+    was_down = then.key == now.key and then.last_check_outcome is CheckOutcome.REFUSED
+    is_recent = 0 < now.seen_at - then.checked_at <= _RESTART_SECONDS
+    has_started = now.is_last_check_valid and now.uptime_seconds <= _RESTART_SECONDS
+    return was_down and is_recent and has_started and not acknowledges(now)
 
 
 def may_have_lost_relay_log(

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from services.model.gtid import GtidSet
-from services.model.instance import CheckOutcome, ThreadState
+from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.departure import Departure, DepartureCause, Position
 from services.model.records.durability_record import DurabilityRecord, Protection
@@ -140,6 +140,28 @@ def test_the_proof(failed, unreachable, returned, why):
     )
     found = why_commits_not_blocked(frozen, returned)
     assert why in found and bool(found) == bool(why)
+
+
+@pytest.mark.parametrize(
+    ("change", "is_cleared"),
+    [
+        ({}, True),
+        ({"semi_sync_replica_enabled": True}, False),
+        ({"semi_sync_replica_status": True}, False),
+        ({"seen_at": 131.0}, False),
+        ({"uptime_seconds": 600}, False),
+        ({"is_last_check_valid": False}, False),
+    ],
+)
+def test_a_replica_that_has_just_started_without_semi_sync_acknowledged_nothing(change, is_cleared):
+    down = acknowledging("b", last_check_outcome=CheckOutcome.REFUSED, checked_at=100.0)
+    frozen = FrozenCluster(
+        cluster_id="c", failed=SILENT, reachable=(acknowledging("a"),), unreachable=(down,)
+    )
+    started = Instance(key=down.key, is_last_check_valid=True, seen_at=103.0, uptime_seconds=1)
+    returned = replace(SILENT, registered_replicas=(ReportedReplica(server_id=down.server_id),))
+
+    assert bool(why_commits_not_blocked(frozen, returned, [replace(started, **change)])) is not is_cleared
 
 
 def test_a_replica_that_has_stayed_down_acknowledged_nothing():
