@@ -263,7 +263,7 @@ def _check_not_paused(facts: DeleteFacts) -> str:
         return "; ".join(facts.pauses)
     if facts.running_rebuilds >= facts.max_rebuilds:
         limit = f"RebuildConcurrencyMax ({facts.max_rebuilds}) is reached"
-        return f"waiting for another rebuild: {limit} (list them with orchestray -c operations)"
+        return f"waiting for another rebuild: {limit} (list them with `orchestray -c operations`)"
     return ""
 
 
