@@ -105,6 +105,14 @@ class SilentMasterWatch:
         return not self.is_over and time.monotonic() >= self._deadline
 
     @property
+    def awaits_witness_test(self) -> bool:
+        """Whether the master has shown a sign of life since the last witness test that failed.
+
+        The replica that gave the sign may merely be reconnecting, so its polled state is not enough.
+        """
+        return self._was_alive and self._may_test
+
+    @property
     def is_connect_unanswered(self) -> bool:
         """Whether a connection attempt has hung for a heartbeat interval, and no later one got a response."""
         oldest = min(self._connects, default=math.inf)

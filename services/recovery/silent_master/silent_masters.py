@@ -18,6 +18,10 @@ from services.recovery.silent_master.silence import SilenceContext, SilentMaster
 
 __all__ = ["SilentMasters"]
 
+_WAS_ALIVE = NoRecoveryReason(
+    "silent", "it was reachable a moment ago, so its replicas will test it again first", is_news=False
+)
+
 
 class SilentMasters:
     """Watches the unresponsive master of each cluster. Runs on the leader's event loop."""
@@ -54,12 +58,10 @@ class SilentMasters:
 
     def why_not(self, view: ClusterView, key: InstanceKey) -> NoRecoveryReason | None:
         master, silence = view.instance(key), self._silences.get(view.cluster.id)
-        if (
-            master is None
-            or not _needs_proof(view, master)
-            or (silence is not None and silence.is_past_deadline)
-        ):
+        if master is None or not _needs_proof(view, master):
             return None
+        if silence is not None and silence.is_past_deadline:
+            return _WAS_ALIVE if silence.awaits_witness_test else None
         settings = settings_for(self._context.settings(), view.cluster.name, view.cluster.alias)
         text = f"UnresponsiveMasterSeconds ({settings.UnresponsiveMasterSeconds} s) has not elapsed yet"
         return NoRecoveryReason("silent", text, is_news=False)
