@@ -72,7 +72,7 @@ def collect_warnings(facts: Facts, topology: Topology, policy: AnalysisPolicy) -
         )
         if is_live and not deposed
         else "",
-        AnalysisCode.COMMITS_BLOCKED: blocked_commits_warning(facts) if is_master else "",
+        AnalysisCode.COMMITS_BLOCKED: blocked_commits_warning(facts, durability) if is_master else "",
         AnalysisCode.UNPROTECTED_MASTER: unprotected_master_warning(instance) if is_managed else "",
         AnalysisCode.DURABILITY_POLICY_NOT_MET: unmet_policy_warning(instance, facts.replicas, durability)
         if is_managed

@@ -256,7 +256,9 @@ def _build_finding(
     is_top = str(instance.key) == details.cluster_name and not details.is_fragment
     # A semi-sync repair does not make a read-only master writable.
     is_handled = verdict.actionable and problem.recovery is not RecoveryKind.LOCKED_SEMI_SYNC
-    remedy = outage_advice(facts, topology) if is_top and not is_handled and not facts.is_group_member else ""
+    is_advised = not facts.is_valid and AnalysisCode.COMMITS_BLOCKED in gaps
+    needs_remedy = is_top and not (is_handled or is_advised or facts.is_group_member)
+    remedy = outage_advice(facts, topology) if needs_remedy else ""
     is_replicas_downtimed = problem.is_skipped_with_replicas and facts.count_downtimed == facts.count_replicas
     advice = {code: gaps.get(code) or advice_for(code, facts) for code in structure}
     # Only `outage_advice` checks whether the server may be made writable.

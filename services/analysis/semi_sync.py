@@ -15,6 +15,8 @@ from services.model.instance import CheckOutcome, Instance
 from services.model.lossless import too_few_acks_warning, unsafe_settings
 from services.model.plurals import pluralize
 from services.model.topology.merging import has_lossless_settings
+from services.planning.failover.frozen_cluster import is_receiving
+from services.planning.semi_sync.cut_off_master import count_possible_acknowledgers, is_cut_off
 
 __all__ = [
     "POLICY_PENDING",
@@ -62,18 +64,28 @@ def semi_sync_gap(facts: Facts) -> str:
     return f"a failover from {master.key} can lose committed writes: {'; '.join(gaps)}{fix}"
 
 
-def blocked_commits_warning(facts: Facts) -> str:
+def blocked_commits_warning(facts: Facts, policy: DurabilityPolicy) -> str:
     """Warn about a lossless master whose commits block because it has too few semi-sync replicas."""
     master = facts.instance
-    if (
-        not facts.is_valid
-        or master.read_only
-        or not has_lossless_settings(master)
-        or not master.semi_sync_master_status
-    ):
+    if master.read_only or not has_lossless_settings(master) or not master.semi_sync_master_status:
         return ""
+    if not facts.is_valid:
+        return _cut_off_warning(facts) if is_cut_off(master, policy) else ""
     wanted, clients = master.required_ack_count, _max_connected_clients(facts)
     return too_few_acks_warning(master.key, wanted, clients) if clients < wanted else ""
+
+
+def _cut_off_warning(facts: Facts) -> str:
+    """Warn if an unreachable master is still connected to replicas, but too few of them can acknowledge."""
+    master = facts.instance
+    is_connected = not facts.failed_witness and any(map(is_receiving, facts.replicas))
+    if not is_connected or count_possible_acknowledgers(facts.replicas) >= master.required_ack_count:
+        return ""
+    return (
+        f"commits on {master.key} are probably blocked: neither this node nor enough semi-sync replicas "
+        "can reach it, although a replica is still connected; repair the network, or replace it with "
+        f"`orchestray -c force-master-failover -i {master.key}`"
+    )
 
 
 def blocked_applier_warning(facts: Facts) -> str:

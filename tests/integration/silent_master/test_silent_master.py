@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from services.analysis import AnalysisCode
 from services.mysql.dialect import dialect_for, modern_columns
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology
@@ -115,6 +116,59 @@ async def test_one_replica_that_reaches_the_master_vetoes_until_the_master_dies(
             assert await node.recoveries() == (), node.said
         topology.master.pause()
         await node.until(lambda: node.promoted_to, 12)
+        await node.until(lambda: not node.coordinator.busy_clusters)
+
+
+@pytest.mark.alone
+async def test_a_replica_that_reached_the_master_still_vetoes_while_it_reconnects(
+    make_each_topology, tmp_path
+):
+    topology = make_each_topology(replicas=2, semi_sync=None)
+    connected, cut_off = topology.replicas
+    cut_off.execute(f"SET GLOBAL {dialect_for(cut_off.variable('version')).net_timeout} = 1")
+    async with partitioned(topology, tmp_path) as (node, network):
+        network.links[cut_off.pid].cut()
+        await node.until(lambda: status(cut_off, "Last_IO_Errno"), 20)
+        network.links[os.getpid()].cut()
+        await node.until(lambda: node.heard(f"is alive: {connected.key}"))
+        # It is disconnected when UnresponsiveMasterSeconds (3) end, but not at the next test, after 5 s.
+        for seconds, statement in ((1.5, "STOP"), (2.7, "START")):
+            await asyncio.sleep(seconds)
+            await asyncio.to_thread(connected.execute, f"{statement} REPLICA IO_THREAD")
+            node.look(connected.key, cut_off.key)
+        await asyncio.sleep(5)
+        assert await node.recoveries() == (), node.said
+
+        topology.master.pause()
+
+        await node.until(lambda: node.promoted_to, 15)
+        await node.until(lambda: not node.coordinator.busy_clusters)
+
+
+async def test_commits_that_wait_below_a_cut_off_master_are_reported(make_each_topology, tmp_path):
+    topology = make_each_topology(replicas=2)
+    connected, acknowledging = topology.replicas
+    name = "slave" if side(connected) == "master" else "replica"
+    connected.execute(f"SET GLOBAL rpl_semi_sync_{name}_enabled = 0")
+
+    def warning():
+        findings = node.inventory.analysis(time.monotonic())
+        return "".join(dict(one.advice).get(AnalysisCode.COMMITS_BLOCKED, "") for one in findings)
+
+    async with partitioned(topology, tmp_path, 0.5) as (node, network):
+        network.links[os.getpid()].cut()
+        await asyncio.sleep(12)  # past the time from which a master counts as cut off
+        await asyncio.to_thread(topology.master.execute, "CREATE DATABASE acknowledged")
+        assert not warning()
+
+        network.links[acknowledging.pid].cut()
+        commit = asyncio.ensure_future(asyncio.to_thread(topology.master.execute, "CREATE DATABASE waiting"))
+
+        await node.until(lambda: f"force-master-failover -i {network.key}" in warning(), 15)
+        assert not commit.done()
+        topology.master.kill()
+        await asyncio.gather(commit, return_exceptions=True)
+        await node.until(lambda: node.promoted_to, 15)
         await node.until(lambda: not node.coordinator.busy_clusters)
 
 
