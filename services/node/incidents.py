@@ -18,7 +18,7 @@ from services.model.keys import InstanceKey
 from services.model.records.recoveries import AnalysisEntry, AuditEntry, Recovery
 from services.model.request_errors import NodeError, UnknownInstanceError
 from services.planning.operations.kinds import kind_of
-from services.planning.semi_sync.policy_changes import Transition
+from services.planning.semi_sync.transitions import Transition
 from services.store.errors import StoreError
 from services.store.incidents import (
     FAILURE_ENDED,

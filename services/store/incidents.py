@@ -11,7 +11,7 @@ from sqlalchemy import Connection, Select, bindparam, or_, select
 from services.host.times import add_seconds
 from services.model.records.recoveries import OPERATION, AnalysisEntry, AuditEntry, Recovery
 from services.planning.operations.kinds import TAKEOVERS
-from services.planning.semi_sync.policy_changes import Transition
+from services.planning.semi_sync.transitions import Transition
 from services.store.database import Database
 from services.store.recovery_rows import entry_of, recovery_of
 from services.store.rows import key_of

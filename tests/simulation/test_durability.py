@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from services.planning.semi_sync.policy_changes import Transition
+from services.planning.semi_sync.transitions import Transition
 from services.planning.step_kinds import StepKind
 from tests.simulation.durability import simulate
 

@@ -17,7 +17,8 @@ from services.planning.operations.takeover import plan_takeover
 from services.planning.plan import PLAN_CHANGED, Plan, Refusal
 from services.planning.rejoin.rebuild import REBUILD
 from services.planning.rejoin.rejoin import REJOIN, plan_rejoin, plan_replica_rejoin
-from services.planning.semi_sync.policy_changes import Transition, due_plans
+from services.planning.semi_sync.policy_changes import due_plans
+from services.planning.semi_sync.transitions import Transition
 
 __all__ = ["OPERATION_KINDS", "TAKEOVERS", "Driver", "Hooks", "OperationKind", "kind_of", "plan_operation"]
 

@@ -11,22 +11,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from enum import Enum
 
 from services.model.channel import NETWORK_ERRNOS
-from services.model.commit_wait import is_waiting_for_ack
 from services.model.coordinates import IncomparableCoordinatesError
 from services.model.durability_policy import (
     DurabilityPolicy,
-    has_restarted,
     is_excluded_from_automation,
-    is_pending_writable,
     is_remote,
-    is_unprotected,
 )
-from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.records.cluster_record import Role, WriteState
+from services.model.records.cluster_record import Role
 from services.model.records.durability_record import HELD, NO_RECORD, DurabilityRecord, Protection
 from services.model.topology.merging import has_lossless_settings
 from services.planning.failover.frozen_cluster import acknowledges
@@ -36,44 +31,24 @@ from services.planning.operations.control_subject import step
 from services.planning.plan import Plan, Step, in_sequence
 from services.planning.scheduled_events import start_scheduler_steps
 from services.planning.semi_sync.blocking_check import is_acknowledging
-from services.planning.semi_sync.commit_holders import clients_of
 from services.planning.semi_sync.cut_off_master import (
-    count_possible_acknowledgers,
     is_cut_off,
     pending_releases,
     with_pending_release,
-    without_needless_releases,
 )
+from services.planning.semi_sync.policy_situation import Situation, has_other_writer, is_up, with_replicas
 from services.planning.semi_sync.replica_selection import (
     configured_wait_count,
-    eligible_semi_sync_replicas,
     lossless_semi_sync,
     record_durability_step,
     with_wait_count,
 )
+from services.planning.semi_sync.transitions import Transition
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import AwaitOptions, BlockedOptions, ReadOnlyOptions
 from services.planning.write_gate import WriteReason, write_gate
 
-__all__ = ["Transition", "due_plans"]
-
-
-class Transition(str, Enum):
-    """The changes that a durability policy makes. The values are operation names in the audit log."""
-
-    RECORD = "record-durability"
-    UNBLOCK_APPLIER = "unblock-replica"
-    RECONNECT = "reconnect-replica"
-    JOIN = "add-semi-sync-replica"
-    LEAVE = "remove-semi-sync-replica"
-    RELEASE = "release-commits"
-    LOWER_COUNT = "lower-wait-count"
-    SUSPEND = "suspend-protection"
-    HOLD = "hold-writes"
-    PROTECT = "enable-protection"
-    RESTORE = "restore-protection"
-    REOPEN = "reopen-master"
-
+__all__ = ["due_plans"]
 
 _RETRY_SECONDS = 60
 _RELEASE_AFTER_SECONDS = 5
@@ -90,7 +65,7 @@ def due_plans(
     has_source = master.is_replica and not master.is_co_master
     if has_source or master.in_group or _is_unconfirmed_master(master, cluster):
         return
-    if not _is_up(master):
+    if not is_up(master):
         if policy.is_managed and is_cut_off(master, policy):
             yield from _PolicyPlanner(master, cluster, policy).replica_side_plans()
     elif policy.is_paused or is_excluded_from_automation(master):
@@ -103,27 +78,11 @@ def due_plans(
         yield _plan(Transition.RECORD, master, record_durability_step(master, NO_RECORD))
 
 
-def _is_up(master: Instance) -> bool:
-    return master.is_last_check_valid or master.may_be_waiting_for_ack
-
-
 def _is_unconfirmed_master(master: Instance, cluster: Sequence[Instance]) -> bool:
     """Return whether the server is read-only, and either is not the recorded master or has lost data."""
     own = master.membership.member(master.key)
     is_other = own is None or own.role is not Role.MASTER
     return master.read_only and (is_other or bool(describe_data_loss(master, cluster)))
-
-
-def _has_other_writer(master: Instance, cluster: Sequence[Instance]) -> bool:
-    """Return whether another server is writable, so that unblocking commits would create two writers."""
-    return any(
-        server.key != master.key
-        and (server.cluster_name == master.cluster_name or server.key in master.durability.replicas)
-        and (server.is_co_master or not server.replication_running)
-        and server.is_last_check_valid
-        and not server.read_only
-        for server in cluster
-    )
 
 
 def _plan(transition: Transition, master: Instance, *steps: Step) -> Plan:
@@ -133,164 +92,66 @@ def _plan(transition: Transition, master: Instance, *steps: Step) -> Plan:
 class _PolicyPlanner:
     def __init__(self, master: Instance, cluster: Sequence[Instance], policy: DurabilityPolicy) -> None:
         self._master, self._record, self._cluster, self._policy = master, master.durability, cluster, policy
-        self._direct = [server for server in cluster if server.master_key == master.key]
-        self._changeable = [
-            server
-            for server in cluster
-            if server.key != master.key
-            and server.cluster_name == master.cluster_name
-            and server.is_last_check_valid
-            and not is_excluded_from_automation(server)
-        ]
-        self._is_paused = policy.is_paused or is_excluded_from_automation(master)
-        self._has_rebooted = is_pending_writable(master)
-        self._count = max(1, master.semi_sync_master_wait_count)
-        self._waits = master.semi_sync_master_enabled and (master.is_standby or not master.read_only)
-        self._is_cut_off = not _is_up(master)
-        self._is_stuck = (
-            count_possible_acknowledgers(self._direct) < self._count
-            if self._is_cut_off
-            else is_waiting_for_ack(master.commit_wait)
-        )
-        self._available = self._count_available()
-        self._is_blocked = self._waits and self._available < self._count
-        self._wanted = self._choose_replicas()
-        self._reliable = [replica for replica in self._wanted if is_acknowledging(replica)]
-
-    def _count_available(self) -> int:
-        """Count the replicas that may acknowledge, including unreachable ones unless commits are stuck."""
-        certain = sum(map(is_acknowledging, self._direct))
-        if self._is_stuck:
-            return min(certain, self._count - 1)
-        clients = clients_of(self._master, self._direct)
-        return (
-            certain
-            + clients.unknown
-            + sum(
-                not replica.is_last_check_valid
-                and replica.last_check_outcome is not CheckOutcome.REFUSED
-                and replica.key in clients.connected
-                and acknowledges(replica)
-                for replica in self._direct
-            )
-        )
-
-    def _choose_replicas(self) -> list[Instance]:
-        master, policy = self._master, self._policy
-        if not master.semi_sync_available:
-            return []
-        is_urgent = self._is_blocked or self._has_rebooted
-        ready = [
-            replica
-            for replica in self._direct
-            if is_acknowledging(replica)
-            or (
-                replica.is_last_check_valid
-                and replica.replication_running
-                and self._may_join(replica)
-                and (is_urgent or not self._is_lagging(replica))
-            )
-        ]
-        if self._is_stuck:  # The preferred replicas look healthy but do not acknowledge.
-            return eligible_semi_sync_replicas(
-                master,
-                ready,
-                policy if policy.requires_remote_ack(master) else replace(policy, name="lossless"),
-            )
-        chosen = eligible_semi_sync_replicas(master, ready, policy)
-        return chosen[: configured_wait_count(master)] if policy.is_exact else chosen
-
-    def _lost_setting_on_restart(self, replica: Instance) -> bool:
-        """Return whether a restart, rather than a DBA, has disabled semi-sync on a recorded replica."""
-        member = self._master.membership.member(replica.key)
-        run = member.acknowledging_run if member is not None else 0
-        return bool(run) and abs(replica.started_at - run) > 1
-
-    def _may_join(self, replica: Instance) -> bool:
-        is_paused = self._is_paused or is_excluded_from_automation(replica)
-        return not replica.maintenance and (not is_paused or self._lost_setting_on_restart(replica))
-
-    def _is_lagging(self, replica: Instance) -> bool:
-        return (replica.replication_lag_seconds or 0) > self._policy.lag_seconds
+        self._now = Situation(master, cluster, policy)
 
     def plans(self) -> Iterator[Plan]:
-        if self._record == NO_RECORD and not self._direct:
+        if self._record == NO_RECORD and not self._now.direct:
             return
-        if (observed := self._observed_record()) != self._record:
+        if (observed := self._now.observed_record()) != self._record:
             yield self._record_plan(observed)
             return
         yield from self._unblock_replicas()
         yield from self._unblock_external_channel()
-        yield from self._reconnect() if self._has_rebooted and not self._reliable else ()
+        yield from self._reconnect() if self._now.has_rebooted and not self._now.reliable else ()
         joins = list(self._add_replicas())
         # Joining cannot release the applier of a standby master, which is read-only.
-        yield from joins if self._is_blocked and not self._master.is_standby else ()
-        yield from self._degrade() if self._is_blocked else ()
+        yield from joins if self._now.is_blocked and not self._master.is_standby else ()
+        yield from self._degrade() if self._now.is_blocked else ()
         yield from self._release_commits()
-        yield from self._make_writable() if self._has_rebooted else ()
-        yield from () if self._is_blocked else joins
+        yield from self._make_writable() if self._now.has_rebooted else ()
+        yield from () if self._now.is_blocked else joins
         yield from self._release_by_position()
         yield from self._remove_replicas()
-        if not self._is_blocked and self._master.is_last_check_valid:
-            yield from () if self._has_rebooted else self._protect()
-            is_young = not self._has_rebooted and self._master.uptime_seconds < _RETRY_SECONDS
+        if not self._now.is_blocked and self._master.is_last_check_valid:
+            yield from () if self._now.has_rebooted else self._protect()
+            is_young = not self._now.has_rebooted and self._master.uptime_seconds < _RETRY_SECONDS
             yield from self._reconnect() if is_young else ()
             yield from self._prune_record()
-        yield from self._suspend_after_restart() if self._has_rebooted else ()
+        yield from self._suspend_after_restart() if self._now.has_rebooted else ()
 
     def restoring_plans(self) -> Iterator[Plan]:
         """Yield only the plans allowed during a pause, which restore semi-sync settings after a restart."""
         master, record = self._master, self._record
         if record == NO_RECORD:
             return
-        if (observed := self._observed_record()) != record:
+        if (observed := self._now.observed_record()) != record:
             yield self._record_plan(observed)
             return
-        yield from self._reconnect() if self._has_rebooted and not self._reliable else ()
+        yield from self._reconnect() if self._now.has_rebooted and not self._now.reliable else ()
         yield from self._add_replicas()
-        count = min(configured_wait_count(master), len(self._reliable))
-        is_reset = self._has_rebooted and record.is_protected and not has_lossless_settings(master)
+        count = min(configured_wait_count(master), len(self._now.reliable))
+        is_reset = self._now.has_rebooted and record.is_protected and not has_lossless_settings(master)
         if is_reset and count and not master.maintenance:  # Keeps it protected after a set-writeable.
-            proof = self._catch_up_step(self._reliable, count)
+            proof = self._catch_up_step(self._now.reliable, count)
             yield self._plan(Transition.PROTECT, proof, *self._wait_count_steps(count))
 
     def replica_side_plans(self) -> Iterator[Plan]:
         """Yield the plans for a master that only its replicas can reach: a connected one can still join."""
-        is_writer = self._record.is_protected and self._waits and not self._master.read_only
-        if is_writer and not self._is_paused and not _has_other_writer(self._master, self._cluster):
+        is_writer = self._record.is_protected and self._now.waits and not self._master.read_only
+        if is_writer and not self._now.is_paused and not has_other_writer(self._master, self._cluster):
             yield from self._release_by_position()
-            yield from self._add_replicas() if self._is_stuck and self._master.seen_at else ()
+            yield from self._add_replicas() if self._now.is_stuck and self._master.seen_at else ()
 
     def _release_by_position(self) -> Iterator[Plan]:
-        for steps in pending_releases(self._master, self._changeable):
+        for steps in pending_releases(self._master, self._now.changeable):
             yield self._plan(Transition.RELEASE, *steps)
 
     def _record_plan(self, observed: DurabilityRecord) -> Plan:
         is_lapse = self._record.is_protected and not observed.is_protected
         return self._plan(Transition.SUSPEND if is_lapse else Transition.RECORD, self._record_step(observed))
 
-    def _observed_record(self) -> DurabilityRecord:
-        """Return the durability record, weakened to reflect external changes to the servers."""
-        master, record = self._master, self._record
-        if record == NO_RECORD:
-            is_deliberate = master.read_only and master.membership.writes is not WriteState.WRITABLE
-            record = DurabilityRecord(
-                protection=Protection.PENDING,
-                full_count=max(server.durability.full_count for server in self._cluster),  # after a takeover
-                started_at=master.started_at if is_deliberate else 0,
-            )
-        if is_unprotected(master):
-            record = replace(record, protection=Protection.SUSPENDED)
-        if not master.read_only and has_restarted(master):
-            record = replace(record, started_at=master.started_at)
-        if record.wait_count > self._count:  # a restart has reset it, or a DBA has lowered it
-            full = max(record.full_count, record.wait_count) if self._has_rebooted else 0
-            record = with_wait_count(record, self._count, full)
-        record = without_needless_releases(record, self._direct)
-        return _with_replicas(record, *(replica for replica in self._direct if acknowledges(replica)))
-
     def _unblock_replicas(self) -> Iterator[Plan]:
-        for peer in self._changeable:
+        for peer in self._now.changeable:
             # Only on read-only servers: on a writable one, this could confirm waiting commits to clients.
             if peer.semi_sync_master_enabled and peer.read_only:
                 what = "disable source-side semi-sync, which would block its SQL thread"
@@ -298,36 +159,38 @@ class _PolicyPlanner:
 
     def _reconnect(self) -> Iterator[Plan]:
         """Yield plans to reconnect replicas, which by default retry a restarted master once a minute."""
-        for peer in self._changeable:
+        for peer in self._now.changeable:
             is_retrying = peer.receiver_state is ThreadState.OTHER
-            is_stranded = _was_left_stopped(peer) and not self._is_paused
+            is_stranded = _was_left_stopped(peer) and not self._now.is_paused
             if peer.master_key == self._master.key and (is_retrying or is_stranded):
                 what = "restart its IO thread instead of waiting for its next attempt"
                 yield self._plan(Transition.RECONNECT, step(peer, StepKind.RESTART_RECEIVER, what))
 
     def _add_replicas(self) -> Iterator[Plan]:
-        for peer in self._wanted:
-            if (peer.semi_sync_replica_enabled and peer.semi_sync_replica_status) or not self._may_join(peer):
+        for peer in self._now.wanted:
+            if (peer.semi_sync_replica_enabled and peer.semi_sync_replica_status) or not self._now.may_join(
+                peer
+            ):
                 continue
-            record = _with_replicas(self._record, peer)
-            record = with_pending_release(record, peer) if self._is_cut_off else record
+            record = with_replicas(self._record, peer)
+            record = with_pending_release(record, peer) if self._now.is_cut_off else record
             steps = [self._record_step(record), *set_replica_semi_sync(peer, on=True)]
             if peer.semi_sync_replica_status:
                 steps.pop()  # The connection already uses semi-sync, so skip the IO thread restart.
-            if not self._is_blocked:
+            if not self._now.is_blocked:
                 steps.insert(0, self._catch_up_step([peer], 1))
-            elif not self._master.maintenance and not self._is_cut_off:
+            elif not self._master.maintenance and not self._now.is_cut_off:
                 steps.append(self._release_step(peer.key, required=False))
             yield self._plan(Transition.JOIN, *steps)
 
     def _release_commits(self) -> Iterator[Plan]:
         """Yield a plan for commits that the replicas received before they began to acknowledge."""
         master, wait = self._master, self._master.commit_wait
-        is_due = self._is_stuck and wait is not None and wait.seconds >= _RELEASE_AFTER_SECONDS
-        if not is_due or master.read_only or _has_other_writer(master, self._cluster):
+        is_due = self._now.is_stuck and wait is not None and wait.seconds >= _RELEASE_AFTER_SECONDS
+        if not is_due or master.read_only or has_other_writer(master, self._cluster):
             return
-        ready = [peer for peer in self._reliable if _has_received_all(peer, master)]
-        if len(ready) >= self._count:
+        ready = [peer for peer in self._now.reliable if _has_received_all(peer, master)]
+        if len(ready) >= self._now.count:
             usable = next((peer.key for peer in ready if not peer.maintenance), NO_KEY)
             yield self._plan(Transition.RELEASE, self._release_step(usable, required=True))
 
@@ -336,10 +199,10 @@ class _PolicyPlanner:
         return step(self._master, StepKind.RELEASE_WRITES, what, source=replica, required=required)
 
     def _remove_replicas(self) -> Iterator[Plan]:
-        master, wanted = self._master, {peer.key for peer in self._wanted}
+        master, wanted = self._master, {peer.key for peer in self._now.wanted}
         # A server that was promoted by hand may depend on the acknowledgements of its own replicas.
         writers = {server.key for server in self._cluster if not server.read_only} - {master.key}
-        for peer in self._changeable:
+        for peer in self._now.changeable:
             is_direct, io_runs = (peer.master_key == master.key, peer.receiver_state is ThreadState.RUNNING)
             if peer.master_key in writers:
                 continue
@@ -348,8 +211,10 @@ class _PolicyPlanner:
             steps = set_replica_semi_sync(peer, on=False)
             if not is_direct or not (master.semi_sync_master_enabled or self._record.is_protected):
                 yield self._plan(Transition.LEAVE, *steps)
-            elif len(self._reliable) >= self._count and not self._is_blocked:
-                yield self._plan(Transition.LEAVE, self._catch_up_step(self._reliable, self._count), *steps)
+            elif len(self._now.reliable) >= self._now.count and not self._now.is_blocked:
+                yield self._plan(
+                    Transition.LEAVE, self._catch_up_step(self._now.reliable, self._now.count), *steps
+                )
 
     def _prune_record(self) -> Iterator[Plan]:
         """Yield a plan that removes replicas which have stopped acknowledging from the record.
@@ -358,23 +223,25 @@ class _PolicyPlanner:
         blocking failovers once `services.planning.semi_sync.commit_holders` has released it.
         """
         record = self._record
-        staying = {peer.key for peer in self._direct if acknowledges(peer) or not peer.is_last_check_valid}
+        staying = {
+            peer.key for peer in self._now.direct if acknowledges(peer) or not peer.is_last_check_valid
+        }
         smaller = replace(record, replicas=tuple(key for key in record.replicas if key in staying))
-        if smaller != record and len(self._reliable) >= record.wait_count:
+        if smaller != record and len(self._now.reliable) >= record.wait_count:
             yield self._plan(
                 Transition.RECORD,
-                self._catch_up_step(self._reliable, record.wait_count),
+                self._catch_up_step(self._now.reliable, record.wait_count),
                 self._record_step(smaller),
             )
 
     def _degrade(self) -> Iterator[Plan]:
-        if _has_other_writer(self._master, self._cluster):
+        if has_other_writer(self._master, self._cluster):
             return
         if self._master.is_standby:  # no client relies on its commits
             yield self._suspend()
-        elif self._available:
+        elif self._now.available:
             yield self._plan(
-                Transition.LOWER_COUNT, self._confirm_blocked(), *self._wait_count_steps(self._available)
+                Transition.LOWER_COUNT, self._confirm_blocked(), *self._wait_count_steps(self._now.available)
             )
         elif self._policy.may_continue:
             yield self._suspend()
@@ -383,9 +250,9 @@ class _PolicyPlanner:
         """Yield a plan to pause writes, as waiting commits block CLONE, backups and MariaDB GTID reads."""
         master, record = self._master, self._record
         may_continue = self._policy.may_continue or master.is_standby
-        if not self._is_blocked or self._available or self._wanted or may_continue:
+        if not self._now.is_blocked or self._now.available or self._now.wanted or may_continue:
             return
-        if record != NO_RECORD and record == self._observed_record():
+        if record != NO_RECORD and record == self._now.observed_record():
             what = "set it read-only and disconnect its clients, so that a replica can be attached"
             semi_sync = (
                 StepKind.SEMI_SYNC_SOURCE_OFF if master.external_channels else StepKind.SEMI_SYNC_SOURCE_ON
@@ -404,7 +271,7 @@ class _PolicyPlanner:
         The hold may have missed the channel, because waiting commits block the polls of a MariaDB successor.
         """
         master = self._master
-        is_waiting = master.semi_sync_master_enabled and not self._available and not self._wanted
+        is_waiting = master.semi_sync_master_enabled and not self._now.available and not self._now.wanted
         if is_waiting and master.external_channels and master.read_only and self._record.is_held:
             what = "disable source-side semi-sync, which blocks its external channel and any copy"
             yield self._plan(Transition.UNBLOCK_APPLIER, step(master, StepKind.SEMI_SYNC_SOURCE_OFF, what))
@@ -415,7 +282,7 @@ class _PolicyPlanner:
             self._policy.may_continue
             and write_gate(WriteReason.RESTARTED, self._master, self._master, self._cluster).is_granted
         )
-        if is_needed and is_allowed and not self._reliable:
+        if is_needed and is_allowed and not self._now.reliable:
             yield self._suspend()
 
     def _suspend(self) -> Plan:
@@ -432,12 +299,16 @@ class _PolicyPlanner:
         master, record, full = self._master, self._record, configured_wait_count(self._master)
         is_lossless = has_lossless_settings(master)
         ready = [
-            replica for replica in self._reliable if record.is_protected or not self._is_lagging(replica)
+            replica
+            for replica in self._now.reliable
+            if record.is_protected or not self._now.is_lagging(replica)
         ]
         count = min(full, len(ready))
-        if not count or (is_lossless and count < self._count):
+        if not count or (is_lossless and count < self._now.count):
             return
-        are_remote = all(is_remote(replica, master) for replica in self._direct if is_acknowledging(replica))
+        are_remote = all(
+            is_remote(replica, master) for replica in self._now.direct if is_acknowledging(replica)
+        )
         wanted = replace(
             with_wait_count(record, count, full),
             protection=Protection.PROTECTED,
@@ -445,7 +316,7 @@ class _PolicyPlanner:
             or (self._policy.is_cross_zone and are_remote),
         )
         proof = self._catch_up_step(ready, count)
-        change = () if is_lossless and count == self._count else (proof, *self._wait_count_steps(count))
+        change = () if is_lossless and count == self._now.count else (proof, *self._wait_count_steps(count))
         if change or wanted != record:
             transition = (
                 Transition.RESTORE if record.protection is Protection.SUSPENDED else Transition.PROTECT
@@ -454,14 +325,14 @@ class _PolicyPlanner:
 
     def _make_writable(self) -> Iterator[Plan]:
         master, record = self._master, self._record
-        count = min(configured_wait_count(master), len(self._reliable))
+        count = min(configured_wait_count(master), len(self._now.reliable))
         needs_replicas = (
             record.is_protected or master.semi_sync_master_enabled or record.started_at in (0, HELD)
         )
         gate = write_gate(WriteReason.RESTARTED, master, master, self._cluster)
         if not gate.is_granted or (needs_replicas and not count):
             return
-        protection = (self._catch_up_step(self._reliable, count), *self._wait_count_steps(count))
+        protection = (self._catch_up_step(self._now.reliable, count), *self._wait_count_steps(count))
         yield self._plan(
             Transition.REOPEN,
             *(protection if needs_replicas else (self._record_step(record),)),
@@ -490,7 +361,7 @@ class _PolicyPlanner:
             self._master,
             StepKind.CONFIRM_BLOCKED,
             what,
-            options=BlockedOptions(needs_waiting_commits=self._is_stuck),
+            options=BlockedOptions(needs_waiting_commits=self._now.is_stuck),
         )
 
     def _record_step(self, record: DurabilityRecord) -> Step:
@@ -498,10 +369,6 @@ class _PolicyPlanner:
 
     def _plan(self, transition: Transition, *steps: Step) -> Plan:
         return _plan(transition, self._master, *steps)
-
-
-def _with_replicas(record: DurabilityRecord, *replicas: Instance) -> DurabilityRecord:
-    return replace(record, replicas=tuple(sorted({*record.replicas, *(replica.key for replica in replicas)})))
 
 
 def _has_received_all(replica: Instance, master: Instance) -> bool:

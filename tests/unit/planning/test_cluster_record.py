@@ -28,7 +28,8 @@ from services.planning.failover.succession import SuccessionCheck
 from services.planning.manual_promotions import find_manual_promotion, why_cannot_follow_promotion
 from services.planning.plan import FailoverPlan, RefusalCode, SemiSync
 from services.planning.rejoin.delete_evidence import with_recorded_identity
-from services.planning.semi_sync.policy_changes import Transition, due_plans
+from services.planning.semi_sync.policy_changes import due_plans
+from services.planning.semi_sync.transitions import Transition
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import RepointOptions
 from services.planning.write_gate import Condition, WriteReason

@@ -1,0 +1,158 @@
+"""Assesses a managed cluster: which replicas acknowledge, which ones should, and whether commits wait."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from services.model.commit_wait import is_waiting_for_ack
+from services.model.durability_policy import (
+    DurabilityPolicy,
+    has_restarted,
+    is_excluded_from_automation,
+    is_pending_writable,
+    is_unprotected,
+)
+from services.model.instance import CheckOutcome, Instance
+from services.model.records.cluster_record import WriteState
+from services.model.records.durability_record import NO_RECORD, DurabilityRecord, Protection
+from services.planning.failover.frozen_cluster import acknowledges
+from services.planning.semi_sync.blocking_check import is_acknowledging
+from services.planning.semi_sync.commit_holders import clients_of
+from services.planning.semi_sync.cut_off_master import (
+    count_possible_acknowledgers,
+    without_needless_releases,
+)
+from services.planning.semi_sync.replica_selection import (
+    configured_wait_count,
+    eligible_semi_sync_replicas,
+    with_wait_count,
+)
+
+__all__ = ["Situation", "has_other_writer", "is_up", "with_replicas"]
+
+
+def is_up(master: Instance) -> bool:
+    return master.is_last_check_valid or master.may_be_waiting_for_ack
+
+
+def has_other_writer(master: Instance, cluster: Sequence[Instance]) -> bool:
+    """Return whether another server is writable, so that unblocking commits would create two writers."""
+    return any(
+        server.key != master.key
+        and (server.cluster_name == master.cluster_name or server.key in master.durability.replicas)
+        and (server.is_co_master or not server.replication_running)
+        and server.is_last_check_valid
+        and not server.read_only
+        for server in cluster
+    )
+
+
+def with_replicas(record: DurabilityRecord, *replicas: Instance) -> DurabilityRecord:
+    return replace(record, replicas=tuple(sorted({*record.replicas, *(replica.key for replica in replicas)})))
+
+
+class Situation:
+    """The facts from which a durability policy plans. ``wanted`` are the replicas that should acknowledge."""
+
+    def __init__(self, master: Instance, cluster: Sequence[Instance], policy: DurabilityPolicy) -> None:
+        self._master, self._record, self._cluster, self._policy = master, master.durability, cluster, policy
+        self.direct = [server for server in cluster if server.master_key == master.key]
+        self.changeable = [
+            server
+            for server in cluster
+            if server.key != master.key
+            and server.cluster_name == master.cluster_name
+            and server.is_last_check_valid
+            and not is_excluded_from_automation(server)
+        ]
+        self.is_paused = policy.is_paused or is_excluded_from_automation(master)
+        self.has_rebooted = is_pending_writable(master)
+        self.count = max(1, master.semi_sync_master_wait_count)
+        self.waits = master.semi_sync_master_enabled and (master.is_standby or not master.read_only)
+        self.is_cut_off = not is_up(master)
+        self.is_stuck = (
+            count_possible_acknowledgers(self.direct) < self.count
+            if self.is_cut_off
+            else is_waiting_for_ack(master.commit_wait)
+        )
+        self.available = self._count_available()
+        self.is_blocked = self.waits and self.available < self.count
+        self.wanted = self._choose_replicas()
+        self.reliable = [replica for replica in self.wanted if is_acknowledging(replica)]
+
+    def _count_available(self) -> int:
+        """Count the replicas that may acknowledge, including unreachable ones unless commits are stuck."""
+        certain = sum(map(is_acknowledging, self.direct))
+        if self.is_stuck:
+            return min(certain, self.count - 1)
+        clients = clients_of(self._master, self.direct)
+        return (
+            certain
+            + clients.unknown
+            + sum(
+                not replica.is_last_check_valid
+                and replica.last_check_outcome is not CheckOutcome.REFUSED
+                and replica.key in clients.connected
+                and acknowledges(replica)
+                for replica in self.direct
+            )
+        )
+
+    def _choose_replicas(self) -> list[Instance]:
+        master, policy = self._master, self._policy
+        if not master.semi_sync_available:
+            return []
+        is_urgent = self.is_blocked or self.has_rebooted
+        ready = [
+            replica
+            for replica in self.direct
+            if is_acknowledging(replica)
+            or (
+                replica.is_last_check_valid
+                and replica.replication_running
+                and self.may_join(replica)
+                and (is_urgent or not self.is_lagging(replica))
+            )
+        ]
+        if self.is_stuck:  # The preferred replicas look healthy but do not acknowledge.
+            return eligible_semi_sync_replicas(
+                master,
+                ready,
+                policy if policy.requires_remote_ack(master) else replace(policy, name="lossless"),
+            )
+        chosen = eligible_semi_sync_replicas(master, ready, policy)
+        return chosen[: configured_wait_count(master)] if policy.is_exact else chosen
+
+    def _lost_setting_on_restart(self, replica: Instance) -> bool:
+        """Return whether a restart, rather than a DBA, has disabled semi-sync on a recorded replica."""
+        member = self._master.membership.member(replica.key)
+        run = member.acknowledging_run if member is not None else 0
+        return bool(run) and abs(replica.started_at - run) > 1
+
+    def may_join(self, replica: Instance) -> bool:
+        is_paused = self.is_paused or is_excluded_from_automation(replica)
+        return not replica.maintenance and (not is_paused or self._lost_setting_on_restart(replica))
+
+    def is_lagging(self, replica: Instance) -> bool:
+        return (replica.replication_lag_seconds or 0) > self._policy.lag_seconds
+
+    def observed_record(self) -> DurabilityRecord:
+        """Return the durability record, weakened to reflect external changes to the servers."""
+        master, record = self._master, self._record
+        if record == NO_RECORD:
+            is_deliberate = master.read_only and master.membership.writes is not WriteState.WRITABLE
+            record = DurabilityRecord(
+                protection=Protection.PENDING,
+                full_count=max(server.durability.full_count for server in self._cluster),  # after a takeover
+                started_at=master.started_at if is_deliberate else 0,
+            )
+        if is_unprotected(master):
+            record = replace(record, protection=Protection.SUSPENDED)
+        if not master.read_only and has_restarted(master):
+            record = replace(record, started_at=master.started_at)
+        if record.wait_count > self.count:  # a restart has reset it, or a DBA has lowered it
+            full = max(record.full_count, record.wait_count) if self.has_rebooted else 0
+            record = with_wait_count(record, self.count, full)
+        record = without_needless_releases(record, self.direct)
+        return with_replicas(record, *(replica for replica in self.direct if acknowledges(replica)))
