@@ -44,6 +44,8 @@ __all__ = [
 ]
 
 _RESTART_SECONDS = 30
+_JUST_STARTED_SECONDS = 2
+"""Too short for a DBA to have disabled semi-sync on a replica after it acknowledged a commit."""
 
 
 def identity_of(server: Instance) -> Identity:
@@ -121,14 +123,16 @@ def _has_stayed_down(then: Instance, now: Instance) -> bool:
 
 
 def _has_started_without_semi_sync(then: Instance, now: Instance) -> bool:
-    """Return whether a server that was down has just started, and does not acknowledge.
+    """Return whether a server that was down has started only once, a moment ago, and does not acknowledge.
 
-    The two polls must be too close together for another run, or a change of its settings, in between.
+    Each start opens a new binary log, so an earlier run, which may have acknowledged, shows in its number.
     """
     was_down = then.key == now.key and then.last_check_outcome is CheckOutcome.REFUSED
     is_recent = 0 < now.seen_at - then.checked_at <= _RESTART_SECONDS
-    has_started = now.is_last_check_valid and now.uptime_seconds <= _RESTART_SECONDS
-    return was_down and is_recent and has_started and not acknowledges(now)
+    last_log = then.self_coordinates.file_number
+    is_first_run = last_log is not None and now.self_coordinates.file_number == last_log + 1
+    has_started = now.is_last_check_valid and now.uptime_seconds <= _JUST_STARTED_SECONDS
+    return was_down and is_recent and is_first_run and has_started and not acknowledges(now)
 
 
 def may_have_lost_relay_log(

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from services.model.coordinates import BinlogCoordinates
 from services.model.gtid import GtidSet
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
@@ -149,16 +150,19 @@ def test_the_proof(failed, unreachable, returned, why):
         ({"semi_sync_replica_enabled": True}, False),
         ({"semi_sync_replica_status": True}, False),
         ({"seen_at": 131.0}, False),
-        ({"uptime_seconds": 600}, False),
+        ({"uptime_seconds": 3}, False),
+        ({"self_coordinates": BinlogCoordinates.parse("binlog.000003:4")}, False),
         ({"is_last_check_valid": False}, False),
     ],
 )
 def test_a_replica_that_has_just_started_without_semi_sync_acknowledged_nothing(change, is_cleared):
     down = acknowledging("b", last_check_outcome=CheckOutcome.REFUSED, checked_at=100.0)
+    down = replace(down, self_coordinates=BinlogCoordinates.parse("binlog.000001:900"))
     frozen = FrozenCluster(
         cluster_id="c", failed=SILENT, reachable=(acknowledging("a"),), unreachable=(down,)
     )
     started = Instance(key=down.key, is_last_check_valid=True, seen_at=103.0, uptime_seconds=1)
+    started = replace(started, self_coordinates=BinlogCoordinates.parse("binlog.000002:4"))
     returned = replace(SILENT, registered_replicas=(ReportedReplica(server_id=down.server_id),))
 
     assert bool(why_commits_not_blocked(frozen, returned, [replace(started, **change)])) is not is_cleared
