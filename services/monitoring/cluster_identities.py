@@ -7,6 +7,7 @@ the store and in memory. The other nodes read them from the store.
 from __future__ import annotations
 
 import asyncio
+import math
 import secrets
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable
@@ -86,6 +87,7 @@ class ClusterIdentities:
         self._deposed: tuple[DeposedMaster, ...] = ()
         self._aliases = ClusterAliases(store, event)
         self._empty = EmptyClusters()
+        self._recovered_at: dict[str, float] = {}  # by cluster id; infinite until the recovery has ended
         self._promotions = 0
         self._imported: set[InstanceKey] = set()  # deposed only once, so `end-deposal` is not undone
         self._changing = asyncio.Lock()
@@ -271,6 +273,9 @@ class ClusterIdentities:
                 await self._change_master(record, master)
 
     async def _end_deposals(self, topology: Topology) -> None:
+        for cluster_id in [name for name, at in self._recovered_at.items() if at == math.inf]:
+            if not await self._is_recovering(cluster_id):
+                self._recovered_at[cluster_id] = topology.now
         for deposed in self._deposed:
             record = self._records.get(deposed.cluster_id)
             if record is None or not deposed.seen_again_at:  # fence it and report its data loss first
@@ -278,7 +283,11 @@ class ClusterIdentities:
             if has_rejoined(topology, deposed.key, record.master_key):
                 await self._record_rejoin(deposed, record.master_key)
             elif is_reinstated(topology, deposed.key, record.master_key):
-                if not await self._is_recovering(record.id):  # a promotion removes the old channel last
+                # A promotion removes the old channel last, so only a later poll of the successor counts.
+                is_later = topology.instances[record.master_key].seen_at > self._recovered_at.get(
+                    record.id, 0
+                )
+                if is_later and not await self._is_recovering(record.id):
                     await self._change_master(record, deposed.key)
             elif adopter := find_adopting_master(topology, deposed.key, record.id):
                 await self._record_rejoin(deposed, adopter)  # or it would be fenced if promoted there
@@ -408,6 +417,7 @@ class ClusterIdentities:
     def promoted(self, cluster_id: str, failed: InstanceKey, successor: InstanceKey) -> None:
         """Apply an already stored promotion in memory, without waiting for the next synchronization."""
         self._promotions += 1
+        self._recovered_at[cluster_id] = math.inf
         record = self._records.get(cluster_id) or ClusterRecord(id=cluster_id, master_key=failed)
         self._records[cluster_id] = replace(record, master_key=successor)
         if failed not in self.deposed_keys:

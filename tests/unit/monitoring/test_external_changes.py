@@ -52,12 +52,12 @@ class Node:
             await self.store.clusters.seen_again(CLUSTER, OLD, UTC)
         await self.store_sync.synchronise()
 
-    async def see(self, *instances: Instance) -> frozenset[InstanceKey]:
+    async def see(self, *instances: Instance, now: float = 1.0) -> frozenset[InstanceKey]:
         for instance in instances:
             self.inventory.add(instance.key, 1.0, explicit=True)
         seen = [Observation(key=one.key, outcome=CheckOutcome.OK, instance=one) for one in instances]
-        self.inventory.observe(seen, now=1.0, utc=UTC)
-        return await self.store_sync.clusters.record_external_changes(self.inventory.topology(1.0))
+        self.inventory.observe(seen, now=now, utc=UTC)
+        return await self.store_sync.clusters.record_external_changes(self.inventory.topology(now))
 
     async def deposed(self) -> list[InstanceKey]:
         return [one.key for one in await self.store.clusters.deposed_masters()]
@@ -183,6 +183,20 @@ async def test_a_deposed_master_is_reinstated_once_its_successor_replicates_from
     expected = (OLD, []) if receiver is ThreadState.RUNNING else (NEW, [OLD])
     assert (await node.master(), await node.deposed()) == expected
     assert node.store_sync.clusters.deposed_keys == set(expected[1])
+
+
+async def test_a_poll_from_before_the_end_of_the_failover_does_not_reinstate_the_old_master(
+    node: Node,
+) -> None:
+    await node.start()
+    node.store_sync.clusters.promoted(CLUSTER, OLD, NEW)
+    servers = replace(master(OLD), read_only=True), replica(NEW)
+
+    await node.see(*servers)
+    assert await node.master() == NEW
+
+    await node.see(*servers, now=2.0)
+    assert await node.master() == OLD
 
 
 async def test_an_empty_server_at_the_address_of_a_deposed_master_is_not_reinstated(node: Node) -> None:
