@@ -102,10 +102,13 @@ def blocked_applier_warning(facts: Facts) -> str:
         return ""
     name = replica.semi_sync_source_names.source_enabled
     persisted = f" and run RESET PERSIST IF EXISTS {name}" if replica.can_persist else ""
+    # Semi-sync may be all that keeps a writable replica from confirming commits as a second writer.
+    is_exposed = not replica.read_only and not replica.is_co_master
+    first = f"`orchestray -c set-read-only -i {replica.key}` and, once that succeeds, " if is_exposed else ""
     return (
         f"the SQL thread of {replica.key} hangs at each commit, because {name} is ON there and too few "
-        f"replicas acknowledge: run `orchestray -c disable-semi-sync-master -i {replica.key}`, then remove "
-        f"the setting from its option file{persisted}"
+        f"replicas acknowledge: run {first}`orchestray -c disable-semi-sync-master -i {replica.key}`, then "
+        f"remove the setting from its option file{persisted}"
     )
 
 

@@ -81,6 +81,10 @@ class ClusterStore(Protocol):
         """Record ``new`` as the master, and ``old`` as a deposed master that must stay read-only."""
         ...
 
+    async def depose_candidate(self, candidate: InstanceKey) -> None:
+        """Record an abandoned candidate that may be writable, so that it is fenced like a deposed master."""
+        ...
+
     async def hand_over(self, old: InstanceKey, new: InstanceKey) -> None:
         """Record ``new`` as the master after a takeover, in which ``old`` becomes a replica."""
         ...

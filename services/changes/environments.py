@@ -95,17 +95,24 @@ class _StoredCluster:
         self.observer.promoted(self._id, old, new)
 
     async def depose(self, old: InstanceKey, new: InstanceKey) -> None:
+        await self.hand_over(old, new, self._deposed(old, self.recovery.uid, self.executed()))
+
+    async def depose_candidate(self, candidate: InstanceKey) -> None:
+        # The recovery's evidence is about the failed master, so the delete gate must not apply it here.
+        await self.store.clusters.add_deposed(self._deposed(candidate, recovery_uid="", executed=""))
+        self.observer.changed((candidate,))
+
+    def _deposed(self, key: InstanceKey, recovery_uid: str, executed: str) -> DeposedMaster:
         now = utc_now()
-        deposed = DeposedMaster(
+        return DeposedMaster(
             cluster_id=self._id,
-            key=old,
+            key=key,
             deposed_at=now,
             until=add_seconds(now, self.fence_seconds),
             term=self.mandate.term,
-            recovery_uid=self.recovery.uid,
-            executed_gtid_set=self.executed(),
+            recovery_uid=recovery_uid,
+            executed_gtid_set=executed,
         )
-        await self.hand_over(old, new, deposed)
 
     async def is_master(self, server: InstanceKey) -> bool:
         clusters = await self.store.clusters.load()

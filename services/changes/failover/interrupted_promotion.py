@@ -105,9 +105,8 @@ async def _handle_unreachable(
         return
     text = f"{key} became unreachable during its promotion, and may already be writable: {error}"
     if is_forced:
-        await env.journal.note(
-            f"{text}; the failover is forced: set it read-only before clients can reach it"
-        )
+        await env.cluster.depose_candidate(key)
+        await env.journal.note(f"{text}; the failover is forced, so it will be set read-only if it returns")
         return
     text += (
         "; no server is promoted until it is reachable or stopped; if its host is down, run "

@@ -62,12 +62,12 @@ def test_the_replica_of_an_intermediate_master_is_downtimed(topology, start_node
     wait_until(lambda: leaf.query("SHOW DATABASES LIKE 'committed'"))
 
 
-def test_the_candidate_hangs_as_it_is_made_writable(topology, start_node):
+def test_a_candidate_that_hangs_before_it_is_made_writable_needs_no_command(topology, start_node):
     hung, other = topology.replicas
     node = start_node(FenceProcesses=[f"kill -STOP {hung.pid}"])
     node.api(f"register-candidate/{hung.host}/{hung.port}/prefer")
     topology.master.kill()
-    run(node, advice(node, "if its host is down"))
+    node.wait_said(f"promoted {other.key} in place of", 40)
     assert_one_commits([other])
 
 
