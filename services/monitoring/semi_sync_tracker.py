@@ -84,8 +84,7 @@ class SemiSyncTracker:
             master = master if before.seen_at else without_stored_bounds(master)
             master = after_master_poll(master, replicas, seconds)
         if master.last_check_outcome.is_timeout:
-            is_first = before.last_check_outcome is CheckOutcome.OK
-            master = after_master_timeout(master, self._known.all, is_first=is_first)
+            master = after_master_timeout(master, self._known.all)
         self._put(master)
         is_up, is_lossless = master.last_check_outcome is CheckOutcome.OK, has_lossless_settings(master)
         if (

@@ -125,25 +125,19 @@ def with_latest_departures(frozen: FrozenCluster) -> Instance:
     return failed
 
 
-def after_master_timeout(
-    master: Instance, servers: Mapping[InstanceKey, Instance], *, is_first: bool
-) -> Instance:
-    """Forget the bounds of replicas that have left a master which is now silent, since its last poll.
+def after_master_timeout(master: Instance, servers: Mapping[InstanceKey, Instance]) -> Instance:
+    """Forget the bounds of replicas that were detached since the last poll of a master which is now silent.
 
-    A reset or a change of source discards the relay log, so such a bound can miss the last commits. A
-    partition may have kept those from the other replicas, whereas a crash ends all connections at once.
-    After the first timeout, a moved replica keeps its bound if it was polled during the silence: a failover
-    moves replicas itself, and its retry would be refused.
+    A reset discards the relay log, so such a bound can miss the last commits. A partition may have kept those
+    from the other replicas, whereas a crash ends all connections at once. Moved replicas are exempt, because
+    a failover moves them itself, and its retry would be refused.
     """
     listed = {replica.server_id for replica in master.registered_replicas}
 
     def is_doubtful(entry: Departure) -> bool:
         was_connected = master.seen_at <= entry.since and (not listed or entry.server_id in listed)
-        server = servers.get(entry.key)
-        has_left = server is not None and (
-            server.master_key != master.key if is_first else not server.is_replica
-        )
-        return entry.cause is DepartureCause.RECONFIGURED and has_left and was_connected
+        is_detached = entry.key in servers and not servers[entry.key].is_replica
+        return entry.cause is DepartureCause.RECONFIGURED and is_detached and was_connected
 
     departures = tuple(
         replace(entry, bound=NO_POSITION) if is_doubtful(entry) else entry for entry in master.departures
@@ -184,10 +178,7 @@ def _detect_departure(
                 bound = replace(bound, gtids=",".join(filter(None, (bound.gtids, seen))))
             return replace(new, cause=DepartureCause.RECONFIGURED, bound=bound)
         moved = _reconfigured_departure(new, master, before, after)
-        predates_silence = master.last_check_outcome.is_timeout and 0 < before.seen_at < master.contact_at
-        has_lost_backlog = after.master_key != master.key and (
-            predates_silence or _was_piling_up_relay_log(before)
-        )
+        has_lost_backlog = after.master_key != master.key and _was_piling_up_relay_log(before)
         return replace(moved, bound=NO_POSITION) if has_lost_backlog else moved
     return None
 

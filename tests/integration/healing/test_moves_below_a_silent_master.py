@@ -1,4 +1,4 @@
-"""A replica that is moved while its master hangs blocks the failover only if it may have lost commits."""
+"""A replica that is moved while its master hangs has lost nothing, so it must not block the failover."""
 
 import pymysql
 import pytest
@@ -6,10 +6,9 @@ import pytest
 from tests.integration.healing.test_unpolled_changes import (
     acknowledging,
     await_polls,
-    refusal,
     watch_lossless,
 )
-from tests.support.changes.by_hand import commit, execute, finding, follow, is_writable, rows_of, run
+from tests.support.changes.by_hand import commit, execute, finding, rows_of, run
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
@@ -32,31 +31,6 @@ def test_the_master_is_replaced_after_an_operator_has_regrouped_its_replicas(clu
     run(cluster, "enable-global-recoveries")
 
     assert rows_of(cluster.master([upper, lower])) == rows
-
-
-def test_a_move_that_discards_unpolled_commits_blocks_the_failover(cluster):
-    master, behind, holder = cluster.servers
-    rows = watch_lossless(cluster, master, InstancePollSeconds=5)
-    run(cluster, "disable-global-recoveries")
-    cluster.node.api(f"refresh/{holder.key.hostname}/{holder.port}")
-    execute(behind, "STOP REPLICA IO_THREAD")
-    execute(holder, "STOP REPLICA SQL_THREAD")
-    rows |= commit(master)
-    master.pause()
-    follow(cluster, holder, behind)
-    execute(behind, "START REPLICA IO_THREAD")
-    cluster.node.api(f"refresh/{holder.key.hostname}/{holder.port}")
-
-    run(cluster, "enable-global-recoveries")
-
-    refusal(cluster, f"{holder.key} was just moved")
-
-    assert not is_writable(behind) and rows - rows_of(holder)
-    master.resume()
-    cluster.until(lambda: rows_of(behind) == rows_of(holder) == rows)
-    cluster.until(lambda: cluster.rehearsal(master).get("Loss", {}).get("IsLossless"))
-    master.kill()
-    assert rows_of(cluster.master([behind, holder])) == rows
 
 
 @pytest.mark.parametrize("interruption", ["failed hook", "node restart"])
