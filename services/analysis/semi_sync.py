@@ -16,6 +16,7 @@ from services.model.lossless import too_few_acks_warning, unsafe_settings
 from services.model.plurals import pluralize
 from services.model.topology.merging import has_lossless_settings
 from services.planning.failover.frozen_cluster import is_receiving
+from services.planning.semi_sync.commit_holders import clients_of
 from services.planning.semi_sync.cut_off_master import count_possible_acknowledgers, is_cut_off
 
 __all__ = [
@@ -79,7 +80,14 @@ def _cut_off_warning(facts: Facts) -> str:
     """Warn if an unreachable master is still connected to replicas, but too few of them can acknowledge."""
     master = facts.instance
     is_connected = not facts.failed_witness and any(map(is_receiving, facts.replicas))
-    if not is_connected or count_possible_acknowledgers(facts.replicas) >= master.required_ack_count:
+    # Replicas that this node cannot poll may well be acknowledging.
+    clients = clients_of(master, facts.replicas)
+    unseen = sum(
+        not replica.is_last_check_valid and clients.may_include(replica) for replica in facts.replicas
+    )
+    polled = [replica for replica in facts.replicas if replica.is_last_check_valid]
+    possible = count_possible_acknowledgers(polled) + unseen + clients.unknown
+    if not is_connected or possible >= master.required_ack_count:
         return ""
     return (
         f"commits on {master.key} are probably blocked: neither this node nor enough semi-sync replicas "

@@ -50,6 +50,7 @@ class Failovers:
             or self._observe_only_reason(view, key)
             or context.silent.why_not(view, key)
             or locks.preempt(view.cluster.id, key)
+            or context.silent.why_test_first(view, key)
         )
         if why is None:
             preconditions.begun(finding)

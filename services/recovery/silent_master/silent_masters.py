@@ -58,13 +58,21 @@ class SilentMasters:
 
     def why_not(self, view: ClusterView, key: InstanceKey) -> NoRecoveryReason | None:
         master, silence = view.instance(key), self._silences.get(view.cluster.id)
-        if master is None or not _needs_proof(view, master):
+        if (
+            master is None
+            or not _needs_proof(view, master)
+            or (silence is not None and silence.is_past_deadline)
+        ):
             return None
-        if silence is not None and silence.is_past_deadline:
-            return _WAS_ALIVE if silence.awaits_witness_test else None
         settings = settings_for(self._context.settings(), view.cluster.name, view.cluster.alias)
         text = f"UnresponsiveMasterSeconds ({settings.UnresponsiveMasterSeconds} s) has not elapsed yet"
         return NoRecoveryReason("silent", text, is_news=False)
+
+    def why_test_first(self, view: ClusterView, key: InstanceKey) -> NoRecoveryReason | None:
+        """Return why a witness test must precede the failover. It cannot start while an operation runs."""
+        master, silence = view.instance(key), self._silences.get(view.cluster.id)
+        is_due = silence is not None and silence.awaits_witness_test
+        return _WAS_ALIVE if is_due and master is not None and _needs_proof(view, master) else None
 
     def is_connect_unanswered(self, key: InstanceKey) -> bool:
         return any(

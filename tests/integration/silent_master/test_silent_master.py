@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext
@@ -12,10 +13,12 @@ from pathlib import Path
 import pytest
 
 from services.analysis import AnalysisCode
+from services.model.keys import InstanceKey
 from services.mysql.dialect import dialect_for, modern_columns
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology
 from tests.conftest import MakeTopology
+from tests.support.changes.operated import Operated
 from tests.support.changes.recovery_world import World, follows
 from tests.support.hosts.partitions import Partition
 from tests.support.mysql.servers import wait_until_async
@@ -45,14 +48,14 @@ async def configure(topology: MySQLTopology, **options: object) -> None:
 
 @asynccontextmanager
 async def partitioned(
-    topology: MySQLTopology, folder: Path, heartbeat: float = 30
+    topology: MySQLTopology, folder: Path, heartbeat: float = 30, **settings: object
 ) -> AsyncIterator[tuple[LiveNode, Partition]]:
     World(topology).create_table()
     async with Partition(
         topology.master.key, os.getpid(), *(one.pid for one in topology.replicas)
     ) as network:
         await configure(topology, PORT=network.key.port, HEARTBEAT_PERIOD=heartbeat)
-        async with live_node(topology, folder, master=network.key) as node:
+        async with live_node(topology, folder, master=network.key, **settings) as node:
             yield node, network
 
 
@@ -143,6 +146,31 @@ async def test_a_replica_that_reached_the_master_still_vetoes_while_it_reconnect
 
         await node.until(lambda: node.promoted_to, 15)
         await node.until(lambda: not node.coordinator.busy_clusters)
+
+
+async def test_an_operation_yields_so_that_a_master_which_was_alive_can_be_tested(make_topology, tmp_path):
+    topology = make_topology(replicas=2)
+    master = topology.master
+    async with partitioned(topology, tmp_path, 0.5, PreGracefulTakeoverProcesses=["sleep 40"]) as (
+        node,
+        network,
+    ):
+        takeover = asyncio.ensure_future(
+            Operated(node)("graceful-master-takeover", network, topology.replicas[0].key)
+        )
+        await node.until(lambda: node.heard("PreGracefulTakeoverProcesses"))
+        network.links[os.getpid()].cut()
+        await node.until(lambda: node.heard("is alive"))
+        with socket.create_server(
+            ("127.0.0.1", 0), backlog=999
+        ) as silent:  # the node's checks keep timing out
+            network.links[os.getpid()]._target = InstanceKey(*silent.getsockname())
+
+            master.kill()
+
+            await node.until(lambda: node.promoted_to, 20)
+            await asyncio.gather(takeover, return_exceptions=True)
+            await node.until(lambda: not node.coordinator.busy_clusters)
 
 
 async def test_commits_that_wait_below_a_cut_off_master_are_reported(make_each_topology, tmp_path):

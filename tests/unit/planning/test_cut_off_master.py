@@ -4,6 +4,9 @@ from dataclasses import replace
 
 import pytest
 
+from services.analysis import AnalysisPolicy
+from services.analysis.facts import collect_facts
+from services.analysis.semi_sync import blocked_commits_warning
 from services.model.coordinates import BinlogCoordinates
 from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import CheckOutcome
@@ -36,11 +39,15 @@ def site():
     return site
 
 
-def plans(site, policy=CONTINUE, silent_seconds=10, unreachable="m"):
+def cut_off(site, silent_seconds, unreachable):
     silent = {"is_last_check_valid": False, "last_check_outcome": CheckOutcome.UNREACHABLE}
     master = replace(site["m"], **silent, seen_at=site.now - silent_seconds)
     cluster = [replace(one, **silent) if one.key == key(unreachable) else one for one in site.cluster[0]]
-    return list(due_plans(master, cluster, policy))
+    return master, cluster
+
+
+def plans(site, policy=CONTINUE, silent_seconds=10, unreachable="m"):
+    return list(due_plans(*cut_off(site, silent_seconds, unreachable), policy))
 
 
 def join(site):
@@ -77,6 +84,18 @@ def test_once_the_master_is_reachable_only_a_replica_without_gtid_is_reconnected
     steps = [step for plan in due_plans(site["m"], site.cluster[0], CONTINUE) for step in plan.steps]
 
     assert any(step.kind is StepKind.ACKNOWLEDGE_RECEIVED for step in steps) != by_gtid
+
+
+@pytest.mark.parametrize(("unreachable", "is_reported"), [("m", True), ("b", False)])
+def test_blocked_commits_are_reported_only_if_the_semi_sync_replica_is_seen_to_be_cut_off(
+    site, unreachable, is_reported
+):
+    master, cluster = cut_off(site, 10, unreachable)
+    replicas = tuple(one for one in cluster if one.is_replica)
+
+    warning = blocked_commits_warning(collect_facts(master, replicas, AnalysisPolicy()), CONTINUE)
+
+    assert ("probably blocked" in warning) is is_reported
 
 
 def test_a_pending_release_is_stored_only_while_there_is_one(site):
