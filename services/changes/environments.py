@@ -99,7 +99,9 @@ class _StoredCluster:
 
     async def depose_candidate(self, candidate: InstanceKey) -> None:
         # The recovery's evidence is about the failed master, so the delete gate must not apply it here.
-        await self.store.clusters.add_deposed(self._deposed(candidate, recovery_uid="", executed=""))
+        deposed = self._deposed(candidate, recovery_uid="", executed="")
+        master = self.recovery.analysis_entry.analyzed_instance_key
+        await self.store.clusters.follow_failover(deposed, master=master, expected=master)
         self.observer.changed((candidate,))
 
     def _deposed(self, key: InstanceKey, recovery_uid: str, executed: str) -> DeposedMaster:

@@ -284,10 +284,10 @@ class ClusterIdentities:
                 await self._record_rejoin(deposed, record.master_key)
             elif is_reinstated(topology, deposed.key, record.master_key):
                 # A promotion removes the old channel last, so only a later poll of the successor counts.
-                is_later = topology.instances[record.master_key].seen_at > self._recovered_at.get(
-                    record.id, 0
-                )
-                if is_later and not await self._is_recovering(record.id):
+                seen_at = topology.instances[record.master_key].seen_at
+                if seen_at > self._recovered_at.get(record.id, 0) and not await self._is_recovering(
+                    record.id
+                ):
                     await self._change_master(record, deposed.key)
             elif adopter := find_adopting_master(topology, deposed.key, record.id):
                 await self._record_rejoin(deposed, adopter)  # or it would be fenced if promoted there

@@ -124,15 +124,6 @@ class ClusterStore(StorePart):
 
         return await self._database.write(work)
 
-    async def add_deposed(self, deposed: DeposedMaster) -> None:
-        """Record a server that must stay read-only, without changing the master. Raises StaleTermError."""
-
-        def work(connection: Connection) -> None:
-            refuse_stale_term(connection, deposed.term)
-            upsert(connection, DEPOSED_MASTERS, [_deposed_columns(deposed)])
-
-        await self._database.write(work)
-
     async def seen_again(self, cluster_id: str, key: InstanceKey, at: str) -> bool:
         """Record that a deposed master is reachable again.
 

@@ -17,6 +17,7 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.departure import Departure, Position
 from services.model.records.recoveries import MASTER_RECOVERY, AnalysisEntry, JournalPhase, Recovery
+from services.mysql.session import FencedSession
 from services.operations.forced_failover import is_failover, replace_dead_master
 from services.planning.operations.request import OperationRequest
 from services.planning.step_kinds import StepKind
@@ -119,21 +120,25 @@ async def test_force_does_not_queue_behind_a_recovery_that_waits_for_an_applier(
 
 @pytest.mark.long
 async def test_force_replaces_a_candidate_that_hung_while_it_was_made_writable(
-    world: World, node: Node
+    world: World, node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await has_identity(node)
     hung, other = world.replicas
     world.master.kill()
     view = await node.view()
     finding = next(one for one in view.findings if one.analyzed_instance_key == node.order.failed)
-    come, go = node.hold_before(StepKind.OPEN, JournalPhase.INTENT)
-    first = asyncio.ensure_future(node.coordinator.recover_now(view, finding, hung.key))
-    await asyncio.wait_for(come.wait(), 20)
-    hung.pause()
-    go.set()
+    set_writable = FencedSession.set_writable
+
+    async def hang_first(session, **options):
+        if session.key == hung.key:
+            hung.pause()
+        await set_writable(session, **options)
+
+    monkeypatch.setattr(FencedSession, "set_writable", hang_first)
     with pytest.raises(ChangeRefusedError, match="interrupted"):
-        await first
+        await node.coordinator.recover_now(view, finding, hung.key)
     assert await force(node, view) == other.key
+    assert {one.key for one in await node.store.clusters.deposed_masters()} == {world.master.key, hung.key}
 
 
 async def test_force_replaces_a_master_that_is_read_only(world: World, node: Node) -> None:
