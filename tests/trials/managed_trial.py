@@ -37,6 +37,9 @@ class ManagedTrial(Trial):
         self._note("fault")
         self._fault_at = time.monotonic()
         injection.strike()
+        # A rebuild can begin during the fault, and needs a service manager to start its server again.
+        survivors = [server for server in cluster.servers.values() if server.is_running]
+        endings.callback(Supervisor(survivors, delay_seconds=0.5).stop)
         time.sleep(_LAG_SECONDS)
         preparation.lag.close()
         time.sleep(0 if master_fails(scenario) else _WATCH_SECONDS - _LAG_SECONDS)
@@ -46,7 +49,8 @@ class ManagedTrial(Trial):
         self._note(f"committing: {during or 'none'}; the fault ends")
         preparation.lift_conditions([])
         cluster.end_faults()
-        endings.callback(Supervisor(cluster.servers.values(), delay_seconds=0.5).stop)
+        casualties = [server for server in cluster.servers.values() if server not in survivors]
+        endings.callback(Supervisor(casualties, delay_seconds=0.5).stop)
         ended_at = time.monotonic()
         within(_HEAL_SECONDS, lambda: self._has_healed(seen, time.monotonic() - ended_at))
         clients.stop()
@@ -58,9 +62,13 @@ class ManagedTrial(Trial):
         return judge_managed(seen, during=during, reported=console.with_findings())
 
     def _is_decided(self, seen: Evidence) -> bool:
-        if not self._has_one_master(seen):
+        try:
+            if not self._has_one_master(seen):
+                seen.master = ""
+            seen.unaided, seen.recoveries = self._cluster.states(), self._console.recoveries()
+        except (pymysql.Error, OSError):  # a rebuild is restarting a server
             seen.master = ""
-        seen.unaided, seen.recoveries = self._cluster.states(), self._console.recoveries()
+            return False
         return bool(seen.master) or (self._now() > _WATCH_SECONDS and not must_commit(seen))
 
     def _has_healed(self, seen: Evidence, waited: float) -> bool:
