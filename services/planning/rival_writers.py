@@ -85,10 +85,19 @@ def _root_of(server: Instance, master: Instance, known: Mapping[InstanceKey, Ins
     for _ in known:
         if server.master_key == master.key or server.key == master.master_key:
             return None
-        if server.master_key not in known:
+        source = known.get(server.master_key) or _feeder_of(server, known)
+        if source is None:
             break
-        server = known[server.master_key]
+        server = source
     return server
+
+
+def _feeder_of(member: Instance, known: Mapping[InstanceKey, Instance]) -> Instance | None:
+    """Return the member through which a server's group replicates from a source outside the group."""
+    if not member.replication_group_name or member.is_replica:
+        return None
+    peers = (peer for peer in known.values() if peer.replication_group_name == member.replication_group_name)
+    return next((peer for peer in peers if peer.is_replica), None)
 
 
 def _check_writes(

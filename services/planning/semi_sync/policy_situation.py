@@ -42,6 +42,7 @@ def has_other_writer(master: Instance, cluster: Sequence[Instance]) -> bool:
         server.key != master.key
         and (server.cluster_name == master.cluster_name or server.key in master.durability.replicas)
         and (server.is_co_master or not server.replication_running)
+        and not server.follows_group_primary  # the member that feeds its group is checked instead
         and server.is_last_check_valid
         and not server.read_only
         for server in cluster

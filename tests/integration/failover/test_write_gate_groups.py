@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import ExitStack
+from types import SimpleNamespace
 
 import pytest
 
@@ -51,3 +52,34 @@ async def test_a_member_that_has_left_its_group_is_not_made_writable(mysqld, tmp
             await node.until(lambda: "has left its group" in reasons(), 40)
             assert "set-writeable" not in reasons() and not await node.recoveries()
             assert topology.master.variable("read_only") == "1"
+
+
+async def test_a_galera_cluster_that_replicates_from_the_master_does_not_block_its_failover(
+    mariadbd, make_mariadb_topology, tmp_path
+):
+    topology = make_mariadb_topology(replicas=1, semi_sync=None)
+    (replica,), group = topology.replicas, LoggingGalera(mariadbd)
+    with ExitStack() as endings:
+        endings.callback(group.destroy)
+        group.start()
+        feeder, account = group.servers[0], topology.accounts.orchestray
+        feeder.execute(
+            f"CREATE USER {account.user} IDENTIFIED BY '{account.password}'",
+            f"GRANT ALL ON *.* TO {account.user}",
+            "CREATE DATABASE IF NOT EXISTS app",
+            f"SET GLOBAL gtid_slave_pos = '{topology.master.variable('gtid_binlog_pos')}'",
+        )
+        topology._replicate(feeder, topology.master)
+        everything = SimpleNamespace(
+            servers=(*topology.servers, *group.servers), master=topology.master, accounts=topology.accounts
+        )
+        async with live_node(everything, tmp_path) as node:
+            await node.until(
+                lambda: len(node.views()) == 1 and len(node.seen(node.master).membership.members) == 5
+            )
+            topology.master.kill()
+            await node.until(lambda: node.heard(f"promoted {replica.key}"))
+            replica.execute("CREATE DATABASE arrives")
+            await node.until(
+                lambda: all(member.query("SHOW DATABASES LIKE 'arrives'") for member in group.servers)
+            )

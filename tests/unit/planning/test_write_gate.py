@@ -22,6 +22,7 @@ from services.planning.manual_promotions import find_manual_promotion, why_canno
 from services.planning.plan import FailoverPlan, Refusal, RefusalCode
 from services.planning.rejoin.delete_evidence import state_at_failover
 from services.planning.semi_sync.policy_changes import due_plans
+from services.planning.semi_sync.policy_situation import has_other_writer
 from services.planning.step_kinds import StepKind
 from services.planning.write_gate import Condition, WriteReason
 from tests.support.paths import ROOT
@@ -578,3 +579,24 @@ def test_commits_are_released_without_changing_a_replica_in_maintenance(in_maint
     )
     plans = due_plans(master, site.cluster[0], DurabilityPolicy(name="lossless"))
     assert [plan.steps[0].source for plan in plans if plan.name == "release-commits"] == [used]
+
+
+@pytest.mark.parametrize("is_feeder_down", [False, True])
+def test_a_group_that_replicates_from_the_master_is_no_rival(is_feeder_down):
+    site = Site("abc")
+    member = {
+        "is_galera_node": True,
+        "read_only": False,
+        "replication_group_name": "shop",
+        "replication_group_member_state": "ONLINE",
+        "replication_group_member_role": "PRIMARY",
+    }
+    site.set("b", **member)
+    site.set("c", **member, **DETACHED)
+    site.wait(5)
+    assert not has_other_writer(site["m"], site.cluster[0])
+    site.down |= {"b"} if is_feeder_down else set()
+    site.kill("m")
+    assert site.failover().successor == key("a")
+    site.set("m", **BOOTED)
+    assert site.fails() == set()
