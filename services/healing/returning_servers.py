@@ -25,6 +25,7 @@ from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import AuditEntry
 from services.model.rejoin_state import (
+    is_restored_master,
     needs_purged_logs,
     purged_logs_advice,
     rebuild_advice,
@@ -200,7 +201,8 @@ class ReturningServers:
                     advice = rejoin_advice(known, master) if extra else rebuild_advice(known)
                     raise type(error)(f"{error}; {advice}") from None
                 return True
-            if not extra and not purged:
+            # An interrupted reload has the GTIDs of a complete one, so only an operator can vouch for it.
+            if not extra and not purged and not is_restored_master(server, master):
                 await self.rejoin(OperationRequest(name=REJOIN, key=server.key, by=BY_POLICY), mandate)
                 self._attempts.succeeded(server.key)
                 return True

@@ -144,10 +144,15 @@ def why_gtid_state_incomplete(had: TransactionSet, ours: TransactionSet, theirs:
     A reset, or a crash without ``sync_binlog``, can remove executed transactions from its GTID state. ``had``
     is its set when last polled as a master, ``ours`` its current set, and ``theirs`` the successor's set.
     """
-    lacking = (had & theirs) - ours
+    lacking = (had & theirs) - _with_implied(ours, theirs)
     if lacking:
         return f"its GTID state is missing the previously executed transactions {format_gtids(lacking)}"
     return "" if ours or not (had or theirs) else "its executed GTID set is empty"
+
+
+def _with_implied(held: TransactionSet, history: TransactionSet) -> TransactionSet:
+    """Add what a MariaDB position implies. A copy without binary logs knows only each domain's last GTID."""
+    return MariadbGtidSet.reached(str(held), history) if isinstance(history, MariadbGtidSet) else held
 
 
 def rejoin_advice(deposed: Instance, master: Instance) -> str:
@@ -166,6 +171,8 @@ def rejoin_advice(deposed: Instance, master: Instance) -> str:
         return f"{key} {why}: {rebuild_advice(deposed)}"
     if not own:
         command = f"`orchestray -c rejoin -i {key}`"
+        if is_restored_master(deposed, master):
+            command = f"its data was replaced, and if that copy is complete, {command}"
         return f"{key} has no transaction that {new} lacks: {command} makes it a replica of {new}"
     choices = _extra_transactions_advice(deposed, master)
     return f"{key} has {pluralize(own.count, 'transaction')} that {new} lacks: {format_gtids(own)}; {choices}"
@@ -177,7 +184,7 @@ def _why_rebuild_needed(deposed: Instance, master: Instance) -> str:
         return f"needs binary logs that {master.key} has purged"
     if master.executed and not deposed.executed:
         return "has no transactions, so it may have been reinstalled"
-    is_restored = is_restored_master(deposed, master) or _lacks_own_transactions(deposed, master)
+    is_restored = _lacks_own_transactions(deposed, master)
     return "was restored or reset, and would skip the transactions that it wrote" if is_restored else ""
 
 
@@ -212,7 +219,8 @@ def skipped_transactions(server: Instance, master: Instance) -> str:
 
 
 def _lacks_own_transactions(server: Instance, master: Instance) -> bool:
-    lacking = parse_gtids(master.executed, mariadb=master.is_mariadb) - executed_or_retrieved(server)
+    theirs = parse_gtids(master.executed, mariadb=master.is_mariadb)
+    lacking = theirs - _with_implied(executed_or_retrieved(server), theirs)
     if isinstance(lacking, MariadbGtidSet):
         return lacking != lacking.without([server.server_id])
     return bool(skipped_transactions(server, master))
@@ -233,7 +241,7 @@ def _extra_transactions_advice(deposed: Instance, master: Instance) -> str:
             f"{new} fetches those of its external source while that source is reachable; if any remain, "
             f"save those that you need, then {rebuild_advice(deposed)}"
         )
-    if deposed.is_mariadb or deposed.is_replica or needs_rebuild:
+    if deposed.is_mariadb or deposed.is_replica or needs_rebuild or is_restored_master(deposed, master):
         return f"save any that you need, then {rebuild_advice(deposed)}"
     # Changing only the GTID sets would leave rows that vanish when the server is promoted and replaced again.
     return (

@@ -12,7 +12,7 @@ from dataclasses import replace
 from services.model.gtid_text import format_gtids
 from services.model.instance import Instance
 from services.model.records.cluster_record import Member, Membership
-from services.model.rejoin_state import is_restored_master, skipped_transactions
+from services.model.rejoin_state import skipped_transactions
 from services.model.topology.aliases import REBUILDING
 from services.model.transactions import TransactionSet
 from services.planning.holdings import authored_by, exclude_originated_on
@@ -32,7 +32,7 @@ def why_cannot_catch_up(server: Instance, master: Instance) -> str:
     own = authored_by(server, parse_gtids_for(master, master.executed) - transactions_on(server, master))
     if lacking := format_gtids(own) if own else skipped_transactions(server, master):
         return f"it lacks {lacking}, which it wrote itself and would skip as a replica"
-    return "it was restored or reset since it was the master" if is_restored_master(server, master) else ""
+    return ""
 
 
 def purged_on(server: Instance) -> TransactionSet:

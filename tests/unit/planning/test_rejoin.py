@@ -8,6 +8,8 @@ import pytest
 
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY
+from services.model.records.cluster_record import Member, Membership, Role
+from services.model.rejoin_state import rejoin_advice
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.operations.kinds import plan_operation
 from services.planning.operations.move_checks import Servers
@@ -15,7 +17,7 @@ from services.planning.operations.request import OperationPolicy, OperationReque
 from services.planning.plan import Plan, Refusal
 from services.planning.rejoin.rejoin import RejoinRules, plan_rejoin
 from tests.support.messages import mentions
-from tests.unit.planning.stories import LOSSLESS, key, master, replica, shown, transactions
+from tests.unit.planning.stories import LOSSLESS, UUIDS, key, master, replica, shown, transactions
 
 _MARIADB: dict[str, Any] = {"version": "10.11.6-MariaDB", "gtid_mode": "", "executed_gtid_set": ""}
 
@@ -125,3 +127,22 @@ def test_one_that_was_reset_would_execute_everything_again() -> None:
         assert mentions(shown(found.reason), "previously executed", lacking)
     assert mentions(refusal(master(""), successor(), follower()), "GTID set", "empty")
     assert isinstance(planned(master(), successor(), follower(), had="m:1-4"), Plan)
+
+
+def test_an_old_master_with_a_current_copy_of_the_data_rejoins() -> None:
+    record = Membership(members=(Member(key=key("m"), role=Role.MASTER, was_restored=True),))
+    old, new = master("m:1-5 a:1-7", server_uuid=UUIDS["x"]), successor(membership=record)
+    assert isinstance(planned(old, new, follower(), had="m:1-5"), Plan)
+    assert "-c rejoin" in rejoin_advice(old, new)
+    assert isinstance(planned(master("m:1-3"), new, follower(), had="m:1-5"), Refusal)
+
+
+@pytest.mark.parametrize(("position", "is_complete"), [("0-2-9", True), ("0-1-3", False)])
+def test_the_position_of_a_mariadb_copy_without_binary_logs_implies_its_history(
+    position, is_complete
+) -> None:
+    old = master(**_MARIADB, server_id=1, gtid_slave_pos=position)
+    new = successor(**_MARIADB, server_id=2, gtid_binlog_state="0-1-5,0-2-9")
+    servers, rules = Servers((old, new), ReplicationPolicy()), RejoinRules(queries_account=True)
+    assert isinstance(plan_rejoin(key("m"), key("a"), servers, rules, had="0-1-5"), Plan) is is_complete
+    assert ("-c rejoin" in rejoin_advice(old, new)) is is_complete

@@ -1,0 +1,49 @@
+"""After a failover, a DBA replaces the old master's data with a current copy and runs ``rejoin``."""
+
+import shutil
+
+import pytest
+
+from tests.support.changes.by_hand import commit, execute, finding, rows_of, run_advice
+from tests.support.changes.healing import healing
+
+pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
+
+
+@pytest.mark.parametrize("keeps_logs", [True, False], ids=["snapshot", "backup without binary logs"])
+def test_it_rejoins_on_request(program, keeps_logs):
+    with healing(program) as cluster:
+        old, *replicas = cluster.servers
+        cluster.watch(RejoinPolicy="auto").settled()
+        cluster.crash_with_extra(old)
+        master = cluster.master(replicas)
+        (donor,) = set(replicas) - {master}
+        old.start()
+        finding(cluster, old, "lacks")
+        rows = commit(master)
+        cluster.until(lambda: rows <= rows_of(donor))
+        old.stop()
+        donor.stop()
+        shutil.rmtree(old.data_directory)
+        shutil.copytree(donor.data_directory, old.data_directory, ignore=shutil.ignore_patterns("auto.cnf"))
+        donor.start()
+        old.options |= {"skip-networking": None, old.flavour.to_dialect("skip-replica-start"): None}
+        old.start()
+        execute(old, "RESET REPLICA ALL")
+        if not keeps_logs:
+            forget_binary_logs(old)
+        del old.options["skip-networking"]
+        old.restart()
+
+        run_advice(cluster, finding(cluster, old, "if that copy is complete"), "rejoin")
+        cluster.settled()
+        rows |= commit(master)
+        cluster.until(lambda: rows_of(old) == rows_of(master) >= rows)
+
+
+def forget_binary_logs(server):
+    if server.flavour.name == "mariadb":
+        server.execute("RESET MASTER")
+    else:
+        executed = server.variable("gtid_executed")
+        server.execute("RESET BINARY LOGS AND GTIDS", f"SET GLOBAL gtid_purged = '{executed}'")
