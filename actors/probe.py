@@ -180,13 +180,14 @@ class Probe:
             if self._batch_timer is not None:
                 self._batch_timer.cancel()
                 self._batch_timer = None
-            reports = self._reports.take(time.monotonic())
+            now = time.monotonic()
+            reports = self._reports.take(now)
             if not reports:
                 continue
             number = self._assigned.number if self._assigned is not None else 0
             try:
                 lacking = await self._topology.report(
-                    self._name, encode_reports(reports), number, self._place.ray_node
+                    self._name, encode_reports(reports), number, self._place.ray_node, now
                 )
             except Exception as error:
                 self._reports.failed()

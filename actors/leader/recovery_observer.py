@@ -36,6 +36,9 @@ class RecoveryObserver:
         self._promoted(cluster_id, successor)
         self._send(self._topology.promoted(cluster_id, failed, successor))
 
+    def set_write_state(self, key: InstanceKey, is_writable: bool) -> None:
+        self._send(self._topology.set_write_state(key, is_writable))
+
     def changed(self, keys: tuple[InstanceKey, ...]) -> None:
         self._send(self._topology.changed(list(keys)))
 

@@ -85,16 +85,20 @@ class TopologyActor:
         """Return the assignment for a newly started probe, or None if the probe is not currently needed."""
         return self._running.servers.polling.probes.assignment_of(name, place)
 
-    async def report(self, name: str, reports: bytes, number: int, node_id: str) -> tuple[InstanceKey, ...]:
+    async def report(
+        self, name: str, reports: bytes, number: int, node_id: str, sent_at: float
+    ) -> tuple[InstanceKey, ...]:
         """Merge a probe's encoded reports, and return the servers for which it must send a full report.
 
-        ``number`` identifies the probe's assignment, and ``node_id`` its Ray node. The call is idempotent.
+        ``number`` identifies the probe's assignment, and ``node_id`` its Ray node. ``sent_at`` is on that
+        node's monotonic clock. The call is idempotent.
         """
         servers = self._running.servers
         servers.polling.probes.reported(name, number)
-        changes, lacking = servers.merge(
-            servers.polling.probes.accept(name, node_id, decode_reports(reports))
+        received = servers.delays.with_delay(
+            decode_reports(reports), name, node_id, sent_at=sent_at, now=time.monotonic()
         )
+        changes, lacking = servers.merge(servers.polling.probes.accept(name, node_id, received))
         await servers.handle_changes(changes)
         return lacking
 
@@ -122,9 +126,17 @@ class TopologyActor:
         """Record a promotion, so that the cluster's identity follows the new master."""
         running = self._running
         running.servers.store_sync.clusters.promoted(cluster_id, failed, successor)
+        running.servers.inventory.master_replaced(failed, successor, time.monotonic())
         running.servers.prioritise([failed, successor])
         running.findings.forget_clusters(str(failed), str(successor))
         running.gateways.changed()
+
+    async def set_write_state(self, key: InstanceKey, is_writable: bool) -> None:
+        """Record that an operator's command has made a server writable or read-only."""
+        running = self._running
+        running.servers.inventory.set_write_state(key, time.monotonic(), is_writable=is_writable)
+        running.gateways.changed()
+        await running.servers.store_sync.save_memberships()
 
     async def witnessed(self, master: InstanceKey, failed: bool = True) -> None:
         """Record or withdraw the evidence that no witness could connect to a master, and analyse again."""
@@ -143,6 +155,7 @@ class TopologyActor:
     async def changed(self, keys: list[InstanceKey]) -> None:
         """Poll servers that were just changed, and start checking deposed masters at every heartbeat."""
         servers = self._running.servers
+        servers.inventory.changed(keys, time.monotonic())
         servers.prioritise(keys)
         await servers.synchronise()
         await servers.polling.probes.renew(keys)

@@ -314,12 +314,15 @@ def _healing_needs(
         return
     if master.is_downtimed and is_master_again(master, topology.instances_of(cluster)):
         yield master.key, "restored"
-    if not (durability.is_managed or master.durability != NO_RECORD):
+    repairs = policy.recover_non_writeable_master and master.read_only
+    if not (durability.is_managed or master.durability != NO_RECORD or repairs):
         return
     if is_pending_writable(master):
         yield master.key, "restarted"
     servers = (*topology.instances_of(cluster), *stray_members(cluster, topology))
-    yield from ((master.key, plan.name) for plan in due_plans(master, servers, durability))
+    yield from (
+        (master.key, plan.name) for plan in due_plans(master, servers, durability, repairs_read_only=repairs)
+    )
 
 
 def view_of(inventory: Inventory, key: InstanceKey) -> ClusterView | None:

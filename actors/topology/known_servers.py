@@ -33,6 +33,7 @@ from services.model.topology.tree import Topology
 from services.monitoring.inventory import Inventory
 from services.monitoring.poll_changes import Changes
 from services.monitoring.store_sync import StoreSync
+from services.monitoring.transport.report_delays import ReportDelays
 from services.node.hostnames import look_up, refresh_hostnames
 from services.policies.polling import login
 from services.registrations.topology_snapshots import PeriodicSnapshots, SnapshotCluster
@@ -64,6 +65,7 @@ class KnownServers:
         self.inventory = inventory
         self.store_sync = store_sync
         self.polling = Polling(inventory, store_sync, settings, event)
+        self.delays = ReportDelays()
         self._settings = settings
         self._event = event
         self._spawn = spawn
@@ -317,6 +319,9 @@ class KnownServers:
         if observation.instance is None:
             await self.polling.probes.poll([observation.key], burst=True)
             raise _check_failed_error(observation)
+        known = self.inventory.instances.get(observation.key)
+        if known is not None and known.master_settings not in (None, observation.instance.master_settings):
+            self._spawn(self.polling.probes.poll([known.key], burst=False))  # or it reports the old values
         changes = self.inventory.observe_on_request([observation], now=time.monotonic(), utc=utc_now())
         await self.handle_changes(changes)
         return changes

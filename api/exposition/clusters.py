@@ -14,6 +14,7 @@ from services.model.topology.tree import Cluster, Topology
 from services.monitoring.policy import MISSED_POLLS
 from services.node.interface import Node
 from services.planning.failover.survival import Outcome
+from services.planning.fitness import is_closed
 from services.recovery.failover.outlook import Outlook
 from services.views.servers import effective_lag
 
@@ -94,7 +95,7 @@ def _server_metrics(topology: Topology, labels: Mapping[str, str], settings: Set
             if not instance.is_downtimed:
                 lags[label] = max(lags.get(label, 0.0), lag)
     max_age = MISSED_POLLS * settings.InstancePollSeconds + _REPORT_DELAY_SECONDS
-    help_text = "1 while the master is reachable and writable."
+    help_text = "1 while the master is reachable and writable, and no setting keeps applications out."
     yield gauges("orchestray_cluster_writable", help_text, "cluster", writable)
     help_text = "Age of the oldest poll result among the cluster's reachable servers."
     yield gauges("orchestray_poll_age_seconds", help_text, "cluster", ages)
@@ -110,4 +111,6 @@ def _server_metrics(topology: Topology, labels: Mapping[str, str], settings: Set
 
 def _has_writable_master(cluster: Cluster, topology: Topology) -> float:
     master = topology.instances.get(cluster.master_key)
-    return float(master is not None and master.last_check_outcome is CheckOutcome.OK and not master.read_only)
+    if master is None or master.last_check_outcome is not CheckOutcome.OK:
+        return 0.0
+    return float(not master.read_only and not is_closed(master))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
@@ -17,6 +18,7 @@ from api.wire.codecs import key_to_wire
 from api.wire.instances import INSTANCE_TYPE
 from api.wire.json_types import Filters, Key
 from services.analysis import ReplicationAnalysis
+from services.changes.journal.reply_warning import read_warning
 from services.host.times import add_seconds, utc_now
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import Recovery
@@ -24,6 +26,7 @@ from services.model.request_errors import RefusedError, UnknownInstanceError
 from services.model.topology.tree import Cluster
 from services.registrations.durations import parse_duration_seconds
 from services.registrations.recovery_switches import SwitchRecoveriesOff, SwitchRecoveriesOn
+from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
 
 __all__ = ["changes", "reads"]
@@ -113,7 +116,10 @@ async def make_master(call: ToCall, host: str, port: str) -> Response:
         raise BadRequestError(f"instance is not a replica: {key}")
     await call.node.recover(replica.master_key, candidate=key, skip_hooks=False, caller=call.owner)
     promoted = call.node.topology.instances.get(key, replica)
-    return call.ok(f"Instance {key} now made master", call.wire(promoted))
+    return call.ok(
+        f"Instance {key} now made master{await _warning_suffix(call, replica.master_key)}",
+        call.wire(promoted),
+    )
 
 
 async def _recover(call: Call, *, skip_hooks: bool) -> Response:
@@ -130,8 +136,18 @@ async def _recover(call: Call, *, skip_hooks: bool) -> Response:
         if done is None or candidate not in (None, done.successor_key):
             raise
         message = f"Recovery executed on {key} already, at {done.recovery_end_timestamp}"
-        return call.ok(message, key_to_wire(done.successor_key))
-    return call.ok(f"Recovery executed on {key}", key_to_wire(promoted))
+        return call.ok(message + await _warning_suffix(call, key), key_to_wire(done.successor_key))
+    return call.ok(f"Recovery executed on {key}{await _warning_suffix(call, key)}", key_to_wire(promoted))
+
+
+async def _warning_suffix(call: Call, failed: InstanceKey) -> str:
+    """Return the warning of the server's latest recovery, in the form that the client prints."""
+    with suppress(StoreError):  # the recovery itself has succeeded
+        recoveries = await call.node.store.recoveries.page(RecoveryFilter(instance=failed), now=utc_now())
+        done = next((entry for entry in recoveries if entry.successor_key.is_server_address), None)
+        if done is not None and (warning := await read_warning(call.node.store, done.uid)):
+            return f"; warning: {warning}"
+    return ""
 
 
 async def _find_recent_recovery(call: Call, key: InstanceKey) -> Recovery | None:
@@ -221,7 +237,12 @@ async def follow_promotion(call: ToCall, host: str, port: str, new_host: str, ne
     """Record a manual promotion and depose the old master. orchestrator has no such route."""
     old, new = call.key(host, port), call.key(new_host, new_port)
     await call.node.follow_promotion(old, new)
-    return call.ok(f"{new} has replaced {old} as the master", key_to_wire(new))
+    message, master = f"{new} has replaced {old} as the master", call.node.topology.instances.get(new)
+    if master is not None and master.read_only:
+        message += (
+            f"; warning: {new} is read-only; to enable writes, run `orchestray -c set-writeable -i {new}`"
+        )
+    return call.ok(message, key_to_wire(new))
 
 
 # enabling and disabling automatic recoveries

@@ -43,7 +43,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.cluster }} takes no writes"
-          description: "Its master does not answer or is read-only. /api/replication-analysis has the reasons."
+          description: "Its master is unreachable, read-only or offline. /api/replication-analysis has the reasons."
 
       - alert: MySQLProblem
         expr: max by (job, code, cluster) (orchestray_problems{code!~".*StructureWarning"}) > 0

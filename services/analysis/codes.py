@@ -82,6 +82,7 @@ class AnalysisCode(str, Enum):
     EXTERNAL_SOURCE = "ExternalSourceStructureWarning"
     GROUP_QUORUM_LOST = "GroupQuorumLostStructureWarning"
     GROUP_MEMBER_OFFLINE = "GroupMemberOfflineStructureWarning"
+    CLOSED_MASTER = "MasterRejectsClientsStructureWarning"
     DEPOSED_MASTER = "DeposedMasterStructureWarning"
 
     def __str__(self) -> str:

@@ -34,6 +34,7 @@ from services.model.rejoin_state import rebuild_advice, rejoin_advice
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Topology
+from services.planning.fitness import closed_warning
 from services.planning.lost_data import describe_data_loss, is_second_writer
 
 __all__ = ["collect_warnings", "second_writer_warning"]
@@ -73,6 +74,9 @@ def collect_warnings(facts: Facts, topology: Topology, policy: AnalysisPolicy) -
         if is_live and not deposed
         else "",
         AnalysisCode.COMMITS_BLOCKED: blocked_commits_warning(facts, durability) if is_master else "",
+        AnalysisCode.CLOSED_MASTER: closed_warning(instance)
+        if is_master and facts.is_valid and not instance.read_only
+        else "",
         AnalysisCode.UNPROTECTED_MASTER: unprotected_master_warning(instance) if is_managed else "",
         AnalysisCode.DURABILITY_POLICY_NOT_MET: unmet_policy_warning(instance, facts.replicas, durability)
         if is_managed

@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 
 from services.analysis.codes import RecoveryKind
 from services.analysis.facts import has_just_started, is_lagging, receiver_in_network_error
+from services.analysis.outdated_polls import OutdatedPolls
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.report import ReplicationAnalysis, analyze_instances, sort_findings
 from services.model.instance import Instance
@@ -64,6 +65,9 @@ class LiveAnalysis:
         self.clusters: ChangeLog[str] = ChangeLog()
         self.backlog: dict[str, None] = {}
         """The names of the clusters whose findings are outdated because their analysis was postponed."""
+        self.outdated = OutdatedPolls()
+        self._withheld: set[str] = set()
+        """The clusters with a finding that awaits a poll from after their last change."""
         self._live = live
         self._policy = policy
         self._is_judged = is_judged
@@ -144,6 +148,8 @@ class LiveAnalysis:
             names |= _clusters_of(topology, changed | self._dirty)
             self._evidence, self._dirty = evidence, set()
         self._topology = topology
+        self.outdated.update(topology)
+        names |= moved & self._withheld
         names |= {
             name
             for name in moved - names - self.backlog.keys()
@@ -164,7 +170,9 @@ class LiveAnalysis:
                 failed_witnesses=failed_witnesses,
                 disputed=disputed,
             )
-            judged = tuple(entry for entry in findings if self._is_judged(entry.analyzed_instance_key))
+            found = tuple(entry for entry in findings if self._is_judged(entry.analyzed_instance_key))
+            judged = self.outdated.without_new(found, self.of(name), topology)
+            (self._withheld.discard if judged == found else self._withheld.add)(name)
             if judged:
                 self._findings[name], self._polled[name] = judged, _poll_order(judged, topology)
             else:

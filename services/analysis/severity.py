@@ -36,6 +36,7 @@ _SERIOUS_WARNINGS = frozenset(
         AnalysisCode.MISSING_PRIVILEGES,
         AnalysisCode.NO_WRITEABLE_MASTER,
         AnalysisCode.COMMITS_BLOCKED,
+        AnalysisCode.CLOSED_MASTER,
         AnalysisCode.MASTER_LOST_DATA,
         AnalysisCode.UNPROTECTED_MASTER,
         AnalysisCode.DURABILITY_POLICY_NOT_MET,

@@ -36,6 +36,10 @@ class ChangeObserver(FreshViews, Protocol):
         """Report a promotion, so that the cluster id moves to the new master."""
         ...
 
+    def set_write_state(self, key: InstanceKey, is_writable: bool) -> None:
+        """Report that an operator's command has made a server writable or read-only."""
+        ...
+
     def changed(self, keys: tuple[InstanceKey, ...]) -> None:
         """Request a new poll of the servers that were changed."""
         ...
@@ -82,6 +86,8 @@ class Conclusion:
 
     outcome: RecoveryOutcome
     summary: str
+    warning: str = ""
+    """The part of a failover's summary that its reply repeats."""
     """A one-line summary for the audit log and the event log."""
     refusal: str
     """The error message for the caller, or "" if the change succeeded."""

@@ -89,6 +89,10 @@ class ClusterStore(Protocol):
         """Record ``new`` as the master after a takeover, in which ``old`` becomes a replica."""
         ...
 
+    def record_write_state(self, server: InstanceKey, *, is_writable: bool) -> None:
+        """Record that an operator's command has made a server writable or read-only."""
+        ...
+
     async def is_master(self, server: InstanceKey) -> bool: ...
 
     async def why_not_reopen(self, server: InstanceKey) -> str:
@@ -143,6 +147,10 @@ class ChangeState:
     """Caches whether two endpoints are the same server."""
     external_accounts: dict[InstanceKey, ReplicationAccount] = field(default_factory=dict)
     ahead: ReadAhead = field(default_factory=ReadAhead)
+    closed: dict[InstanceKey, str] = field(default_factory=dict)
+    """Why applications cannot write to a new master although it is writable, or "" if they can."""
+    reopened: set[InstanceKey] = field(default_factory=set)
+    """The successors that were made writable although the old master was read-only."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

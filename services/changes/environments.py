@@ -116,6 +116,9 @@ class _StoredCluster:
             executed_gtid_set=executed,
         )
 
+    def record_write_state(self, server: InstanceKey, *, is_writable: bool) -> None:
+        self.observer.set_write_state(server, is_writable)
+
     async def is_master(self, server: InstanceKey) -> bool:
         clusters = await self.store.clusters.load()
         return any((cluster.id, cluster.master_key) == (self._id, server) for cluster in clusters)

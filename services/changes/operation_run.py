@@ -177,6 +177,8 @@ class OperationRun(Supervisor):
         if old in failures and not await self._is_replica(old):
             await env.cluster.depose(old, new)  # keeps it read-only and lets it rejoin later
         await self._executor.flush()
+        if closed := env.state.closed.get(new):
+            failures.setdefault(new, closed)
         if failures and new not in failures and (warning := await why_commits_hang(env, new, plan.steps)):
             failures[new] = warning
         return ChangeResult(successor=new, failures=failures)

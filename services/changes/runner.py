@@ -22,6 +22,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
+from services.analysis.outdated_polls import evidence_for
 from services.changes.change import Change, ChangeObserver, ChangeRun, Conclusion, Registration, Resume
 from services.changes.clients import Clients
 from services.changes.cluster_locks import ClusterLock, ClusterLocks
@@ -32,6 +33,7 @@ from services.changes.errors import ChangeRefusedError
 from services.changes.hooks import RecoveryHooks
 from services.changes.journal.explanation import RECORD_KIND, record_to_json
 from services.changes.journal.plans import read_plans
+from services.changes.journal.reply_warning import WARNING_KIND
 from services.changes.journal.store_journal import StoreJournal
 from services.changes.reasons import OBSERVING, NoRecoveryReason, blocked_by
 from services.changes.results import ChangeResult
@@ -99,6 +101,7 @@ class ChangeRunner:
         self.hostname, self._token = node
         self._environments = Environments(store, observer, clients)
         self._active: dict[str, ActiveChange] = {}
+        self._changed_at: dict[str, float] = {}  # by cluster id
         self._settled_at = time.monotonic() + _SETTLE_SECONDS
 
     @property
@@ -121,6 +124,13 @@ class ChangeRunner:
 
     def active(self, cluster_id: str) -> ActiveChange | None:
         return self._active.get(cluster_id)
+
+    def is_outdated(self, view: ClusterView, key: InstanceKey) -> bool:
+        """Return whether a server's finding would rest on a poll from before the cluster's last change."""
+        server, changed_at = view.instance(key), self._changed_at.get(view.cluster.id)
+        if server is None or changed_at is None:
+            return False
+        return any(polled.checked_at < changed_at for polled in evidence_for(server, view.replicas_of(key)))
 
     def find_cancellable(self, uid: str) -> ChangeRun | None:
         runs = (active.run for active in self._active.values() if active.run is not None)
@@ -307,10 +317,13 @@ class ChangeRunner:
 
     async def _conclude(self, run: ChangeRun, conclusion: Conclusion) -> Recovery:
         env, entry, outcome = run.env, run.recovery.analysis_entry, conclusion.outcome
+        if not conclusion.refusal:
+            self._changed_at[entry.cluster_id] = time.monotonic()
         if env.record.steps or env.record.decisions:
+            texts = {RECORD_KIND: record_to_json(env.record), WARNING_KIND: conclusion.warning}
             with suppress(StoreError):  # failing to store the explanation must not fail the change
                 await self.store.journal.write(
-                    env.entry(RECORD_KIND, record_to_json(env.record), phase=JournalPhase.DONE)
+                    *(env.entry(kind, text, phase=JournalPhase.DONE) for kind, text in texts.items() if text)
                 )
         await run.journal.note(conclusion.summary)
         start_hooks = await self._schedule_hooks(run, conclusion.for_hooks)

@@ -16,6 +16,7 @@ from services.operations.service import OperationService
 from services.planning.operations.request import OperationRequest
 from services.planning.plan import Plan
 from services.planning.semi_sync.policy_changes import due_plans
+from services.planning.semi_sync.transitions import Transition
 from services.planning.write_gate import WriteReason, write_gate
 from services.policies.analysis import durability_policy
 from services.recovery.coordinator import Coordinator
@@ -53,8 +54,14 @@ class DurabilityKeeper:
         if plan is not None:
             self._observed[view.cluster.id] = plan.id
             if plan.id != before:
-                message = f"DurabilityPolicy: {observe_only_reason(plan.summary)}"
+                message = f"{self._requester(view, plan)}: {observe_only_reason(plan.summary)}"
                 self._runner.observer.event("observe", message, plan.subject, view.cluster.name)
+
+    def _requester(self, view: ClusterView, plan: Plan) -> str:
+        """Return the configuration key that asks for the plan."""
+        is_managed = durability_policy(self._runner.settings_of(view)).is_managed
+        is_for_repair = plan.name == Transition.RECONNECT and not is_managed
+        return "RecoverNonWriteableMaster" if is_for_repair else "DurabilityPolicy"
 
     async def make_available(self, master: InstanceKey, mandate: Mandate) -> None:
         """Unblock a master before a server copies or reads it, as its commits may wait for that server."""
@@ -73,9 +80,10 @@ class DurabilityKeeper:
             return None
         if not self._runner.locks.is_free(cluster.id, State.OPERATING):
             return None
-        policy = durability_policy(self._runner.settings_of(view))
-        policy = replace(policy, is_paused=not self._coordinator.may_heal(cluster.id))
-        plans = due_plans(master, view.with_strays, policy, is_needed=is_needed)
+        settings = self._runner.settings_of(view)
+        policy = replace(durability_policy(settings), is_paused=not self._coordinator.may_heal(cluster.id))
+        repairs = settings.RecoverNonWriteableMaster
+        plans = due_plans(master, view.with_strays, policy, is_needed=is_needed, repairs_read_only=repairs)
         return next((plan for plan in plans if self._attempts.is_due(plan.id)), None)
 
     async def _converge(self, view: ClusterView, mandate: Mandate, *, is_needed: bool = False) -> None:
@@ -101,7 +109,7 @@ class DurabilityKeeper:
                 name=plan.name,
                 key=plan.subject,
                 argument=plan.id,
-                by="DurabilityPolicy",
+                by=self._requester(view, plan),
                 is_paused=not self._coordinator.may_heal(cluster.id),
             )
             try:

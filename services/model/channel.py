@@ -17,6 +17,7 @@ __all__ = [
     "GROUP_CHANNELS",
     "NETWORK_ERRNOS",
     "NO_TLS",
+    "OFFLINE_ERRNOS",
     "Channel",
     "ChannelTls",
     "ThreadState",
@@ -25,6 +26,8 @@ __all__ = [
 
 GROUP_CHANNELS = "group_replication_"
 """The name prefix of Group Replication channels."""
+OFFLINE_ERRNOS = frozenset({3032, 6400})
+"""IO thread errors for a source in ``offline_mode``: ER_SERVER_OFFLINE_MODE, without and with a reason."""
 NETWORK_ERRNOS = frozenset(
     {
         # Client library errors: the server did not reply (MySQL errmsg.h).

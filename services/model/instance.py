@@ -14,6 +14,7 @@ from services.model.coordinates import INNODB_BINLOG_SUFFIX, NO_COORDINATES, Bin
 from services.model.external_channel import ExternalChannel
 from services.model.fast_pickle import fast_pickle
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.master_settings import SettingValues
 from services.model.records.cluster_record import NO_MEMBERSHIP, ClusterKind, Membership, WriteState
 from services.model.records.departure import NO_POSITION, Departure, Position
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord
@@ -113,6 +114,7 @@ class Instance:
     relay_log_recovery: bool = False
     sync_relay_log: int | None = None
     sync_binlog: int | None = None
+    master_settings: SettingValues | None = None  # None if they were never read
     accepts_newer_source: bool = True  # replica_allow_higher_version_source
     replicas: tuple[InstanceKey, ...] = ()  # as listed by this server; may include undiscovered replicas
     registered_replicas: tuple[ReportedReplica, ...] = ()  # the replicas' ids, as listed by this server

@@ -13,7 +13,12 @@ from services.model.records.cluster_record import NO_MEMBERSHIP, Membership, Rol
 from services.model.topology.deadlines import Deadlines
 from services.model.topology.tree import Topology
 from services.monitoring.known_instances import KnownInstances
-from services.planning.cluster_record_updates import Pending, mark_restored, update_cluster_record
+from services.planning.cluster_record_updates import (
+    Pending,
+    mark_restored,
+    update_cluster_record,
+    with_commanded_state,
+)
 from services.planning.lost_data import has_lost_transactions, has_only_dropped_extra, may_be_in_errant_reset
 
 __all__ = ["MembershipTracker"]
@@ -61,6 +66,14 @@ class MembershipTracker:
                 if changed is not record and not has_only_dropped_extra(before, after, record):
                     self._put(cluster_id, changed)
                     self.unsaved[cluster_id] = None
+
+    def set_write_state(self, master: Instance) -> None:
+        """Record that an operator's command has given a master its current ``read_only``."""
+        for cluster_id, record in list(self.records.items()):
+            if record.master == master.key and (changed := with_commanded_state(record, master)) != record:
+                self._put(cluster_id, changed)
+                self.unsaved[cluster_id] = None
+                self._stale.add(cluster_id)
 
     def adopt(self, cluster_id: str, record: Membership) -> None:
         """Load a record that was stored by an earlier run or by another node."""

@@ -5,6 +5,7 @@ The cost of merging a report depends on how much it changes, not on the number o
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
@@ -52,6 +53,8 @@ class Inventory(NamedInstances):
     def __init__(self, policy: InventoryPolicy) -> None:
         super().__init__(policy, self._should_analyze)
         self._forgotten: dict[InstanceKey, float] = {}
+        self._stated_at: dict[InstanceKey, float] = {}
+        """When the Leader last stated a server's role or ``read_only``."""
         self._awaiting_lookup: dict[InstanceKey, bool] = {}
         self._identities: dict[str, ClusterIdentity] = {}
         self._deposed: frozenset[InstanceKey] = frozenset()
@@ -181,6 +184,7 @@ class Inventory(NamedInstances):
         for key in keys:
             self._remove(key)
             self._forgotten[key] = until
+            self._stated_at.pop(key, None)
 
     def host_resolved(self, host: str, name: str | None, now: float) -> frozenset[InstanceKey]:
         """Apply a host name lookup (see `NameTable.resolved_name`), and return the servers that it added."""
@@ -212,6 +216,35 @@ class Inventory(NamedInstances):
         if known is not None and known.master_key == failed:
             old = self._instances.get(failed)
             self._set(as_promoted(known, None) if old is None else after_promotion(known, old))
+
+    def master_replaced(self, failed: InstanceKey, successor: InstanceKey, now: float) -> None:
+        """Keep the polls that began before this node's promotion from undoing it, or raising findings."""
+        self._ignore_earlier_polls(successor, now)
+        self.changed((failed, successor, *self._known.topology.replicas_of(failed)), now)
+
+    def set_write_state(self, key: InstanceKey, now: float, *, is_writable: bool) -> None:
+        """Apply an operator's command to the server and its cluster record, without waiting for a poll."""
+        if (known := self._instances.get(key)) is not None:
+            blocks_all = known.super_read_only and not is_writable
+            self._set(replace(known, read_only=not is_writable, super_read_only=blocks_all))
+            self._ignore_earlier_polls(key, now)
+            self.memberships.update(now)
+            self.memberships.set_write_state(self._instances[key])
+
+    def changed(self, keys: Iterable[InstanceKey], now: float) -> None:
+        """Record that orchestray has changed these servers, so that their earlier polls raise no finding."""
+        self._known.analysis.outdated.changed(keys, now)
+
+    def _ignore_earlier_polls(self, key: InstanceKey, now: float) -> None:
+        self._stated_at[key] = now
+        self._reports.forget([key])
+
+    def _is_superseded(self, seen: Observation, now: float) -> bool:
+        """Return whether a poll began before the Leader stated a newer fact about the server."""
+        if seen.instance is None or now - seen.age_seconds >= self._stated_at.get(seen.key, -math.inf):
+            return False
+        self._reports.forget([seen.key])  # a delta from this poll would not apply
+        return True
 
     def ignore_stopped_channel(self, successor: InstanceKey, deposed: InstanceKey) -> None:
         """Mark a manually promoted server as a master, although it still has a channel to the old one."""
@@ -307,7 +340,7 @@ class Inventory(NamedInstances):
         for reported in observations:
             seen = reported
             known = self._instances.get(seen.key)
-            if known is None:
+            if known is None or self._is_superseded(seen, now):
                 continue
             if seen.own_key is not None and seen.key not in self._deposed:
                 seen = self._apply_own_name(seen, seen.own_key, now)

@@ -27,6 +27,7 @@ from services.mysql.external_channels import are_external, external_channel
 from services.mysql.instance_from_rows import (
     apply_galera,
     apply_group,
+    apply_master_settings,
     apply_semi_sync,
     apply_settings,
     apply_variables,
@@ -209,8 +210,9 @@ def _apply_results(
     def rows(topic: Topic) -> list[Row]:
         return answers.get(topic, [])
 
-    if changed(Topic.SETTINGS):
+    if changed(Topic.SETTINGS, Topic.MASTER_SETTINGS):
         instance = apply_settings(instance, answers[Topic.SETTINGS][0])
+        instance = apply_master_settings(instance, rows(Topic.MASTER_SETTINGS))
     own_id = instance.server_id
     if changed(Topic.VARIABLES):
         instance = apply_variables(instance, answers[Topic.VARIABLES][0])

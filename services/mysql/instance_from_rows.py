@@ -8,6 +8,7 @@ from typing import Any
 from services.model.instance import Instance
 from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.master_settings import setting_values
 from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES
 from services.model.versions import flavor
 from services.mysql.column_values import flag, named_values, strip_newlines, text
@@ -17,6 +18,7 @@ from services.mysql.poll_queries import GALERA_PROVIDER, REFUSED_CONNECTIONS
 __all__ = [
     "apply_galera",
     "apply_group",
+    "apply_master_settings",
     "apply_semi_sync",
     "apply_settings",
     "apply_variables",
@@ -74,6 +76,13 @@ def apply_settings(instance: Instance, row: Row) -> Instance:
             **{name: int(row[name]) for name in ("sync_relay_log", "sync_binlog") if name in row},
         },
     )
+
+
+def apply_master_settings(instance: Instance, variables: Sequence[Row]) -> Instance:
+    """Return the instance updated with the settings that matter to a master, unless the query failed."""
+    if not variables:
+        return instance
+    return with_fields(instance, {"master_settings": setting_values(named_values(variables))})
 
 
 def apply_semi_sync(instance: Instance, variables: Iterable[Row], status: Iterable[Row]) -> Instance:

@@ -12,6 +12,7 @@ from services.model.channel import GROUP_CHANNELS
 from services.model.instance import Instance
 from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
+from services.model.master_settings import is_any_closed
 from services.mysql.channels_from_rows import apply_gtid_assignment, apply_replica_status
 from services.mysql.column_values import named_values
 from services.mysql.connection import Connection, Login, Row
@@ -19,7 +20,13 @@ from services.mysql.dialect import dialect_for
 from services.mysql.errors import StatementError
 from services.mysql.external_channels import are_external
 from services.mysql.instance_from_answers import DiscoveryPolicy, apply_binlog_status, instance_from_poll
-from services.mysql.instance_from_rows import apply_semi_sync, apply_settings, apply_variables, is_galera
+from services.mysql.instance_from_rows import (
+    apply_master_settings,
+    apply_semi_sync,
+    apply_settings,
+    apply_variables,
+    is_galera,
+)
 from services.mysql.poll_queries import (
     GALERA_QUERIES,
     READER_COUNTS,
@@ -95,9 +102,10 @@ class PolledServer:
             raise
         return cls(connection, rows[0][0], policy)
 
-    async def poll(self, *, timeout: float) -> Instance:
+    async def poll(self, *, timeout: float, with_settings: bool = False) -> Instance:
         """Poll the server in one batch of queries, including the infrequent queries once a minute.
 
+        ``with_settings`` reads the settings that matter to a master even if they are not due.
         Raises PartialPollError, LostError or ConnectError.
         """
         began = time.monotonic()
@@ -105,7 +113,7 @@ class PolledServer:
         with_readers = everything or self._readers_changed
         due = self._queries
         if not everything:
-            due = regular_queries(due, with_readers, self._watches_events)
+            due = regular_queries(due, with_readers, self._watches_events, with_settings or self._is_closed)
             if self._refusals:
                 due = tuple(query for query in due if query.topic not in self._refusals)
         # On MariaDB the events query needs an on-disk temporary table, so it runs only when necessary.
@@ -152,6 +160,11 @@ class PolledServer:
             await self._update(events, timeout)
 
     @property
+    def _is_closed(self) -> bool:
+        """Return whether a setting keeps applications out. A DBA who changes it expects a prompt result."""
+        return self._last is not None and is_any_closed(self._last[1].master_settings)
+
+    @property
     def _watches_events(self) -> bool:
         """Return whether a failover needs the current events, to move them or to stop them on MariaDB."""
         known = self._last[1] if self._last is not None else None
@@ -183,14 +196,17 @@ class PolledServer:
     ) -> Instance:
         """Return ``known`` with its variables, channels and binary log position refreshed.
 
-        ``with_status`` also refreshes the uptime and semi-sync state. The ``before`` statements run first, in
-        the same round trip. Unlike ``poll``, this method can raise StatementError.
+        ``with_status`` also refreshes the uptime and semi-sync state, for a probe. Otherwise the settings
+        that matter to a master are refreshed, for a promotion. The ``before`` statements run first, in the
+        same round trip. Unlike ``poll``, this method can raise StatementError.
         """
         if with_status and self._refusals.keys().isdisjoint(_STATUS_TOPICS):
             answers = await self._run_with_status(timeout, before)
             known = apply_semi_sync(known, answers[Topic.PLUGINS], answers[Topic.STATUS])
         else:
-            answers = await self._run(self._queries_for(*_REPLICATION_TOPICS), timeout, before)
+            topics = _REPLICATION_TOPICS if with_status else (*_REPLICATION_TOPICS, Topic.MASTER_SETTINGS)
+            answers = await self._run(self._queries_for(*topics), timeout, before)
+            known = apply_master_settings(known, answers.get(Topic.MASTER_SETTINGS, ()))
         instance = apply_variables(known, answers[Topic.VARIABLES][0])
         channels = await self._worker_errors.resolve(
             answers[Topic.CHANNELS], self.connection, timeout=timeout

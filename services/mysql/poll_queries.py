@@ -7,10 +7,12 @@ from dataclasses import dataclass, replace
 from enum import Enum
 from functools import lru_cache
 
+from services.model.master_settings import CLOSING_NAMES, VARIABLE_NAMES
 from services.mysql.dialect import Dialect
 from services.mysql.privileges import SHOW_GRANTS
 
 __all__ = [
+    "CLOSING_SETTINGS_QUERY",
     "GALERA_PROVIDER",
     "GALERA_QUERIES",
     "NEWER_SOURCE",
@@ -36,6 +38,9 @@ _PLUGIN_VARIABLES = (
     f"('group_replication_group_name', 'group_replication_single_primary_mode', '{STRICT_MODE}', "
     f"'{NEWER_SOURCE}')"
 )
+_MASTER_SETTINGS = f"SHOW GLOBAL VARIABLES WHERE Variable_name IN {VARIABLE_NAMES}"
+"""Unlike a SELECT, it does not fail on a version that lacks one of the variables."""
+CLOSING_SETTINGS_QUERY = f"SHOW GLOBAL VARIABLES WHERE Variable_name IN {CLOSING_NAMES}"
 READER_COUNTS = ("Slave_connections", "Slaves_connected")
 """MariaDB status counters: replica connections since startup, and currently connected replicas."""
 REFUSED_CONNECTIONS = "Connection_errors_max_connections"
@@ -66,6 +71,7 @@ class Topic(str, Enum):
     REGISTERED_SINCE = "registered since"
     GROUP = "group"
     SETTINGS = "settings"
+    MASTER_SETTINGS = "master settings"
     GRANTS = "grants"
     SOURCES = "sources"
     APPLIERS = "appliers"
@@ -125,6 +131,7 @@ def poll_queries(dialect: Dialect, *, performance_schema: bool) -> tuple[PollQue
         ),
         PollQuery(Topic.GROUP, dialect.group_members if performance_schema else "", is_quiet=True),
         PollQuery(Topic.SETTINGS, f"SELECT {_select_list(dialect.settings)}", is_rare=True, is_vital=True),
+        PollQuery(Topic.MASTER_SETTINGS, _MASTER_SETTINGS, is_rare=True),
         PollQuery(Topic.GRANTS, SHOW_GRANTS, is_rare=True, is_quiet=True),  # fails with skip-grant-tables
         PollQuery(Topic.SOURCES, dialect.channel_details, is_rare=True, is_quiet=True),
         PollQuery(Topic.APPLIERS, dialect.gtid_assigning_channels, is_rare=True, is_quiet=True),
@@ -135,14 +142,14 @@ def poll_queries(dialect: Dialect, *, performance_schema: bool) -> tuple[PollQue
 
 @lru_cache(maxsize=256)
 def regular_queries(
-    queries: tuple[PollQuery, ...], with_readers: bool, with_events: bool
+    queries: tuple[PollQuery, ...], with_readers: bool, with_events: bool, with_settings: bool
 ) -> tuple[PollQuery, ...]:
     """Return the queries of a poll that omits the rare ones."""
+    wanted = {Topic.EVENTS: with_events, Topic.MASTER_SETTINGS: with_settings}
     return tuple(
         query
         for query in queries
-        if (not query.is_rare or (with_events and query.topic is Topic.EVENTS))
-        and (with_readers or not query.follows_readers)
+        if (not query.is_rare or wanted.get(query.topic)) and (with_readers or not query.follows_readers)
     )
 
 

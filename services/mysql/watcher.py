@@ -179,7 +179,7 @@ class Watcher:
             is_limited = self._failures and not (is_urgent or self._burst or self._fast_reconnect)
             is_in_lane = is_limited and await self._lane.enter()
             try:
-                observation = await self._check(light=light and not requested)
+                observation = await self._check(light=light and not requested, is_requested=requested)
             except Exception as error:
                 # A bug in orchestray must not stop the monitoring, or be mistaken for a server failure.
                 _log.exception("check failed", instance=str(self.key))
@@ -297,10 +297,10 @@ class Watcher:
             return False
         return all(getattr(last, name) == getattr(now, name) for name in _URGENT_FIELDS)
 
-    async def _check(self, *, light: bool) -> Observation:
+    async def _check(self, *, light: bool, is_requested: bool) -> Observation:
         began = time.monotonic()
         try:
-            instance = await self._poll(light=light)
+            instance = await self._poll(light=light, is_requested=is_requested)
         except ConnectError as error:
             self._disconnect()
             return self._failure(*await self._diagnose(error), began, errno=error.errno)
@@ -365,7 +365,7 @@ class Watcher:
                 return CheckOutcome.NOT_MYSQL, "this is not a MySQL server: it speaks HTTP"
         return error.outcome, error.reason
 
-    async def _poll(self, *, light: bool) -> Instance:
+    async def _poll(self, *, light: bool, is_requested: bool) -> Instance:
         """Poll the server. With ``light``, read only the replication state if the rest is already known."""
         policy = self._policy
         lifetime = _REGRANT_SECONDS if self._lacks_grants else policy.lifetime
@@ -391,7 +391,9 @@ class Watcher:
                     self._last_polled, timeout=policy.read_timeout, with_status=True
                 )
             else:
-                self._last_polled = await self._server.poll(timeout=policy.read_timeout)
+                self._last_polled = await self._server.poll(
+                    timeout=policy.read_timeout, with_settings=is_requested
+                )
         finally:
             late.cancel()
             if side_check is not None:

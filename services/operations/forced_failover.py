@@ -8,6 +8,7 @@ from dataclasses import replace
 from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError, TryAgainError
+from services.changes.journal.reply_warning import read_warning
 from services.model.instance import Instance
 from services.model.records.recoveries import Recovery
 from services.planning.eligibility import PromotionPolicy
@@ -46,7 +47,10 @@ async def replace_dead_master(
         raise ChangeRefusedError(f"{request.key} has not been polled often enough yet: try again")
     imposed = replace(finding, analysis=AnalysisCode.DEAD_MASTER, actionable=True, command_hint=request.name)
     recovery = await _recover_with_retries(request, view, imposed, coordinator)
-    plan = Plan(name=request.name, subject=request.key, successor=recovery.successor_key, steps=())
+    warning = await read_warning(coordinator.runner.store, recovery.uid)
+    plan = Plan(
+        name=request.name, subject=request.key, successor=recovery.successor_key, steps=(), warning=warning
+    )
     return OperationResult(plan=plan, recovery=recovery)
 
 
@@ -60,7 +64,7 @@ def rehearse_forced_failover(
     master = view.instance(request.key)
     if master is None or view.cluster.is_fragment:
         raise ChangeRefusedError(f"cluster {view.cluster.name} is a fragment left by an earlier failover")
-    policy = replace(policy, designated=request.other, forced=request.force)
+    policy = replace(policy, designated=request.other, forced=request.force, reopens=True)
     rehearsal = rehearse(
         view.cluster.id,
         master,
@@ -93,7 +97,7 @@ def rehearse_forced_failover(
 async def _recover_with_retries(
     request: OperationRequest, view: ClusterView, finding: ReplicationAnalysis, coordinator: Coordinator
 ) -> Recovery:
-    wanted = RecoveryRequest(designated=request.other, accept_loss=request.force)
+    wanted = RecoveryRequest(designated=request.other, is_forced=True, accept_loss=request.force)
     for _ in range(_ATTEMPTS - 1):
         with suppress(TryAgainError):
             return await coordinator.recover(view, finding, wanted)

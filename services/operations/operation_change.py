@@ -229,6 +229,9 @@ def conclusion_of(store: Store, run: ChangeRun, plan: Plan, outcome: ChangeResul
     summary = _summary_of(plan, outcome, "; ".join(failures), run.seconds)
     result = takeover_hook_result(plan, replace(outcome, failures={**left_out, **outcome.failures}))
 
+    if (is_writable := kind_of(plan.name).makes_writable) is not None and not errors:
+        run.env.cluster.record_write_state(plan.subject, is_writable=is_writable)
+
     async def audit() -> None:
         await store.audit.add(
             AuditEntry(at=utc_now(), type=plan.name, instance=plan.subject, message=summary)

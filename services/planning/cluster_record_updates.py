@@ -35,7 +35,14 @@ from services.planning.lost_data import (
 )
 from services.planning.reused_gtids import swap_orphans_on_promotion, update_orphaned_gtids
 
-__all__ = ["SETTLED_SECONDS", "Pending", "mark_restored", "stray_members", "update_cluster_record"]
+__all__ = [
+    "SETTLED_SECONDS",
+    "Pending",
+    "mark_restored",
+    "stray_members",
+    "update_cluster_record",
+    "with_commanded_state",
+]
 
 SETTLED_SECONDS = 60.0
 """The time after which a detached member counts as removed, and a read-only master as a standby."""
@@ -80,6 +87,19 @@ def mark_restored(record: Membership, key: InstanceKey) -> Membership:
     if member is None or member.role is Role.GROUP_MEMBER:
         return record
     return _with_member(record, replace(member, was_restored=True, diverged_run=0))
+
+
+def with_commanded_state(record: Membership, master: Instance) -> Membership:
+    """Record the master's ``read_only`` as an operator's choice. After a restart, polls cannot show that."""
+    if master.read_only:
+        return (
+            replace(record, writes=WriteState.READ_ONLY) if record.writes is WriteState.WRITABLE else record
+        )
+    if record.kind is not ClusterKind.STANDBY or master.is_replica:
+        return record
+    return replace(
+        record, kind=ClusterKind.ASYNCHRONOUS, writes=WriteState.WRITABLE, started_at=master.started_at
+    )
 
 
 def _master_of(record: Membership) -> Member:

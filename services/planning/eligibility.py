@@ -13,6 +13,7 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.rejoin_state import copy_completion_commands, is_refused_by_source, rebuild_advice
 from services.model.versions import Version
 from services.planning.compatibility import ReplicationPolicy
+from services.planning.fitness import why_closed
 
 __all__ = [
     "PromotionPolicy",
@@ -58,6 +59,8 @@ class PromotionPolicy:
     fence_required: bool = True
     forced: bool = False
     """Whether an operator accepted the reported loss, overriding rules 1, 3 and 10 in docs/recovery.md."""
+    reopens: bool = False
+    """Whether an operator forced the failover, which makes a cluster writable that was set read-only."""
     must_promote_co_master: bool = True
     is_takeover: bool = False
     """Whether this is a planned takeover. The master is still up, so the candidate must be healthy."""
@@ -167,6 +170,8 @@ def _takeover_bans(
         yield "reports no replication lag"
     elif lag > max_lag:
         yield f"lags by {lag} s, more than ReasonableMaintenanceReplicationLagSeconds ({max_lag} s)"
+    if closed := why_closed(replica):
+        yield closed
     if not replica.read_only:
         yield "is writable: make it read-only first"
     if errant := replica.gtid_errant or (errant if replica.using_mariadb_gtid else ""):

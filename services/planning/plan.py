@@ -211,7 +211,9 @@ class FailoverPlan(Plan):
     abandoned: str = ""
     """Possibly acknowledged transactions that reachable replicas have, but the successor will not get."""
     consequences: tuple[str, ...] = ()
-    """The notes on lost data and weakened semi-sync, which the log repeats."""
+    """The notes on lost data, weaker settings and ``read_only``, which the log and the reply repeat."""
+    closed: str = ""
+    """The successor's settings that keep applications out, and their fix. ``warning`` includes this."""
     acknowledging: tuple[InstanceKey, ...] = ()
     substitutes: tuple[InstanceKey, ...] = ()
     """Standby semi-sync replicas, best first, to replace any that fail to connect to the new master."""

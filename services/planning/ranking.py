@@ -12,16 +12,20 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from services.model.instance import Instance
+from services.model.master_settings import Effect
 from services.model.plurals import pluralize
 from services.model.transactions import TransactionSet
 from services.model.versions import Version
 from services.planning.compatibility import GtidGap, is_older, why_cannot_follow
 from services.planning.eligibility import PromotionPolicy, promotion_rule_rank
 from services.planning.failover.candidates import Candidate, StallReason
+from services.planning.fitness import drawbacks, is_closed, mismatches, why_closed
 from services.planning.holdings import empty_set_for
 from services.planning.plan import RankingEntry
 
 __all__ = ["PromotionOption", "may_run_applier", "rank"]
+
+_SIMILAR_LAG_SECONDS = 2
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,6 +59,7 @@ class PromotionOption:
         reasons += remarks
         if candidate.errant:
             reasons.append(f"has errant transactions {candidate.errant}")
+        reasons += filter(None, (why_closed(instance), *drawbacks(instance, failed)))
         if _is_out_of_service(instance):
             reasons.append("is downtimed" if instance.is_downtimed else "is under maintenance")
         if instance.promotion_rule != "neutral":
@@ -140,6 +145,7 @@ def _sort_key(
         not is_designated and _is_too_new(failed, candidate, others, policy),
         option.abandoned.count,
         not is_designated,
+        is_closed(instance),
         not candidate.can_apply_relay_log,
         bool(others) and not followers and not candidate.by_position,
         _is_out_of_service(instance),
@@ -149,11 +155,28 @@ def _sort_key(
         -sum(other.executed >= candidate.purged for other in followers),
         instance.data_center != failed.data_center,
         instance.physical_environment != failed.physical_environment,
+        _is_needlessly_weak(failed, instance, others),
         instance.replication_lag_seconds or 0
         if policy.is_takeover
         else candidate.unapplied_transactions.count,
         Version.parse(instance.version).numbers,
+        bool(mismatches(Effect.WEAKER, instance, failed)),
+        bool(mismatches(Effect.DIFFERENT, instance, failed)),
         instance.key,
+    )
+
+
+def _is_needlessly_weak(failed: Instance, replica: Instance, others: Sequence[Candidate]) -> bool:
+    """Return whether the replica protects commits less than the master, unlike one that is about as current.
+
+    A replica that does not sync is usually a little ahead, but one that lags would prolong the outage.
+    """
+    lag = replica.replication_lag_seconds or 0
+    return bool(mismatches(Effect.WEAKER, replica, failed)) and any(
+        not other.bans
+        and not mismatches(Effect.WEAKER, other.instance, failed)
+        and (other.instance.replication_lag_seconds or 0) <= lag + _SIMILAR_LAG_SECONDS
+        for other in others
     )
 
 

@@ -26,7 +26,9 @@ def operation_policy(
         forced=kind_of(name).is_forced_takeover,
     )
     control = ControlPolicy(use_super_read_only=settings.UseSuperReadOnly, deposed=deposed)
-    return OperationPolicy(takeover=takeover, control=control)
+    return OperationPolicy(
+        takeover=takeover, control=control, repairs_read_only=settings.RecoverNonWriteableMaster
+    )
 
 
 def replication_policy(settings: EffectiveSettings) -> ReplicationPolicy:

@@ -32,7 +32,7 @@ from services.recovery.detections import Detections
 from services.recovery.failover.change import FailoverContext, resume_failover
 from services.recovery.failover.failovers import Failovers
 from services.recovery.failover.ready_sessions import PreparedSessions
-from services.recovery.preconditions import RECOVERED_CODES, Preconditions
+from services.recovery.preconditions import AWAITS_POLL, RECOVERED_CODES, Preconditions
 from services.recovery.reason_events import NotRecovered, ReasonEvents
 from services.recovery.recovery_change import RecoveryContext, RecoveryRequest
 from services.recovery.repairs.change import resume_repair
@@ -140,11 +140,16 @@ class Coordinator:
     def consider(self, view: ClusterView) -> NotRecovered:
         """Start the cluster's due recoveries without waiting. Return why any others were not started."""
         mandate, not_recovered = self._mandate(), []
+        current = tuple(
+            entry for entry in view.findings if not self.runner.is_outdated(view, entry.analyzed_instance_key)
+        )
         may_prepare = mandate is not None and not self._preconditions.why_not_prepare(view)
         if may_prepare and self.runner.observes_only:
             may_prepare = False
             self._report_silence(view)
-        self._silent.consider(view, may_test=may_prepare)
+        self._silent.consider(
+            view, may_test=may_prepare and not self.runner.is_outdated(view, view.cluster.master_key)
+        )
         for finding in view.findings:
             why = self._try_recover(view, finding) if finding.actionable else None
             if why is None:
@@ -153,9 +158,7 @@ class Coordinator:
             if mandate is not None:
                 self._reason_events.report(view, finding, why)
         if mandate is not None:
-            self._detections.consider(
-                replace(view, findings=self._member_views.without_unconfirmed(view.findings))
-            )
+            self._detections.consider(replace(view, findings=self._member_views.without_unconfirmed(current)))
             if self._failovers.may_start(view) and may_prepare:
                 self._ready.consider(view, mandate)
                 self._dump_threads.consider(view, mandate)
@@ -182,7 +185,9 @@ class Coordinator:
         mandate = self._mandate()
         if mandate is None:
             return self._preconditions.excluded(view, finding)
-        why = self._handler_for(view, finding).consider(view, finding, mandate)
+        why: NoRecoveryReason | None = AWAITS_POLL
+        if not self.runner.is_outdated(view, finding.analyzed_instance_key):
+            why = self._handler_for(view, finding).consider(view, finding, mandate)
         if why is not None:
             self._polls.schedule(view, finding, why)
         return why
@@ -204,6 +209,8 @@ class Coordinator:
     ) -> InstanceKey:
         """Run a requested recovery, and return the key of the successor."""
         request = RecoveryRequest(designated=designated, skip_hooks=skip_hooks)
+        if self.runner.is_outdated(view, finding.analyzed_instance_key):
+            raise TryAgainError("the cluster has just been changed, and has not been polled since")
         began = utc_now()
         try:
             return (await self.recover(view, finding, request)).successor_key

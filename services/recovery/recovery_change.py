@@ -55,6 +55,8 @@ class RecoveryRequest:
     designated: InstanceKey = NO_KEY
     skip_hooks: bool = False
     """Whether to skip all hooks except required fencing."""
+    is_forced: bool = False
+    """Whether an operator forced the failover. See `PromotionPolicy.reopens`."""
     accept_loss: bool = False
     """Whether to promote a replica even if a safety rule objects that transactions may be lost."""
 

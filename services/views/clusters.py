@@ -67,6 +67,8 @@ def _applicable_states(facts: ClusterFacts) -> Iterator[State]:
     if not facts.succession.is_able and not downtime:
         text = f"If the master died, no replica could be promoted: {facts.succession.reason}."
         yield State(Health.NO_SUCCESSOR, text)
+    if facts.succession.closed and not downtime:
+        yield State(Health.NO_SUCCESSOR, f"If the master died, its successor {facts.succession.closed}.")
     problems = [status for status in _statuses_by_severity(facts) if status.tone in ("warn", "down")]
     if problems and problems[0].stops:
         yield State(Health.DEGRADED, _summarize_problems(problems))
@@ -88,8 +90,8 @@ def _unusable_master_states(facts: ClusterFacts) -> Iterator[State]:
     if master is None:
         return
     advice = dict(finding.advice if finding is not None else ())
-    if AnalysisCode.COMMITS_BLOCKED in advice:
-        text = capitalize_first(shorten_message(advice[AnalysisCode.COMMITS_BLOCKED], facts.name))
+    if cause := advice.get(AnalysisCode.CLOSED_MASTER) or advice.get(AnalysisCode.COMMITS_BLOCKED):
+        text = capitalize_first(shorten_message(cause, facts.name))
         yield State(Health.WRITES_BLOCKED, f"{text}.")
     elif finding is not None and (finding.analysis in _BLOCKING or is_waiting_for_ack(master.commit_wait)):
         yield State(Health.WRITES_BLOCKED, f"{facts.name(master.key)}: {finding.description}.")

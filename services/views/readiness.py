@@ -13,6 +13,7 @@ from services.model.lossless import unsafe_settings
 from services.model.topology.merging import has_lossless_settings
 from services.model.topology.tree import Topology
 from services.model.versions import Version
+from services.planning.fitness import drawbacks, why_closed
 from services.planning.plan import FailoverPlan, Refusal
 from services.recovery.failover.outlook import Effect, Outlook
 
@@ -68,7 +69,23 @@ def readiness_notes(outlook: Outlook, topology: Topology) -> list[str]:
     delays = [item.why.text for item in outlook.hindrances if item.effect is Effect.DELAYS]
     replicas = topology.replicas_of(outlook.supposed.cluster.master_key)
     caveats = rehearsal.caveats if rehearsal is not None else ()
-    return [*delays, *caveats, *_policy_notes(outlook, replicas), *_replication_account_notes(replicas)]
+    return [
+        *delays,
+        *caveats,
+        *_fitness_notes(outlook, replicas),
+        *_policy_notes(outlook, replicas),
+        *_replication_account_notes(replicas),
+    ]
+
+
+def _fitness_notes(outlook: Outlook, replicas: Iterable[Instance]) -> Iterator[str]:
+    """Describe the settings that would make a replica a worse master. A closed successor is a problem."""
+    master = outlook.supposed.master
+    for replica in replicas:
+        if master is not None and replica.is_last_check_valid:
+            closed = "" if replica.key == outlook.successor else why_closed(replica)
+            texts = filter(None, (closed, *drawbacks(replica, master)))
+            yield from (f"the replica {replica.key} {text}" for text in texts)
 
 
 def _policy_notes(outlook: Outlook, replicas: Iterable[Instance]) -> Iterator[str]:

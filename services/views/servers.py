@@ -116,6 +116,7 @@ _HEALTHY = ServerStatus("ok")
 _WARNING_LABELS = {
     AnalysisCode.GROUP_QUORUM_LOST: "Cannot commit: its group has no quorum",
     AnalysisCode.COMMITS_BLOCKED: "Cannot commit: too few semi-sync replicas",
+    AnalysisCode.CLOSED_MASTER: "Is writable, but a setting keeps applications from writing",
     AnalysisCode.MASTER_LOST_DATA: "Lacks transactions that its replicas have",
     AnalysisCode.UNPROTECTED_MASTER: "Is unprotected: automatic failover is off",
     AnalysisCode.APPLIER_BLOCKED: "Cannot apply: source-side semi-sync is on",

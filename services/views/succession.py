@@ -36,6 +36,8 @@ class FailoverPrediction:
     reason: str = ""
     is_able: bool = True
     """False if no server could be promoted, regardless of the settings."""
+    closed: str = ""
+    """The successor's settings that would keep applications from writing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +102,7 @@ def predict_failover(outlook: Outlook, topology: Topology, name: ShortNames, now
         name=name(key),
         seconds=estimate_failover_ms(rehearsal.steps, topology.instances) / 1000,
         loss=text,
+        closed=rehearsal.decided.closed,
     )
 
 

@@ -264,6 +264,8 @@ class DeadMasterRecovery(Supervisor):
             rest = [step for step in rest if step.instance != key]
         lost = dict(plans[-1].left_out)
         outcome = await self._complete(master, turning, rest, lost)
+        if not outcome.opened:
+            outcome = replace(outcome, consequences=(f"{master} was not made writable",))
         return _with_warning(outcome, await why_commits_hang(self._env, master, steps))
 
     async def _drain_by_position(self) -> None:
@@ -302,8 +304,11 @@ class DeadMasterRecovery(Supervisor):
         if turning.kind is not StepKind.OPEN:
             why = "the cluster was read-only" if self._policy.apply_promotion else _STAYS_READ_ONLY
             text = f"{plan.successor} is the master, but was not made writable: {why}"
+        elif self._frozen.failed.read_only:
+            self._env.state.reopened.add(plan.successor)
         await self._env.journal.note(text)
         rest = [step for step in plan.steps if step.stage > opening]
+        self._env.state.closed[plan.successor] = plan.closed
         outcome = await self._complete(plan.successor, turning, rest, dict(plan.left_out))
         errors = (
             f"{key} was not fenced: {why}" if key == self._failed else f"{key}: {why}"
@@ -376,6 +381,7 @@ class DeadMasterRecovery(Supervisor):
             errors=tuple(errors),
             verified=verified,
             opened=turning.kind is StepKind.OPEN,
+            warning=self._env.state.closed.get(successor, ""),
         )
 
     async def _detach(self, lost: Sequence[InstanceKey], first: int) -> None:
@@ -423,5 +429,5 @@ class DeadMasterRecovery(Supervisor):
 
 
 def _with_warning(outcome: ChangeResult, warning: str) -> ChangeResult:
-    """Add the advice for hanging commits, unless the successor is unverified and so may be dead."""
-    return replace(outcome, warning=warning) if outcome.verified else outcome
+    """Add the advice for hanging commits, unless the successor may be dead, or keeps its replicas out."""
+    return replace(outcome, warning=warning) if outcome.verified and not outcome.warning else outcome

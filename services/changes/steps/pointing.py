@@ -32,6 +32,7 @@ from services.changes.steps.relay_logs import (
     retrieved_by,
 )
 from services.changes.steps.source_names import configured_source, source_endpoint
+from services.model.channel import OFFLINE_ERRNOS
 from services.model.coordinates import BinlogCoordinates
 from services.model.transactions import TransactionSet
 from services.mysql.connection import Row
@@ -157,6 +158,10 @@ async def wait_receiving(step: Step, env: Environment, session: FencedSession) -
         is_shown_early = session.dialect.mariadb or not replicates_by_gtid(session, channel)
         if now - since >= (_STEADY_SECONDS if is_shown_early else 0.0):
             return
-        if (state == "No" and int(channel["Last_IO_Errno"])) or now > deadline:
+        is_locked_out = int(channel["Last_IO_Errno"]) in OFFLINE_ERRNOS
+        if is_locked_out and step.kind is StepKind.REPOINT:  # it has no other source, and keeps retrying
+            remark(f"it connects once offline_mode is OFF on {step.source}")
+            return
+        if (state == "No" and int(channel["Last_IO_Errno"])) or is_locked_out or now > deadline:
             raise StepFailedError(step, f"it cannot replicate from {step.source}: {why or 'no error given'}")
         await asyncio.sleep(backoff.next())

@@ -35,9 +35,10 @@ from services.model.transactions import TransactionSet
 from services.mysql.channel_options import parse_channel_options
 from services.mysql.column_values import flag
 from services.mysql.errors import ConnectError, LostError, MySQLError, StatementError
-from services.mysql.instance_from_rows import apply_semi_sync
-from services.mysql.poll_queries import SEMI_SYNC_VARIABLES
+from services.mysql.instance_from_rows import apply_master_settings, apply_semi_sync
+from services.mysql.poll_queries import CLOSING_SETTINGS_QUERY, SEMI_SYNC_VARIABLES
 from services.mysql.session import FencedSession, MandateOverError
+from services.planning.fitness import closed_warning
 from services.planning.plan import SemiSync, Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ApplierOptions, OldMasterOptions
@@ -46,6 +47,7 @@ __all__ = [
     "apply_semi_sync_source",
     "fence_and_read",
     "forget_source",
+    "read_closed_warning",
     "semi_sync_replica_on",
     "semi_sync_source",
 ]
@@ -222,6 +224,8 @@ async def run_fence_hooks(step: Step, env: Environment) -> None:
 @implements(StepKind.DEPOSE)
 async def depose(step: Step, env: Environment) -> None:
     await env.cluster.depose(step.instance, step.source)
+    if step.source in env.state.reopened:
+        env.cluster.record_write_state(step.source, is_writable=True)
 
 
 @implements(StepKind.OPEN)
@@ -304,6 +308,20 @@ async def verify(step: Step, env: Environment) -> None:
     if step.place:
         await check_binlog_end(step, session)
         return
-    if await session.is_read_only():
+    is_read_only, closed = await _read_write_state(session)
+    if is_read_only:
         raise StepFailedError(step, "it is read-only")
-    remark("it is writable")
+    env.state.closed[step.instance] = closed
+    remark(closed or "it is writable")
+
+
+async def read_closed_warning(session: FencedSession) -> str:
+    """Return the settings other than ``read_only`` that keep applications from writing, or ""."""
+    return (await _read_write_state(session))[1]
+
+
+async def _read_write_state(session: FencedSession) -> tuple[bool, str]:
+    state = f"SELECT {session.dialect.is_read_only} AS read_only, @@global.version AS version"
+    (row,), variables = await session.read_all(state, CLOSING_SETTINGS_QUERY)
+    server = apply_master_settings(Instance(key=session.key, version=str(row["version"])), variables)
+    return flag(row["read_only"]), closed_warning(server)

@@ -15,6 +15,7 @@ from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.blocking_sessions import wait_until_unblocked
 from services.changes.steps.fencing import read_only_warnings
+from services.changes.steps.promotion import read_closed_warning
 from services.changes.steps.relay_logs import channel_of, executed_on
 from services.host import round_trips
 from services.mysql.connection import Row
@@ -39,6 +40,8 @@ async def check_takeover(step: Step, env: Environment) -> None:
     if step.stage == 1:
         for finding in await read_only_warnings(old):
             await env.journal.note(f"{step.source}: {finding}")
+    if closed := await read_closed_warning(new):
+        raise StepFailedError(step, closed)
     if not step.by_position:
         await _check_no_errant(step, env, new, old)
     await wait_until_unblocked(step, env, old)

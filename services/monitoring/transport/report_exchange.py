@@ -21,6 +21,7 @@ __all__ = [
     "ReceivedReports",
     "ReportReader",
     "ReportSender",
+    "Sent",
     "decode_reports",
     "encode_reports",
 ]

@@ -6,7 +6,7 @@ stops all IO threads. The replicas are then read again, and ``plan_promotion`` d
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from services.model.instance import Instance, ThreadState
@@ -16,6 +16,7 @@ from services.model.records.durability_record import NO_RECORD
 from services.model.transactions import TransactionSet
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.candidates import Candidate, assess
+from services.planning.failover.followers import is_lossless_failover
 from services.planning.failover.frozen_cluster import FrozenCluster, is_stop_deferred, with_recorded_semi_sync
 from services.planning.failover.loss import describe_known_loss
 from services.planning.failover.promotion import build_promotion_plan, unblock_appliers
@@ -29,6 +30,7 @@ from services.planning.failover.refusals import (
     no_candidate_advice,
 )
 from services.planning.failover.succession import SuccessionCheck
+from services.planning.fitness import is_closed
 from services.planning.holdings import empty_set_for
 from services.planning.plan import Cause, FailoverPlan, Refusal, RefusalCode, Step, StepList
 from services.planning.ranking import PromotionOption, may_run_applier, rank
@@ -110,6 +112,9 @@ def plan_promotion(
     for option in eligible:  # most options end with the same transactions
         if option.abandoned not in risks:
             risks[option.abandoned] = _why_unsafe(frozen, candidates, option)
+    if is_lossless_failover(frozen.failed, policy):
+        options = _with_closed_last(options, risks, policy)
+        eligible = [option for option in options if not option.bans]
     ranking = tuple(
         option.to_ranking_entry(
             frozen.failed, is_safe=policy.forced or not (option.abandoned and risks.get(option.abandoned))
@@ -141,6 +146,21 @@ def plan_promotion(
         RefusalCode.NO_ELIGIBLE_REPLICA, f"no replica may be promoted: {reasons or 'none can be reached'}"
     )
     return Refusal(cause=cause, ranking=ranking, loss=describe_known_loss(frozen.failed, candidates), way=way)
+
+
+def _with_closed_last(
+    options: Sequence[PromotionOption], risks: Mapping[TransactionSet, Cause | None], policy: PromotionPolicy
+) -> list[PromotionOption]:
+    """Rank a closed replica after all safe ones. If it is ahead of them, no client saw those commits."""
+
+    def position(option: PromotionOption) -> tuple[bool, bool]:
+        if option.bans:
+            return True, True
+        is_unwanted = is_closed(option.candidate.instance) and option.candidate.key != policy.designated
+        return is_unwanted or risks[option.abandoned] is not None, False
+
+    has_closed = any(is_closed(option.candidate.instance) for option in options)
+    return sorted(options, key=position) if has_closed else list(options)
 
 
 def _why_unsafe(

@@ -21,6 +21,7 @@ from services.planning.failover.followers import (
 )
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
 from services.planning.failover.loss import estimate_loss
+from services.planning.fitness import closed_warning, drawbacks, is_offline
 from services.planning.lost_data import extra_writes_from
 from services.planning.plan import FailoverPlan, RankingEntry, SemiSync, Step, StepList
 from services.planning.ranking import PromotionOption
@@ -69,7 +70,9 @@ def build_promotion_plan(
     _add_final_steps(steps, key, frozen.failed, policy, is_writable=gate is not None)
     if gate is not None:
         steps.add_stage(enable_events_steps(frozen.failed, chosen.instance, policy.durability))
-    warning = blocked_commits_warning(key, followers.semi_sync, len(followers.acknowledging))
+    closed = closed_warning(chosen.instance)
+    blocked = blocked_commits_warning(key, followers.semi_sync, len(followers.acknowledging))
+    warning = "; ".join(filter(None, (closed, blocked)))
     consequences = tuple(_consequences(frozen, option, followers, policy))
     notes = (*consequences, *_notes(frozen.failed, option, followers, policy))
     return FailoverPlan(
@@ -84,6 +87,7 @@ def build_promotion_plan(
         abandoned="" if is_lossless_failover(frozen.failed, policy) else str(option.abandoned),
         acknowledging=tuple(replica.key for replica in followers.acknowledging),
         substitutes=tuple(replica.key for replica in followers.substitutes),
+        closed=closed,
         warning=warning,
     )
 
@@ -274,6 +278,10 @@ def _consequences(
         and (loss := estimate_loss(failed, frozen.reachable)).at_least
     ):
         yield f"this loses at least {pluralize(loss.at_least, 'transaction')}: {loss.transactions}"
+    yield from (f"{chosen.key} {text}" for text in drawbacks(chosen.instance, failed))
+    if followers.repointed and is_offline(chosen.instance):
+        restart = "`orchestray -c restart-replica -i REPLICA --force`"
+        yield f"its replicas connect at their next attempt once offline_mode is OFF, or after {restart}"
     known = len(frozen.reachable) + len(frozen.unreachable)
     if failed.unlisted_replicas and len(failed.registered_replicas) + failed.unlisted_replicas > known:
         yield (

@@ -27,6 +27,7 @@ from services.planning.lost_data import (
 )
 from services.planning.plan import Cause, FailoverPlan, Refusal, RefusalCode
 from services.planning.ranking import PromotionOption
+from services.planning.read_only_notes import made_writable_note, stays_read_only_note
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import OldMasterOptions
 from services.planning.write_gate import Verdict, WriteReason, write_gate
@@ -194,6 +195,8 @@ class SuccessionCheck:
         if is_detached or is_fed or failed.is_standby:
             extra = option.has - executed_by(failed, like=option.has)
             return not authored_by(failed, extra)
+        if (self.policy.reopens or self.policy.forced) and failed.membership.writes is not WriteState.NEVER:
+            return False
         is_recorded = failed.membership.kind is ClusterKind.STANDBY and not failed.is_co_master
         return is_recorded and executed_by(failed, like=option.has) >= option.has
 
@@ -208,18 +211,8 @@ class SuccessionCheck:
         why = f"it has transactions that {failed.key} lost in a restore"
         lost = {key: f"{why}: {rebuild_advice(Instance(key=key))}" for key in sorted(self._diverged)}
         plan = replace(plan, left_out={**plan.left_out, **lost})
-        kinds = {step.kind for step in plan.steps}
-        is_read_only = StepKind.CLOSE in kinds or any(
-            peer.key == plan.successor and peer.read_only for peer in self.frozen.reachable
-        )
-        if self.policy.apply_promotion and StepKind.OPEN not in kinds and is_read_only:
-            is_standby = failed.external_channels and failed.membership.kind is ClusterKind.STANDBY
-            command = "promote-standby" if is_standby else "set-writeable"
-            note = (
-                f"{plan.successor} stays read-only, as {failed.key} was; to enable writes on the cluster, "
-                f"run `orchestray -c {command} -i {plan.successor}`"
-            )
-            plan = replace(plan, notes=(*plan.notes, note))
+        if note := self._read_only_note(plan):
+            plan = replace(plan, notes=(*plan.notes, note), consequences=(*plan.consequences, note))
         if not self._is_replaced:
             return plan
         options = OldMasterOptions(has_lost_data=not self.policy.forced, even_if_writable=self.policy.forced)
@@ -228,6 +221,21 @@ class SuccessionCheck:
             for step in plan.steps
         )
         return replace(plan, steps=tuple(steps))
+
+    def _read_only_note(self, plan: FailoverPlan) -> str:
+        """Say that the successor stays read-only, or that it replaces a master which a DBA set read-only."""
+        failed, kinds = self._polled, {step.kind for step in plan.steps}
+        if StepKind.OPEN in kinds:
+            was_set = failed.read_only and failed.membership.writes is WriteState.READ_ONLY
+            return made_writable_note(failed, plan.successor) if was_set else ""
+        is_writable = any(peer.key == plan.successor and not peer.read_only for peer in self.frozen.reachable)
+        if is_writable and StepKind.CLOSE not in kinds:
+            return ""
+        if not self.policy.apply_promotion:
+            return (
+                f"{plan.successor} stays read-only, because ApplyMySQLPromotionAfterMasterFailover is false"
+            )
+        return stays_read_only_note(failed, plan.successor)
 
 
 def _has_forked(replica: Instance, failed: Instance) -> bool:

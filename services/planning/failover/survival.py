@@ -106,6 +106,9 @@ def _predict_failover(
         elif is_unprotected(master):
             fix = "start, fix or rebuild a replica"
         return OutagePrediction(Outcome.NEEDS_HUMAN, decided.reason, fix)
+    if decided.closed:
+        fix = "change that setting, or add a replica that may be promoted"
+        return OutagePrediction(Outcome.NEEDS_HUMAN, f"the successor {decided.closed}", fix)
     if decided.warning:
         detail = f"{decided.successor} is promoted, but its commits wait for a semi-sync replica"
         return OutagePrediction(Outcome.NEEDS_HUMAN, detail, _add_replica_advice(policy))

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.planning.eligibility import PromotionPolicy, promotion_bans, promotion_rule_rank
+from services.planning.fitness import drawbacks, why_closed
 from services.planning.plan import Plan, Refusal, in_sequence
 from services.planning.write_gate import group_switch_gate
 
@@ -46,10 +47,14 @@ def plan_group_takeover(
         bans = [
             gate.refusal,
             *promotion_bans(primary, member, policy, ""),
+            why_closed(member),
             "is downtimed" * member.is_downtimed,
         ]
         if not any(bans):
             step = gate.group_step(f"make it the group's primary in place of {primary.key}", primary.key)
-            return Plan(name="", subject=primary.key, successor=member.key, steps=in_sequence([step]))
+            warning = "; ".join(f"{member.key} {text}" for text in drawbacks(member, primary))
+            return Plan(
+                name="", subject=primary.key, successor=member.key, steps=in_sequence([step]), warning=warning
+            )
         reasons.append(f"{member.key} cannot take over: {', '.join(filter(None, bans))}")
     return Refusal.because("; ".join(reasons))

@@ -58,6 +58,8 @@ class OperationKind:
     """Whether the takeover picks the best replica when the request does not name one."""
     restores_channel: bool = False
     """Whether the server gets the channel settings that its successor had before being promoted."""
+    makes_writable: bool | None = None
+    """Whether the command makes its server writable or read-only. The cluster record takes it as a fact."""
 
     @property
     def is_takeover(self) -> bool:
@@ -120,7 +122,9 @@ def _policy_change_plan(
         return Refusal.because(f"{instance.key} is a deposed master")
     is_needed = request.name == Transition.HOLD
     durability = replace(policy.takeover.promotion.durability, is_paused=request.is_paused)
-    plans = due_plans(instance, instances, durability, is_needed=is_needed)
+    plans = due_plans(
+        instance, instances, durability, is_needed=is_needed, repairs_read_only=policy.repairs_read_only
+    )
     due = (plan for plan in plans if plan.id == request.argument)
     return next(due, Plan(name=request.name, subject=request.key, steps=()))
 
@@ -156,7 +160,9 @@ OPERATION_KINDS: Mapping[str, OperationKind] = {
     "force-master-failover": replace(_TAKEOVER, hooks=Hooks.FORCED_TAKEOVER, chooses_successor=True),
     **dict.fromkeys(CONTROLS, _CONTROL),
     "restart-replica": replace(_CONTROL, accepts_force=True, may_block_commits=False),
-    "promote-standby": replace(_CONTROL, accepts_force=True),
+    "set-read-only": replace(_CONTROL, makes_writable=False),
+    "set-writeable": replace(_CONTROL, makes_writable=True),
+    "promote-standby": replace(_CONTROL, accepts_force=True, makes_writable=True),
     "purge-binary-logs": replace(_CONTROL, accepts_force=True),
     **dict.fromkeys(MOVES, _MOVE),
     "take-master": replace(_MOVE, hooks=Hooks.TAKE_MASTER),

@@ -45,6 +45,8 @@ class OperationRequest:
 class OperationPolicy:
     takeover: TakeoverPolicy = field(default_factory=TakeoverPolicy)
     control: ControlPolicy = field(default_factory=ControlPolicy)
+    repairs_read_only: bool = False
+    """The value of ``RecoverNonWriteableMaster``."""
 
     @property
     def rejoin(self) -> RejoinRules:

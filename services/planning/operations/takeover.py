@@ -19,11 +19,13 @@ from services.planning.compatibility import ReplicationPolicy, why_cannot_follow
 from services.planning.eligibility import PromotionPolicy, replicates_by_gtid
 from services.planning.external_sources import attach_external_steps, detach_external_steps, why_not_movable
 from services.planning.failover.candidates import assess
+from services.planning.fitness import drawbacks
 from services.planning.operations.control_replication import disable_source_step, threads_to_keep
 from services.planning.operations.control_subject import step
 from services.planning.operations.group_takeover import plan_group_takeover
 from services.planning.plan import Plan, Refusal, SemiSync, Step, StepList
 from services.planning.ranking import rank
+from services.planning.read_only_notes import made_writable_note, stays_read_only_note
 from services.planning.scheduled_events import enable_events_steps, events_warning, stop_scheduler_steps
 from services.planning.semi_sync.blocking_check import first_shortage, is_acknowledging
 from services.planning.step_kinds import StepKind
@@ -169,19 +171,31 @@ def _plan_for(
         if peer.is_downtimed
     )
     unchecked = [f"without GTID it is unknown whether {chosen.key} has errant transactions"]
+    warnings = (
+        gate.warning,
+        _read_only_warning(master, chosen),
+        *(f"{chosen.key} {text}" for text in drawbacks(chosen, master)),
+        events_warning(master, policy.promotion.durability),
+    )
     return Plan(
         name="",
         subject=master.key,
         successor=chosen.key,
         steps=steps,
         left_out=skipped,
-        warning="; ".join(filter(None, (gate.warning, events_warning(master, policy.promotion.durability)))),
+        warning="; ".join(filter(None, warnings)),
         notes=(
             *(f"{key}: {why}" for key, why in skipped.items()),
             *downtimed,
             *([] if replicates_by_gtid(chosen) else unchecked),
         ),
     )
+
+
+def _read_only_warning(master: Instance, chosen: Instance) -> str:
+    if master.is_standby:
+        return stays_read_only_note(master, chosen.key)
+    return made_writable_note(master, chosen.key) if master.read_only else ""
 
 
 def _why_cannot_move(sibling: Instance, chosen: Instance, policy: TakeoverPolicy) -> str:

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from services.model.channel import NETWORK_ERRNOS
+from services.model.channel import OFFLINE_ERRNOS
 from services.model.coordinates import IncomparableCoordinatesError
 from services.model.durability_policy import (
     DurabilityPolicy,
@@ -25,6 +25,7 @@ from services.model.records.cluster_record import Role
 from services.model.records.durability_record import HELD, NO_RECORD, DurabilityRecord, Protection
 from services.model.topology.merging import has_lossless_settings
 from services.planning.failover.frozen_cluster import acknowledges
+from services.planning.fitness import is_offline
 from services.planning.lost_data import describe_data_loss
 from services.planning.operations.control_replication import set_replica_semi_sync
 from services.planning.operations.control_subject import step
@@ -37,6 +38,12 @@ from services.planning.semi_sync.cut_off_master import (
     with_pending_release,
 )
 from services.planning.semi_sync.policy_situation import Situation, has_other_writer, is_up, with_replicas
+from services.planning.semi_sync.reconnecting import (
+    RETRY_SECONDS,
+    awaits_reconnect,
+    reconnect_before_repair,
+    reconnect_step,
+)
 from services.planning.semi_sync.replica_selection import (
     configured_wait_count,
     lossless_semi_sync,
@@ -50,17 +57,22 @@ from services.planning.write_gate import WriteReason, write_gate
 
 __all__ = ["due_plans"]
 
-_RETRY_SECONDS = 60
 _RELEASE_AFTER_SECONDS = 5
 """A release reconnects a MariaDB replica, which would only prolong a brief network fault."""
 
 
 def due_plans(
-    master: Instance, cluster: Sequence[Instance], policy: DurabilityPolicy, *, is_needed: bool = False
+    master: Instance,
+    cluster: Sequence[Instance],
+    policy: DurabilityPolicy,
+    *,
+    is_needed: bool = False,
+    repairs_read_only: bool = False,
 ) -> Iterator[Plan]:
     """Yield the due plans, most urgent first. Each is safe alone; after running one, compute the rest again.
 
     ``is_needed`` means that another server must copy or read the master in order to become its replica.
+    ``repairs_read_only`` is ``RecoverNonWriteableMaster``, which waits for a replica to connect.
     """
     has_source = master.is_replica and not master.is_co_master
     if has_source or master.in_group or _is_unconfirmed_master(master, cluster):
@@ -76,6 +88,8 @@ def due_plans(
         yield from planner.hold() if is_needed else ()
     elif master.durability != NO_RECORD:
         yield _plan(Transition.RECORD, master, record_durability_step(master, NO_RECORD))
+    elif repairs_read_only:
+        yield from reconnect_before_repair(master, cluster)
 
 
 def _is_unconfirmed_master(master: Instance, cluster: Sequence[Instance]) -> bool:
@@ -103,6 +117,8 @@ class _PolicyPlanner:
         yield from self._unblock_replicas()
         yield from self._unblock_external_channel()
         yield from self._reconnect() if self._now.has_rebooted and not self._now.reliable else ()
+        was_offline = any(peer.last_io_errno in OFFLINE_ERRNOS for peer in self._now.changeable)
+        yield from self._reconnect() if was_offline and not is_offline(self._master) else ()
         joins = list(self._add_replicas())
         # Joining cannot release the applier of a standby master, which is read-only.
         yield from joins if self._now.is_blocked and not self._master.is_standby else ()
@@ -114,7 +130,7 @@ class _PolicyPlanner:
         yield from self._remove_replicas()
         if not self._now.is_blocked and self._master.is_last_check_valid:
             yield from () if self._now.has_rebooted else self._protect()
-            is_young = not self._now.has_rebooted and self._master.uptime_seconds < _RETRY_SECONDS
+            is_young = not self._now.has_rebooted and self._master.uptime_seconds < RETRY_SECONDS
             yield from self._reconnect() if is_young else ()
             yield from self._prune_record()
         yield from self._suspend_after_restart() if self._now.has_rebooted else ()
@@ -160,11 +176,8 @@ class _PolicyPlanner:
     def _reconnect(self) -> Iterator[Plan]:
         """Yield plans to reconnect replicas, which by default retry a restarted master once a minute."""
         for peer in self._now.changeable:
-            is_retrying = peer.receiver_state is ThreadState.OTHER
-            is_stranded = _was_left_stopped(peer) and not self._now.is_paused
-            if peer.master_key == self._master.key and (is_retrying or is_stranded):
-                what = "restart its IO thread instead of waiting for its next attempt"
-                yield self._plan(Transition.RECONNECT, step(peer, StepKind.RESTART_RECEIVER, what))
+            if awaits_reconnect(peer, self._master, is_paused=self._now.is_paused):
+                yield self._plan(Transition.RECONNECT, reconnect_step(peer))
 
     def _add_replicas(self) -> Iterator[Plan]:
         for peer in self._now.wanted:
@@ -376,9 +389,3 @@ def _has_received_all(replica: Instance, master: Instance) -> bool:
         return replica.read_coordinates >= master.self_coordinates
     except IncomparableCoordinatesError:  # waiting commits can hide a MariaDB master's position
         return master.self_coordinates.is_empty
-
-
-def _was_left_stopped(replica: Instance) -> bool:
-    """Return whether an aborted failover left a MariaDB replica stopped, to preserve its relay log."""
-    is_stopped = replica.receiver_state is replica.applier_state is ThreadState.STOPPED
-    return replica.using_mariadb_gtid and is_stopped and replica.last_io_errno in NETWORK_ERRNOS

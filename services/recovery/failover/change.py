@@ -146,6 +146,7 @@ class Failover(RecoveryChange):
             designated=self.request.designated,
             fences=run.hooks is not None and run.hooks.fences,
             forced=self.request.accept_loss,
+            reopens=self.request.is_forced,
         )
         replicas = self._shared.silent.without_witness_restarts(view.replicas_of(key))
         descendants = (*indirect_replicas(failed, view.instances), *view.side_replicas)
@@ -230,6 +231,7 @@ def _build_conclusion(
         summary=_summarize(result, run.subject, run.seconds),
         refusal="" if result.has_successor else result.error or "no replica was promoted",
         for_hooks=result,
+        warning=_warning_of(result) if result.has_successor else "",
         afterwards=afterwards,
         blocks=result.verified,  # a successor that was not verified as writable may be dead too
     )
@@ -248,13 +250,17 @@ def _summarize(result: ChangeResult, key: InstanceKey, took: float) -> str:
         return f"nobody was promoted in place of {key}: {result.error}"
     message = f"promoted {result.successor} in place of {key} in {took:.3f} s"
     message += "" if result.opened else ", and left it read-only"
-    if not result.verified:
-        message += f"; it could not be verified: {result.error}"
-    if result.warning:
-        message += f"; {result.warning}"
-    if result.abandoned:
-        message += f"; transactions lost: {result.abandoned}"
-    if result.failures:
-        lost = ", ".join(f"{lost} ({why})" for lost, why in sorted(result.failures.items()))
-        message += f"; lost: {lost}"
-    return "; ".join((message, *result.consequences))
+    return "; ".join(filter(None, (message, _warning_of(result))))
+
+
+def _warning_of(result: ChangeResult) -> str:
+    """Describe every way in which a promotion falls short of a complete, usable cluster."""
+    lost = ", ".join(f"{lost} ({why})" for lost, why in sorted(result.failures.items()))
+    parts = (
+        "" if result.verified else f"it could not be verified: {result.error}",
+        result.warning,
+        result.abandoned and f"transactions lost: {result.abandoned}",
+        lost and f"lost: {lost}",
+        *result.consequences,
+    )
+    return "; ".join(filter(None, parts))

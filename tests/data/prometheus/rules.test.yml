@@ -49,7 +49,7 @@ tests:
           - exp_labels: {severity: critical, job: orchestray, cluster: orders}
             exp_annotations:
               summary: "orders takes no writes"
-              description: "Its master does not answer or is read-only. /api/replication-analysis has the reasons."
+              description: "Its master is unreachable, read-only or offline. /api/replication-analysis has the reasons."
       - eval_time: 3m
         alertname: MySQLProblem
         exp_alerts:

@@ -419,6 +419,7 @@ class Node:
                 depose=depose,
                 hand_over=depose,
                 is_master=is_master,
+                record_write_state=MemoryCluster([]).record_write_state,
                 why_not_reopen=MemoryCluster([]).why_not_reopen,
             ),
         )

@@ -273,6 +273,9 @@ class Leader:
             monitor.identities.promoted(cluster_id, old, new)
             await monitor.synchronise()
 
+        def record_write_state(key: InstanceKey, *, is_writable: bool) -> None:
+            monitor.inventory.set_write_state(key, self.now(), is_writable=is_writable)
+
         async def is_master(key: InstanceKey) -> bool:
             return clusters.is_master(cluster_id, key)
 
@@ -298,6 +301,7 @@ class Leader:
                 depose=depose,
                 hand_over=depose,
                 is_master=is_master,
+                record_write_state=record_write_state,
                 why_not_reopen=why_not_reopen,
                 store_durability=store_durability,
             ),

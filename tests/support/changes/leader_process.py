@@ -100,6 +100,8 @@ class Events:
     def promoted(self, cluster_id: str, failed: InstanceKey, successor: InstanceKey) -> None:
         self.said.append(f"promoted: {successor} in place of {failed}")
 
+    def set_write_state(self, key: InstanceKey, is_writable: bool) -> None: ...
+
     def changed(self, keys: tuple[InstanceKey, ...]) -> None:
         pass
 

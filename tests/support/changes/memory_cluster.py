@@ -20,6 +20,9 @@ class MemoryCluster:
     async def depose_candidate(self, candidate):
         self.deposed_candidates.append(candidate)
 
+    def record_write_state(self, server, *, is_writable):
+        return
+
     async def is_master(self, server):
         return self.knows_master and any(new == server for _, new in self.promotions)
 

@@ -168,8 +168,13 @@ class LiveNode:
     def promoted(self, cluster_id: str, failed: InstanceKey, successor: InstanceKey) -> None:
         self.promoted_to.append(successor)
         self._store_sync.clusters.promoted(cluster_id, failed, successor)
+        self.inventory.master_replaced(failed, successor, time.monotonic())
+
+    def set_write_state(self, key: InstanceKey, is_writable: bool) -> None:
+        self.inventory.set_write_state(key, time.monotonic(), is_writable=is_writable)
 
     def changed(self, keys: tuple[InstanceKey, ...]) -> None:
+        self.inventory.changed(keys, time.monotonic())
         self._spawn(self._synchronise())
         self.look(*keys)
 

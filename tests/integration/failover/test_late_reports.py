@@ -1,0 +1,68 @@
+"""On a busy node, polls and views from before a failover arrive after it. They must start nothing."""
+
+import signal
+import time
+from dataclasses import replace
+
+import pytest
+
+from services.changes.errors import TryAgainError
+from tests.support.changes.healing import healing
+from tests.support.nodes.live_node import live_node
+
+NO_BLOCK = {"RecoveryPeriodBlockSeconds": 0, "RecoveryPeriodBlockMinutes": 0}
+
+
+async def test_a_view_and_polls_from_before_a_failover_start_no_recovery_and_raise_no_finding(
+    make_cluster, tmp_path
+):
+    world = make_cluster()
+    async with live_node(world.topology, tmp_path, **NO_BLOCK) as node:
+        views, polls, consider, observe = [], [], node.coordinator.consider, node.inventory.observe
+
+        def keep_polls(observations, **times):
+            polls.extend((seen, time.monotonic()) for seen in observations if not node.promoted_to)
+            return observe(observations, **times)
+
+        node.coordinator.consider = lambda view: views.append(view) or consider(view)
+        node.inventory.observe = keep_polls
+        world.master.kill()
+        await node.until(lambda: node.heard("promoted") and not node.coordinator.busy_clusters)
+        view, finding = next((view, entry) for view in views for entry in view.findings if entry.actionable)
+        (successor,) = node.promoted_to
+
+        seen, arrived_at = next(poll for poll in reversed(polls) if poll[0].key == successor)
+        node._report(replace(seen, age_seconds=seen.age_seconds + time.monotonic() - arrived_at))
+        assert not node.seen(successor).is_replica
+        consider(view)
+        assert not node.coordinator.busy_clusters
+        with pytest.raises(TryAgainError):
+            await node.coordinator.recover_now(view, finding)
+        assert len(await node.recoveries()) == len(node.heard(": recovering")) == 1
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_a_failover_during_which_the_topology_actor_stalls_is_not_repeated(program, tmp_path):
+    with healing(program) as cluster:
+        master, *replicas = cluster.servers
+        started, resume = tmp_path / "started", tmp_path / "resume"
+        hook = f"touch {started}; while [ ! -e {resume} ]; do sleep 0.05; done"
+        node = cluster.watch(FenceProcesses=[hook], RestartLeaderAfterSeconds=30).node
+        cluster.settled()
+        topology = node.actor("topology")
+        master.kill()
+        cluster.until(started.exists)
+        topology.signal(signal.SIGSTOP)
+        try:
+            resume.touch()
+            successor = cluster.master(replicas)
+            (other,) = set(replicas) - {successor}
+            cluster.until(lambda: cluster.source_of(other) == successor.port)
+            cluster.until(lambda: [entry for entry in node.api("audit-recovery") if entry["IsSuccessful"]])
+            time.sleep(1.5)  # long enough for its periodic analysis to be due before the waiting reports
+        finally:
+            topology.signal(signal.SIGCONT)
+        cluster.settled({other})
+        assert len(node.api("audit-recovery")) == node.said.count(": recovering") == 1, node.said
+        assert "is not recovered" not in node.said and "NotReplicating" not in node.said, node.said

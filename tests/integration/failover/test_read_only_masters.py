@@ -1,0 +1,65 @@
+"""Masters that a DBA has set read-only, or that restart read-only, under a real node."""
+
+import pytest
+
+from services.planning.cluster_record_updates import SETTLED_SECONDS
+from tests.support.changes.by_hand import commit, execute, is_writable, run, stays_read_only
+from tests.support.changes.healing import healing
+
+pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
+
+
+def test_a_forced_failover_makes_the_cluster_writable_long_after_its_master_was_set_read_only(program):
+    with healing(program) as cluster:
+        master, *replicas = cluster.servers
+        cluster.watch().settled()
+        run(cluster, "disable-global-recoveries", "-r", "disk")
+        master.execute("SET GLOBAL read_only = 1")
+        cluster.until(lambda: "stays read-only" in str(cluster.rehearsal(master)), SETTLED_SECONDS + 40)
+        master.stop()
+        cluster.until(lambda: "DeadMaster" in cluster.findings(master))
+        command = "force-master-failover", "-i", master.key
+        assert "had been set read-only" in run(cluster, *command, "--dry-run").stdout
+        assert "had been set read-only" in run(cluster, *command).stderr
+        commit(cluster.master(replicas))
+
+
+@pytest.mark.parametrize("command", ["force-master-failover", "recover"])
+def test_the_reply_says_that_a_cluster_which_was_never_writable_stays_read_only(program, command):
+    with healing(program, 1) as cluster:
+        master, replica = cluster.servers
+        cluster.synchronise()
+        master.execute("SET GLOBAL read_only = 1")
+        cluster.watch(DurabilityPolicy="unmanaged", RecoverMasterClusterFilters=[])
+        master.kill()
+        cluster.until(lambda: "network error (" in cluster.findings(master))
+        assert f"set-writeable -i {replica.key}" in run(cluster, command, "-i", master.key).stderr
+        assert not is_writable(replica)
+
+
+def test_set_read_only_keeps_the_policy_from_making_a_restarted_master_writable(program):
+    with healing(program) as cluster:
+        master = cluster.watch().settled()
+        run(cluster, "disable-global-recoveries", "-r", "works")
+        master.restart()
+        run(cluster, "set-read-only", "-i", master.key)
+        run(cluster, "enable-global-recoveries")
+        cluster.until(lambda: len(cluster.acknowledging()) == 2)
+        assert stays_read_only(master)
+
+
+def test_a_restarted_master_is_made_writable_without_waiting_for_the_retry_of_its_replicas(program):
+    with healing(program) as cluster:
+        master, *replicas = cluster.servers
+        retry = "CHANGE REPLICATION SOURCE TO SOURCE_CONNECT_RETRY = 600"
+        for replica in replicas:
+            execute(replica, "STOP REPLICA", retry, "START REPLICA")
+        cluster.watch(
+            DurabilityPolicy="unmanaged", RecoverNonWriteableMaster=True, RecoverMasterClusterFilters=[]
+        )
+        cluster.await_record()
+        master.kill()
+        cluster.until(lambda: "2 cannot connect" in cluster.findings(master))
+        master.start()
+        cluster.until(lambda: is_writable(master))
+        assert [cluster.source_of(replica) for replica in replicas] == [master.port] * 2

@@ -1,0 +1,132 @@
+"""Replicas whose settings make them poor masters: the application must be able to write afterwards."""
+
+import re
+
+import pymysql
+import pytest
+
+from services.changes.errors import ChangeRefusedError
+from services.model.master_settings import MASTER_SETTINGS, VARIABLE_NAMES, Effect
+from services.planning.fitness import drawbacks, mismatches
+from tests.support.changes.by_hand import run
+from tests.support.changes.healing import healing
+from tests.support.changes.operated import operating
+from tests.support.changes.recovery_rules import await_received
+from tests.support.changes.recovery_world import World, follows
+from tests.support.mysql.servers import connect, wait_until
+from tests.support.nodes.node import ask
+
+
+def closing_variable(server):
+    return "tx_read_only" if server.flavour.name == "mariadb" else "offline_mode"
+
+
+def application_writes(world, server, row=4711):
+    try:
+        with connect(server, world.topology.accounts.application) as connection:
+            connection.query(f"INSERT INTO app.t VALUES ({row})")
+    except pymysql.OperationalError:
+        return False
+    return True
+
+
+def by_name(world):
+    return sorted(world.replicas, key=lambda server: server.key)
+
+
+def test_every_variable_of_the_table_exists_on_mysql_or_mariadb(mysql_server, mariadb_server):
+    rows = (row for server in (mysql_server, mariadb_server) for row in server.query("SHOW GLOBAL VARIABLES"))
+    assert set(VARIABLE_NAMES) <= {row["Variable_name"] for row in rows}
+
+
+async def test_settings_that_changed_after_the_last_poll_decide_the_ranking(make_cluster):
+    world = make_cluster(replicas=3, options={"sync-binlog": "1", "innodb-flush-log-at-trx-commit": "1"})
+    closed, weaker, fit = by_name(world)
+    await world.look()
+    seen = world.seen[world.master.key]
+    assert not mismatches(Effect.CLOSED, seen, seen) and not list(drawbacks(world.seen[fit.key], seen))
+    assert len(seen.master_settings) < len(MASTER_SETTINGS) / 3
+    closed.execute(f"SET GLOBAL {closing_variable(closed)} = ON")
+    weaker.execute("SET GLOBAL innodb_flush_log_at_trx_commit = 2")
+    world.master.kill()
+    outcome = await world.recover()
+    assert (outcome.successor, outcome.warning, outcome.failures) == (fit.key, "", {})
+    assert application_writes(world, fit)
+
+
+async def test_a_closed_only_candidate_is_promoted_and_the_named_statement_opens_it(make_cluster):
+    world = make_cluster(replicas=1, semi_sync=None)
+    (replica,) = world.replicas
+    replica.execute(f"SET GLOBAL {closing_variable(replica)} = ON", "SET GLOBAL sql_mode = 'ANSI'")
+    await world.look()
+    world.master.kill()
+    outcome = await world.recover()
+    statement = f"SET GLOBAL {closing_variable(replica)} = OFF"
+    assert outcome.successor == replica.key and statement in outcome.warning
+    assert "sql_mode" in outcome.consequences[0]
+    assert not application_writes(world, replica)
+    replica.execute(statement)
+    assert application_writes(world, replica)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_locked_out", [True, False], ids=["ordinary account", "administrator"])
+async def test_the_commits_that_only_an_offline_replica_has_are_kept(make_topology, is_locked_out):
+    world = World(make_topology(replicas=2))
+    world.create_table()
+    offline, other = by_name(world)
+    if not is_locked_out:
+        world.master.execute(f"GRANT CONNECTION_ADMIN ON *.* TO {world.topology.accounts.replication.user}")
+    world.only_receives(offline)
+    world.write(1, 2, 3)
+    await_received(world, offline)
+    offline.execute("SET GLOBAL offline_mode = ON")
+    await world.look()
+    world.master.kill()
+    outcome = await world.recover(patience_seconds=20)
+    successor, follower = (offline, other) if is_locked_out else (other, offline)
+    assert (outcome.successor, outcome.failures) == (successor.key, {})
+    assert ("SET GLOBAL offline_mode = OFF" in outcome.warning) is is_locked_out
+    offline.execute("SET GLOBAL offline_mode = OFF")
+    wait_until(lambda: follows(follower, successor))
+    assert application_writes(world, successor) and world.rows(successor) == {1, 2, 3, 4711}
+
+
+@pytest.mark.long
+async def test_a_takeover_sees_a_replica_that_was_just_closed(make_cluster, tmp_path):
+    world = make_cluster()
+    closed, other = by_name(world)
+    async with operating(world.topology, tmp_path) as operate:
+        closed.execute(f"SET GLOBAL {closing_variable(closed)} = ON")
+        before = world.state()
+        with pytest.raises(ChangeRefusedError, match=f"SET GLOBAL {closing_variable(closed)} = OFF"):
+            await operate("graceful-master-takeover", world.master, closed.key)
+        assert world.state() == before
+        assert (await operate("graceful-master-takeover-auto", world.master)).plan.successor == other.key
+        assert application_writes(world, other)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_a_failover_to_a_closed_replica_is_not_successful_and_is_reported_until_it_is_opened(program):
+    with healing(program) as cluster:
+        master, *replicas = cluster.servers
+        variable = closing_variable(master)
+        for replica in replicas:
+            replica.execute(f"SET GLOBAL {variable} = ON")
+        cluster.watch()
+        cluster.until(lambda: cluster.rehearsal(master).get("Loss", {}).get("IsLossless"))
+        assert f"SET GLOBAL {variable} = OFF" in run(cluster, "outlook").stdout
+        master.kill()
+        (recovery,) = cluster.until(
+            lambda: [entry for entry in cluster.node.api("audit-recovery") if entry["RecoveryEndTimestamp"]]
+        )
+        assert not recovery["IsSuccessful"] and not recovery["LostReplicas"]
+        assert f"SET GLOBAL {variable} = OFF" in recovery["AllErrors"][0]
+        successor = cluster.master()
+        cluster.until(lambda: "MasterRejectsClientsStructureWarning" in cluster.findings(successor))
+        metrics = str(ask(f"{cluster.node.url}/metrics")[1])
+        assert re.search(r"orchestray_cluster_writable\{[^}]*\} 0", metrics)
+        successor.execute(f"SET GLOBAL {variable} = OFF")
+        cluster.write()
+        cluster.until(lambda: "MasterRejectsClients" not in cluster.findings(successor), 15)
