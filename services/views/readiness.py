@@ -93,11 +93,14 @@ def _policy_notes(outlook: Outlook, replicas: Iterable[Instance]) -> Iterator[st
     master = outlook.supposed.master
     if master is None or has_lossless_settings(master) or outlook.supposed.durability_policy == "unmanaged":
         return
-    yield "semi-sync is not lossless yet: a running node applies the DurabilityPolicy"
-    if names := [str(r.key) for r in replicas if r.restart_may_lose_relay_log and not r.is_mariadb]:
+    yield (
+        "semi-sync is not lossless yet: a running node applies the DurabilityPolicy, and each commit then "
+        "waits for a round trip to a replica"
+    )
+    if names := [str(r.key) for r in replicas if r.relay_log_recovery and not r.is_mariadb]:
         yield (
-            f"a power loss can drop acknowledged writes from the relay log on {', '.join(names)}: set "
-            "sync_relay_log = 1, and relay_log_recovery = OFF, since ON discards the relay log at every start"
+            f"relay_log_recovery is ON on {', '.join(names)}: every restart discards the relay log, which "
+            "may hold the only copy of acknowledged writes; set it to OFF"
         )
 
 

@@ -26,7 +26,7 @@ _FAST: dict[str, str | None] = {
     "sync-binlog": "0",
 }
 _LOGGED: dict[str, str | None] = {"general-log": "ON", "log-output": "FILE"}
-# As the manual recommends. Otherwise a failover is rightly refused when a replica dies with the master.
+# Each killed master must be replaced. Without this option that is rightly refused if a replica dies with it.
 _KEPT_RELAY_LOG: dict[str, str | None] = {"sync-relay-log": "1"}
 
 

@@ -19,10 +19,6 @@ from services.planning.plan import FailoverPlan, Refusal, Step
 __all__ = ["Rehearsal", "caveats", "rehearse"]
 
 _FIRST_PROMOTION_STEP = 100
-_RELAY_LOG_WARNING = (
-    "a restart discards the relay log, so a failover is refused if such a replica crashes together with "
-    "the master"
-)
 _SEMI_SYNC_REPLICA_CHECKS: tuple[tuple[Callable[[Instance], bool], str], ...] = (
     (
         lambda replica: (
@@ -35,18 +31,13 @@ _SEMI_SYNC_REPLICA_CHECKS: tuple[tuple[Callable[[Instance], bool], str], ...] = 
     ),
     (
         lambda replica: replica.using_mariadb_gtid,
-        "MariaDB with GTID ignores relay_log_recovery and sync_relay_log on {}: " + _RELAY_LOG_WARNING,
+        "MariaDB with GTID discards the relay log at a restart of {}, so a failover is refused if such a "
+        "replica crashes together with the master",
     ),
     (
         lambda replica: replica.relay_log_recovery and not replica.using_mariadb_gtid,
-        "relay_log_recovery is ON on {}: "
-        + _RELAY_LOG_WARNING
-        + "; set relay_log_recovery = OFF and sync_relay_log = 1",
-    ),
-    (
-        lambda replica: not replica.restart_discards_relay_log and replica.sync_relay_log not in (None, 1),
-        "sync_relay_log is not 1 on {}: a power loss can drop acknowledged writes there, so a failover is "
-        "refused if such a replica restarts together with the master; set sync_relay_log = 1",
+        "relay_log_recovery is ON on {}: every restart discards the relay log, which may hold the only copy "
+        "of acknowledged writes; set it to OFF",
     ),
 )
 

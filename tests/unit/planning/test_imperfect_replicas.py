@@ -94,10 +94,8 @@ def test_a_slow_replica_is_waited_for_only_if_it_may_have_committed_writes():
     assert not is_skipped(master(), replica("a", "m:1", "m:2-6"))
 
 
-@pytest.mark.parametrize(
-    "setting", [{"relay_log_recovery": True}, {"sync_relay_log": 10000}, {"sync_binlog": 0}]
-)
+@pytest.mark.parametrize("setting", [{"relay_log_recovery": True}, {"sync_binlog": 0}])
 def test_the_rehearsal_names_settings_that_limit_the_guarantee(setting):
-    replicas = [acknowledging("a", **setting), acknowledging("b", sync_relay_log=1, sync_binlog=1)]
+    replicas = [acknowledging("a", **setting), acknowledging("b", sync_relay_log=10_000, sync_binlog=1)]
     (caveat,) = rehearse("c", master(**LOSSLESS), replicas, PromotionPolicy()).caveats
     assert caveat.startswith(*setting) and "on a:3306:" in caveat

@@ -1,0 +1,60 @@
+"""The recommended setup does not sync relay logs. That holds up only a failover after a shared power loss."""
+
+import pytest
+
+from tests.support.changes.by_hand import commit, rows_of, run_advice, stays_read_only
+from tests.support.changes.healing import healing
+
+pytestmark = [pytest.mark.timeout(240), pytest.mark.long]
+
+
+def cut_power(cluster, replica, *also):
+    """Commit rows that the replica receives but cannot apply, and drop them from its relay log in a crash."""
+    master, log = cluster.servers[0], max(replica.data_directory.glob("relay.0*"))
+    assert replica.variable("sync_relay_log") != "1"
+    with replica.root() as lock:
+        lock.query("LOCK TABLES app.written READ")
+        synced = log.stat().st_size
+        rows = commit(master)
+        cluster.until(lambda: max(rows).to_bytes(8, "little") in log.read_bytes())
+        for server in (replica, *also):
+            server.signal_kill()
+    for server in (replica, *also):
+        server.kill()
+    with log.open("r+b") as file:
+        file.truncate(synced)
+    replica.start()
+    return rows
+
+
+@pytest.mark.parametrize("way_on", ["restore the master", "--accept-loss"])
+def test_after_a_shared_power_loss_the_refusal_names_a_way_on_that_works(program, way_on):
+    with healing(program) as cluster:
+        master, replica, other = cluster.servers
+        cluster.watch(RejoinPolicy="none").settled()
+        rows = cut_power(cluster, replica, master)
+
+        refusal = cluster.node.wait_said(r".*discarded its relay log.*", 60)[0]
+        assert way_on in refusal and stays_read_only(replica) and stays_read_only(other)
+        if way_on == "--accept-loss":
+            run_advice(cluster, refusal, "force-master-failover")
+        else:
+            master.start()
+        cluster.write_everywhere()
+        cluster.resume(60)
+        assert rows <= rows_of(cluster.master())
+
+
+@pytest.mark.parametrize("replicas", [1, 2])
+def test_a_replica_that_lost_power_alone_does_not_hold_up_a_later_failover(program, replicas):
+    with healing(program, replicas) as cluster:
+        master, replica = cluster.servers[:2]
+        cluster.watch(RejoinPolicy="none", OnLastReplicaLost="continue").settled()
+        rows = cut_power(cluster, replica)
+        cluster.write()
+        cluster.settled()
+
+        master.kill()
+        cluster.resume()
+        assert rows <= rows_of(cluster.master())
+        cluster.check_data()
