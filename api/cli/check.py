@@ -29,8 +29,13 @@ from services.node.survey import survey
 from services.planning.rejoin.copy_checks import SHOW_TABLES_GRANT
 from services.planning.setup.model import Action, SetupStep
 from services.policies.polling import login
-from services.recovery.failover.outlook import RecoveryBlockers, build_outlook, simulate_master_failure
-from services.views.readiness import readiness_issues, readiness_notes
+from services.recovery.failover.outlook import (
+    Outlook,
+    RecoveryBlockers,
+    build_outlook,
+    simulate_master_failure,
+)
+from services.views.readiness import ReadinessIssue, readiness_issues, readiness_notes
 from services.views.words import pluralize
 
 __all__ = ["run"]
@@ -102,6 +107,11 @@ def _cluster_reports(inventory: Inventory, settings: Settings) -> Iterator[dict[
         elif master is not None:
             effective = settings_for(settings, cluster.name, cluster.alias)
             plan = asyncio.run(read_setup_plan(master, topology.instances_of(cluster), effective))
+        gaps += _setup_issues(plan)
+        if _promises_no_loss(outlook) and any(risk.loses_writes for risk in plan.risks):
+            summary["Summary"] = (
+                f"{outlook.successor} would take over, but a restart can lose acknowledged writes"
+            )
         yield {
             **summary,
             "Problems": [
@@ -112,9 +122,24 @@ def _cluster_reports(inventory: Inventory, settings: Settings) -> Iterator[dict[
             "PlanLimit": plan.limit,
             "Notes": [
                 *readiness_notes(outlook, topology),
+                *plan.notes,
                 *asyncio.run(_rebuild_notes(cluster, master, settings)),
             ],
         }
+
+
+def _setup_issues(plan: SetupPlan) -> Iterator[ReadinessIssue]:
+    for risk in plan.risks:
+        yield ReadinessIssue(risk.message, (risk.fix,), is_planned=not plan.limit)
+    if plan.policy_problem:
+        fix = 'add a replica, or set "OnLastReplicaLost": "continue"'
+        yield ReadinessIssue(plan.policy_problem, (fix,), is_planned=True)
+
+
+def _promises_no_loss(outlook: Outlook) -> bool:
+    rehearsal = outlook.supposed.rehearsal
+    is_recovered = outlook.successor.is_server_address and not outlook.prevented_by
+    return is_recovered and rehearsal is not None and not rehearsal.loss.unprotected
 
 
 def _step_to_wire(step: SetupStep) -> dict[str, Any]:
@@ -124,6 +149,7 @@ def _step_to_wire(step: SetupStep) -> dict[str, Any]:
         "Servers": [str(key) for key in step.servers],
         "Lines": list(step.lines),
         "Expected": step.expected,
+        "Cost": step.cost,
     }
 
 
@@ -172,10 +198,14 @@ def _as_text(report: dict[str, Any]) -> Iterator[str]:
 def _plan_lines(cluster: dict[str, Any]) -> Iterator[str]:
     if cluster["Plan"]:
         yield "  plan: follow it in this order, as an administrator, one server at a time"
+    stated = {""}
     for number, step in enumerate(cluster["Plan"], 1):
         where = f"on {', '.join(step['Servers'])}: " if step["Servers"] else ""
         yield f"    {number}. {where}{step['Text']}"
-        end = "" if step["Action"] == Action.OPTIONS.value else ";"
+        end = "" if step["Action"] in (Action.OPTIONS.value, Action.CONFIGURATION.value) else ";"
         yield from (f"         {line}{end}" for line in step["Lines"])
+        if step["Cost"] not in stated:
+            stated.add(step["Cost"])
+            yield f"       cost: {step['Cost']}"
     if cluster["PlanLimit"] and any(problem["IsPlanned"] for problem in cluster["Problems"]):
         yield f"  plan: none for the settings (docs/servers.md) while {cluster['PlanLimit']}"

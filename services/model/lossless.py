@@ -41,7 +41,7 @@ def unsafe_settings(master: Instance) -> Iterator[UnsafeSetting]:
         yield UnsafeSetting("binlog_storage_engine is innodb, which does not support lossless semi-sync")
         return
     if not master.semi_sync_master_enabled:
-        # Do not persist this setting: the server would hang after restarting as a replica.
+        # Not SET PERSIST: that would outlast a change of roles, and block the server as a replica.
         yield UnsafeSetting(f"{names.source_enabled} is OFF", f"SET GLOBAL {names.source_enabled} = ON")
     if master.semi_sync_master_wait_point != "AFTER_SYNC":
         point = master.semi_sync_master_wait_point or "unknown"

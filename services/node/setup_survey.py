@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from services.config import Settings
 from services.model.instance import Instance
@@ -19,15 +19,25 @@ from services.mysql.privileges import (
     missing_privileges,
     sees_all_tables,
 )
-from services.planning.setup.model import Action, ServerSetup, SetupStep
-from services.planning.setup.plan import grant_steps, plan_setup, why_no_plan
+from services.planning.setup.boot import BootRisk, boot_notes, boot_risks
+from services.planning.setup.model import Action, ServerSetup, SetupGoal, SetupStep
+from services.planning.setup.plan import grant_steps, plan_setup, why_no_plan, why_policy_would_block
 from services.policies.polling import login
 
 __all__ = ["SetupPlan", "read_setup_plan"]
 
 _TIMEOUT_SECONDS = 5.0
 _TABLE_ACCESS_DENIED = 1142
-_PERSISTED = "SELECT VARIABLE_NAME AS name FROM performance_schema.persisted_variables"
+_PERSISTED = (
+    "SELECT VARIABLE_NAME AS name, VARIABLE_VALUE AS value FROM performance_schema.persisted_variables"
+)
+_UNCHANGED_MYSQL = (
+    "SELECT VARIABLE_NAME AS name FROM performance_schema.variables_info WHERE VARIABLE_SOURCE <> 'DYNAMIC'"
+)
+_UNCHANGED_MARIADB = (
+    "SELECT LOWER(VARIABLE_NAME) AS name FROM information_schema.SYSTEM_VARIABLES "
+    "WHERE GLOBAL_VALUE_ORIGIN <> 'SQL'"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +46,9 @@ class SetupPlan:
 
     steps: Sequence[SetupStep] = ()
     limit: str = ""
+    risks: Sequence[BootRisk] = ()
+    policy_problem: str = ""
+    notes: Sequence[str] = ()
 
 
 async def read_setup_plan(master: Instance, servers: Sequence[Instance], settings: Settings) -> SetupPlan:
@@ -45,17 +58,24 @@ async def read_setup_plan(master: Instance, servers: Sequence[Instance], setting
     if master.in_group:
         return SetupPlan(steps)
     unread = (f"{server.key} cannot be read" for server in servers if server.key not in setups)
-    limit = next(unread, "") or why_no_plan(servers)
-    if limit or len(servers) == 1 or (master.missing_grant and not master.registered_replicas):
-        again = SetupStep(Action.MANUAL, "run this check again, which can then see more")
-        return SetupPlan([*steps, again] if steps else [], limit)
-    steps += plan_setup(
-        setups.pop(master.key),
-        list(setups.values()),
+    plan = SetupPlan(steps, next(unread, "") or why_no_plan(servers))
+    goal = SetupGoal(
         is_managed=settings.DurabilityPolicy != "unmanaged",
+        may_continue=settings.OnLastReplicaLost == "continue",
+        reopens_master=settings.RecoverNonWriteableMaster,
         needs_clone=settings.RejoinPolicy == "rebuild" and not settings.RebuildProcesses,
     )
-    return SetupPlan(steps)
+    own, replicas = setups.pop(master.key, None), list(setups.values())
+    if own is not None and len(servers) > 1:
+        plan = replace(plan, risks=boot_risks(own, replicas, goal), notes=list(boot_notes(own, goal)))
+    if own is None or plan.limit or not replicas or (master.missing_grant and not master.registered_replicas):
+        again = SetupStep(Action.MANUAL, "run this check again, which can then see more")
+        return replace(plan, steps=[*steps, again] if steps else [])
+    return replace(
+        plan,
+        steps=[*steps, *plan_setup(own, replicas, goal)],
+        policy_problem=why_policy_would_block(own, replicas, goal),
+    )
 
 
 async def _read_setup(server: Instance, settings: Settings) -> ServerSetup | None:
@@ -63,8 +83,9 @@ async def _read_setup(server: Instance, settings: Settings) -> ServerSetup | Non
         return None
     try:
         async with await Connection.open(server.key, login(settings), timeout=_TIMEOUT_SECONDS) as connection:
-            rows, grants = await connection.query(
-                f"SHOW GLOBAL VARIABLES; {SHOW_GRANTS}", timeout=_TIMEOUT_SECONDS
+            rows, role, grants = await connection.query(
+                f"SHOW GLOBAL VARIABLES; SHOW GLOBAL STATUS LIKE 'Rpl_status'; {SHOW_GRANTS}",
+                timeout=_TIMEOUT_SECONDS,
             )
             variables = {str(row["Variable_name"]): str(row["Value"]) for row in rows}
             version, account = variables["version"], account_of(grants)
@@ -75,10 +96,20 @@ async def _read_setup(server: Instance, settings: Settings) -> ServerSetup | Non
             for scope, table in _tables_to_read(version, settings).items():
                 if await _select(connection, f"SELECT 1 FROM {table} LIMIT 0") is None:  # noqa: S608
                     statements.append(f"GRANT SELECT ON {scope} TO {account}")
-            persisted = frozenset(row["name"] for row in await _select(connection, _PERSISTED) or ())
+            persisted = {
+                row["name"]: str(row["value"]) for row in await _select(connection, _PERSISTED) or ()
+            }
+            origins = await _select(connection, _UNCHANGED_MARIADB if server.is_mariadb else _UNCHANGED_MYSQL)
     except MySQLError:
         return None
-    return ServerSetup(server, variables, persisted, tuple(statements) if account else ())
+    return ServerSetup(
+        server,
+        variables,
+        persisted,
+        tuple(statements) if account else (),
+        unchanged=frozenset(row["name"] for row in origins or ()),
+        has_replica_role=any(row["Value"] in ("IDLE_SLAVE", "ACTIVE_SLAVE") for row in role),
+    )
 
 
 async def _select(connection: Connection, query: str) -> list[Row] | None:

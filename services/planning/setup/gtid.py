@@ -8,6 +8,7 @@ from services.model.gtid import GtidSet
 from services.model.instance import Instance
 from services.model.rejoin_state import needs_purged_logs
 from services.planning.compatibility import uses_gtid
+from services.planning.setup import costs
 from services.planning.setup.model import Action, ServerSetup, SetupStep
 
 __all__ = ["gtid_steps"]
@@ -26,19 +27,22 @@ def gtid_steps(master: ServerSetup, replicas: Sequence[ServerSetup]) -> Iterator
             text = "its GTID set lacks old transactions: set gtid_purged, or copy the master, and check again"
             yield SetupStep(Action.MANUAL, text, (replica.instance.key,))
         else:
-            yield from replica.sql("replicate by GTID", replica.while_stopped([_use_gtid_sql(replica)]))
+            statements = replica.while_stopped([_use_gtid_sql(replica)])
+            yield from replica.sql("replicate by GTID", statements, costs.GTID_POSITION)
 
 
 def _consistency_steps(master: ServerSetup, replicas: Sequence[ServerSetup]) -> Iterator[SetupStep]:
     name = "enforce_gtid_consistency"
     if master.variables[name] != "ON":
-        yield from master.sql("log the statements that GTIDs do not allow", master.changes({name: "WARN"}))
+        text = "log the statements that GTIDs do not allow"
+        yield from master.sql(text, master.changes({name: "WARN"}), costs.GTID_WARNINGS)
         text = "let the usual workload run, and correct every statement that the error log warns about"
         yield SetupStep(Action.MANUAL, text, (master.instance.key,))
-        yield from master.sql("refuse such statements", master.changes({name: "ON"}))
+        yield from master.sql("refuse such statements", master.changes({name: "ON"}), costs.GTID_CONSISTENCY)
         yield from (replica.await_replication() for replica in replicas)
     for replica in replicas:
-        yield from replica.sql("refuse the statements that GTIDs do not allow", replica.changes({name: "ON"}))
+        text = "refuse the statements that GTIDs do not allow"
+        yield from replica.sql(text, replica.changes({name: "ON"}), costs.GTID_CONSISTENCY)
 
 
 def _mode_steps(master: ServerSetup, replicas: Sequence[ServerSetup]) -> Iterator[SetupStep]:
@@ -50,7 +54,7 @@ def _mode_steps(master: ServerSetup, replicas: Sequence[ServerSetup]) -> Iterato
             yield from (replica.await_replication() for replica in replicas)
         for server in behind:
             text = "raise gtid_mode, also on any replica that is not listed here"
-            yield from server.sql(text, [server.set_sql("gtid_mode", mode)])
+            yield from server.sql(text, [server.set_sql("gtid_mode", mode)], costs.GTID_MODE)
 
 
 def _lacks_history(replica: Instance, master: Instance) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from enum import Enum
 
 from services.model.instance import Instance
@@ -11,12 +11,13 @@ from services.model.keys import InstanceKey
 from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES, SemiSyncNames
 from services.model.versions import Version
 
-__all__ = ["Action", "ServerSetup", "SetupStep", "merge_steps"]
+__all__ = ["Action", "ServerSetup", "SetupGoal", "SetupStep", "merge_steps"]
 
 
 class Action(str, Enum):
     SQL = "sql"
     OPTIONS = "options"  # lines for the option file
+    CONFIGURATION = "configuration"  # keys for orchestray's configuration file
     RESTART = "restart"
     AWAIT_VALUE = "await-value"  # repeat a query until it returns the expected value
     AWAIT_REPLICATION = "await-replication"
@@ -32,6 +33,20 @@ class SetupStep:
     servers: tuple[InstanceKey, ...] = ()
     lines: tuple[str, ...] = ()
     expected: str = ""
+    cost: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SetupGoal:
+    """The parts of orchestray's configuration that decide what the servers need."""
+
+    is_managed: bool = False
+    """Whether a ``DurabilityPolicy`` sets semi-sync."""
+    may_continue: bool = False
+    """Whether ``OnLastReplicaLost`` is ``continue``."""
+    reopens_master: bool = False
+    """The value of ``RecoverNonWriteableMaster``."""
+    needs_clone: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,8 +55,25 @@ class ServerSetup:
 
     instance: Instance
     variables: Mapping[str, str]
-    persisted: frozenset[str] = frozenset()
+    persisted: Mapping[str, str] = field(default_factory=dict)
     grants: tuple[str, ...] = ()
+    unchanged: frozenset[str] = frozenset()
+    """The variables that are known not to have been set since the server started."""
+    has_replica_role: bool = False
+    """Whether MariaDB was started with ``init_rpl_role = SLAVE``."""
+
+    def boot_value(self, name: str) -> str | None:
+        """Return the value after a restart with the same option file, or None if it is unknown."""
+        return self.persisted.get(name, self.variables.get(name) if name in self.unchanged else None)
+
+    @property
+    def boots_writable(self) -> bool:
+        """Whether the server is known to start writable. Setting either variable can change the other."""
+        names = {"read_only", self.read_only_variable}
+        if self.persisted.get("read_only") == "OFF":
+            return True
+        is_as_started = names <= self.unchanged and not self.instance.read_only
+        return is_as_started and "ON" not in map(self.persisted.get, names)
 
     def is_mysql_since(self, *version: int) -> bool:
         return not self.instance.is_mariadb and Version.parse(self.instance.version).numbers >= version
@@ -74,6 +106,21 @@ class ServerSetup:
         literal = value if value.isdigit() or value in ("ON", "OFF") else f"'{value}'"
         return f"SET {'PERSIST' if name in self.persisted else 'GLOBAL'} {name} = {literal}"
 
+    def reset_persisted(self, options: Mapping[str, str]) -> list[str]:
+        """Return statements that remove the persisted values which would override these option-file lines."""
+        if self.read_only_variable in options:
+            options = {**options, "read_only": "ON"}
+        role = self.source_names.source_enabled  # it changes with the master, so it belongs in the file alone
+        return [
+            f"RESET PERSIST IF EXISTS {name}"
+            for name, value in options.items()
+            if name in self.persisted and (name == role or self.persisted[name] != value)
+        ]
+
+    def confirm_sql(self, name: str) -> str:
+        """Return a statement that keeps the value, after which it no longer counts as the boot value."""
+        return f"SET GLOBAL {name} = @@global.{name}"
+
     def changes(self, wanted: Mapping[str, str]) -> list[str]:
         return [self.set_sql(*pair) for pair in wanted.items() if self.variables.get(pair[0]) != pair[1]]
 
@@ -88,13 +135,20 @@ class ServerSetup:
             return list(statements)
         return [f"STOP {self.replica_word}", *statements, f"START {self.replica_word}"]
 
-    def sql(self, text: str, statements: Sequence[str]) -> list[SetupStep]:
+    def sql(self, text: str, statements: Sequence[str], cost: str = "") -> list[SetupStep]:
         """Return a step that runs the statements, or no step if there are none."""
-        return [SetupStep(Action.SQL, text, (self.instance.key,), tuple(statements))] if statements else []
+        step = SetupStep(Action.SQL, text, (self.instance.key,), tuple(statements), cost=cost)
+        return [step] if statements else []
 
-    def options(self, text: str, values: Mapping[str, str]) -> SetupStep:
+    def options(self, text: str, values: Mapping[str, str], cost: str = "") -> list[SetupStep]:
+        """Return the steps that make the server start with these values."""
         lines = (f"{name} = {value}" for name, value in values.items())
-        return SetupStep(Action.OPTIONS, text, (self.instance.key,), ("[mysqld]", *lines))
+        return [
+            SetupStep(Action.OPTIONS, text, (self.instance.key,), ("[mysqld]", *lines), cost=cost),
+            *self.sql(
+                "remove persisted values, which override the option file", self.reset_persisted(values)
+            ),
+        ]
 
     def await_status(self, name: str, expected: str) -> SetupStep:
         query = f"SHOW GLOBAL STATUS LIKE '{name.capitalize()}'"
@@ -113,5 +167,5 @@ def merge_steps(steps: Sequence[SetupStep]) -> list[SetupStep]:
     for step in steps:
         is_same = merged and (merged[-1].text, merged[-1].lines) == (step.text, step.lines)
         earlier = merged.pop().servers if is_same else ()
-        merged.append(SetupStep(step.action, step.text, (*earlier, *step.servers), step.lines, step.expected))
+        merged.append(replace(step, servers=(*earlier, *step.servers)))
     return merged

@@ -1,7 +1,8 @@
 """Orders the steps of a setup plan, so that the master accepts writes after each of them.
 
 Option files are written before any restart, the master is never restarted, and its commits wait for
-acknowledgements only once enough replicas send them.
+acknowledgements only once enough replicas send them. Afterwards every server starts read-only, and a
+successor has the replicas that its commits wait for.
 """
 
 from __future__ import annotations
@@ -10,10 +11,15 @@ from collections.abc import Iterator, Sequence
 
 from services.model.instance import Instance
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS, has_lossless_settings
+from services.planning.setup import costs
+from services.planning.setup.boot import boot_risks, truncates_by_semi_sync
 from services.planning.setup.gtid import gtid_steps
-from services.planning.setup.model import Action, ServerSetup, SetupStep, merge_steps
+from services.planning.setup.model import Action, ServerSetup, SetupGoal, SetupStep, merge_steps
 
-__all__ = ["grant_steps", "plan_setup", "why_no_plan"]
+__all__ = ["grant_steps", "plan_setup", "why_no_plan", "why_policy_would_block"]
+
+_POLICY = '"DurabilityPolicy": "lossless"'
+_CONFIGURE = "add to the configuration, or to this cluster's ClusterSettings, and reload a running node"
 
 
 def grant_steps(master: Instance, servers: Sequence[ServerSetup]) -> list[SetupStep]:
@@ -45,25 +51,54 @@ def _obstacles(servers: Sequence[Instance]) -> Iterator[str]:
             yield f"the external source of {server.key} must switch to GTIDs together with it"
 
 
-def plan_setup(
-    master: ServerSetup, replicas: Sequence[ServerSetup], *, is_managed: bool, needs_clone: bool
-) -> list[SetupStep]:
-    """Return the steps for a cluster that passes `why_no_plan`. ``is_managed``: a policy sets semi-sync."""
-    return merge_steps(_Planner(master, replicas, is_managed=is_managed, needs_clone=needs_clone).steps())
+def plan_setup(master: ServerSetup, replicas: Sequence[ServerSetup], goal: SetupGoal) -> list[SetupStep]:
+    """Return the steps for a cluster that passes `why_no_plan`."""
+    return merge_steps(_Planner(master, replicas, goal).steps())
+
+
+def why_policy_would_block(master: ServerSetup, replicas: Sequence[ServerSetup], goal: SetupGoal) -> str:
+    """Warn about a policy that is not applied yet, which a rehearsal therefore cannot judge. Or return ""."""
+    is_pending = goal.is_managed and not has_lossless_settings(master.instance)
+    if not is_pending or not _must_continue_alone(master, replicas, goal):
+        return ""
+    return (
+        f"only one replica can acknowledge the commits of {master.instance.key}: once the DurabilityPolicy "
+        "is applied, the loss of either server can leave commits hanging"
+    )
+
+
+def _can_acknowledge(replica: Instance, master: Instance) -> bool:
+    is_complete = not replica.sql_delay_seconds and not replica.has_replication_filters
+    return replica.master_key == master.key and is_complete and not master.has_innodb_binlog
+
+
+def _count_able(master: ServerSetup, replicas: Sequence[ServerSetup]) -> int:
+    return sum(_can_acknowledge(replica.instance, master.instance) for replica in replicas)
+
+
+def _must_continue_alone(master: ServerSetup, replicas: Sequence[ServerSetup], goal: SetupGoal) -> bool:
+    """Return whether the cluster needs ``OnLastReplicaLost``, as lossless semi-sync would have no spare."""
+    is_chosen = has_lossless_settings(master.instance) and len(replicas) > 1
+    return (
+        _count_able(master, replicas) == 1 and not is_chosen and not (goal.is_managed and goal.may_continue)
+    )
 
 
 class _Planner:
-    def __init__(
-        self, master: ServerSetup, replicas: Sequence[ServerSetup], *, is_managed: bool, needs_clone: bool
-    ) -> None:
-        self._master, self._is_managed, self._needs_clone = master, is_managed, needs_clone
+    def __init__(self, master: ServerSetup, replicas: Sequence[ServerSetup], goal: SetupGoal) -> None:
+        self._master, self._goal = master, goal
+        self._is_pair = _must_continue_alone(master, replicas, goal)
+        self._is_managed = goal.is_managed or self._is_pair  # only a policy lets a lone master continue
         # A replica must log in ROW format before its source does.
         self._replicas = sorted(replicas, key=lambda one: (-one.instance.replication_depth, one.instance.key))
         self._servers = (*self._replicas, master)
         self._to_restart = [replica for replica in self._replicas if self._needs_restart(replica.instance)]
         self._ackers = [replica for replica in self._replicas if self._should_acknowledge(replica.instance)]
-        self._sets_semi_sync = bool(self._ackers) and not is_managed
-        self._wait_count = max(1, min(master.instance.required_ack_count, len(self._ackers)))
+        self._sets_semi_sync = bool(self._ackers) and not self._is_managed
+        self._risks = boot_risks(master, replicas, goal)
+        # A successor has one replica fewer. Without a timeout, it would wait forever for that one.
+        usable = len(self._ackers) - (0 if has_lossless_settings(master.instance) else 1)
+        self._wait_count = max(1, min(master.instance.required_ack_count, usable))
 
     def _needs_restart(self, replica: Instance) -> bool:
         is_candidate = replica.master_key == self._master.instance.key and not replica.sql_delay_seconds
@@ -78,7 +113,7 @@ class _Planner:
         )
         if self._is_managed or is_working:  # keep the choice that the policy or the DBA has made
             return replica.semi_sync_replica_enabled
-        return not replica.sql_delay_seconds and not replica.has_replication_filters
+        return _can_acknowledge(replica, master)
 
     def steps(self) -> list[SetupStep]:
         starts = [
@@ -89,9 +124,25 @@ class _Planner:
         ]
         online = [*self._plugins(), *self._settings(), *gtid_steps(self._master, self._replicas)]
         semi_sync = list(self._restarts_and_semi_sync())
-        if not online and not semi_sync:
+        policy = list(self._policy_for_a_pair())
+        if not (policy or online or semi_sync or self._risks):
             return starts
-        return [*starts, *online, *self._syncing(), *self._option_files(), *semi_sync, *self._last_steps()]
+        lasting = [*self._syncing(), *self._option_files()]
+        return [*starts, *policy, *online, *lasting, *semi_sync, *self._last_steps()]
+
+    def _policy_for_a_pair(self) -> Iterator[SetupStep]:
+        """Come first, because a policy that is already set starts to block once the plugins are there."""
+        if self._is_pair:
+            text = (
+                "only one replica can acknowledge, so let orchestray manage semi-sync and commit without "
+                f"that replica when it must: {_CONFIGURE}"
+            )
+            keys, cost = ['"OnLastReplicaLost": "continue"'], costs.CONTINUING
+            if not self._goal.is_managed:
+                keys.insert(0, f"{_POLICY},")
+            if not has_lossless_settings(self._master.instance):
+                cost = f"{costs.ROUND_TRIP}; {cost}"
+            yield SetupStep(Action.CONFIGURATION, text, lines=tuple(keys), cost=cost)
 
     def _plugins(self) -> Iterator[SetupStep]:
         for server in () if self._master.instance.is_mariadb else self._servers:
@@ -103,9 +154,9 @@ class _Planner:
                 if variable not in server.variables
             ]
             can_clone = server.is_mysql_since(8, 0, 17)
-            if self._needs_clone and can_clone and "clone_valid_donor_list" not in server.variables:
+            if self._goal.needs_clone and can_clone and "clone_valid_donor_list" not in server.variables:
                 statements.append("INSTALL PLUGIN clone SONAME 'mysql_clone.so'")
-            yield from server.sql("install the plugins", server.unlocked(statements))
+            yield from server.sql("install the plugins", server.unlocked(statements), costs.PLUGINS)
 
     def _channel_settings(self, server: ServerSetup) -> dict[str, str]:
         """Return the settings that can change only while replication is stopped."""
@@ -118,17 +169,21 @@ class _Planner:
 
     def _settings(self) -> Iterator[SetupStep]:
         for server in self._servers:
-            statements = server.while_stopped(server.unlocked(server.changes(self._channel_settings(server))))
-            yield from server.sql("prepare for a change of roles", statements)
+            wanted = self._channel_settings(server)
+            statements = server.while_stopped(server.unlocked(server.changes(wanted)))
+            changed = (name for name, value in wanted.items() if server.variables.get(name) != value)
+            cost = "; ".join(costs.OF_VARIABLE[name] for name in changed if name in costs.OF_VARIABLE)
+            yield from server.sql("prepare for a change of roles", statements, cost)
         for replica in self._replicas:
             if not replica.instance.read_only:
                 text = "make sure that no application writes here, then refuse writes"
-                yield from replica.sql(text, [replica.set_sql(replica.read_only_variable, "ON")])
+                statement = replica.set_sql(replica.read_only_variable, "ON")
+                yield from replica.sql(text, [statement], costs.READ_ONLY)
 
     def _syncing(self) -> Iterator[SetupStep]:
         for server in self._servers:
-            text = "make the logs survive a power loss, at the cost of more disk syncs"
-            yield from server.sql(text, server.changes(_sync_settings(server)))
+            text = "make the binary log survive a power loss"
+            yield from server.sql(text, server.changes(_sync_settings(server)), costs.SYNC_BINLOG)
 
     def _option_files(self) -> Iterator[SetupStep]:
         """List current values too, because they may have been set only with SET GLOBAL."""
@@ -146,9 +201,24 @@ class _Planner:
             if server is not self._master:
                 values[server.read_only_variable] = "ON"
                 values[server.source_names.source_enabled] = "OFF"  # it would block the SQL thread
-            if self._sets_semi_sync and (server is self._master or server in self._ackers):
-                values[server.replica_names.replica_enabled] = "ON"
-            yield server.options("add these lines at the end of the option file, without a restart", values)
+            values |= self._semi_sync_options(server)
+            is_new = server is self._master and not instance.log_replica_updates_enabled
+            text = "add these lines at the end of the option file, without a restart"
+            yield from server.options(text, values, costs.MASTER_LOGS_UPDATES if is_new else "")
+
+    def _semi_sync_options(self, server: ServerSetup) -> dict[str, str]:
+        name, values = server.replica_names.replica_enabled, dict[str, str]()
+        if self._sets_semi_sync and (server is self._master or server in self._ackers):
+            values = {name: "ON", **self._lossless_settings(server)}
+        if server.instance.is_mariadb and (server is self._master or self._is_managed):
+            values[name] = "OFF"  # or a master can truncate its binary log after a crash (MDEV-33465)
+        return values
+
+    def _lossless_settings(self, server: ServerSetup) -> dict[str, str]:
+        names = server.source_names
+        wanted = {} if server.instance.is_mariadb else {names.wait_count: str(self._wait_count)}
+        wanted |= {names.wait_point: "AFTER_SYNC", names.wait_no_replica: "ON"}
+        return wanted | {names.timeout: str(LOSSLESS_TIMEOUT_MS)}
 
     def _restarts_and_semi_sync(self) -> Iterator[SetupStep]:
         master, is_enabled = self._master, self._master.instance.semi_sync_master_enabled
@@ -167,7 +237,7 @@ class _Planner:
             text = "suspend semi-sync, or commits would wait during the restart; a crash can now lose writes"
             yield from master.sql(text, [f"SET GLOBAL {master.source_names.source_enabled} = OFF"])
         for replica in self._to_restart:
-            yield SetupStep(Action.RESTART, "restart the server", (replica.instance.key,))
+            yield SetupStep(Action.RESTART, "restart the server", (replica.instance.key,), cost=costs.RESTART)
             if replica in self._ackers and self._is_managed:
                 yield from _acknowledge(replica)
             yield from replica.sql("make sure that replication runs", [f"START {replica.replica_word}"])
@@ -181,31 +251,69 @@ class _Planner:
         master, names = self._master, self._master.source_names
         yield from (replica.await_replication() for replica in self._ackers)
         yield from (one.await_status(one.replica_names.replica_status, "ON") for one in self._ackers)
-        wanted = {} if master.instance.is_mariadb else {names.wait_count: str(self._wait_count)}
-        wanted |= {names.wait_point: "AFTER_SYNC", names.wait_no_replica: "ON"}
-        wanted[names.timeout] = str(LOSSLESS_TIMEOUT_MS)
-        statements = [*master.changes(wanted), f"SET GLOBAL {names.source_enabled} = ON"]
-        yield from master.sql("make every commit wait for a replica, however long that takes", statements)
-        if not self._is_managed:
-            text = (
-                f"add these lines too; after a restart, set {names.source_enabled} again, or let "
-                '"DurabilityPolicy": "lossless" do that'
-            )
-            yield master.options(text, wanted)
+        enable = f"SET GLOBAL {names.source_enabled} = ON"
+        if self._is_managed and not has_lossless_settings(master.instance):  # the policy does the rest
+            yield from master.sql("resume semi-sync", [enable], costs.ROUND_TRIP)
+            return
+        statements = [*master.changes(self._lossless_settings(master)), enable]
+        cost = costs.SEMI_SYNC
+        if self._wait_count < master.instance.required_ack_count:
+            cost += f"; {costs.LOWER_WAIT_COUNT}"
+        yield from master.sql(
+            "make every commit wait for a replica, however long that takes", statements, cost
+        )
 
     def _last_steps(self) -> Iterator[SetupStep]:
+        """Make the master start read-only, so that it takes no writes if it has been replaced meanwhile."""
+        master, names = self._master, self._master.source_names
+        values = {master.read_only_variable: "ON"}
         if self._is_managed:
-            text = "start orchestray, which reopens a restarted master, and only then add this line"
-            yield self._master.options(text, {self._master.read_only_variable: "ON"})
+            text = "start orchestray, which makes a restarted master writable, and only then add this line"
+        else:
+            text = "add this too, so that the server takes no writes if it restarts after a failover"
+            values |= {names.source_enabled: "ON"} if self._sets_semi_sync else {}
+        yield from master.options(text, values, costs.BOOTS_READ_ONLY)
+        yield from self._confirmation()
+        if not self._is_managed and (duties := "; and ".join(self._duties())):
+            yield self._hand_over(duties)
+
+    def _duties(self) -> Iterator[str]:
+        """Describe what a DBA has to do from now on, and a policy would do instead."""
+        master = self._master
+        is_reopened = self._goal.reopens_master and not master.instance.external_channels
+        if not is_reopened and not master.instance.read_only:
+            yield "after each restart of the master, run `orchestray -c set-writeable -i MASTER`"
+        if self._sets_semi_sync:
+            names = master.source_names.source_enabled
+            if master.instance.is_mariadb:
+                names += f" and {master.replica_names.replica_enabled}"
+            yield (
+                f"after each failover or takeover, swap the values of {names} between the option files of "
+                "the old and the new master"
+            )
+
+    def _hand_over(self, duties: str) -> SetupStep:
+        if (
+            _count_able(self._master, self._replicas) < 2
+        ):  # under a policy, the successor's commits would hang
+            return SetupStep(Action.MANUAL, f"from now on, {duties}")
+        text = f"let orchestray manage semi-sync and restarts: {_CONFIGURE}. If you skip this, then {duties}"
+        return SetupStep(Action.CONFIGURATION, text, lines=(_POLICY,), cost=costs.POLICY)
+
+    def _confirmation(self) -> list[SetupStep]:
+        """Without this, the next check would judge the master by the option file that it started with."""
+        master = self._master
+        names = [master.read_only_variable] if master.boots_writable else []
+        names += [master.replica_names.replica_enabled] if truncates_by_semi_sync(master) else []
+        text = "tell the next check that the option file has changed; no value changes"
+        return master.sql(text, [master.confirm_sql(name) for name in names])
 
 
 def _sync_settings(server: ServerSetup) -> dict[str, str]:
-    if server.instance.is_mariadb:
-        return {} if server.instance.has_innodb_binlog else {"sync_binlog": "1"}
-    return {"sync_binlog": "1", "sync_relay_log": "1"}
+    return {} if server.instance.has_innodb_binlog else {"sync_binlog": "1"}
 
 
 def _acknowledge(replica: ServerSetup) -> list[SetupStep]:
     reconnect = [f"{verb} {replica.replica_word} IO_THREAD" for verb in ("STOP", "START")]
     enable = replica.set_sql(replica.replica_names.replica_enabled, "ON")
-    return replica.sql("acknowledge the master's commits", [enable, *reconnect])
+    return replica.sql("acknowledge the master's commits", [enable, *reconnect], costs.ACKNOWLEDGING)

@@ -51,7 +51,7 @@ def test_its_advice_makes_a_cluster_lossless(request, flavour: str, tmp_path) ->
         assert gap in text
     assert account.password not in text
     managed = check(tmp_path, {**settings, "DurabilityPolicy": "lossless"})[1]
-    assert ("sync_relay_log = 1" in managed) is (flavour == "stage")
+    assert "sync_relay_log" not in text + managed and "starts writable" in managed
     assert ("cannot read the replication account" in text) is (flavour == "mariadb_stage")
 
     def follow_advice() -> dict | None:

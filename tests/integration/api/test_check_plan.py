@@ -1,5 +1,6 @@
 """The plan that ``orchestray check`` prints is followed literally, on bare servers under write load."""
 
+import json
 import re
 from contextlib import contextmanager
 from dataclasses import replace
@@ -84,12 +85,15 @@ def carry_out(server, text, lines, client):
 
 
 def follow(report, topology, client):
-    assert "orchestray -c" not in report, "client commands need a running node"
-    servers = {str(server.key): server for server in topology.servers}
+    """Carry out the steps on the servers, and return the keys that the plan adds to the configuration."""
+    servers, keys = {str(server.key): server for server in topology.servers}, {}
     for names, text, block in _STEP.findall(report):
+        assert "orchestray -c" not in block, "client commands need a running node"
+        keys |= {} if names else json.loads(f"{{{block}}}")
         for name in filter(None, names.split(", ")):
             carry_out(servers[name], text, [line.strip() for line in block.splitlines()], client)
             await_writes(client)
+    return keys
 
 
 @pytest.mark.parametrize(
@@ -116,7 +120,8 @@ def test_two_rounds_prepare_a_bare_cluster(version, replicas, policy, tmp_path):
             status, report = check(tmp_path, settings)
             assert status == 1 and "has no replicas" not in report, report
             assert version != "5.7" or "log_replica_updates" not in report
-            follow(report, topology, client)
+            keys = follow(report, topology, client)
+            settings |= keys if replicas == 1 else {}  # with more replicas, a policy is optional
             for replica in topology.replicas:
                 await_replication(replica, client)
         for replica in topology.replicas:  # the settings must last
@@ -124,9 +129,8 @@ def test_two_rounds_prepare_a_bare_cluster(version, replicas, policy, tmp_path):
             await_replication(replica, client)
 
         status, after = check(tmp_path, settings)
-        problems = re.findall("problem: (.*)", after)
         assert "plan:" not in after, report + after
-        assert [text for text in problems if replicas > 1 or "after a failover" not in text] == [], after
+        assert status == 0, after
         assert version == "mariadb" or "replication account" not in after
         rows = client.acknowledged[topology.master.port][:]
         assert rows == list(range(1, len(rows) + 1)), "a write failed"

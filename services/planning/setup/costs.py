@@ -1,0 +1,32 @@
+"""What each change of a setup plan costs. docs/servers.md has the measured figures."""
+
+from __future__ import annotations
+
+PLUGINS = "none until they are used"
+OF_VARIABLE = {
+    "binlog_format": "a statement that changes many rows writes a much larger binary log",
+    "relay_log_info_repository": "a replica updates a system table with each transaction",
+}
+READ_ONLY = "applications that write to this replica get error 1290"
+SYNC_BINLOG = "one more disk sync for each group of commits, which slows the master and can make replicas lag"
+GTID_WARNINGS = "one line in the error log for each such statement"
+GTID_CONSISTENCY = (
+    "transactions that update both InnoDB and MyISAM tables fail; so do, on older versions, "
+    "CREATE TABLE ... SELECT and temporary tables within a transaction"
+)
+GTID_MODE = "sql_replica_skip_counter stops working, and dumps carry a GTID set"
+GTID_POSITION = "replication pauses briefly, and the unapplied part of the relay log is fetched again"
+RESTART = "the replica is down meanwhile, and then needs disk space and I/O for logging replicated writes"
+MASTER_LOGS_UPDATES = (
+    "once this server is a replica, it needs disk space and I/O for logging replicated writes"
+)
+ACKNOWLEDGING = "a failover is refused if this replica fails together with the master"
+ROUND_TRIP = "each commit waits for a round trip to a replica, which lowers write throughput"
+SEMI_SYNC = f"{ROUND_TRIP}; commits hang while too few replicas are connected"
+LOWER_WAIT_COUNT = "a commit is on fewer replicas, because a successor would have no more to wait for"
+BOOTS_READ_ONLY = "after a restart, the master takes no writes until orchestray or you make it writable"
+POLICY = "orchestray overrides your semi-sync settings, and lets every suitable replica acknowledge"
+CONTINUING = (
+    "when the replica is lost, commits pause for about 5 s; they are then unprotected, and there is no "
+    "automatic failover, until a replica has caught up, or after a failover the old master has rejoined"
+)

@@ -1,0 +1,204 @@
+"""After the plan of ``orchestray check``, the master restarts, crashes, is replaced, and returns."""
+
+import json
+from contextlib import ExitStack, contextmanager
+
+import pytest
+
+from services.sandbox.topology import TopologySpec
+from tests.integration.api.test_check import check
+from tests.support.changes.by_hand import is_writable, rows_of, run, stays_read_only
+from tests.support.changes.healing import Healing
+from tests.support.mysql.servers import Stage
+
+pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
+UNMANAGED = {"DurabilityPolicy": "unmanaged", "RejoinPolicy": "none", "RebuildProcesses": []}
+
+
+@contextmanager
+def ordinary_cluster(program, replicas, **spec):
+    """Start asynchronous GTID replication, with a master that starts writable."""
+    stage = Stage(program)
+    with ExitStack() as endings:
+        endings.callback(stage.clear)
+        cluster = Healing(stage.topology(TopologySpec(replicas=replicas, **spec)), endings)
+        cluster.synchronise()
+        yield cluster
+
+
+def report_of(cluster, settings, folder):
+    (report,) = json.loads(check(folder, cluster.settings(**settings), "--json")[1])["Clusters"]
+    return report
+
+
+def problems(report):
+    return [problem["Message"] for problem in report["Problems"]]
+
+
+def follow(cluster, plan):
+    """Carry out the steps on the servers, and return the keys that the plan adds to the configuration."""
+    servers, keys = {str(server.key): server for server in cluster.servers}, {}
+    for step in plan:
+        if step["Action"] == "configuration":
+            keys |= json.loads(f"{{{''.join(step['Lines'])}}}")
+        for server in map(servers.get, step["Servers"]):
+            carry_out(cluster, server, step)
+    return keys
+
+
+def carry_out(cluster, server, step):
+    action, lines = step["Action"], step["Lines"]
+    if action == "options":
+        server.options |= dict(line.split(" = ") for line in lines[1:])
+        server.write_configuration()
+    elif action == "await-value":
+        cluster.until(lambda: server.query(lines[0])[0]["Value"] == step["Expected"])
+    elif action == "await-replication":
+        cluster.synchronise()
+    else:
+        assert action == "sql", step
+        server.execute(*lines)
+
+
+@contextmanager
+def without_failover(cluster, master):
+    run(cluster, "disable-recoveries", "-i", master.key, "-r", "test")
+    yield
+    run(cluster, "enable-recoveries", "-i", master.key)
+
+
+def crash_and_restart(cluster, master):
+    """Kill the master while a commit waits that the replicas are about to get, and start it again."""
+    replicas = [server for server in cluster.running if server is not master]
+    for replica in replicas:
+        replica.pause()
+    cluster.until(lambda: cluster.writers.are_blocked_for(0.4))
+    master.kill()
+    for replica in replicas:
+        replica.resume()
+    master.start()
+    assert not is_writable(master)
+
+
+def await_lossless(cluster, master):
+    cluster.resume(40)
+    assert cluster.master() is master
+    cluster.until(lambda: cluster.rehearsal(master).get("Loss", {}).get("IsLossless"))
+
+
+def unacknowledged_commits(server):
+    return int(server.status(server.flavour.to_dialect("Rpl_semi_sync_source_no_tx")))
+
+
+@pytest.mark.parametrize(
+    ("replicas", "policy"),
+    [(2, "declined"), (2, "from the plan"), (2, "beforehand"), (1, "from the plan"), (1, "beforehand")],
+)
+def test_no_acknowledged_write_is_lost_and_writes_resume(program, replicas, policy, tmp_path):
+    with ordinary_cluster(program, replicas) as cluster:
+        old, *others = cluster.servers
+        settings = UNMANAGED | ({"DurabilityPolicy": "lossless"} if policy == "beforehand" else {})
+        before = report_of(cluster, settings, tmp_path)
+        assert before["Problems"] and "sync_relay_log" not in str(before)
+        keys = follow(cluster, before["Plan"])
+        settings |= {} if policy == "declined" else keys
+        cluster.watch(**settings).write_everywhere()
+        await_lossless(cluster, old)
+        after = report_of(cluster, settings, tmp_path)
+        assert (after["Problems"], after["Plan"]) == ([], []) and "lossless" in after["Summary"]
+        assert "sync_relay_log" not in str([after, cluster.rehearsal(old), cluster.findings(old)])
+
+        cluster.await_record(*cluster.servers)
+        with without_failover(cluster, old):
+            crash_and_restart(cluster, old)
+            cluster.until(lambda: all(cluster.source_of(replica) == old.port for replica in others))
+            cluster.node.wait_said(f"{old.key} is reachable, but read-only", 30)
+        if policy == "declined":
+            assert "`orchestray -c set-writeable -i MASTER`" in before["Plan"][-1]["Text"]
+            run(cluster, "set-writeable", "-i", old.key)
+        await_lossless(cluster, old)
+        assert cluster.waits(old) and not unacknowledged_commits(old)
+
+        old.kill()
+        new = cluster.master(others)
+        cluster.resume()
+        with cluster.node_down():  # so that nothing but its option file keeps the old master from writing
+            old.start()
+            assert stays_read_only(old)
+        cluster.resume()
+        cluster.writers.stop()
+        assert {row for row, _, _ in cluster.writers.acknowledged} <= rows_of(new)
+
+
+def test_a_pair_still_fails_over_if_the_configuration_step_is_skipped(program, tmp_path):
+    with ordinary_cluster(program, 1) as cluster:
+        follow(cluster, report_of(cluster, UNMANAGED, tmp_path)["Plan"])
+        assert "can lose acknowledged writes" in problems(report_of(cluster, UNMANAGED, tmp_path))[0]
+        cluster.watch(**UNMANAGED).write_everywhere()
+        cluster.resume()
+        cluster.servers[0].kill()
+        cluster.resume()
+
+
+def test_the_plan_lowers_a_wait_count_that_no_successor_could_meet(mysqld, tmp_path):
+    options = {"rpl-semi-sync-source-wait-for-replica-count": "2", "rpl-semi-sync-source-timeout": "10000"}
+    with ordinary_cluster(mysqld, 2, semi_sync="lossless", options=options) as cluster:
+        follow(cluster, report_of(cluster, UNMANAGED, tmp_path)["Plan"])
+        assert problems(report_of(cluster, UNMANAGED, tmp_path)) == []
+        cluster.watch(**UNMANAGED).write_everywhere()
+        await_lossless(cluster, cluster.servers[0])
+        cluster.servers[0].kill()
+        cluster.resume()
+
+
+def test_a_master_that_starts_writable_without_semi_sync_is_a_problem(program, tmp_path):
+    with ordinary_cluster(program, 2, semi_sync="lossless") as cluster:
+        master, enabled = cluster.servers[0], cluster.topology.flavour.semi_sync_source
+        assert problems(report_of(cluster, UNMANAGED, tmp_path)) == []
+        master.options[enabled] = "OFF"
+        master.restart()
+        master.execute(f"SET GLOBAL {enabled.replace('-', '_')} = ON")
+        cluster.until(lambda: master.status(master.flavour.semi_sync_clients) == "2")
+
+        report = report_of(cluster, UNMANAGED, tmp_path)
+        assert f"{master.key} starts writable" in problems(report)[0] and "lossless" not in report["Summary"]
+
+        follow(cluster, report["Plan"])
+        report = report_of(cluster, UNMANAGED, tmp_path)
+        assert problems(report) == [] and "cannot read option files" in str(report["Notes"])
+
+
+def test_persisted_values_that_override_the_option_file_are_found_and_removed(mysqld, tmp_path):
+    with ordinary_cluster(mysqld, 2, semi_sync="lossless") as cluster:
+        master, replica, _ = cluster.servers
+        master.execute("SET PERSIST read_only = OFF", "SET PERSIST_ONLY rpl_semi_sync_source_timeout = 1000")
+        replica.execute("SET PERSIST_ONLY rpl_semi_sync_source_enabled = ON")
+        report = report_of(cluster, UNMANAGED, tmp_path)
+        assert len(report["Problems"]) == 3 and "lossless" not in report["Summary"]
+
+        follow(cluster, report["Plan"])
+        assert problems(report_of(cluster, UNMANAGED, tmp_path)) == []
+        for server in (replica, master):
+            server.restart()
+        assert not is_writable(master) and cluster.waits(master) and not cluster.waits(replica)
+        assert master.variable("rpl_semi_sync_source_timeout") == "4294967295"
+
+
+def test_a_mariadb_master_that_truncates_its_binary_log_is_reported_and_loses_nothing(mariadbd, tmp_path):
+    with ordinary_cluster(mariadbd, 2, semi_sync="lossless", options={"init-rpl-role": "SLAVE"}) as cluster:
+        old, *replicas = cluster.servers
+        report = report_of(cluster, UNMANAGED, tmp_path)
+        assert "init_rpl_role" in problems(report)[0] and "lossless" not in report["Summary"]
+        settings = UNMANAGED | follow(cluster, report["Plan"])
+        report = report_of(cluster, settings, tmp_path)
+        assert problems(report) == [] and "init_rpl_role" in str(report["Notes"])
+
+        cluster.watch(**settings).write_everywhere()
+        await_lossless(cluster, old)
+        cluster.await_record(*cluster.servers)
+        with without_failover(cluster, old):
+            crash_and_restart(cluster, old)
+        assert "truncated binlog" in old.error_log.read_text()
+        cluster.resume(40)
+        cluster.writers.stop()
+        assert {row for row, _, _ in cluster.writers.acknowledged} <= rows_of(cluster.master(replicas))
