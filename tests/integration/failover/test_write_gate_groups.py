@@ -67,6 +67,7 @@ async def test_a_galera_cluster_that_replicates_from_the_master_does_not_block_i
             f"CREATE USER {account.user} IDENTIFIED BY '{account.password}'",
             f"GRANT ALL ON *.* TO {account.user}",
             "CREATE DATABASE IF NOT EXISTS app",
+            "SET GLOBAL gtid_strict_mode = OFF",  # which requires a position in the group's own domain
             f"SET GLOBAL gtid_slave_pos = '{topology.master.variable('gtid_binlog_pos')}'",
         )
         topology._replicate(feeder, topology.master)
