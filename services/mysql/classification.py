@@ -25,6 +25,7 @@ from services.model.keys import InstanceKey
 from services.mysql.column_values import decoded_values
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import MySQLError, StatementError
+from services.mysql.session_state import USER_QUERIES
 
 __all__ = ["Classifier", "ClassifyingQueries"]
 
@@ -126,6 +127,10 @@ def _describe_error(error: Exception) -> str:
     return error.text
 
 
+class _UserQueryConnection(Connection):
+    session_setup = USER_QUERIES
+
+
 class Classifier:
     """Runs the lag query on one server every ``pause`` seconds, and the other queries less often.
 
@@ -217,10 +222,14 @@ class Classifier:
         if self._connection is not None and self._connection.is_older(self._lifetime):
             self._disconnect()
         if self._connection is None or self._connection.closed:
-            self._connection = await Connection.open(self._key, self._login, timeout=self._timeout)
-            # MySQL only: have the server abort a query too, once the client stops waiting for it.
-            with contextlib.suppress(StatementError):
-                limit = f"SET SESSION max_execution_time={int(self._timeout * _SERVER_FRACTION * 1000)}"
+            self._connection = await _UserQueryConnection.open(self._key, self._login, timeout=self._timeout)
+            # Have the server abort a query too, so that it holds no locks once the client stops waiting.
+            seconds = self._timeout * _SERVER_FRACTION
+            limit = (
+                f"SET SESSION /*!50708 max_execution_time={int(seconds * 1000)} */ "
+                f"/*M!100101 max_statement_time={seconds:.3f} */"
+            )
+            with contextlib.suppress(StatementError):  # older servers have neither variable
                 await self._connection.query(limit, timeout=self._timeout)
         if self._queries.replication_lag_seconds:
             self._has_lag, self._lag = await self._fetch_value(_LAG, self._queries.replication_lag_seconds)

@@ -21,7 +21,6 @@ from functools import partial
 from typing import Any, ClassVar, TypeVar
 
 import pymysql
-from pymysql.constants import CLIENT
 from pymysql.cursors import DictCursor
 
 from services.host import round_trips
@@ -39,6 +38,7 @@ from services.mysql.server_socket import (
     discard_result,
     os_error_text,
 )
+from services.mysql.session_state import OWN_STATEMENTS, SessionDriver
 from services.mysql.text_protocol import PING, ErrorReply, MalformedError, Result, query_packet
 
 __all__ = ["Connection", "Login", "Row", "TlsFiles", "tls_context"]
@@ -63,6 +63,7 @@ class Connection:
     """An authenticated connection. It supports only one operation at a time."""
 
     threads: ClassVar[ThreadPools] = SERVER_THREADS
+    session_setup: ClassVar[str] = OWN_STATEMENTS
 
     def __init__(self, key: InstanceKey, raw: socket.socket, driver: Any) -> None:
         self.key = key
@@ -191,15 +192,13 @@ class Connection:
             greeted()
             deadline += round_trips.allowance(_AUTHENTICATION_ROUND_TRIPS, key.hostname)
             options: dict[str, Any] = {"ssl": tls_context(tls)} if tls else {"ssl_disabled": True}
-            driver = pymysql.connections.Connection(
+            driver = SessionDriver(
+                setup=cls.session_setup,
                 host=key.hostname,
                 port=key.port,
                 user=login.user,
                 password=login.password,
-                charset="utf8mb4",
                 cursorclass=DictCursor,
-                autocommit=True,
-                client_flag=CLIENT.MULTI_STATEMENTS,
                 program_name="orchestray",
                 defer_connect=True,
                 **options,

@@ -96,17 +96,17 @@ def filter_statements(dialect: Dialect, filters: Mapping[str, str]) -> list[str]
     """Return the statements that set these filters on the dialect's channel. An empty value removes one."""
     if not filters:
         return []
-    name, escapes = quoted_text(dialect.channel or ""), "SET SESSION sql_mode = ''"
+    name = quoted_text(dialect.channel or "")
     if dialect.mariadb:
         changes = (f"SET GLOBAL {column} = {quoted_text(value)}" for column, value in filters.items())
         select = "SET SESSION default_master_connection = "
-        return [escapes, select + name, *changes, f"{select}''"]
+        return [select + name, *changes, f"{select}''"]
     lists = (
         f"{column} = ({', '.join(_literal(column, rule) for rule in _rules(value))})"
         for column, value in filters.items()
     )
     scope = f" FOR CHANNEL {name}" if dialect.since >= (8,) else ""
-    return [escapes, f"CHANGE REPLICATION FILTER {', '.join(lists)}{scope}"]
+    return [f"CHANGE REPLICATION FILTER {', '.join(lists)}{scope}"]
 
 
 def _literal(column: str, rule: str) -> str:

@@ -29,6 +29,6 @@ def quoted_file(name: str) -> str:
 
 
 def quoted_text(text: str) -> str:
-    """Escape and quote any text. The session's ``sql_mode`` must not include NO_BACKSLASH_ESCAPES."""
+    """Escape and quote any text. This relies on the ``sql_mode`` that ``session_state`` sets."""
     escaped = text.replace("\\", "\\\\").replace("'", "''").replace("\0", "\\0")
     return f"'{escaped}'"

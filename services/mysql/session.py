@@ -16,7 +16,7 @@ The following measures prevent a former leader from making changes:
   lock of its own, which lets the session that takes over find and kill it.
 - ``wait_timeout=1`` disconnects a paused leader, while a running leader sends pings. ``lock_wait_timeout``
   aborts a statement that waits for a metadata lock. It is shorter than the statement timeout, so that the
-  error shows the cause. The session uses UTC to avoid daylight saving time changes.
+  error shows the cause. Like all sessions, it uses UTC, which has no daylight saving time changes.
 """
 
 from __future__ import annotations
@@ -38,6 +38,7 @@ from services.mysql.connection import Connection, Login, Row
 from services.mysql.dialect import Dialect
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.poll import HELLO, PolledServer
+from services.mysql.session_state import OWN_SQL_MODE
 
 __all__ = ["FencedSession", "Mandate", "MandateOverError", "NewerTermError"]
 
@@ -54,7 +55,7 @@ _CLOCK_ROUND_TRIPS = 4
 _GUARD_FAILED = 1242  # the guard fails by provoking "Subquery returns more than 1 row"
 _LOCK_WAIT_SECONDS = 3.0
 """A killed session takes two seconds to exit if it was stopping an IO thread that hangs while connecting."""
-_FENCES = "SET SESSION wait_timeout=1, lock_wait_timeout=1, time_zone='+00:00'"
+_FENCES = "SET SESSION wait_timeout=1, lock_wait_timeout=1"
 _STATEMENT_SECONDS = 1.5
 _SERVER_TIME = "CAST(SYSDATE(6) AS CHAR) AS server_time"
 
@@ -278,6 +279,18 @@ class FencedSession:
         """Run read-only statements in one round trip, and return the rows of each."""
         async with self._exclusive_use():
             return await self._connection.query("; ".join(statements), timeout=timeout)
+
+    async def read_user_query(self, sql: str, *, timeout: float = 1.0) -> list[Row]:
+        """Run a configured query under the server's default ``sql_mode``, for which it was written."""
+        restore = f"SET SESSION {OWN_SQL_MODE}"
+        # The line break ends a trailing comment.
+        batch = f"SET SESSION sql_mode = DEFAULT; {sql.rstrip().rstrip(';')}\n; {restore}"
+        async with self._exclusive_use():
+            try:
+                return (await self._connection.query(batch, timeout=timeout))[1]
+            except StatementError:
+                await self._connection.query(restore, timeout=timeout)
+                raise
 
     async def read_as_strings(self, *statements: str, timeout: float = 1.0) -> list[list[Row]]:
         """Run statements like ``read_all``, but faster for wide rows. Every value is a string or None."""

@@ -17,6 +17,7 @@ from pymysql.cursors import DictCursor
 from services.model.keys import InstanceKey
 from services.mysql.column_values import flag
 from services.mysql.dialect import dialect_for, modern_columns
+from services.mysql.session_state import SessionDriver
 from services.sandbox.accounts import Account
 from services.sandbox.containers import kill_containers
 from services.sandbox.describe import ServerView
@@ -131,18 +132,17 @@ def _inspect_server(state: Sandbox, name: str, key: InstanceKey) -> ServerView:
 
 def _query_state(key: InstanceKey, account: Account) -> tuple[bool, Mapping[str, Any]]:
     """Return whether a server is writable, and its replica status (empty if it is not a replica)."""
-    connection = pymysql.connect(
+    connection = SessionDriver(
         host=key.hostname,
         port=key.port,
         user=account.user,
         password=account.password,
         ssl_disabled=True,
-        cursorclass=DictCursor,
         connect_timeout=_QUERY_SECONDS,
         read_timeout=_QUERY_SECONDS,
         write_timeout=_QUERY_SECONDS,
     )
-    with connection, connection.cursor() as cursor:
+    with connection, connection.cursor(DictCursor) as cursor:
         cursor.execute("SELECT @@global.read_only AS read_only")
         row = cursor.fetchone()
         cursor.execute(dialect_for(connection.get_server_info()).replica_status)

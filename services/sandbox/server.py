@@ -23,6 +23,7 @@ from pymysql.cursors import DictCursor
 
 from services.host.ports import LOOPBACK, free_port, is_free
 from services.model.keys import InstanceKey
+from services.mysql.session_state import SessionDriver
 from services.sandbox.binaries import Mysqld
 from services.sandbox.errors import ServerFailedError
 from services.sandbox.flavours import Flavour
@@ -210,10 +211,8 @@ class MySQLServer:
     @contextmanager
     def root(self, timeout_seconds: float = QUERY_SECONDS) -> Iterator[Connection[DictCursor]]:
         """Open a root connection through the socket. The timeout applies to each response."""
-        connection = pymysql.connect(
+        connection: Any = SessionDriver(
             user="root",
-            autocommit=True,
-            charset="utf8mb4",
             cursorclass=DictCursor,
             read_timeout=timeout_seconds,
             write_timeout=timeout_seconds,

@@ -1,4 +1,4 @@
-"""Opens and configures sessions on a MySQL or MariaDB backend.
+"""Opens and configures sessions on a MySQL or MariaDB backend, in addition to ``session_state``.
 
 - ``wait_timeout`` limits how long locks are held. A process that is paused or disconnected during a write
   keeps its locks until the server closes its session.
@@ -20,6 +20,7 @@ import pymysql
 from pymysql.constants import CLIENT, SERVER_STATUS
 
 from services.mysql.connection import tls_context
+from services.mysql.session_state import SessionDriver
 from services.store.backend import MySQLBackend
 from services.store.backend_server import BackendServer, identify_server
 from services.store.errors import StoreError
@@ -40,7 +41,7 @@ READER_IDLE_SECONDS = 60
 _IDLE_MARGIN_SECONDS = 1.0
 """A session is not reused once it is this close to its idle timeout."""
 _SETTINGS = (
-    "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', time_zone = '+00:00', "
+    "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', "
     "default_storage_engine = {engine}, innodb_lock_wait_timeout = {lock_wait}, "
     "lock_wait_timeout = {lock_wait}, wait_timeout = {idle}, foreign_key_checks = 1, unique_checks = 1",
     "SET SESSION TRANSACTION ISOLATION LEVEL {isolation}",
@@ -71,7 +72,7 @@ class _Cursor(pymysql.cursors.Cursor):
         return self.rowcount
 
 
-class Driver(pymysql.connections.Connection):
+class Driver(SessionDriver):
     """A PyMySQL connection that queues statements in ``pending`` while ``may_defer`` is set.
 
     After an error, ``unfinished`` counts the failed statement and those that followed it.
@@ -125,10 +126,9 @@ class Session:
             user=backend.user,
             password=backend.password.reveal(),
             database=database,
-            charset="utf8mb4",
             autocommit=False,
             # With FOUND_ROWS, an UPDATE reports the matched rows, as in SQLite.
-            client_flag=CLIENT.FOUND_ROWS | CLIENT.MULTI_STATEMENTS,
+            client_flag=CLIENT.FOUND_ROWS,
             connect_timeout=max(1, backend.connect_timeout_seconds),
             read_timeout=backend.connect_timeout_seconds,  # a hung server accepts but sends no handshake
             write_timeout=backend.read_timeout_seconds,

@@ -126,9 +126,8 @@ async def change_channel(
     step: Step, session: FencedSession, options: Mapping[str, str], *, then: Sequence[str] = ()
 ) -> None:
     change = session.dialect.change_options(options)
-    escapes = ["SET SESSION sql_mode = ''"] if "\\" in change else []  # clears NO_BACKSLASH_ESCAPES
     with secret_statement() if "PASSWORD" in options else contextlib.nullcontext():
-        await session.act(*escapes, change, *then, step=str(step.number))
+        await session.act(change, *then, step=str(step.number))
 
 
 def at_position(file: object, position: int | str) -> dict[str, str]:

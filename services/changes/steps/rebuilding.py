@@ -116,7 +116,7 @@ async def _clone(step: Step, env: Environment) -> None:
     (clock,) = await session.act(
         f"SET GLOBAL clone_valid_donor_list = {quoted_text(f'{donor},{_RESTART_MARKER}')}",
         session.dialect.allow_privileged_writes,  # super_read_only refuses CLONE
-        "SET SESSION lock_wait_timeout = 60, sql_mode = ''",
+        "SET SESSION lock_wait_timeout = 60",
         step=number,
         then="SELECT CAST(NOW(3) AS CHAR) AS now",
     )
@@ -166,7 +166,7 @@ async def _has_completed(step: Step, env: Environment, *, since: str) -> bool:
     began, restarted_at = time.monotonic(), math.inf
     while (waited := time.monotonic() - began) < env.timing.copy:
         try:
-            _, rows, donors = await _query(env, step.instance, "SET time_zone = '+00:00'", query, _DONORS)
+            rows, donors = await _query(env, step.instance, query, _DONORS)
             if not rows or rows[0]["state"] != "In Progress":
                 return bool(rows) and rows[0]["state"] == "Completed"
             if _has_restarted(donors):

@@ -53,7 +53,7 @@ async def read_account(session: FencedSession, query: str = "") -> ReplicationAc
     """
     if query:
         with secret_statement():
-            rows = await session.read(query)
+            rows = await session.read_user_query(query)
         values = [str(value or "") for value in decoded_values(rows[0])] if rows else []
         return ReplicationAccount(*values[:5]) if len(values) > 1 and values[0] else None
     if not session.dialect.stored_credentials_query:

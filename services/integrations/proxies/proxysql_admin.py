@@ -15,6 +15,7 @@ from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Login, Row, TlsFiles
 from services.mysql.errors import ConnectError, LostError, MySQLError, StatementError
 from services.mysql.server_socket import ThreadPools
+from services.mysql.session_state import CHARSET_ONLY
 
 __all__ = ["MonitoredHostgroups", "ProxySQLAdmin", "ProxySQLError"]
 
@@ -37,6 +38,7 @@ class MonitoredHostgroups:
 
 class _ProxyConnection(Connection):
     threads = ThreadPools("proxysql")
+    session_setup = CHARSET_ONLY
 
 
 class ProxySQLAdmin:

@@ -368,7 +368,8 @@ async def test_a_living_session_is_kept_alive(server: StandaloneServer, opened: 
 
 
 _HARMLESS = re.compile(
-    r"(SELECT|SHOW|DO IF|SET NAMES|SET AUTOCOMMIT|SET SESSION wait_timeout)\b",
+    r"(SELECT|SHOW|DO IF|SET NAMES|SET SESSION (wait_timeout|sql_auto_is_null))\b"
+    r"|/\*!\d+ SET SESSION TRANSACTION\b",
     re.IGNORECASE,
 )
 

@@ -1,0 +1,57 @@
+"""Sets the session state that orchestray relies on, whatever the global variables and ``init_connect`` say.
+
+The statements take the place of the driver's own ``SET NAMES``, so they cost no round trip. Versioned
+comments hide a variable from the servers that lack it: MariaDB skips those of MySQL 5.7 and later.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pymysql
+from pymysql.constants import CLIENT, SERVER_STATUS
+
+__all__ = ["CHARSET_ONLY", "OWN_SQL_MODE", "OWN_STATEMENTS", "USER_QUERIES", "SessionDriver"]
+
+CHARSET_ONLY = "SET NAMES utf8mb4"
+"""The setup for a peer that speaks the protocol but is not a database server."""
+
+OWN_SQL_MODE = "sql_mode = 'STRICT_TRANS_TABLES,NO_ENGINE_SUBSTITUTION'"
+"""Other modes change how quotes, backslashes, empty strings and CHAR columns are read."""
+
+USER_QUERIES = (
+    # MySQL's handshake reports autocommit as enabled even if it is not, so the driver would not set it.
+    f"{CHARSET_ONLY}, autocommit = 1, completion_type = 'NO_CHAIN', wait_timeout = 28800"
+)
+"""The setup for configured queries. They keep the server's defaults, but hold no locks between runs."""
+
+OWN_STATEMENTS = (
+    f"{USER_QUERIES}, {OWN_SQL_MODE}, time_zone = '+00:00', lc_messages = 'en_US', "
+    "sql_select_limit = 18446744073709551615, sql_big_selects = 1, sql_safe_updates = 0, "
+    "sql_quote_show_create = 1"
+    "/*!50708 , max_execution_time = 0 */"
+    "/*M!100300 , max_statement_time = 0, idle_transaction_timeout = 0, "
+    "idle_readonly_transaction_timeout = 0, idle_write_transaction_timeout = 0 */; "
+    # A separate statement is parsed under the new sql_mode, in which '' is not NULL.
+    "SET SESSION sql_auto_is_null = 0 /*M!100300 , default_master_connection = '' */; "
+    "/*!50605 SET SESSION TRANSACTION READ WRITE */"
+)
+"""The setup for orchestray's own statements. Fenced and backend sessions then shorten their timeouts."""
+
+
+class SessionDriver(pymysql.connections.Connection):
+    """A PyMySQL connection that runs ``setup`` as part of logging in. It allows several statements."""
+
+    def __init__(self, *, setup: str = OWN_STATEMENTS, client_flag: int = 0, **options: Any) -> None:
+        self._setup = setup
+        options.setdefault("autocommit", None)
+        super().__init__(charset="utf8mb4", client_flag=client_flag | CLIENT.MULTI_STATEMENTS, **options)
+
+    def set_character_set(self, charset: str, collation: str | None = None) -> None:
+        """Run the setup. PyMySQL calls this method once, right after authentication."""
+        with self.cursor(pymysql.cursors.Cursor) as cursor:
+            cursor.execute(self._setup)
+            while cursor.nextset():
+                pass
+            if self.server_status & SERVER_STATUS.SERVER_STATUS_IN_TRANS:  # type: ignore[attr-defined]
+                cursor.execute("COMMIT")  # init_connect has begun a transaction
