@@ -102,17 +102,19 @@ spec:
           ports:
             - { name: http, containerPort: 3000 }
             - { name: raft, containerPort: 10008 }
+          # These paths need no password and no URLPrefix. With UseSSL, add scheme: HTTPS to each probe.
+          # With StatusOUVerify, use exec: { command: [orchestray, health] } instead, and --ready for readiness.
           startupProbe:
-            httpGet: { path: /api/lb-check, port: http }
+            httpGet: { path: /health/live, port: http }
             periodSeconds: 2
             timeoutSeconds: 3
             failureThreshold: 60
-          readinessProbe: # lb-check would also succeed on a member that is locked out of raft
+          readinessProbe: # /health/live would also succeed on a member that is locked out of raft
             httpGet: { path: /health/ready, port: http }
             periodSeconds: 5
             timeoutSeconds: 3
           livenessProbe: # it restarts its own parts, so this is for a node that cannot
-            httpGet: { path: /api/lb-check, port: http }
+            httpGet: { path: /health/live, port: http }
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6

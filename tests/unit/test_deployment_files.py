@@ -18,6 +18,7 @@ from actors.processes import dashboard
 from services.config import load
 from tests.support.hosts.units import UNITS, Unit, environment_of
 from tests.support.paths import ROOT
+from tests.unit.api.app_client import client_of, memory_node
 
 SECRETS = {"ORCHESTRAY_RAFT_SECRET": "sixteen-characters", "ORCHESTRAY_PASSWORD": "x"}
 NAMES = [file.name for file in sorted(UNITS.glob("*.service"))]
@@ -172,3 +173,20 @@ def test_all_pods_have_one_configuration(pod: str, monkeypatch: pytest.MonkeyPat
     loaded = load([file], strict=True)
     assert loaded.warnings == ()
     assert loaded.settings.RaftAdvertise == f"{pod}.orchestray-nodes:10008"
+
+
+@pytest.mark.parametrize("method", ["", "basic", "multi", "proxy", "token"])
+async def test_the_shipped_probes_need_no_password_and_no_prefix(method: str, tmp_path: Path) -> None:
+    (pods,) = [one["spec"]["template"] for one in _manifests() if one["kind"] == "StatefulSet"]
+    (container,) = pods["spec"]["containers"]
+    paths = [container[f"{kind}Probe"]["httpGet"]["path"] for kind in ("startup", "readiness", "liveness")]
+    for page in ("api.md", "proxies.md"):
+        paths += re.findall(r"option httpchk GET (\S+)", (ROOT / "docs" / page).read_text())
+    keys = {"HTTPAuthUser": "dba", "HTTPAuthPassword": "secret", "AuthUserHeader": "X-User"}
+    async with (
+        memory_node(tmp_path, AuthenticationMethod=method, URLPrefix="/orc", **keys) as node,
+        client_of(node, peer="192.0.2.7") as kubelet,
+    ):
+        for path in paths:
+            reply = await kubelet.get(path)
+            assert (reply.status_code, list(reply.json())) == (200, ["status"]), path

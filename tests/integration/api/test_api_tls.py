@@ -13,7 +13,7 @@ import pytest
 from services.leadership.raft.config import TlsFiles
 from tests.support.hosts.certificates import Authority
 from tests.support.mysql.servers import wait_until
-from tests.support.nodes.node import Node
+from tests.support.nodes.node import Node, orchestray
 
 
 def _status(node: Node, path: str, authority: Path, caller: TlsFiles | None = None) -> int:
@@ -55,3 +55,35 @@ def test_mutual_tls(tmp_path: Path, make_node: Callable[..., Node]) -> None:
     with pytest.raises(OSError, match=r"(?i)reset|remote end|disconnected|aborted|refused"):
         node.get("clusters")
     node.wait_said("leads with term", 20)  # the events come over TLS, too
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("method", ["", "basic", "multi", "proxy", "token"])
+def test_the_health_command_passes_every_kind_of_access_control(
+    method: str, tmp_path: Path, make_node: Callable[..., Node]
+) -> None:
+    authority = Authority(tmp_path / "ca")
+    own = authority.files("127.0.0.1")
+    node = make_node(
+        {
+            "AuthenticationMethod": method,
+            "HTTPAuthUser": "dba",
+            "HTTPAuthPassword": "only for this test",
+            "AuthUserHeader": "X-User",
+            "URLPrefix": "orc/",
+            "UseSSL": True,
+            "UseMutualTLS": True,
+            "StatusOUVerify": method != "basic",
+            "SSLCertFile": str(own.certificate),
+            "SSLPrivateKeyFile": str(own.key),
+            "SSLCAFile": str(authority.file),
+            "SSLValidOUs": ["dba"],
+        }
+    )
+    command = ("health", "--config", str(node.config))
+    assert orchestray(*command).returncode == 1
+    node.launch()
+    node.wait_said("leads with term", 60)
+    wait_until(lambda: orchestray(*command, "--ready").stdout == "ready\n", 20, lambda: node.said)
+    assert orchestray(*command).stdout == "alive\n"
+    assert _status(node, "health/live", authority.file) == (200 if method == "basic" else 401)
