@@ -43,6 +43,7 @@ from services.planning.rejoin.delete_evidence import (
     with_reused_gtids,
 )
 from services.planning.rejoin.delete_gate import (
+    MAX_WAITING_GROUPS,
     Condition,
     DeleteFacts,
     Verdict,
@@ -286,7 +287,8 @@ class Deletions:
             writes = Writes(
                 count=sum(part.dumped.count for part in parts),
                 seconds_after_failover=max(part.dumped.last_written_at for part in (*parts, *logs)) - began,
-                share_a_connection=any(log.dumped.share_a_connection for log in logs) if logs else None,
+                share_a_connection=_share_a_connection(logs),
+                commit_groups=sum(log.dumped.commit_groups or 0 for log in logs) or None,
             )
             facts = replace(facts, saved=wanted, writes=writes)
         return replace(evidence, facts=facts, files=tuple(str(part.path) for part in parts if part.path))
@@ -301,12 +303,14 @@ class Deletions:
     ) -> list[SavedTransactions]:
         """Return logs of the transactions that identify the clients' connections, or [] if there are none.
 
-        A MySQL replica logs the IDs of its applier threads instead, so the old master's log is needed.
+        A replica logs its own applier threads and group commits instead, so the old master's log is needed.
         """
-        if failover is None or sum(part.dumped.count for part in parts) == 1:
+        count = sum(part.dumped.count for part in parts)
+        if failover is None or count == 1:
             return parts
         author = _old_master(failover)
-        if author.is_mariadb or all(part.server.key == author.key for part in parts):
+        is_few = author.is_mariadb and count <= MAX_WAITING_GROUPS  # however they were grouped
+        if is_few or all(part.server.key == author.key for part in parts):
             return parts
         try:
             credentials = login(self._runner.settings_of(view))
@@ -353,6 +357,12 @@ class Deletions:
             copy_problems=(*lacking, *problems),
         )
         return replace(evidence, facts=facts, uncloned=uncloned)
+
+
+def _share_a_connection(logs: list[SavedTransactions]) -> bool | None:
+    """Combine the answers of the logs. Connections are not compared across logs, so that is unknown."""
+    answers = [log.dumped.share_a_connection for log in logs]
+    return answers[0] if len(answers) == 1 else any(answers) or None
 
 
 async def _add_reused_gtids(

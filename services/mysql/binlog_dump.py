@@ -40,7 +40,9 @@ class DumpResult:
     count: int
     last_written_at: float
     """The Unix time of the newest event, converted to this host's clock."""
-    share_a_connection: bool
+    share_a_connection: bool | None
+    """None if the events do not identify the connection of every transaction."""
+    commit_groups: int | None = None
 
 
 async def prepare_dump(connection: Connection, wanted: TransactionSet) -> DumpRequest:
@@ -115,5 +117,6 @@ async def dump_transactions(
     return DumpResult(
         count=copier.count,
         last_written_at=copier.last_timestamp + clock_offset,
-        share_a_connection=copier.share_a_connection,
+        share_a_connection=copier.clients.share_a_connection,
+        commit_groups=copier.clients.commit_groups,
     )

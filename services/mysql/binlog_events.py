@@ -9,17 +9,16 @@ from collections.abc import Callable
 from services.model.gtid import GtidSet
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
+from services.mysql.binlog_clients import ClientTracker
 
 __all__ = ["TooLargeError", "TransactionCopier", "encode_gtids"]
 
 _MAGIC = b"\xfebin"
 _HEADER = struct.Struct("<IBI")  # timestamp, type, server id
 _BODY = 19
-_QUERY, _FORMAT, _GTID, _ANONYMOUS_GTID, _TAGGED_GTID, _MARIADB_GTID = 2, 15, 33, 34, 42, 162
+_FORMAT, _GTID, _ANONYMOUS_GTID, _TAGGED_GTID, _MARIADB_GTID = 15, 33, 34, 42, 162
 _OUTSIDE_TRANSACTIONS = frozenset({3, 4, 27, 35, 41, 161, 163, 164})
 """Event types: stop, rotate, heartbeats, a file's initial GTID state, checkpoints and start of encryption."""
-_MAX_TRACKED_CONNECTIONS = 100_001
-"""One more than the maximum value of ``max_connections``."""
 
 
 class TooLargeError(Exception):
@@ -31,11 +30,10 @@ class TransactionCopier:
 
     def __init__(self, wanted: TransactionSet, write: Callable[[bytes], object], max_bytes: int) -> None:
         self.count = self.last_timestamp = 0
-        self.share_a_connection = False
+        self.clients = ClientTracker()
         self._wanted, self._write, self._bytes_left = wanted, write, max_bytes
         self._pending, self._format = _MAGIC, b""
-        self._is_copying = self._awaits_query = False
-        self._connections: set[bytes] = set()
+        self._is_copying = False
         self._last_gtids: dict[tuple[int, int], int] = {}
 
     @property
@@ -54,25 +52,19 @@ class TransactionCopier:
         if kind == _FORMAT:
             self._format, self._is_copying = event, False
         elif kind in (_GTID, _ANONYMOUS_GTID, _TAGGED_GTID, _MARIADB_GTID):
-            self._is_copying = self._awaits_query = self._is_wanted(event, kind, server_id)
-            self.count += self._is_copying
+            self._is_copying = self._is_wanted(event, kind, server_id)
+            if self._is_copying:
+                self.count += 1
+                self.clients.begin(event)
         if not self._is_copying or kind in _OUTSIDE_TRANSACTIONS:
             return
-        # MariaDB does not log BEGIN, so only some of its transactions carry a connection ID.
-        if kind == _QUERY and self._awaits_query:
-            self._record_connection(event[5:9] + event[_BODY : _BODY + 4])
+        self.clients.feed(event)
         self.last_timestamp = max(self.last_timestamp, timestamp)
         data, self._pending, self._format = self._pending + self._format + event, b"", b""
         self._bytes_left -= len(data)
         if self._bytes_left < 0:
             raise TooLargeError
         self._write(data)
-
-    def _record_connection(self, connection: bytes) -> None:
-        self._awaits_query = False
-        self.share_a_connection |= connection in self._connections
-        if len(self._connections) < _MAX_TRACKED_CONNECTIONS:
-            self._connections.add(connection)
 
     def _is_wanted(self, event: bytes, kind: int, server_id: int) -> bool:
         if kind == _ANONYMOUS_GTID:

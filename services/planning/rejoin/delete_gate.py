@@ -15,6 +15,7 @@ from services.model.plurals import name_list, pluralize
 from services.model.transactions import TransactionSet
 
 __all__ = [
+    "MAX_WAITING_GROUPS",
     "Condition",
     "DeleteFacts",
     "Identity",
@@ -28,11 +29,13 @@ __all__ = [
 
 _TOLERANCE_SECONDS = 1.0
 """The tolerance for comparing times, because binary logs and the store record whole seconds."""
+MAX_WAITING_GROUPS = 3
+"""On MariaDB, one group commit waits for its acknowledgement, one is written behind it, and one is queued."""
 _MAX_LISTED = 5
 _CONNECTION_DOUBTS = {
     False: "",
     True: "one connection committed several of them",
-    None: "the old master's binary log, which shows who committed them, could not be read",
+    None: "the connections that committed them could not be read from the old master's binary log",
 }
 
 
@@ -73,7 +76,9 @@ class Writes:
     seconds_after_failover: float
     """The time from the start of the failover to the last extra transaction; negative if that was earlier."""
     share_a_connection: bool | None = False
-    """None if the binary log that identifies the clients' connections could not be read."""
+    """None if the connection of any transaction could not be read."""
+    commit_groups: int | None = None
+    """The number of group commits. MariaDB logs these, but no connection for row-based transactions."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -208,8 +213,17 @@ def _why_possibly_acknowledged(facts: DeleteFacts) -> str:
         return "it is unknown when they were written"
     if writes.seconds_after_failover > _TOLERANCE_SECONDS and _subtract(facts.extra, facts.seen_waiting):
         return f"the last one was written {writes.seconds_after_failover:.0f} s after the failover began"
+    return _why_not_all_waiting(writes, facts)
+
+
+def _why_not_all_waiting(writes: Writes, facts: DeleteFacts) -> str:
     if writes.count > facts.max_waiting:
         return f"there are {writes.count}, but at most {facts.max_waiting} could have been waiting"
+    if writes.share_a_connection is None and writes.commit_groups is not None:
+        limit = MAX_WAITING_GROUPS + (facts.seen_waiting.count if facts.seen_waiting else 0)
+        if writes.commit_groups <= limit:
+            return ""
+        return f"they form {writes.commit_groups} group commits, but at most {limit} could have been waiting"
     return _CONNECTION_DOUBTS[writes.share_a_connection]
 
 

@@ -56,6 +56,8 @@ FAULTS = [
     (Condition.UNACKNOWLEDGED, {"max_waiting": 1}),
     (Condition.UNACKNOWLEDGED, {"writes": replace(WRITES, share_a_connection=True)}),
     (Condition.UNACKNOWLEDGED, {"writes": replace(WRITES, share_a_connection=None)}),
+    (Condition.UNACKNOWLEDGED, {"writes": replace(WRITES, share_a_connection=None, commit_groups=4)}),
+    (Condition.UNACKNOWLEDGED, {"writes": replace(WRITES, share_a_connection=True, commit_groups=2)}),
     (Condition.SAFE_PROMOTIONS, {"promotions": None}),
     (Condition.SAFE_PROMOTIONS, {"promotions": (SAFE, replace(SAFE, is_forced=True))}),
     (Condition.SAFE_PROMOTIONS, {"promotions": (Promotion(), SAFE)}),
@@ -165,3 +167,13 @@ def test_every_condition_has_a_case():
 def test_a_copy_is_repeated_only_over_data_that_the_first_attempt_covered(now, is_repeated):
     first = replace(CRASHED, server=replace(CRASHED.server, name="server_id 1"))
     assert (not why_not_repeat(replace(first, **now), approval(first))) is is_repeated
+
+
+def test_few_group_commits_stand_in_for_the_connections_that_mariadb_does_not_log():
+    def allows(groups, **facts):
+        writes = replace(WRITES, share_a_connection=None, commit_groups=groups)
+        return delete_gate(replace(CRASHED, writes=writes, **facts)).is_allowed
+
+    assert allows(3)
+    assert allows(4, seen_waiting=gtids("0-1-12..12"))
+    assert not allows(5, seen_waiting=gtids("0-1-12..12"))

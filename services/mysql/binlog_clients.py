@@ -1,0 +1,90 @@
+"""Works out from binary log events which client connections wrote a series of transactions."""
+
+from __future__ import annotations
+
+import struct
+
+__all__ = ["ClientTracker"]
+
+_BODY = 19
+_WITH_THREAD_ID = frozenset({2, 18, 165})
+"""Event types: query, the statement of LOAD DATA, and MariaDB's compressed query."""
+_PAYLOAD, _MARIADB_GTID = 40, 162
+_PAYLOAD_END, _PAYLOAD_COMPRESSION = 0, 2
+_ZSTD, _UNCOMPRESSED = 0, 255
+_INTEGER_BYTES = {0xFC: 2, 0xFD: 3, 0xFE: 8}
+_HAS_COMMIT_ID = 2
+_MAX_TRACKED_CONNECTIONS = 100_001
+"""One more than the maximum value of ``max_connections``."""
+
+
+class ClientTracker:
+    """Call `begin` with each transaction's GTID event, and `feed` with its other events."""
+
+    def __init__(self) -> None:
+        self.commit_groups: int | None = None
+        """The number of group commits that wrote the transactions. Only MariaDB logs this."""
+        self._transactions = self._identified = 0
+        self._awaits_id = self._has_repeated = False
+        self._connections: set[bytes] = set()
+        self._commit_id = b""
+
+    @property
+    def share_a_connection(self) -> bool | None:
+        """Return whether one connection wrote two of the transactions, or None if the events do not tell."""
+        if self._has_repeated or self._transactions <= 1:
+            return self._has_repeated
+        return False if self._identified == self._transactions else None
+
+    def begin(self, event: bytes) -> None:
+        self._transactions += 1
+        self._awaits_id = True
+        if event[4] == _MARIADB_GTID:
+            has_id = event[_BODY + 12] & _HAS_COMMIT_ID  # a transaction that commits alone has none
+            commit_id = event[_BODY + 13 : _BODY + 21] if has_id else b""
+            self.commit_groups = (self.commit_groups or 0) + (not has_id or commit_id != self._commit_id)
+            self._commit_id = commit_id
+
+    def feed(self, event: bytes) -> None:
+        if not self._awaits_id:
+            return
+        if event[4] == _PAYLOAD:
+            event = _start_of_payload(event)
+        if len(event) < _BODY + 4 or event[4] not in _WITH_THREAD_ID:
+            return
+        connection = event[5:9] + event[_BODY : _BODY + 4]  # server ID and thread ID
+        self._awaits_id = False
+        self._identified += 1
+        self._has_repeated |= connection in self._connections
+        if len(self._connections) < _MAX_TRACKED_CONNECTIONS:
+            self._connections.add(connection)
+
+
+def _start_of_payload(event: bytes) -> bytes:
+    """Return the first bytes of a compressed transaction, which begins with BEGIN, or b"" if unreadable."""
+    import zstandard  # most nodes never need it
+
+    position, compression = _BODY, None
+    try:
+        while True:  # the header is a list of fields, each with its type and length
+            field, position = _read_integer(event, position)
+            if field == _PAYLOAD_END:
+                break
+            length, position = _read_integer(event, position)
+            if field == _PAYLOAD_COMPRESSION:
+                compression, _ = _read_integer(event, position)
+            position += length
+        if compression == _ZSTD:
+            with zstandard.ZstdDecompressor().stream_reader(memoryview(event)[position:]) as reader:
+                return reader.read(_BODY + 4)
+    except (struct.error, zstandard.ZstdError):
+        return b""
+    return event[position : position + _BODY + 4] if compression == _UNCOMPRESSED else b""
+
+
+def _read_integer(data: bytes, position: int) -> tuple[int, int]:
+    """Return a length-encoded integer and the position after it."""
+    (first,) = struct.unpack_from("B", data, position)
+    size = _INTEGER_BYTES.get(first, 0)
+    end = position + 1 + size
+    return int.from_bytes(data[position + 1 : end], "little") if size else first, end
