@@ -1,8 +1,16 @@
-"""The privileges that plan steps require, independent of the server's flavour."""
+"""The privileges that plan steps and optional features require, independent of the server's flavour."""
 
 from enum import Enum
 
-__all__ = ["Ability"]
+__all__ = ["Ability", "Feature"]
+
+
+class Feature(str, Enum):
+    """An optional feature that needs more privileges than a failover does."""
+
+    REBUILD = "rebuild"
+    CLONE = "clone"
+    EVENTS = "events"
 
 
 class Ability(Enum):

@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import Enum
 
+from services.model.abilities import Feature
 from services.model.channel import GROUP_CHANNELS, NO_TLS, Channel, ChannelTls, ThreadState
 from services.model.commit_wait import CommitWait
 from services.model.coordinates import INNODB_BINLOG_SUFFIX, NO_COORDINATES, BinlogCoordinates
@@ -18,7 +19,7 @@ from services.model.master_settings import SettingValues
 from services.model.records.cluster_record import NO_MEMBERSHIP, ClusterKind, Membership, WriteState
 from services.model.records.departure import NO_POSITION, Departure, Position
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord
-from services.model.reported_replica import ReportedReplica
+from services.model.reported_replica import DumpThread, ReportedReplica
 from services.model.scheduled_event import ScheduledEvent
 from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES, SemiSyncNames
 
@@ -119,6 +120,8 @@ class Instance:
     replicas: tuple[InstanceKey, ...] = ()  # as listed by this server; may include undiscovered replicas
     registered_replicas: tuple[ReportedReplica, ...] = ()  # the replicas' ids, as listed by this server
     unlisted_replicas: int = 0  # GTID dump threads beyond those
+    dump_threads: tuple[DumpThread, ...] = ()
+    binlog_readers: tuple[InstanceKey, ...] = ()  # derived: listed addresses that are not those of replicas
 
     channels: tuple[Channel, ...] = ()
     """All replication channels, in the order in which the server lists them."""
@@ -201,6 +204,8 @@ class Instance:
     """The privileges that orchestray's account lacks for a recovery, followed by the GRANT that adds them."""
     missing_grant: str = ""
     """The GRANT statement that adds the missing privileges."""
+    missing_feature_privileges: tuple[tuple[Feature, str], ...] = ()
+    """The privileges that the account lacks for each optional feature, whether or not that is enabled."""
 
     refused_connections: int = 0
     """The number of connections refused since startup because the connection limit was reached."""

@@ -1,4 +1,4 @@
-"""A replica as its source lists it (``SHOW REPLICAS``)."""
+"""A replica as its source lists it: in ``SHOW REPLICAS``, and in the process list."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from services.model.fast_pickle import fast_pickle
 
-__all__ = ["ReportedReplica"]
+__all__ = ["DumpThread", "ReportedReplica"]
 
 
 @fast_pickle
@@ -18,3 +18,12 @@ class ReportedReplica:
     port: int = 0
     server_id: int = 0
     server_uuid: str = ""  # empty on MariaDB
+
+
+@fast_pickle
+@dataclass(frozen=True, slots=True, order=True)
+class DumpThread:
+    """The connection of a replica or of another binary log reader."""
+
+    host: str
+    user: str

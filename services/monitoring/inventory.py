@@ -15,7 +15,6 @@ from services.model.commit_wait import is_waiting_for_ack
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.keys import InstanceKey, shared_key
 from services.model.poll_reports import DeltaReport, Report
-from services.model.topology.ancestry import was_never_polled
 from services.model.topology.change_log import ChangeLog
 from services.model.topology.merging import as_promoted, merge, merge_difference
 from services.model.topology.name_table import with_known_names
@@ -24,6 +23,7 @@ from services.monitoring.analysis_quota import AnalysisQuota
 from services.monitoring.cluster_record_tracker import MembershipTracker
 from services.monitoring.death_evidence import FailureEvidence
 from services.monitoring.earlier_failover import index_by_gtid_origin
+from services.monitoring.listed_replicas import ListedReplicas
 from services.monitoring.named_instances import NamedInstances
 from services.monitoring.policy import InventoryPolicy
 from services.monitoring.poll_changes import (
@@ -56,6 +56,7 @@ class Inventory(NamedInstances):
         self._stated_at: dict[InstanceKey, float] = {}
         """When the Leader last stated a server's role or ``read_only``."""
         self._awaiting_lookup: dict[InstanceKey, bool] = {}
+        self._listed = ListedReplicas(self._known, self._names)
         self._identities: dict[str, ClusterIdentity] = {}
         self._deposed: frozenset[InstanceKey] = frozenset()
         self.evidence = FailureEvidence(self._instances)
@@ -296,30 +297,31 @@ class Inventory(NamedInstances):
 
     def observe(self, observations: Collection[Observation], *, now: float, utc: str) -> Changes:
         """Merge full probe reports, ignoring those for unknown servers."""
-        readers = {seen.key for seen in observations if self._is_binlog_reader(seen)}
-        for key in readers:
-            self._remove(key)
-            self._forgotten[key] = now + _BINLOG_READER_SECONDS
+        readers = self._listed.readers_before_merge(observations)
+        self._drop_readers(readers, now)
         changes = self._observe(observations, now, utc)
+        if hidden := self._listed.readers_after_merge(observations, now):
+            self._drop_readers(hidden, now)
+            readers |= hidden
         if readers:
-            changes = replace(changes, dropped=changes.dropped | readers, affects_analysis=True)
+            changes = replace(
+                changes,
+                discovered=changes.discovered - readers,
+                dropped=changes.dropped | readers,
+                poll_now=changes.poll_now - readers,
+                messages=tuple(message for message in changes.messages if message[0] not in readers),
+                affects_analysis=True,
+            )
         for key in (seen.key for seen in observations):
             own = key if key in self._instances else self._names.resolve(key)
             if own in self._instances:
                 self._record_report(own, now)
         return changes
 
-    def _is_binlog_reader(self, seen: Observation) -> bool:
-        """Return whether the address is that of a tool like gh-ost, which only registers as a replica."""
-        known = self._instances.get(seen.key)
-        if seen.outcome is not CheckOutcome.REFUSED or known is None or not was_never_polled(known):
-            return False
-        others = self._instances.values()
-        return (
-            known.last_check_outcome is CheckOutcome.UNKNOWN
-            and any(seen.key in other.replicas for other in others)
-            and all(seen.key != other.master_key for other in others)
-        )
+    def _drop_readers(self, keys: Iterable[InstanceKey], now: float) -> None:
+        for key in keys:
+            self._remove(key)
+            self._forgotten[key] = now + _BINLOG_READER_SECONDS
 
     def observe_on_request(self, observations: Collection[Observation], *, now: float, utc: str) -> Changes:
         """Merge on-demand polls. Unlike `observe`, this does not enable analysis for the servers."""
@@ -369,6 +371,8 @@ class Inventory(NamedInstances):
                 discovered |= self._add_linked(merged, now)
             elif merged.may_be_waiting_for_ack and is_waiting_for_ack(merged.commit_wait):
                 blocked.append(merged)
+        for source in self._listed.take_waiting():
+            discovered |= self._add_linked(source, now)
         changes = Changes(
             discovered=frozenset(discovered),
             dropped=frozenset(dropped),
@@ -412,7 +416,13 @@ class Inventory(NamedInstances):
 
     def _add_linked(self, instance: Instance, now: float) -> set[InstanceKey]:
         """Add a server's sources and replicas, and return those that were not yet known."""
-        return {key for key in self._linked_servers(instance) if self.add(key, now)}
+        new = self._linked_servers(instance) - self._instances.keys()
+        if not new:
+            return set()
+        guessed = self._listed.guessed(instance)
+        added = {key for key in new - guessed if self.add(key, now)}
+        due = self._listed.guesses_to_try(instance, self._awaiting_lookup) if new & guessed else set()
+        return added | {key for key in new & due if self.add(key, now)}
 
     def _linked_servers(self, instance: Instance) -> set[InstanceKey]:
         members = (*instance.replicas, *instance.replication_group_members)

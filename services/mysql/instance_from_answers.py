@@ -12,7 +12,7 @@ from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.model.instance import Instance
 from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
-from services.model.reported_replica import ReportedReplica
+from services.model.reported_replica import DumpThread, ReportedReplica
 from services.model.scheduled_event import ScheduledEvent
 from services.mysql.channels_from_rows import (
     apply_ciphersuites,
@@ -34,7 +34,7 @@ from services.mysql.instance_from_rows import (
     variable_fields,
 )
 from services.mysql.poll_queries import NEWER_SOURCE, STRICT_MODE, Topic
-from services.mysql.privileges import is_granted, missing_privileges
+from services.mysql.privileges import is_granted, missing_feature_privileges, missing_privileges
 
 __all__ = [
     "Answers",
@@ -49,6 +49,7 @@ __all__ = [
 Answers = Mapping[Topic, list[Row]]
 _DUMP = "Binlog Dump"
 _SCHEDULER = "event_scheduler"
+_MAX_GUESSES = 64
 _ROUTINE_TOPICS = frozenset({Topic.VARIABLES, Topic.CHANNELS, Topic.LOG, Topic.STATUS})
 _EVENT_TOPICS = frozenset({Topic.EVENTS, Topic.GRANTS, Topic.DUMPS})
 
@@ -63,44 +64,33 @@ def discovered_replicas(
 ) -> tuple[InstanceKey, ...]:
     """Return the replica addresses, based on SHOW REPLICAS (``registered``) and the dump threads.
 
-    A replica that reports a host and port gets that address. A replica that reports only a port gets the
-    client address of the unmatched dump threads, provided that they all share one. As in orchestrator, each
-    remaining dump thread is assumed to belong to a replica that listens on the same port as this server.
+    A replica that reports a host and port gets that address. Nothing links a replica that reports only a port
+    to its dump thread, so the port is tried at the client address of every thread that no named replica
+    accounts for. ``services.model.topology.binlog_readers`` sorts out the wrong guesses.
 
-    Host names cannot be compared with IP addresses, and a server discovered under two names would look like
-    two servers with one UUID, neither of which could be promoted. Dump threads are therefore ignored unless
-    they outnumber the named replicas and it is clear which ones are extra. A second thread from a named
-    replica's address is ignored too, because a replica that has just reconnected has two.
+    ``is_listed`` means that SHOW REPLICAS is complete. Every replica registers, so an unlisted dump thread
+    then belongs to a binary log reader. Otherwise, as in orchestrator, it is assumed to belong to a replica
+    that listens on the same port as this server, provided that it is clear which threads are unlisted.
 
-    ``is_listed`` means that SHOW REPLICAS succeeded. Every replica registers, so an unlisted dump thread then
-    belongs to a binary log client. Replicas that connect as an ignored user are omitted, but SHOW REPLICAS
-    includes user names only if the source is configured to show them.
+    Replicas that connect as an ignored user are omitted, but SHOW REPLICAS includes user names only if the
+    source is configured to show them.
     """
-    named: set[InstanceKey] = set()
-    ports: set[int] = set()
-    for row in registered:
-        host, port = str(row.get("Host") or ""), int(row.get("Port") or 0)
-        if ignores_user(str(row.get("User") or "")):
-            continue
-        if host and port:
-            named.add(InstanceKey(host, port))
-        elif port:
-            ports.add(port)
+    rows = registered_replicas(row for row in registered if not ignores_user(str(row.get("User") or "")))
+    named = {InstanceKey(row.hostname, row.port) for row in rows if row.hostname and row.port}
+    ports = {row.port for row in rows if row.port and not row.hostname}
     if is_listed and not ports:
         return tuple(sorted(named))
     hosts = [_client_host(row) for row in dump_threads if not ignores_user(str(row.get("User") or ""))]
-    named_hosts = [key.hostname for key in named]
-    spare = [host for host in hosts if host and host not in named_hosts]
-    unnamed = max(0, len(hosts) - len(named))
-    if not spare and ports:
-        spare = hosts[len(named) :]
-    elif len(spare) > unnamed:
-        spare = []
-    origins = set(spare)
-    if ports and len(origins) == 1:
-        origin = origins.pop()
-        return tuple(sorted(named | {InstanceKey(origin, port) for port in ports}))
-    return tuple(sorted(named | {InstanceKey(host, own_port) for host in origins}))
+    if ports:
+        # A registration without a UUID may be that of a reader, which can name any host.
+        explained = Counter(row.hostname for row in rows if row.port and row.server_uuid)
+        origins = set(Counter(hosts) - explained)
+        if len(origins) * len(ports) > max(_MAX_GUESSES, len(origins), len(ports)):
+            ports = {own_port}
+    else:
+        spare = [host for host in hosts if all(host != key.hostname for key in named)]
+        origins, ports = set(spare) if len(spare) <= len(hosts) - len(named) else set(), {own_port}
+    return tuple(sorted(named | {InstanceKey(host, port) for host in origins if host for port in ports}))
 
 
 def registered_replicas(rows: Iterable[Row]) -> tuple[ReportedReplica, ...]:
@@ -295,6 +285,7 @@ def _replica_fields(key: InstanceKey, answers: Answers, policy: DiscoveryPolicy)
             ignores_user=policy.ignores_user,
         ),
         "registered_replicas": listed,
+        "dump_threads": tuple(sorted(DumpThread(_client_host(row), text(row.get("User"))) for row in dumps)),
     }
 
 
@@ -325,6 +316,7 @@ def _privilege_fields(version: str, answers: Answers, policy: DiscoveryPolicy) -
         "replication_credentials_available": policy.has_credentials or kept,
         "lacking_privileges": "; ".join(filter(None, lacking)),
         "missing_grant": missing.statement if missing else "",
+        "missing_feature_privileges": missing_feature_privileges(version, answers.get(Topic.GRANTS, [])),
     }
 
 

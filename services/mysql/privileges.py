@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from services.model.abilities import Ability
+from services.model.abilities import Ability, Feature
 from services.model.versions import Version
 
 __all__ = [
@@ -25,6 +25,7 @@ __all__ = [
     "Privilege",
     "account_of",
     "is_granted",
+    "missing_feature_privileges",
     "missing_privileges",
     "required_privilege",
     "sees_all_tables",
@@ -100,6 +101,7 @@ MARIADB_PRIVILEGES: tuple[Privilege, ...] = (
 # privilege. tests/integration/sandbox/test_sandbox_grants.py revokes each listed one to prove it is needed.
 
 _ALL = "ALL PRIVILEGES"
+_SEE_TABLES = ("SHOW VIEW", "SELECT", "REFERENCES")
 _GLOBAL = re.compile(r"^GRANT (.+) ON \*\.\* TO ", re.DOTALL)
 _ACCOUNT = re.compile(r""" TO ([`'"][^`'"]*[`'"]@[`'"][^`'"]*[`'"])""")
 _ROLE = re.compile(r"^GRANT [`'\"]")
@@ -123,9 +125,7 @@ def is_granted(name: str, grants: Iterable[Mapping[str, Any]]) -> bool:
 def sees_all_tables(grants: Sequence[Mapping[str, Any]]) -> bool:
     """Return whether the account can see every table in information_schema.TABLES."""
     has_exceptions = any(text.startswith("REVOKE") for text in _grant_texts(grants))
-    return not has_exceptions and any(
-        is_granted(name, grants) for name in ("SHOW VIEW", "SELECT", "REFERENCES")
-    )
+    return not has_exceptions and any(is_granted(name, grants) for name in _SEE_TABLES)
 
 
 def account_of(grants: Iterable[Mapping[str, Any]]) -> str:
@@ -185,6 +185,29 @@ def missing_privileges(
         return None
     statement = f"GRANT {missing} ON *.* TO {account}"
     return MissingPrivileges(missing, statement, has_roles=any(map(_ROLE.match, texts)))
+
+
+def missing_feature_privileges(
+    version_text: str, grants: Sequence[Mapping[str, Any]]
+) -> tuple[tuple[Feature, str], ...]:
+    """Return each privilege that the account lacks for an optional feature. No rows mean no result."""
+    granted = _parse_grants(_grant_texts(grants))
+    if not granted:
+        return ()
+    numbers, is_mariadb = Version.parse(version_text).numbers, "mariadb" in version_text.lower()
+    needed = [(Feature.EVENTS, "EVENT")]
+    if is_mariadb:
+        needed += [(Feature.REBUILD, "REPLICATION SLAVE"), (Feature.EVENTS, "SUPER")]
+        if numbers >= (10, 5) and (numbers >= _SPLIT or "SUPER" not in granted):
+            needed.append((Feature.EVENTS, "SET USER"))
+    elif numbers >= (8,) and "SUPER" not in granted:
+        needed.append((Feature.EVENTS, "SET_ANY_DEFINER" if numbers >= (8, 2) else "SET_USER_ID"))
+    if not is_mariadb and numbers >= (8, 0, 17):
+        needed += [(Feature.CLONE, "CLONE_ADMIN"), (Feature.CLONE, "BACKUP_ADMIN")]
+    missing = () if _ALL in granted else tuple(need for need in needed if need[1] not in granted)
+    # A partial revoke hides tables despite SHOW VIEW, so granting it would not help.
+    lacks_view = granted.isdisjoint({*_SEE_TABLES, _ALL})
+    return ((Feature.REBUILD, "SHOW VIEW"), *missing) if lacks_view else missing
 
 
 def required_privilege(refusal: str) -> str:

@@ -12,6 +12,7 @@ import structlog
 
 from services.host.lookups import Lookups
 from services.host.timeouts import wait_for
+from services.model.addresses import is_loopback
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.topology.name_table import NamePolicy, self_reported_key
@@ -31,6 +32,7 @@ _log = structlog.get_logger(__name__)
 _LOOKUPS = Lookups("names", threads=16)
 _RECHECK_SECONDS = 600.0
 _UPTIME_SECONDS = 2
+_LOCAL_HOST = ("127.0.0.1", "::1", "localhost")
 _IDENTITY = (
     "SELECT CONCAT_WS(' ', @@global.hostname, @@global.port, @@global.server_id, @@global.datadir, "
     "@@global.pid_file, @@global.socket) AS identity; SHOW GLOBAL STATUS LIKE 'Uptime'"
@@ -128,11 +130,21 @@ class ReportedNameVerifier:
         self._candidate: InstanceKey | None = None
         self._is_own: bool | None = None
         self._compared_at = float("-inf")
+        self._resolved = "", ""
+
+    async def _loopback_address_of(self, hostname: str) -> str:
+        """Resolve the host name of a server that has a loopback address of its own, such as 127.0.0.12."""
+        host = self._key.hostname
+        if hostname != self._resolved[0] and is_loopback(host) and host not in _LOCAL_HOST:
+            self._resolved = hostname, await resolved_name(hostname, "ip", timeout=self._timeout) or ""
+        return self._resolved[1]
 
     async def of(self, instance: Instance) -> InstanceKey | None:
         """Return the self-reported address of a freshly polled instance if it is verified, or else None."""
+        hostname = instance.reported_hostname
+        address = await self._loopback_address_of(hostname)
         candidate = self_reported_key(
-            self._key, instance.reported_hostname, instance.reported_host, self._policy
+            self._key, hostname, instance.reported_host, self._policy, hostname_address=address
         )
         if candidate is None:
             return None

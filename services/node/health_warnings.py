@@ -18,6 +18,7 @@ from services.model.watched_backend import backend_warning
 from services.monitoring.cluster_aliases import alias_warnings
 from services.monitoring.inventory import Inventory
 from services.node.certificates import expiring_certificates
+from services.node.feature_grants import missing_feature_grants
 from services.policies.polling import watch_policy
 
 __all__ = ["CHECKS", "Check", "access_warnings", "collect_warnings", "unpolled_keys", "unpolled_servers"]
@@ -104,6 +105,7 @@ CHECKS: tuple[Check, ...] = (
     _warn_observe_only,
     unpolled_servers,
     refused_logins,
+    missing_feature_grants,
     alias_warnings,
     access_warnings,
     _warn_unrestricted_proxy,

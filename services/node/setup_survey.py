@@ -8,17 +8,16 @@ from dataclasses import dataclass, replace
 
 from services.config import Settings
 from services.model.instance import Instance
-from services.model.versions import Version
 from services.mysql.connection import Connection, Row
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.privileges import (
     MYSQL_READS,
     SHOW_GRANTS,
     account_of,
-    is_granted,
+    missing_feature_privileges,
     missing_privileges,
-    sees_all_tables,
 )
+from services.node.feature_grants import rebuild_features
 from services.planning.setup.boot import BootRisk, boot_notes, boot_risks
 from services.planning.setup.model import Action, ServerSetup, SetupGoal, SetupStep
 from services.planning.setup.plan import grant_steps, plan_setup, why_no_plan, why_policy_would_block
@@ -131,11 +130,5 @@ def _tables_to_read(version: str, settings: Settings) -> dict[str, str]:
 
 
 def _rebuild_privileges(version: str, grants: Sequence[Row], settings: Settings) -> list[str]:
-    if settings.RejoinPolicy != "rebuild":
-        return []
-    names = [] if sees_all_tables(grants) else ["SHOW VIEW"]
-    if "mariadb" in version.lower():
-        names.append("REPLICATION SLAVE")
-    elif not settings.RebuildProcesses and Version.parse(version).numbers >= (8, 0, 17):
-        names += ["CLONE_ADMIN", "BACKUP_ADMIN"]
-    return [name for name in names if not is_granted(name, grants)]
+    features = rebuild_features(settings)
+    return [name for feature, name in missing_feature_privileges(version, grants) if feature in features]

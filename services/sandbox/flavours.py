@@ -135,7 +135,7 @@ MARIADB = Flavour(
     net_timeout="slave-net-timeout",
     executed="gtid_current_pos",
     grants=tuple(privilege.name for privilege in MARIADB_PRIVILEGES),
-    healing_grants=("SHOW VIEW",),
+    healing_grants=("SHOW VIEW", "REPLICATION SLAVE"),
     account_table="sandbox.replication_account",
     has_old_words=True,
 )

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.analysis.semi_sync import POLICY_PENDING
+from services.model.cluster import Cluster
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.lossless import unsafe_settings
@@ -75,6 +76,7 @@ def readiness_notes(outlook: Outlook, topology: Topology) -> list[str]:
         *_fitness_notes(outlook, replicas),
         *_policy_notes(outlook, replicas),
         *_replication_account_notes(replicas),
+        *_reader_notes(outlook.supposed.cluster, topology),
     ]
 
 
@@ -86,6 +88,17 @@ def _fitness_notes(outlook: Outlook, replicas: Iterable[Instance]) -> Iterator[s
             closed = "" if replica.key == outlook.successor else why_closed(replica)
             texts = filter(None, (closed, *drawbacks(replica, master)))
             yield from (f"the replica {replica.key} {text}" for text in texts)
+
+
+def _reader_notes(cluster: Cluster, topology: Topology) -> Iterator[str]:
+    for server in topology.instances_of(cluster):
+        registered = {InstanceKey(row.hostname, row.port) for row in server.registered_replicas}
+        listed = registered.intersection((*server.replicas, *server.binlog_readers))
+        if readers := sorted(key for key in listed if key not in topology.instances):
+            yield (
+                f"{server.key} has binary log readers, which a failover does not move: "
+                f"{', '.join(map(str, readers))}. If one is a replica, make it reachable from this host"
+            )
 
 
 def _policy_notes(outlook: Outlook, replicas: Iterable[Instance]) -> Iterator[str]:

@@ -103,7 +103,8 @@ def _match_replicas(
             continue
         for name, registered in _unreachable_registrations(source, unread):
             matches = [replica for replica in by_source[source.key] if _is_same_server(replica, registered)]
-            if len(matches) == 1:
+            # A replica that is already listed under its own address needs no guessed one: that is a reader's.
+            if len(matches) == 1 and (registered.hostname or matches[0].key not in source.replicas):
                 yield source.key, name, matches[0].key
 
 

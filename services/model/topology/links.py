@@ -51,6 +51,10 @@ class Links:
         """Return the servers that have the given server as their source or group primary."""
         return self._linked.get(key, ())
 
+    def listing(self, key: InstanceKey) -> tuple[InstanceKey, ...]:
+        """Return the servers that list the given address among their replicas."""
+        return self._listed_by.get(key, ())
+
     def linked_with(self, key: InstanceKey) -> set[InstanceKey]:
         """Return a known server and all servers that are directly or indirectly linked to it."""
         visited, pending = {key}, [key]

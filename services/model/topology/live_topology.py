@@ -105,6 +105,10 @@ class LiveTopology:
         """Return the servers that have the given server as their source or group primary."""
         return self._links.replicas_of(key)
 
+    def listing(self, key: InstanceKey) -> tuple[InstanceKey, ...]:
+        """Return the servers that list the given address among their replicas."""
+        return self._links.listing(key)
+
     def identities_of(self, key: InstanceKey) -> frozenset[str]:
         """Return the ids of the clusters that have this server as their master or as a deposed one."""
         return self._identities_of.get(key, frozenset())

@@ -66,15 +66,15 @@ class ResolvedName:
 
 
 def self_reported_key(
-    key: InstanceKey, hostname: str, report_host: str, policy: NamePolicy
+    key: InstanceKey, hostname: str, report_host: str, policy: NamePolicy, *, hostname_address: str = ""
 ) -> InstanceKey | None:
     """Return the key that a server reports for itself, or None if it reports none or the same as ``key``.
 
-    ``hostname`` and ``report_host`` are the server's variables. A loopback address is never replaced by
-    ``@@hostname``, which resolves to a different address.
+    ``hostname`` and ``report_host`` are the server's variables. A loopback address is replaced by
+    ``@@hostname`` only if it equals ``hostname_address``, to which that name resolves.
     """
     if policy.own_method in _BY_HOSTNAME:
-        name = "" if is_loopback(key.hostname) else hostname
+        name = "" if is_loopback(key.hostname) and key.hostname != hostname_address else hostname
     else:
         name = report_host if policy.own_method in _BY_REPORT else ""
     if not name or name.lower() == key.hostname.lower() or not _can_resolve(name) or policy.rejects(name):

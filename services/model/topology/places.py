@@ -26,6 +26,7 @@ from services.model.topology.ancestry import (
     errant_transactions,
     was_never_polled,
 )
+from services.model.topology.binlog_readers import without_binlog_readers
 from services.model.topology.duplicate_names import without_duplicates
 from services.model.topology.groups import GROUP_FIELDS, with_primaries
 
@@ -44,7 +45,8 @@ _DUPLICATE_UUID = "duplicate_server_uuid"
 """The problem code for a UUID that another endpoint also reports. orchestrator has no such code."""
 
 _RECENT_POLLS = 5  # "recently checked" means within this many poll intervals
-_ADDRESS_FIELDS = ("master_key", "replicas", "also_known_as", *GROUP_FIELDS)
+_READER_FIELDS = ("binlog_readers", "unlisted_replicas")
+_ADDRESS_FIELDS = ("master_key", "replicas", "also_known_as", *_READER_FIELDS, *GROUP_FIELDS)
 
 _state = attrgetter(
     "key", "master_key", "master_uuid", "server_uuid", "server_id", "version", "replicas",
@@ -52,7 +54,7 @@ _state = attrgetter(
     "replication_group_member_state", "replication_group_primary_key", "cluster_name",
     "suggested_cluster_alias", "detected_cluster_domain", "last_check_outcome", "is_last_check_valid",
     "read_only", "is_downtimed", "downtime_reason", "configured_group", "has_group_quorum",
-    "external_channels",
+    "external_channels", "dump_threads", "unlisted_replicas", "replication_user",
 )  # fmt: skip
 
 
@@ -83,7 +85,7 @@ class Placement:
 
 @dataclass(frozen=True, slots=True)
 class LinkedServers:
-    """The placements of a set of servers. A duplicate name appears in ``keys``, but not in ``places``."""
+    """The placements of a set of servers. Duplicate names and readers are only in ``keys``."""
 
     keys: frozenset[InstanceKey]
     places: Mapping[InstanceKey, Placement]
@@ -101,7 +103,7 @@ def compute_placements(
     identities = sorted(identities, key=lambda identity: identity.id)
     known = with_primaries(polled, {identity.master_key for identity in identities})
     masters = {key for identity in identities for key in (identity.master_key, *identity.deposed)}
-    known = without_duplicates(known, masters)
+    known = without_binlog_readers(without_duplicates(known, masters), masters)
     forest = list(build_trees(known, {identity.master_key for identity in identities}))
     clusters = [_build_cluster(head, places, identities, known) for head, places in _cluster_roots(forest)]
     suggested = suggest_aliases(forest, clusters, identities, policy.aliases_by_name)

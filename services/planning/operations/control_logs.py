@@ -31,8 +31,10 @@ def why_not_purge(subject: Subject) -> str:
     instance, first = subject.instance, _first_log_to_keep(subject)
     names = (instance.key, *instance.also_known_as)
     known = {peer.key: peer for peer in subject.cluster if peer.key != instance.key}
+    registered = {InstanceKey(row.hostname, row.port) for row in instance.registered_replicas}
+    readers = registered.intersection(instance.binlog_readers)  # they need the logs too
     for key in sorted(
-        {*instance.replicas, *(peer.key for peer in known.values() if _is_replica_of(peer, names))}
+        {*instance.replicas, *readers, *(peer.key for peer in known.values() if _is_replica_of(peer, names))}
     ):
         reason = _why_replica_needs_logs(key, known.get(key), names, first)
         if reason:

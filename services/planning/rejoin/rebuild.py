@@ -13,6 +13,7 @@ from services.model.records.durability_record import NO_RECORD
 from services.model.rejoin_state import skipped_transactions, why_not_comparable, written_with_id_of
 from services.model.tags import INCOMPLETE_COPY
 from services.model.topology.aliases import REBUILDING, is_lost_or_rebuilding
+from services.model.topology.binlog_readers import may_be_server
 from services.model.topology.merging import has_lossless_settings
 from services.model.versions import Version
 from services.planning.compatibility import GtidGap, uses_gtid, why_cannot_follow
@@ -172,7 +173,8 @@ def _check_has_no_replicas(target: Instance, master: Instance, servers: Servers)
         )
     # The dump thread of a recently moved replica can linger, so only unknown server ids count.
     members = {server.server_id for server in servers}
-    has_unknown = any(row.server_id not in members for row in target.registered_replicas)
+    rows = target.registered_replicas
+    has_unknown = any(row.server_id not in members and may_be_server(row, target) for row in rows)
     if has_unknown and not is_lost_or_rebuilding(target):
         raise MoveRefusedError(
             f"{key} has replicas outside this cluster: see SHOW REPLICAS there, and relocate them"

@@ -341,3 +341,14 @@ def test_a_relay_log_is_saved_before_it_is_discarded(mysqld, tmp_path):
         cluster.supervise(old)
         cluster.until(lambda: cluster.source_of(delayed) == new.port, 120)
         assert list(tmp_path.glob("*.binlog"))
+
+
+def test_a_running_node_names_the_grant_that_a_rebuild_will_need(program):
+    with healing(program, 1) as cluster:
+        master = cluster.topology.master
+        master.execute("REVOKE SHOW VIEW ON *.* FROM orchestray")
+        cluster.synchronise()
+        cluster.watch()
+        cluster.until(lambda: "GRANT SHOW VIEW ON *.*" in str(cluster.node.api("health")["Warnings"]))
+        master.execute("GRANT SHOW VIEW ON *.* TO orchestray")
+        cluster.until(lambda: "GRANT" not in str(cluster.node.api("health")["Warnings"]), 90)

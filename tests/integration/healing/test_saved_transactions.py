@@ -90,6 +90,8 @@ def test_save_inspect_and_apply(version, tmp_path, monkeypatch):
     program = {"newest": find_mysqld, "mariadb": find_mariadbd}.get(version, lambda: find_mysqld(version))()
     with healing(program, 1, options={"max-allowed-packet": "64M"}) as cluster:
         old, new = cluster.servers
+        if version == "mariadb":  # so that the replication account is used
+            old.execute("REVOKE REPLICATION SLAVE ON *.* FROM orchestray")
         old.execute("CREATE TABLE app.t (id INT PRIMARY KEY, data LONGBLOB)")
         if version in ("8.4", "newest"):
             old.execute("SET gtid_next = 'AUTOMATIC:before'", "INSERT INTO app.t VALUES (-1, '')")

@@ -15,6 +15,7 @@ from api.replies import JsonText, envelope_json
 from api.wire.codecs import dumps
 from api.wire.instance_cache import InstanceJsonCache
 from api.wire.instances import INSTANCE_JSON, JsonWriter, instance_to_wire
+from services.model.abilities import Feature
 from services.model.channel import Channel, ChannelTls
 from services.model.commit_wait import CommitWait, WaitCause
 from services.model.coordinates import BinlogCoordinates
@@ -24,7 +25,7 @@ from services.model.keys import InstanceKey
 from services.model.records.cluster_record import Membership
 from services.model.records.departure import Departure, Position
 from services.model.records.durability_record import DurabilityRecord
-from services.model.reported_replica import ReportedReplica
+from services.model.reported_replica import DumpThread, ReportedReplica
 from services.model.scheduled_event import ScheduledEvent
 from services.model.topology.tree import Topology
 from tests.unit.api.memory_node import M, fleet, snapshot
@@ -51,6 +52,8 @@ _BY_TYPE: dict[object, st.SearchStrategy[object]] = {
     tuple[ReportedReplica, ...]: st.lists(
         st.builds(ReportedReplica, hostname=_TEXTS, server_uuid=_TEXTS), max_size=2
     ).map(tuple),
+    tuple[DumpThread, ...]: st.just(()),
+    tuple[tuple[Feature, str], ...]: st.just(()),
     Position: st.builds(Position, _TEXTS),
     tuple[Departure, ...]: st.lists(st.builds(Departure, key=_KEYS), max_size=2).map(tuple),
     tuple[ExternalChannel, ...]: st.just(()),

@@ -36,6 +36,12 @@ def test_a_loopback_address_is_not_left_for_the_name_of_the_host(host: str) -> N
     assert self_reported_key(key, "", "db-7", NamePolicy(own_method="@@report_host")) == OWN
 
 
+def test_a_loopback_address_is_left_for_a_name_that_resolves_to_it() -> None:
+    key, policy = InstanceKey("127.0.0.12", 3306), NamePolicy(own_method="@@hostname")
+    assert self_reported_key(key, "db-7", "", policy, hostname_address="127.0.0.12") == OWN
+    assert self_reported_key(key, "db-7", "", policy, hostname_address="127.0.0.1") is None
+
+
 @pytest.mark.parametrize("own", ["", "db-alias", "DB-Alias", "a,b", "//db-7", "db-9.bad"])
 def test_what_is_no_name_or_no_other_is_not_taken(own: str) -> None:
     policy = NamePolicy(own_method="@@report_host", reject=r"[.]bad$")

@@ -107,6 +107,8 @@ SERVERS_OF_FIELD: dict[str, frozenset[str] | set[str]] = {
     "replication_group_primary_key": MYSQL_8,
     "replicas": EVERYWHERE,
     "registered_replicas": EVERYWHERE,
+    "dump_threads": EVERYWHERE,
+    "missing_feature_privileges": EVERYWHERE,
     "lacking_privileges": TOLD_OF_PRIVILEGES,
     "missing_grant": TOLD_OF_PRIVILEGES,
 }

@@ -1,0 +1,82 @@
+"""Decides which addresses that a source lists as replicas are tried, and which are dropped as readers."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+
+from services.model.instance import CheckOutcome, Instance, Observation
+from services.model.keys import InstanceKey
+from services.model.topology.ancestry import was_never_polled
+from services.model.topology.name_table import NameTable
+from services.monitoring.known_instances import KnownInstances
+
+__all__ = ["ListedReplicas"]
+
+
+class ListedReplicas:
+    def __init__(self, known: KnownInstances, names: NameTable) -> None:
+        self._known, self._names = known, names
+        self._waiting: set[InstanceKey] = set()
+
+    def guessed(self, source: Instance) -> set[InstanceKey]:
+        """Return the listed addresses that come from the process list, and not from a ``report_host``."""
+        return set(source.replicas) - set(map(self._names.resolve, _reported_names(source)))
+
+    def guesses_to_try(self, source: Instance, unresolved: Collection[InstanceKey]) -> set[InstanceKey]:
+        """Return the guesses that are not addresses of named replicas, which would get a second name.
+
+        Until the named replicas have been polled, there are none, and the source is in `take_waiting`.
+        """
+        given = _reported_names(source)
+        named = set(map(self._names.resolve, given))
+        if any(key in unresolved for key in given) or not named.isdisjoint(self._known.unpolled):
+            self._waiting.add(source.key)
+            return set()
+        servers = (self._known.all[key] for key in named if key in self._known.all)
+        return self.guessed(source) - {InstanceKey(one.ip_address, one.key.port) for one in servers}
+
+    def take_waiting(self) -> list[Instance]:
+        waiting, self._waiting = self._waiting, set()
+        return [self._known.all[key] for key in waiting if key in self._known.all]
+
+    def readers_before_merge(self, observations: Iterable[Observation]) -> set[InstanceKey]:
+        """Return the listed addresses at which nothing listens, and the readers that have disconnected."""
+        readers, shown = set[InstanceKey](), self._known.topology.last.instances
+        for seen in observations:
+            if seen.outcome is CheckOutcome.REFUSED and self._is_only_listed(seen.key):
+                readers.add(seen.key)
+            elif seen.instance is not None and seen.key in shown and shown[seen.key].binlog_readers:
+                listed = set(map(self._names.resolve, seen.instance.replicas))
+                gone = (key for key in shown[seen.key].binlog_readers if key not in listed)
+                readers.update(key for key in gone if key not in shown and self._is_unread(key))
+        return readers
+
+    def readers_after_merge(self, observations: Iterable[Observation], now: float) -> set[InstanceKey]:
+        """Return the addresses whose poll has failed, and which the topology omits as those of readers."""
+        topology = self._known.topology
+        unread = (seen.key for seen in observations if seen.instance is None and self._is_unread(seen.key))
+        listed = [(key, source) for key in unread for source in topology.listing(key)]
+        if not listed:
+            return set()
+        shown = topology.at(now).instances
+        return {
+            key
+            for key, source in listed
+            if key not in shown and source in shown and key in shown[source].binlog_readers
+        }
+
+    def _is_unread(self, key: InstanceKey) -> bool:
+        return key in self._known.all and was_never_polled(self._known.all[key])
+
+    def _is_only_listed(self, key: InstanceKey) -> bool:
+        """Return whether the address awaits its first poll, and is known only as that of a replica."""
+        return (
+            self._is_unread(key)
+            and self._known.all[key].last_check_outcome is CheckOutcome.UNKNOWN
+            and bool(self._known.topology.listing(key))
+            and not self._known.topology.replicas_of(key)
+        )
+
+
+def _reported_names(source: Instance) -> list[InstanceKey]:
+    return [InstanceKey(row.hostname, row.port) for row in source.registered_replicas if row.hostname]

@@ -1,0 +1,125 @@
+"""Which listed addresses are replicas, and which are binary log readers."""
+
+from dataclasses import replace
+
+import pytest
+
+from services.model.instance import CheckOutcome, Instance
+from services.model.keys import InstanceKey
+from services.mysql.instance_from_answers import DiscoveryPolicy, _replica_fields
+from services.mysql.poll_queries import Topic
+from services.planning.semi_sync.commit_holders import clients_of
+from tests.unit.monitoring.test_inventory import MASTER, UTC, failed, inventory_with, ok
+
+FLAVOURS = pytest.mark.parametrize("version", ["8.4.0", "10.11.9-MariaDB"])
+SILENT = CheckOutcome.UNREACHABLE
+
+
+def client(server_id, origin, user="repl", name="", port=3306, *, has_uuid=True, registers=True):
+    row = {"Server_Id": server_id, "Host": name, "Port": port, "Replica_UUID": f"u{server_id}" * has_uuid}
+    return row if registers else None, {"Host": f"{origin}:555", "User": user, "Command": "Binlog Dump GTID"}
+
+
+def source(*clients, version="8.4.0", **facts):
+    rows = [row for row, _ in clients if row]
+    if "MariaDB" in version:
+        rows = [
+            {**row, "Replica_UUID": "", "Host": row["Host"] or thread["Host"][:-4]}
+            for row, thread in clients
+            if row
+        ]
+    answers = {Topic.REGISTERED: rows, Topic.DUMPS: [thread for _, thread in clients]}
+    fields = _replica_fields(MASTER, answers, DiscoveryPolicy())
+    return Instance(key=MASTER, server_id=1, version=version, **fields, **facts)
+
+
+def replica(server_id, host, user="repl", **facts):
+    key = InstanceKey(host, 3306)
+    return Instance(
+        key=key,
+        server_id=server_id,
+        server_uuid=f"u{server_id}",
+        master_key=MASTER,
+        replication_user=user,
+        **facts,
+    )
+
+
+def discover(master, *servers, outcome=SILENT):
+    """Poll every address that is tried, the real servers first. Returns the inventory and the shown hosts."""
+    inventory, real = inventory_with(ok(master)), {server.key: server for server in servers}
+    while unpolled := [key for key, known in inventory.instances.items() if not known.checked_at]:
+        key = min(unpolled, key=lambda key: key not in real)
+        inventory.observe([ok(real[key]) if key in real else failed(key, outcome)], now=2.0, utc=UTC)
+    again = [failed(key, outcome) for key in inventory.instances if key != MASTER and key not in real]
+    inventory.observe(again, now=2.0, utc=UTC)
+    return inventory, sorted(key.hostname for key in inventory.topology(2.0).instances)
+
+
+PAIR = client(2, "db2"), client(3, "db3")
+SERVERS = replica(2, "db2"), replica(3, "db3")
+READERS = {
+    "unregistered": client(9, "cdc", "cdc", registers=False),
+    "port 0": client(9, "cdc", "repl", "search", 0),
+    "container name": client(9, "cdc", "cdc", "pod", has_uuid=False),
+    "own UUID": client(9, "cdc", "cdc", "pod"),
+    "no name": client(9, "cdc", "cdc"),
+    "on a replica's host": client(9, "db3", "cdc", "db3", has_uuid=False),
+    "naming a replica's host": client(9, "cdc", "cdc", "db3", 3307, has_uuid=False),
+}
+
+
+@FLAVOURS
+@pytest.mark.parametrize("kind", READERS)
+def test_a_reader_hides_no_replica_and_is_no_server(kind, version):
+    inventory, shown = discover(source(*PAIR, READERS[kind], version=version), *SERVERS)
+    assert shown == ["db1", "db2", "db3"]
+    assert len(inventory.instances) == 3
+
+
+@FLAVOURS
+@pytest.mark.parametrize("name", ["", "far"])
+@pytest.mark.parametrize("outcome", [SILENT, CheckOutcome.UNRESOLVED, CheckOutcome.DENIED])
+def test_an_unreachable_replica_is_reported_beside_a_reader(version, name, outcome):
+    master = source(*PAIR, client(4, "far", name=name), READERS["unregistered"], version=version)
+    _, shown = discover(master, *SERVERS, outcome=outcome)
+    assert "far" in shown
+    assert "cdc" not in shown or outcome.has_replied
+
+
+@FLAVOURS
+def test_accounts_prove_nothing_if_each_replica_has_its_own(version):
+    master = source(*(client(n, f"db{n}", f"repl{n}", f"db{n}") for n in (2, 3, 4)), version=version)
+    assert "db4" in discover(master, replica(2, "db2", "repl2"), replica(3, "db3", "repl3"))[1]
+
+
+def test_the_address_of_a_named_replica_is_not_tried_as_a_second_server():
+    master = source(client(2, "10.0.0.2", name="db2"), client(3, "10.0.0.3"))
+    servers = replica(2, "db2", ip_address="10.0.0.2"), replica(2, "10.0.0.2"), replica(3, "10.0.0.3")
+    assert discover(master, *servers)[1] == ["10.0.0.3", "db1", "db2"]
+
+
+def test_a_readers_address_does_not_become_a_name_of_the_only_replica():
+    inventory, _ = discover(source(PAIR[0], READERS["unregistered"]), SERVERS[0])
+    shown = inventory.topology(2.0).instances
+    assert (shown[SERVERS[0].key].also_known_as, shown[MASTER].replicas) == ((), (SERVERS[0].key,))
+
+
+def test_a_reader_that_leaves_before_its_poll_does_not_stay_as_a_cluster():
+    inventory = inventory_with(ok(source(*PAIR, READERS["own UUID"])), *map(ok, SERVERS))
+    assert InstanceKey("pod", 3306) in inventory.instances.keys() - inventory.topology(1.0).instances.keys()
+    inventory.observe([ok(source(*PAIR))], now=2.0, utc=UTC)
+    assert len(inventory.instances) == 3
+
+
+def test_many_readers_with_one_account_are_not_replicas_that_share_an_id():
+    readers = (client(0, f"cdc{n}", "cdc", registers=False) for n in range(4))
+    inventory, shown = discover(source(*PAIR, *readers), *SERVERS)
+    assert (len(shown), inventory.topology(2.0).instances[MASTER].unlisted_replicas) == (3, 0)
+
+
+def test_a_reader_that_acknowledges_commits_is_still_an_unknown_semi_sync_client():
+    servers = [replace(one, semi_sync_replica_enabled=True, semi_sync_replica_status=True) for one in SERVERS]
+    for count, unknown in ((2, 0), (3, 1)):
+        inventory, _ = discover(source(*PAIR, READERS["own UUID"], semi_sync_master_clients=count), *servers)
+        assert clients_of(inventory.topology(2.0).instances[MASTER], servers).unknown == unknown
