@@ -80,6 +80,7 @@ NOT_ON_THE_WIRE = {
     "has_group_quorum",
     "galera_gtid_domain",
     "external_channels",
+    "master_settings",
     "accepts_newer_source",
     "ip_address",
     "is_polled_over_tls",

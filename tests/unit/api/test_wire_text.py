@@ -53,6 +53,7 @@ _BY_TYPE: dict[object, st.SearchStrategy[object]] = {
         st.builds(ReportedReplica, hostname=_TEXTS, server_uuid=_TEXTS), max_size=2
     ).map(tuple),
     tuple[DumpThread, ...]: st.just(()),
+    tuple[tuple[str, str], ...] | None: st.none(),
     tuple[tuple[Feature, str], ...]: st.just(()),
     Position: st.builds(Position, _TEXTS),
     tuple[Departure, ...]: st.lists(st.builds(Departure, key=_KEYS), max_size=2).map(tuple),
