@@ -391,6 +391,7 @@ class Node:
                 self._open.remove(journal)
                 return
             result = await work.resume(list(journal.entries))
+            self.results.append(result)
             self._open.remove(journal)
             self._resolve(journal.failed, succeeded=result.has_successor)
         except ExecutionError as error:
@@ -405,6 +406,9 @@ class Node:
         async def depose(failed: InstanceKey, promoted: InstanceKey) -> None:
             self.promoted(failed, promoted)
 
+        async def depose_candidate(key: InstanceKey) -> None:
+            self._identity = replace(self._identity, deposed=self._identity.deposed | {key})
+
         async def is_master(key: InstanceKey) -> bool:
             return self._identity.master_key == key
 
@@ -418,6 +422,7 @@ class Node:
             cluster=SimpleNamespace(
                 depose=depose,
                 hand_over=depose,
+                depose_candidate=depose_candidate,
                 is_master=is_master,
                 record_write_state=MemoryCluster([]).record_write_state,
                 why_not_reopen=MemoryCluster([]).why_not_reopen,

@@ -273,6 +273,14 @@ class Leader:
             monitor.identities.promoted(cluster_id, old, new)
             await monitor.synchronise()
 
+        async def depose_candidate(key: InstanceKey) -> None:
+            now, master = utc_at(self.now()), clusters.records[cluster_id].master_key
+            deposed = DeposedMaster(
+                cluster_id=cluster_id, key=key, deposed_at=now, until=now, term=1, recovery_uid=""
+            )
+            await clusters.follow_failover(deposed, master=master, expected=master)
+            await monitor.synchronise()
+
         def record_write_state(key: InstanceKey, *, is_writable: bool) -> None:
             monitor.inventory.set_write_state(key, self.now(), is_writable=is_writable)
 
@@ -300,6 +308,7 @@ class Leader:
             cluster=SimpleNamespace(
                 depose=depose,
                 hand_over=depose,
+                depose_candidate=depose_candidate,
                 is_master=is_master,
                 record_write_state=record_write_state,
                 why_not_reopen=why_not_reopen,
