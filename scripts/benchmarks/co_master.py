@@ -13,7 +13,8 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from scripts.benchmarks.failover import Failover, one_failover, report
+from scripts.benchmarks.comparison import Figures
+from scripts.benchmarks.failover import Failover, one_failover, report, require_no_loss
 from scripts.benchmarks.harness import TABLE, Service, Writer, receives, wait_at_rest, wait_for, wait_settled
 from services.sandbox.binaries import find_mariadbd, find_mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec
@@ -21,10 +22,11 @@ from services.sandbox.topology import MySQLTopology, TopologySpec
 __all__ = ["run"]
 
 
-def run(arguments: argparse.Namespace) -> None:
+def run(arguments: argparse.Namespace) -> Figures:
     found = [one for number in range(1, arguments.rounds + 1) for one in _round(number, arguments)]
-    report(found)
-    sys.exit(1 if any(one.missing or one.late for one in found) else 0)
+    figures = report(found)
+    require_no_loss(found)
+    return figures
 
 
 def _round(number: int, arguments: argparse.Namespace) -> Iterator[Failover]:

@@ -11,19 +11,23 @@ import statistics
 import sys
 import time
 
+from scripts.benchmarks.comparison import Figures, parse_arguments, run_or_compare
 from services.sandbox.binaries import find_mariadbd, find_mysqld
 from tests.support.changes.healing import healing
 
 _REDUNDANT_SECONDS = 30.0
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(prog="scripts/bench endurance", description=__doc__)
     parser.add_argument(
         "--mariadb", action="store_true", help="rebuild with deploy/mariadb-rebuild, not CLONE"
     )
-    parser.add_argument("--rounds", type=int, default=50)
-    arguments = parser.parse_args()
+    arguments = parse_arguments(parser, rounds=50)
+    run_or_compare(arguments, lambda: run(arguments))
+
+
+def run(arguments: argparse.Namespace) -> Figures:
     outages, repairs = [], []
     with healing(find_mariadbd() if arguments.mariadb else find_mysqld()) as cluster:
         master = cluster.watch().settled()
@@ -47,8 +51,10 @@ def main() -> int:
         print(f"{len(cluster.writers.acknowledged)} acknowledged writes, none lost; equal checksums")
     for name, times in (("writes resume", outages), ("full redundancy", repairs)):
         print(f"{name}: median {statistics.median(times):.2f} s, maximum {max(times):.2f} s")
-    return int(statistics.median(repairs) > _REDUNDANT_SECONDS)
+    if statistics.median(repairs) > _REDUNDANT_SECONDS:
+        sys.exit(f"bench: full redundancy took more than {_REDUNDANT_SECONDS:g} s")
+    return {"writes resume, s": outages, "full redundancy, s": repairs}
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -28,6 +28,7 @@ from pathlib import Path
 
 from scripts.benchmarks.api_clients import polled
 from scripts.benchmarks.bare_failover import bare_failover
+from scripts.benchmarks.comparison import Figures, parse_arguments, run_or_compare
 from scripts.benchmarks.harness import (
     Service,
     Writer,
@@ -66,42 +67,47 @@ class Failover:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="scripts/bench")
-    commands = parser.add_subparsers(dest="command", required=True)
-    failover = commands.add_parser("failover", help="have masters fail and measure")
-    failover.add_argument("--kind", choices=("master", *_OTHER_KINDS), default="master")
-    failover.add_argument("--clusters", type=int, default=20, metavar="N", help="of --kind many (20)")
-    failover.add_argument("--profile", type=Path, metavar="FOLDER", help="of --kind many: profile the actors")
-    failover.add_argument(
+    parser = argparse.ArgumentParser(prog="scripts/bench failover")
+    parser.add_argument("--kind", choices=("master", *_OTHER_KINDS), default="master")
+    parser.add_argument("--clusters", type=int, default=20, metavar="N", help="of --kind many (20)")
+    parser.add_argument("--profile", type=Path, metavar="FOLDER", help="of --kind many: profile the actors")
+    parser.add_argument(
         "--how",
         choices=("kill", "stop", "lost"),
         default="kill",
         help="SIGKILL, SIGSTOP or a lost host (kill)",
     )
-    failover.add_argument("--wait", type=int, default=3, metavar="N", help="UnresponsiveMasterSeconds (3)")
-    failover.add_argument("--flavour", choices=("mysql", "mariadb"), default="mysql")
-    failover.add_argument("--replica-net-timeout", type=int, metavar="N", help="of all servers (60)")
-    failover.add_argument("--rounds", type=int, default=10, metavar="N")
-    failover.add_argument("--poll-seconds", type=int, default=5, help="InstancePollSeconds (5)")
-    failover.add_argument("--round-trip", type=float, default=0.0, metavar="MS", help="from node to servers")
-    failover.add_argument("--load", action="store_true", help="with sysbench and 500 idle sessions")
-    failover.add_argument("--clients", type=int, default=0, metavar="N", help="that poll the API each second")
-    failover.add_argument("--bare", action="store_true", help="also measure a script that checks nothing")
-    arguments = parser.parse_args()
+    parser.add_argument("--wait", type=int, default=3, metavar="N", help="UnresponsiveMasterSeconds (3)")
+    parser.add_argument("--flavour", choices=("mysql", "mariadb"), default="mysql")
+    parser.add_argument("--replica-net-timeout", type=int, metavar="N", help="of all servers (60)")
+    parser.add_argument("--poll-seconds", type=int, default=5, help="InstancePollSeconds (5)")
+    parser.add_argument("--round-trip", type=float, default=0.0, metavar="MS", help="from node to servers")
+    parser.add_argument("--load", action="store_true", help="with sysbench and 500 idle sessions")
+    parser.add_argument("--clients", type=int, default=0, metavar="N", help="that poll the API each second")
+    parser.add_argument("--bare", action="store_true", help="also measure a script that checks nothing")
+    arguments = parse_arguments(parser, rounds=10)
     if arguments.how == "lost" and (arguments.kind != "master" or arguments.round_trip or arguments.bare):
         parser.error("--how lost does not work with --kind, --round-trip or --bare")
-    if arguments.kind in _OTHER_KINDS:
-        import_module(_OTHER_KINDS[arguments.kind]).run(arguments)
-        return
+    measure = import_module(_OTHER_KINDS[arguments.kind]).run if arguments.kind in _OTHER_KINDS else run
+    run_or_compare(arguments, partial(measure, arguments))
+
+
+def run(arguments: argparse.Namespace) -> Figures:
     bare: list[float] = []
     failovers = list(run_failovers(arguments, bare))
-    report(failovers)
+    figures = report(failovers)
     if bare:
         ratio = statistics.median(one.write for one in failovers) / statistics.median(bare)
         print(
             f"bare script: median {statistics.median(bare):.3f} s; orchestray takes {ratio:.2f} times as long"
         )
-    sys.exit(1 if any(one.missing or one.late for one in failovers) else 0)
+    require_no_loss(failovers)
+    return figures
+
+
+def require_no_loss(failovers: list[Failover]) -> None:
+    if any(one.missing or one.late for one in failovers):
+        sys.exit("bench: acknowledged writes were lost")
 
 
 def spec_of(arguments: argparse.Namespace) -> TopologySpec:
@@ -249,7 +255,7 @@ def come_back(master: MySQLServer, bring_back: Callable[[], None]) -> float:
     return at - writable[0] if writable else 0.0
 
 
-def report(failovers: list[Failover]) -> None:
+def report(failovers: list[Failover]) -> Figures:
     rows = {
         "write accepted elsewhere, s": [one.write for one in failovers],
         "all replicas under it, s": [one.replicas for one in failovers],
@@ -261,6 +267,7 @@ def report(failovers: list[Failover]) -> None:
     for name, values in rows.items():
         figures = (min(values), statistics.median(values), max(values))
         print(f"{name:<34}" + "".join(f"{figure:>8.3f}" for figure in figures))
+    return rows
 
 
 if __name__ == "__main__":

@@ -27,6 +27,7 @@ from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.hosts.distant_hosts import distant
 from tests.support.hosts.namespaces import Namespace, switched, why_none
 from tests.support.mysql.hosted_servers import HostedTopology
+from tests.support.nodes.node import ORCHESTRAY
 
 _READ_ONLY = (1290, 1836)
 TABLE = "CREATE TABLE app.acknowledged (id BIGINT PRIMARY KEY)"
@@ -125,7 +126,7 @@ class Service:
         within = host.within if host else ()
         options = ["--config", str(config), *["--dashboard"] * dashboard]
         self._process = subprocess.Popen(
-            [*within, sys.executable, "-m", "api.cli.main", "serve", *options],
+            [*within, sys.executable, ORCHESTRAY, "serve", *options],
             stdout=self._log, stderr=subprocess.STDOUT,
         )  # fmt: skip
         try:

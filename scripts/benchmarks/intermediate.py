@@ -15,6 +15,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from scripts.benchmarks.comparison import Figures
 from scripts.benchmarks.harness import Service, wait_at_rest, wait_for
 from services.mysql.dialect import modern_columns
 from services.sandbox.binaries import find_mariadbd, find_mysqld
@@ -24,11 +25,13 @@ from services.sandbox.topology import MySQLTopology, TopologySpec
 __all__ = ["run"]
 
 
-def run(arguments: argparse.Namespace) -> None:
+def run(arguments: argparse.Namespace) -> Figures:
     found = [moved for number in range(1, arguments.rounds + 1) for moved in _round(number, arguments)]
     print(f"\n{len(found)} intermediate masters{'':<11}{'min':>8}{'median':>8}{'max':>8}")
     figures = "".join(f"{figure:>8.3f}" for figure in (min(found), statistics.median(found), max(found)))
-    print(f"{'all its replicas replicate, s':<34}{figures}")
+    name = "all its replicas replicate, s"
+    print(f"{name:<34}{figures}")
+    return {name: found}
 
 
 def _round(number: int, arguments: argparse.Namespace) -> Iterator[float]:

@@ -24,6 +24,7 @@ from pathlib import Path
 
 import pymysql
 
+from scripts.benchmarks.comparison import Figures
 from scripts.benchmarks.harness import Service, wait_at_rest, wait_for
 from scripts.benchmarks.processes import processor_seconds, uses
 from scripts.benchmarks.responders.profiles import profile
@@ -41,7 +42,7 @@ _PROFILE_SECONDS = 6
 _PAUSE_SECONDS = 0.05
 
 
-def run(arguments: argparse.Namespace) -> None:
+def run(arguments: argparse.Namespace) -> Figures:
     rounds = [_round(number, arguments) for number in range(1, arguments.rounds + 1)]
     print(f"\n{len(rounds)} × {arguments.clusters} masters{'':<18}{'min':>8}{'median':>8}{'max':>8}")
     rows = {
@@ -52,6 +53,7 @@ def run(arguments: argparse.Namespace) -> None:
     for name, values in rows.items():
         figures = min(values), statistics.median(values), max(values)
         print(f"{name:<34}" + "".join(f"{figure:>8.3f}" for figure in figures))
+    return rows
 
 
 def _round(number: int, arguments: argparse.Namespace) -> list[float]:

@@ -20,6 +20,7 @@ from datetime import datetime
 from itertools import pairwise
 from pathlib import Path
 
+from scripts.benchmarks.comparison import Figures, parse_arguments, run_or_compare
 from scripts.benchmarks.harness import Service, wait_for
 from scripts.benchmarks.processes import TICKS, Use, uses
 from services.sandbox.accounts import Accounts
@@ -36,17 +37,18 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="scripts/bench polls")
     parser.add_argument("--servers", type=int, default=40, help="how many are watched, in tens (40)")
     parser.add_argument("--seconds", type=int, default=60, help="for how long it is measured (60)")
+    parser.add_argument("--warm-up", type=int, default=5, help="seconds before it is measured (5)")
     parser.add_argument("--poll-seconds", type=int, default=1, help="InstancePollSeconds (1)")
     parser.add_argument("--actors", type=int, default=4, help="ProbeActorsMax (4)")
     parser.add_argument("--flavour", choices=("mysql", "mariadb"), default="mariadb")
-    arguments = parser.parse_args()
+    arguments = parse_arguments(parser)
     if arguments.servers % _PER_TOPOLOGY:
         parser.error(f"--servers {arguments.servers} is no multiple of {_PER_TOPOLOGY}")
     with ExitStack() as endings:
         folder = Path(endings.enter_context(tempfile.TemporaryDirectory(prefix="op-", dir="/tmp")))
         program = find_mysqld() if arguments.flavour == "mysql" else find_mariadbd()
         topologies = list(_topologies(program, arguments.servers // _PER_TOPOLOGY, folder, endings))
-        measure(topologies, folder, arguments)
+        run_or_compare(arguments, lambda: measure(topologies, Path(tempfile.mkdtemp(dir=folder)), arguments))
 
 
 def _topologies(program: Mysqld, number: int, folder: Path, endings: ExitStack) -> Iterator[MySQLTopology]:
@@ -59,7 +61,7 @@ def _topologies(program: Mysqld, number: int, folder: Path, endings: ExitStack) 
         yield topology.start()
 
 
-def measure(topologies: Sequence[MySQLTopology], folder: Path, arguments: argparse.Namespace) -> None:
+def measure(topologies: Sequence[MySQLTopology], folder: Path, arguments: argparse.Namespace) -> Figures:
     servers = [server for topology in topologies for server in topology.servers]
     account = topologies[0].accounts.orchestray
     service = Service(
@@ -80,7 +82,7 @@ def measure(topologies: Sequence[MySQLTopology], folder: Path, arguments: argpar
             return len(known) == len(servers) and all(one["IsLastCheckValid"] for one in known)
 
         wait_for(f"{len(servers)} servers", all_are_seen)
-        time.sleep(5.0)  # actors that have just started are no steady state
+        time.sleep(arguments.warm_up)  # actors that have just started are no steady state
         _general_log(servers, on=True)
         began, before = time.monotonic(), uses(service.pid)
         time.sleep(arguments.seconds)
@@ -89,10 +91,14 @@ def measure(topologies: Sequence[MySQLTopology], folder: Path, arguments: argpar
     finally:
         service.stop()
     polls = [_POLL.findall(server.general_log_file.read_text(errors="replace")) for server in servers]
+    for server in servers:
+        server.general_log_file.write_text("")  # for the next run
+    if not any(polls):
+        sys.exit("bench: the general logs show no poll")
     print(f"{len(polls)} servers ({arguments.flavour}), {arguments.actors} actors at most")
     if arguments.flavour == "mysql":  # MariaDB's log has whole seconds
         report_punctuality(polls, float(arguments.poll_seconds))
-    report_costs(sum(map(len, polls)), elapsed, before, after)
+    return report_costs(sum(map(len, polls)), elapsed, before, after)
 
 
 def _general_log(servers: Sequence[MySQLServer], *, on: bool) -> None:
@@ -114,7 +120,7 @@ def report_punctuality(polls: Sequence[Sequence[str]], wanted: float) -> None:
     )
 
 
-def report_costs(polls: int, elapsed: float, before: dict[int, Use], after: dict[int, Use]) -> None:
+def report_costs(polls: int, elapsed: float, before: dict[int, Use], after: dict[int, Use]) -> Figures:
     ticks: defaultdict[str, int] = defaultdict(int)
     sizes: defaultdict[str, list[float]] = defaultdict(list)
     for pid, use in after.items():
@@ -127,6 +133,9 @@ def report_costs(polls: int, elapsed: float, before: dict[int, Use], after: dict
         seconds = ticks[kind] / TICKS
         costs = f"{1000 * seconds / polls:.2f} | {100 * seconds / elapsed:.1f}"
         print(f"| {kind} | {len(sizes[kind])} | {costs} | {sum(sizes[kind]):.0f} |")
+    kinds = sorted(sizes, key="together".__ne__)
+    times = {f"CPU ms per poll, {kind}": [1000 * ticks[kind] / TICKS / polls] for kind in kinds}
+    return {**times, "MiB, together": [sum(sizes["together"])]}
 
 
 if __name__ == "__main__":

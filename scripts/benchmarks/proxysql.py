@@ -7,6 +7,7 @@ import statistics
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 
+from scripts.benchmarks.comparison import Figures
 from services.sandbox.binaries import Mysqld, find_mariadbd, find_mysqld
 from services.sandbox.topology import TopologySpec
 from tests.support.mysql.servers import wait_until
@@ -17,7 +18,7 @@ from tests.support.outside.proxysql import ADMIN, WRITERS, Clients, ProxySQLStan
 _CLIENTS = 4
 
 
-def run(arguments: argparse.Namespace) -> None:
+def run(arguments: argparse.Namespace) -> Figures:
     mysqld = find_mysqld() if arguments.flavour == "mysql" else find_mariadbd()
     seen = defaultdict(list)
     for _ in range(arguments.rounds):
@@ -30,6 +31,7 @@ def run(arguments: argparse.Namespace) -> None:
             errors,
             "errors",
         )
+    return {f"{what}: pause, s": [one.longest_pause for one in rounds] for what, rounds in seen.items()}
 
 
 def _round(mysqld: Mysqld) -> Iterator[tuple[str, Clients]]:

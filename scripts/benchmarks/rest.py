@@ -17,6 +17,7 @@ from collections import defaultdict
 from contextlib import ExitStack
 from pathlib import Path
 
+from scripts.benchmarks.comparison import Figures, parse_arguments, run_or_compare
 from scripts.benchmarks.harness import Service, wait_for
 from scripts.benchmarks.processes import TICKS, Use, uses
 from services.host.ports import free_port
@@ -32,7 +33,11 @@ def main() -> None:
     parser.add_argument("--seconds", type=int, default=60, help="for how long it is measured (60)")
     parser.add_argument("--replicas", type=int, default=3, help="of the one topology that is watched (3)")
     parser.add_argument("--poll-seconds", type=int, default=5, help="InstancePollSeconds (5)")
-    arguments = parser.parse_args()
+    arguments = parse_arguments(parser)
+    run_or_compare(arguments, lambda: run(arguments))
+
+
+def run(arguments: argparse.Namespace) -> Figures:
     with ExitStack() as endings:
         folder = Path(endings.enter_context(tempfile.TemporaryDirectory(prefix="or-", dir="/tmp")))
         spec = TopologySpec(replicas=arguments.replicas)
@@ -41,7 +46,7 @@ def main() -> None:
         topology.start()
         services = started(arguments, topology, folder, endings)
         time.sleep(_SETTLE_SECONDS)  # actors that have just started are no steady state
-        measure(services, arguments)
+        return measure(services, arguments)
 
 
 def started(
@@ -87,7 +92,7 @@ def acts(service: Service) -> bool:
         return False
 
 
-def measure(services: list[Service], arguments: argparse.Namespace) -> None:
+def measure(services: list[Service], arguments: argparse.Namespace) -> Figures:
     before = [uses(service.pid) for service in services]
     began = time.monotonic()
     time.sleep(arguments.seconds)
@@ -106,6 +111,12 @@ def measure(services: list[Service], arguments: argparse.Namespace) -> None:
         for kind, found in sorted(by_kind.items()):
             row(f"    {kind}", found, median=True)
         row("    in all", [one for found in by_kind.values() for one in found], median=False)
+    first, last = ([use for node in nodes for use in node.values()] for nodes in (before, after))
+    ticks = sum(use.ticks for use in last) - sum(use.ticks for use in first)
+    return {
+        "% of a core, all nodes": [100 * ticks / TICKS / elapsed],
+        "PSS in MiB, all nodes": [sum(use.pss for use in last)],
+    }
 
 
 def row(name: str, found: list[tuple[float, Use]], *, median: bool) -> None:

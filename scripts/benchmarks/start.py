@@ -17,6 +17,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+from scripts.benchmarks.comparison import Figures, parse_arguments, run_or_compare
 from scripts.benchmarks.harness import Service, wait_for
 from scripts.benchmarks.processes import memory_by_kind, processor_seconds
 from services.sandbox.accounts import Accounts
@@ -32,22 +33,23 @@ def main() -> None:
     parser.add_argument("--replicas", type=int, default=3, metavar="N", help="of each master (3)")
     parser.add_argument("--flavour", choices=("mysql", "mariadb"), default="mysql")
     parser.add_argument("--actors", type=int, default=0, help="ProbeActorsMax (0: as the host has room)")
-    parser.add_argument("--rounds", type=int, default=5, metavar="N")
     parser.add_argument("--busy", type=int, default=0, metavar="N", help="loops that take the processors (0)")
     parser.add_argument("--seconds", type=int, default=30, help="how long the node rests at the end (30)")
-    arguments = parser.parse_args()
+    arguments = parse_arguments(parser, rounds=5)
     with ExitStack() as endings:
         folder = Path(endings.enter_context(tempfile.TemporaryDirectory(prefix="os-", dir="/tmp")))
         topologies = list(_topologies(arguments, folder, endings))
-        rounds = []
-        for number in range(arguments.rounds):
-            is_last = number == arguments.rounds - 1
-            own = folder / str(number)
-            own.mkdir()
-            with _busy(arguments.busy):
-                rounds.append(_start(topologies, own, arguments, rests=is_last))
-            print(f"round {number + 1}: " + ", ".join(f"{value:.2f}" for value in rounds[-1]), flush=True)
-    _report(rounds)
+        run_or_compare(arguments, lambda: _run(topologies, folder, arguments))
+
+
+def _run(topologies: list[MySQLTopology], folder: Path, arguments: argparse.Namespace) -> Figures:
+    rounds = []
+    for number in range(1, arguments.rounds + 1):
+        rests = number == arguments.rounds and not arguments.against
+        with _busy(arguments.busy):
+            rounds.append(_start(topologies, Path(tempfile.mkdtemp(dir=folder)), arguments, rests=rests))
+        print(f"round {number}: " + ", ".join(f"{value:.2f}" for value in rounds[-1]), flush=True)
+    return _report(rounds)
 
 
 def _topologies(arguments: argparse.Namespace, folder: Path, endings: ExitStack) -> Iterator[MySQLTopology]:
@@ -116,17 +118,19 @@ def _report_rest(service: Service, seconds: int) -> None:
         print(f"  {kind:<28}{len(sizes):>3} × {statistics.median(sizes):.0f} MiB")
 
 
-def _report(rounds: list[tuple[float, float, float, float]]) -> None:
+def _report(rounds: list[tuple[float, float, float, float]]) -> Figures:
     print(f"\n{'s':<44}{'min':>8}{'median':>8}{'max':>8}")
     names = (
         "lb-check is reachable",
-        "  processor time until then",
+        "  CPU time until it is reachable",
         "all servers are seen",
-        "  processor time until then",
+        "  CPU time until they are seen",
     )
-    for name, values in zip(names, zip(*rounds, strict=True), strict=True):
+    rows = dict(zip(names, zip(*rounds, strict=True), strict=True))
+    for name, values in rows.items():
         figures = min(values), statistics.median(values), max(values)
         print(f"{name:<44}" + "".join(f"{figure:>8.2f}" for figure in figures))
+    return rows
 
 
 if __name__ == "__main__":

@@ -24,6 +24,7 @@ from pathlib import Path
 
 import pymysql
 
+from scripts.benchmarks.comparison import Figures, parse_arguments, run_or_compare
 from scripts.benchmarks.harness import (
     Service,
     cluster,
@@ -267,8 +268,8 @@ def report(title: str, rounds: Sequence[Round]) -> None:
     )
 
 
-def run(flavour: str, rounds: int, round_trip_ms: float, *, limit: bool) -> bool:
-    """Whether nothing was lost and never two were open."""
+def run(flavour: str, rounds: int, round_trip_ms: float, *, limit: bool) -> Figures:
+    """Measure one flavour. Ends the benchmark if a write was lost or two servers were writable."""
     with cluster(flavour, TopologySpec(semi_sync="lossless"), round_trip_ms) as (topology, folder, far):
         client = Client(topology.servers, topology.accounts.application)
         client.start()
@@ -287,27 +288,28 @@ def run(flavour: str, rounds: int, round_trip_ms: float, *, limit: bool) -> bool
     print(
         f"{flavour}: {lost} of {len(client.acknowledged)} acknowledged writes missing somewhere", flush=True
     )
-    return not lost and not any(one.both_open for one in ours)
+    if lost or any(one.both_open for one in ours):
+        sys.exit(f"bench: on {flavour}, acknowledged writes were lost or two servers were writable")
+    return {
+        f"{flavour}: write pause, s": [one.gap for one in ours],
+        f"{flavour}: request, s": [one.took for one in ours],
+    }
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="scripts/bench takeover", description=__doc__)
     parser.add_argument("--flavour", choices=("mysql", "mariadb"), action="append", help="both")
-    parser.add_argument("--rounds", type=int, default=20, metavar="N")
     parser.add_argument("--no-limit", action="store_true", help="without the bare script")
     parser.add_argument("--round-trip", type=float, default=0.0, metavar="MS", help="from node to servers")
-    arguments = parser.parse_args()
+    arguments = parse_arguments(parser, rounds=20)
     flavours = arguments.flavour or ["mysql", "mariadb"]
-    sound = [
-        run(
-            each,
-            arguments.rounds,
-            arguments.round_trip,
-            limit=not (arguments.no_limit or arguments.round_trip),
-        )
-        for each in flavours
-    ]
-    sys.exit(0 if all(sound) else 1)
+    limit = not (arguments.no_limit or arguments.round_trip or arguments.against)
+
+    def run_all() -> Figures:
+        runs = [run(flavour, arguments.rounds, arguments.round_trip, limit=limit) for flavour in flavours]
+        return {name: values for figures in runs for name, values in figures.items()}
+
+    run_or_compare(arguments, run_all)
 
 
 if __name__ == "__main__":
