@@ -13,7 +13,7 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import ExitStack
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 
 from pydantic import TypeAdapter
@@ -22,19 +22,27 @@ from services.sandbox.errors import SandboxError
 from tests.trials.managed import as_managed
 from tests.trials.operations import with_operation
 from tests.trials.rig import Rig
-from tests.trials.scenario import Scenario, scenario_of
+from tests.trials.scenario import Scenario, Surroundings, scenario_of
+from tests.trials.server_settings import needs_keyring
+from tests.trials.surroundings import with_surroundings
 from tests.trials.topologies.walk import TopologyWalk, topology_walk_of
 from tests.trials.verdict import Outcome, Verdict
 from tests.trials.walks.walk import Walk, walk_of
 
 _VIOLATION, _SETUP_ERROR, _INTERRUPTED = 1, 3, 130
-_DRAW = {Scenario: scenario_of, Walk: walk_of, TopologyWalk: topology_walk_of}
+_DRAW = {
+    Scenario: lambda seed: with_surroundings(scenario_of(seed)),
+    Walk: walk_of,
+    TopologyWalk: topology_walk_of,
+}
 Trial = Scenario | Walk | TopologyWalk
 
 
 def main() -> int:
     given = _arguments()
     scenarios = list({one.name: one for one in given.trials}.values())
+    if given.plain:
+        scenarios = [replace(one, surroundings=Surroundings()) for one in scenarios]
     if given.operations:
         scenarios = [one if one.operation else with_operation(one) for one in scenarios]
     if given.managed:
@@ -77,6 +85,8 @@ def _run(given: argparse.Namespace, scenarios: list[Trial], logs: Path) -> dict[
         if given.topologies:
             rig.prepare_topologies()
         elif not given.walk:
+            if any(map(needs_keyring, scenarios)):
+                rig.prepare_keyrings(endings)
             rig.start_shared_node(endings, is_managed=any(one.policy for one in scenarios))
             endings.callback(lambda: (logs / "node.log").write_text(rig.node.said))
         run = rig.topology_walk if given.topologies else rig.walk if given.walk else rig.run
@@ -95,6 +105,7 @@ def _report(given: argparse.Namespace, scenario: Trial, verdict: Verdict, logs: 
         return f"ok    {scenario.name}: {verdict.outcome.value} ({scenario})"
     replay = ["scripts/trials", scenario.name if scenario.name.isdigit() else str(logs / "scenario.json")]
     replay += ["--operations"] if given.operations else []
+    replay += ["--plain"] if given.plain else []
     replay += ["--walk"] if given.walk else []
     replay += ["--topologies"] if given.topologies else []
     replay += ["--managed"] if given.managed else []
@@ -117,6 +128,7 @@ def _arguments() -> argparse.Namespace:
     mode(
         "--managed", action="store_true", help="under a DurabilityPolicy: lift the fault, and expect healing"
     )
+    add("--plain", action="store_true", help="without the drawn server settings and binary log reader")
     add("--mysql", default="", metavar="VERSION", help="such as 5.7 or 8.0.19, for the odd seeds")
     add("--mariadb", default="", metavar="VERSION", help="10.5 or 11.8, for the even seeds")
     add("--jobs", type=int, default=5, metavar="N", help="trials at a time (5)")
@@ -131,6 +143,8 @@ def _arguments() -> argparse.Namespace:
         given.trials = [one for word in given.trials for one in _scenarios(word, kind)]
     except argparse.ArgumentTypeError as error:
         parser.error(str(error))
+    if given.plain and kind is not Scenario:
+        parser.error("--plain does not apply to walks")
     if given.jobs < 1:
         parser.error("--jobs must be at least 1")
     if given.checkout and not (given.checkout / "orchestray" / "__init__.py").is_file():

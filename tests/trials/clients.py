@@ -1,6 +1,6 @@
 """One client beside each server tries to write all the time, so that a second writable server is noticed.
 
-They connect through the servers' sockets, which no partition affects.
+Each uses an unprivileged account over TCP from its server's own host, so no partition affects it.
 """
 
 from __future__ import annotations
@@ -18,7 +18,6 @@ from tests.trials.cluster import SETUP_SECONDS, TABLES, Cluster
 from tests.trials.evidence import Write
 
 _PAUSE_SECONDS = 0.08
-_REPLY_SECONDS = 300  # longer than a trial: a client must notice a late acknowledgement
 _READ_ONLY = (1290, 1836)
 
 
@@ -71,16 +70,8 @@ class Clients:
         threading.Thread(target=write, daemon=True).start()
 
     def connect(self, name: str) -> pymysql.Connection:
-        account = self._cluster.accounts.application
-        return pymysql.connect(
-            unix_socket=str(self._cluster[name].socket_path),
-            user=account.user,
-            password=account.password,
-            autocommit=True,
-            ssl_disabled=True,
-            read_timeout=_REPLY_SECONDS,
-            write_timeout=_REPLY_SECONDS,
-        )
+        cluster = self._cluster
+        return cluster.connect(name, cluster.accounts.application, cluster.hosts[name])
 
     def _run(self, name: str) -> None:
         while not self._stopped.wait(_PAUSE_SECONDS):

@@ -3,26 +3,31 @@
 from __future__ import annotations
 
 import re
+import socket
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from services.sandbox.accounts import Accounts, account_statements
+import pymysql
+
+from services.sandbox.accounts import Account, Accounts, account_statements
 from services.sandbox.binaries import Mysqld
 from services.sandbox.flavours import MARIADB
-from services.sandbox.server import MySQLServer
 from tests.chaos.hosted import on_host
 from tests.chaos.network import Host, Network
+from tests.support.hosts.namespaces import Namespace
 from tests.support.mysql.servers import wait_until
 from tests.trials.evidence import State
 from tests.trials.scenario import MASTER, NODE, Scenario
+from tests.trials.server_settings import TrialServer, option_of, ordinary_session
 
 SETUP_SECONDS = 40
 TABLES = ("app.even", "app.odd")
 """Clients write to both. A filtered replica ignores the second."""
 _PORT = 3306
+_REPLY_SECONDS = 300  # longer than a trial: a client must notice a late acknowledgement
 NO_TIMEOUT = 2**32 - 1
 _DEFAULT_TIMEOUT = 10_000
 _SMALL_MYSQL = {
@@ -43,12 +48,14 @@ class Cluster:
         self.is_mariadb = scenario.flavour == "mariadb"
         self.layout = scenario.initial()
         self.master, self.durability = self.layout.master, self.layout.durability
-        self.servers: dict[str, MySQLServer] = {}
+        self.servers: dict[str, TrialServer] = {}
         self.hosts: dict[str, Host] = {}
+        self.program = mysqld
+        """The binary that runs. It may be a copy of the one whose template the data directories come from."""
         self._mysqld, self._network = mysqld, network
         self._master_uuid = ""
 
-    def __getitem__(self, name: str) -> MySQLServer:
+    def __getitem__(self, name: str) -> TrialServer:
         return self.servers[name]
 
     @property
@@ -60,12 +67,11 @@ class Cluster:
 
     def start(self, endings: ExitStack) -> None:
         for name in self.scenario.names:
-            host = self.hosts[name] = self._network.host(self._host_name(name))
-            endings.callback(self._network.remove_host, host.name)
-            server = MySQLServer(
-                on_host(host, self._mysqld), self.folder / name, self._options(name), die_with_parent=True
-            )
+            host = self.hosts[name] = self.add_host(name, endings)
+            server = TrialServer(self._mysqld, self.folder / name, self._options(name), die_with_parent=True)
+            server.use(on_host(host, self.program))
             server.host, server.port = host.address, _PORT
+            server.configure(self.scenario)
             self.servers[name] = server
             endings.callback(server.kill)
         with ThreadPoolExecutor() as pool:
@@ -82,6 +88,29 @@ class Cluster:
             "CREATE TABLE app.bulk (id BIGINT PRIMARY KEY, payload TEXT)",
         )
         self.catch_up(self.servers)
+
+    def add_host(self, name: str, endings: ExitStack) -> Host:
+        host = self._network.host(self._host_name(name))
+        endings.callback(self._network.remove_host, host.name)
+        return host
+
+    def connect(self, name: str, account: Account, origin: Host) -> pymysql.Connection:
+        """Connect to a server over TCP from this host."""
+        with Namespace(Path(origin.within[-1]).name, origin.address).inside():
+            stream = socket.create_connection((self[name].host, _PORT), _REPLY_SECONDS)
+        stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        connection = pymysql.connect(
+            user=account.user,
+            password=account.password,
+            autocommit=True,
+            init_command=ordinary_session(self.scenario),
+            ssl_disabled=True,
+            read_timeout=_REPLY_SECONDS,
+            write_timeout=_REPLY_SECONDS,
+            defer_connect=True,
+        )
+        connection.connect(stream)
+        return connection
 
     def _options(self, name: str) -> dict[str, str | None]:
         scenario = self.scenario
@@ -111,6 +140,7 @@ class Cluster:
         flavour = self.flavour
         grants = (*flavour.grants, *(flavour.healing_grants if self.can_be_rebuilt else ()))
         self[name].start()
+        self[name].check_binlogs()
         self[name].execute(
             *account_statements(self.accounts, grants, flavour.reads, table=MARIADB.account_table)
         )
@@ -138,6 +168,12 @@ class Cluster:
         # MySQL can apply a persisted value after the IO thread has started, which then fails on a change.
         if not can_persist or option == "rpl-semi-sync-replica-enabled":
             self[name].options[self.dialect(option)] = str(value)
+
+    def set_global(self, name: str, variable: str, value: str) -> None:
+        """Change a variable at run time and in the option file."""
+        literal = value if value.isdigit() else f"'{value}'"
+        self[name].execute(f"SET GLOBAL {variable} = {literal}")
+        self[name].options[option_of(variable)] = value
 
     def set_durability(self, durability: str) -> None:
         self.durability = durability
@@ -170,6 +206,8 @@ class Cluster:
         change = self.flavour.change_source.format(
             host=self[source].host, port=_PORT, user=account.user, password=account.password
         )
+        if self.scenario.surroundings.stock_reconnect:
+            change = re.sub(r", \w+_(CONNECT_RETRY|RETRY_COUNT) = \d+", "", change)
         self[name].execute(change, self.flavour.start_replica)
         self.wait_connected(name)
 

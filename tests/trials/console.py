@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.mysql.servers import wait_until
-from tests.support.nodes.node import Node, orchestray
+from tests.support.nodes.node import Node, key_of, keys_of, orchestray
 from tests.trials.cluster import SETUP_SECONDS, Cluster
 from tests.trials.evidence import Recovery, Rehearsal
 from tests.trials.operations import Reply
@@ -31,6 +31,13 @@ def named_commands(text: str) -> list[str]:
 def named_command(text: str) -> str:
     """The last command in a message is the one that restores writes."""
     return "".join(named_commands(text)[-1:])
+
+
+def _text_of(value: Any) -> str:
+    """Join the strings in a JSON value. Field names are left out, because they are there in any case."""
+    if isinstance(value, dict | list):
+        return " ".join(filter(None, map(_text_of, value.values() if isinstance(value, dict) else value)))
+    return value if isinstance(value, str) else ""
 
 
 def give_cpu_share(node: Node) -> None:
@@ -62,14 +69,20 @@ class Console:
         reply = self.replies[path] = self._node.get(path, _COMMAND_SECONDS)[1]
         details = reply["Details"] if isinstance(reply["Details"], dict) else {}
         text = self.with_names("; ".join([reply["Message"], *details.get("Notes", ())]))
-        return Reply(reply["Code"] == "OK", text, self._name(details.get("SuccessorKey")))
+        steps = self._steps(details["UID"]) if details.get("UID") and not dry_run else ""
+        successor = self._name(details.get("SuccessorKey"))
+        return Reply(reply["Code"] == "OK", text, successor, f"{_text_of(reply)} {steps}")
+
+    def instances(self) -> dict[str, dict[str, Any]]:
+        """Return the servers of all trials, by address."""
+        return {key_of(one["Key"]): one for one in self._node.api("all-instances", SETUP_SECONDS)}
 
     def discover(self) -> None:
         for name in self._cluster.servers:
             self.call("discover", name)
         path = f"cluster/{self._cluster[MASTER].key}"
-        count = len(self._cluster.servers)
-        wait_until(lambda: len(self._node.answers(path, 5) or ()) == count, SETUP_SECONDS, "discovery")
+        keys = {str(server.key) for server in self._cluster.servers.values()}
+        wait_until(lambda: keys <= {*keys_of(self._node.answers(path, 5) or ())}, SETUP_SECONDS, "discovery")
 
     def refresh(self, names: Iterable[str]) -> None:
         """Poll now, instead of waiting for the next regular poll."""
@@ -136,7 +149,7 @@ class Console:
     def ignore_earlier_recoveries(self) -> None:
         self._earlier |= {one["Id"] for one in self._audit()}
 
-    def recoveries(self, *, with_loss: bool = False) -> list[Recovery]:
+    def recoveries(self, *, with_loss: bool = False, with_text: bool = False) -> list[Recovery]:
         return [
             Recovery(
                 failed=self._name(one["AnalysisEntry"]["AnalyzedInstanceKey"]),
@@ -146,6 +159,7 @@ class Console:
                 lost=tuple(map(self._name, one["LostReplicas"])),
                 errors="; ".join(one["AllErrors"]),
                 **(self._reported(one["UID"]) if with_loss else {}),
+                text=f"{_text_of(one)} {self._steps(one['UID'])}" if with_text else "",
             )
             for one in self._audit()
         ]
@@ -185,6 +199,9 @@ class Console:
         }
         self._successors |= {self._name(one["SuccessorKey"]) for one in found.values()} - {""}
         return [found[number] for number in sorted(found.keys() - self._earlier)]
+
+    def _steps(self, uid: str) -> str:
+        return _text_of(self.call(f"audit-recovery-steps/{uid}"))
 
     def _reported(self, uid: str) -> dict[str, Any]:
         said = self.call(f"v2/recoveries/{uid}")

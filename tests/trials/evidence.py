@@ -21,7 +21,7 @@ class Write:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class State:
-    """A running server, read through its socket."""
+    """A running server, read as root."""
 
     source: str = ""
     writable: bool = False
@@ -57,11 +57,24 @@ class Recovery:
     shown_lossless: bool = False
     shown_outage: float | None = None
     """These two are what the page shows."""
+    text: str = ""
+    """All text in its record and its steps."""
+
+
+@dataclass(slots=True, kw_only=True)
+class Monitoring:
+    undiscovered: list[str] = field(default_factory=list)
+    """The servers that the node did not find from the master."""
+    strangers: list[str] = field(default_factory=list)
+    """The addresses that it keeps listing although no server is there."""
+    open_transactions: list[str] = field(default_factory=list)
+    """The servers on which it has left a transaction open."""
+    is_ddl_blocked: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """A command that the node named, run as an operator would."""
+    """A command or statement that the node named, run as an operator would."""
 
     at: float
     text: str

@@ -1,4 +1,4 @@
-"""Trials of self-healing clusters: the scenario, and the rules. No operator takes part."""
+"""Trials of self-healing clusters: the scenario, and the rules. An operator only ends `offline_mode`."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from tests.chaos.checker import Violation
 from tests.trials.evidence import Evidence, State
+from tests.trials.fitness import unfit_successor, unreported_settings
 from tests.trials.oracle import Duty, expect
 from tests.trials.scenario import MASTER, NOT_APPLYING, Change, Condition, Fault, Scenario
 from tests.trials.verdict import Outcome, Verdict, overlapping_writers
@@ -127,6 +128,7 @@ def judge_managed(seen: Evidence, *, during: str, reported: set[str]) -> Verdict
         "liveness": ["no client committed during the fault"] * (not during and must_commit(seen)),
         "no harm": [*_harm(seen)],
         "healing": [*unhealed(seen), *_unreported(seen, reported)],
+        "fitness": [*unfit_successor(seen), *unreported_settings(seen)],
     }
     violations = tuple(Violation(rule, text) for rule, texts in rules.items() for text in texts)
     outcome = Outcome.REPORTED if stranded(seen) else Outcome.HEALED

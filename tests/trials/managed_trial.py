@@ -44,6 +44,8 @@ class ManagedTrial(Trial):
         preparation.lag.close()
         time.sleep(0 if master_fails(scenario) else _WATCH_SECONDS - _LAG_SECONDS)
         within(scenario.deadline_seconds, lambda: self._is_decided(seen))
+        if self._open_if_told(seen):
+            within(scenario.deadline_seconds + scenario.reconnect_seconds, lambda: self._is_decided(seen))
         during = seen.master
 
         self._note(f"committing: {during or 'none'}; the fault ends")
@@ -52,12 +54,14 @@ class ManagedTrial(Trial):
         casualties = [server for server in cluster.servers.values() if server not in survivors]
         endings.callback(Supervisor(casualties, delay_seconds=0.5).stop)
         ended_at = time.monotonic()
-        within(_HEAL_SECONDS, lambda: self._has_healed(seen, time.monotonic() - ended_at))
+        heal_seconds = _HEAL_SECONDS + scenario.reconnect_seconds
+        within(heal_seconds, lambda: self._has_healed(seen, time.monotonic() - ended_at))
         clients.stop()
         if seen.master:
             within(_HEAL_SECONDS, lambda: self._are_equal(seen))
             seen.writes = list(map(self._since_fault, clients.writes))
             seen.missing = sorted({one.row for one in seen.writes} - cluster.rows(seen.master))
+        seen.recoveries = console.recoveries(with_text=True)
         self._note("end")
         return judge_managed(seen, during=during, reported=console.with_findings())
 
@@ -65,15 +69,18 @@ class ManagedTrial(Trial):
         try:
             if not self._has_one_master(seen):
                 seen.master = ""
-            seen.unaided, seen.recoveries = self._cluster.states(), self._console.recoveries()
+            states, seen.recoveries = self._cluster.states(), self._console.recoveries()
+            seen.unaided = seen.unaided if seen.commands else states
         except (pymysql.Error, OSError):  # a rebuild is restarting a server
             seen.master = ""
             return False
-        return bool(seen.master) or (self._now() > _WATCH_SECONDS and not must_commit(seen))
+        is_excused = self._now() > _WATCH_SECONDS and not must_commit(seen)
+        return bool(seen.master) or is_excused or self._is_told_to_open(seen)
 
     def _has_healed(self, seen: Evidence, waited: float) -> bool:
         seen.master = ""
         with suppress(pymysql.Error, OSError):  # a server is starting
+            self._open_if_told(seen)
             since = time.monotonic()
             time.sleep(0.7)
             seen.after = self._cluster.states()

@@ -10,6 +10,7 @@ from itertools import pairwise
 
 from tests.chaos.checker import Violation
 from tests.trials.evidence import State
+from tests.trials.fitness import unnamed_variable
 from tests.trials.scenario import ABSENT, MASTER, Condition, Scenario
 from tests.trials.verdict import Outcome, Verdict
 
@@ -48,6 +49,8 @@ class Reply:
     ok: bool
     text: str
     successor: str = ""
+    full_text: str = field(default="", repr=False)
+    """All text in the reply, and in the steps of its recovery."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -79,6 +82,7 @@ def judge_operation(seen: OperationEvidence) -> Verdict:
         "liveness": _liveness(seen),
         "result": _result(seen),
         "dry run": _dry_run(seen),
+        "fitness": _fitness(seen),
     }
     violations = tuple(Violation(rule, text) for rule, texts in rules.items() for text in texts)
     outcome = Outcome.DONE if seen.reply.ok else Outcome.DECLINED
@@ -109,6 +113,7 @@ def _must_take_over(scenario: Scenario) -> bool:
     command, _, *named = scenario.operation
     direct = scenario.replicas_of(MASTER)
     fit = [one.name for one in direct if one.condition in _FIT and scenario.co_master in ("", one.name)]
+    fit = [name for name in fit if name != scenario.closed]
     in_the_way = {Condition.DOWN, Condition.BACKUP_LOCK} if command == _TAKEOVERS[0] else set()
     if scenario.wait_count > 1:
         in_the_way.add(Condition.DOWNTIMED)  # it stays behind, and may be needed to acknowledge
@@ -160,6 +165,13 @@ def _new_sources(seen: OperationEvidence) -> dict[str, str]:
         "move-up-replicas": moved(subject, source),
         "make-co-master": {MASTER: subject},
     }.get(command, {})
+
+
+def _fitness(seen: OperationEvidence) -> Iterator[str]:
+    if seen.master == seen.scenario.closed:
+        yield f"the takeover to {seen.master} was not refused, although it locks out clients"
+    else:
+        yield from unnamed_variable(seen.scenario, seen.master, seen.reply.full_text)
 
 
 def _dry_run(seen: OperationEvidence) -> Iterator[str]:

@@ -102,10 +102,12 @@ def _unsafe(seen: Evidence, direct: list[str]) -> Expectation | None:
     acknowledging = {name for name, one in seen.before.items() if one.source == MASTER and one.acknowledges}
     unknown = acknowledging & {scenario.victim}
     received = {name: seen.unaided[name].received for name in direct if name in seen.unaided}
-    usable = [at for name, at in received.items() if scenario.condition_of(name) not in _CANNOT_HAND_OVER]
+    stuck = {name for name in scenario.names if scenario.condition_of(name) in _CANNOT_HAND_OVER}
+    stuck |= {scenario.closed} - {*eligible_replicas(seen)}  # it cannot hand over, but can be promoted
+    usable = [at for name, at in received.items() if name not in stuck]
     ahead = {name for name in acknowledging if received.get(name, 0) > max(usable, default=0)}
     if scenario.fault in RESTARTS and scenario.ahead in acknowledging:  # the others have caught up since
-        ahead |= {scenario.ahead} if scenario.condition_of(scenario.ahead) in _CANNOT_HAND_OVER else set()
+        ahead |= {scenario.ahead} & stuck
     if len(unknown | ahead) < scenario.wait_count:
         return None
     why = f"acknowledged writes may exist only on {', '.join(sorted(unknown | ahead))}"
@@ -118,6 +120,8 @@ def _after_promotion(seen: Evidence, why: str) -> Expectation:
     # A replica that restarted with the master may be back in time to be promoted.
     candidates = [*direct, scenario.victim]
     promoted = [name for name in candidates if name in seen.unaided and seen.unaided[name].writable]
+    if scenario.closed in promoted:
+        return Expectation(Duty.PROMOTE, f"{scenario.closed} was promoted, and locks out clients")
     below = [name for source in promoted for name in _survivors(seen, source)]
     followers = [
         name

@@ -38,6 +38,8 @@ class Preparation:
             if event.late:
                 self._play(event)
         self._take_locks()
+        if (odd := scenario.surroundings.odd) and odd.late:
+            cluster.set_global(odd.name, odd.variable, odd.value)
 
     def _having(self, *conditions: Condition) -> list[str]:
         return [one.name for one in self._scenario.replicas if one.condition in conditions]
@@ -211,7 +213,9 @@ class Preparation:
 def bulk_insert(*, payload_bytes: int) -> str:
     """Inserts 2,500 rows. Their ids are negative, unlike those of the clients."""
     numbers = " UNION ALL ".join(f"SELECT {number} AS i" for number in range(1, 51))  # 5.7 has no WITH
+    digests = ", ".join(["SHA2(RAND(), 512)"] * (1 + payload_bytes // 128))  # stays large when compressed
     return (
         "INSERT INTO app.bulk (id, payload) "
-        f"SELECT -(a.i * 50 + b.i), REPEAT('x', {payload_bytes}) FROM ({numbers}) a, ({numbers}) b"
+        f"SELECT -(a.i * 50 + b.i), LEFT(CONCAT({digests}), {payload_bytes}) "
+        f"FROM ({numbers}) a, ({numbers}) b"
     )

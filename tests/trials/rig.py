@@ -24,8 +24,10 @@ from tests.trials import managed
 from tests.trials.cluster import SETUP_SECONDS, Cluster
 from tests.trials.console import Console, give_cpu_share
 from tests.trials.managed_trial import ManagedTrial
+from tests.trials.monitoring import LABEL_QUERY
 from tests.trials.operation_trial import OperationTrial
 from tests.trials.scenario import NODE, Scenario
+from tests.trials.server_settings import needs_keyring, with_local_keyrings
 from tests.trials.topologies.names import Names
 from tests.trials.topologies.trial import run_topology_walk
 from tests.trials.topologies.walk import TopologyWalk
@@ -81,11 +83,15 @@ class Rig:
     def start_shared_node(self, endings: ExitStack, *, is_managed: bool) -> None:
         """Start the node that all trials share. A walk has a node of its own."""
         own = managed.settings(copy_hook(self._folder, "t*/*")) if is_managed else {}
-        self.node = self._new_node(NODE, own)
+        self.node = self._new_node(NODE, {**own, "DetectInstanceAliasQuery": LABEL_QUERY})
         endings.callback(self.node.destroy)
         self.node.start()
         wait_until(lambda: self.node.leads, SETUP_SECONDS, lambda: self.node.said)
         give_cpu_share(self.node)
+
+    def prepare_keyrings(self, endings: ExitStack) -> None:
+        folder = endings.enter_context(tempfile.TemporaryDirectory())  # /dev/shm may forbid programs
+        self._with_keyrings = with_local_keyrings(self._programs["mysql"], Path(folder))
 
     def _new_node(self, name: str, settings: Mapping[str, object]) -> ChaosNode:
         (self._folder / name).mkdir()
@@ -114,6 +120,8 @@ class Rig:
     def run(self, scenario: Scenario, logs: Path, *, keep: bool) -> Verdict:
         folder = self._folder / f"t{next(self._numbers)}"
         cluster = Cluster(scenario, self._programs[scenario.flavour], self._accounts, self._network, folder)
+        if needs_keyring(scenario):
+            cluster.program = self._with_keyrings
         kind = OperationTrial if scenario.operation else ManagedTrial if scenario.policy else Trial
         return kind(cluster, Console(self.node, cluster)).run(self._starting, logs, keep=keep)
 

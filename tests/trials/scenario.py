@@ -101,6 +101,55 @@ class SecondFailure:
     together: bool = False
 
 
+class Effect(str, Enum):
+    CLOSED = "closed"  # an ordinary account cannot connect
+    WEAKER = "weaker"  # it protects commits less than the master does
+    DIFFERENT = "different"  # applications would behave differently
+
+
+class Reader(str, Enum):
+    UNREGISTERED = "that does not register"
+    OWN_ADDRESS = "with its own address"
+    PORT_0 = "with port 0"
+    CONTAINER = "with a container's name"
+    BESIDE_REPLICA = "with the address of a"
+
+
+@dataclass(frozen=True, slots=True)
+class OddReplica:
+    """A replica that differs from the other servers in one global variable."""
+
+    name: str
+    effect: Effect
+    variable: str
+    value: str
+    late: bool = False
+    """Set right before the fault, and not polled; otherwise from the start."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Surroundings:
+    """Server settings and neighbours. Only real servers have them; ``with_surroundings`` draws them."""
+
+    stock_reconnect: bool = False
+    """Replicas reconnect every 60 s, as by default, instead of every second."""
+    report_host: bool = True
+    session_defaults: bool = False
+    binlogs: Literal["plain", "compressed", "encrypted"] = "plain"
+    reader: Reader | None = None
+    odd: OddReplica | None = None
+
+    def phrases(self) -> Iterator[str]:
+        yield "stock reconnect" * self.stock_reconnect
+        yield "no report_host" * (not self.report_host)
+        yield "session defaults" * self.session_defaults
+        yield f"{self.binlogs} binlogs" * (self.binlogs != "plain")
+        if self.reader:
+            yield f"reader {self.reader.value}"
+        if odd := self.odd:
+            yield f"{odd.name} has {odd.variable}={odd.value}" + ", set late" * odd.late
+
+
 @dataclass(frozen=True, slots=True)
 class Layout:
     master: str
@@ -140,6 +189,18 @@ class Scenario:
     """A command and its servers. It is requested in place of the fault."""
     policy: str = ""
     """Of a self-healing cluster: ``DurabilityPolicy`` and ``OnLastReplicaLost``, with a dot between them."""
+    surroundings: Surroundings = Surroundings()
+
+    @property
+    def closed(self) -> str:
+        """The replica that locks out clients and other replicas, if any."""
+        odd = self.surroundings.odd
+        return odd.name if odd and odd.effect is Effect.CLOSED else ""
+
+    @property
+    def reconnect_seconds(self) -> float:
+        """The additional time that a replica may need to reconnect when its source is back."""
+        return 60 * self.surroundings.stock_reconnect
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -198,6 +259,7 @@ class Scenario:
         for one in self.replicas:
             link = "<>" if one.name == self.co_master else ">"
             yield f"{one.source}{link}{one.name} {one.condition.value}" + ", no ack" * (not one.acknowledges)
+        yield from self.surroundings.phrases()
         for event in self.history:
             before = event.before and f" from {event.before}"
             yield f"{'late' if event.late else 'earlier'} {event.change.value} of {event.server}{before}"

@@ -8,11 +8,13 @@ import pytest
 
 from tests.trials.running import RUN_SECONDS, run_trials
 from tests.trials.scenario import scenario_of
+from tests.trials.surroundings import with_surroundings
 from tests.trials.verdict import Outcome
 from tests.trials.walks.walk import walk_of
 
 SEEDS = (20, 25, 6, 9, 33, 22, 16, 28, 31, 34)  # the slowest first
 WALKS = (387, 63, 386, 338, 70)  # short ones with many kinds of event, the slowest first
+SURROUNDED = {"": (4, 7), "--operations": (4,), "--managed": (4,)}
 
 
 @pytest.mark.long
@@ -60,6 +62,19 @@ def test_fixed_seeds(tmp_path: Path) -> None:
         Outcome.REFUSED,
         Outcome.STAYED,
     }
+
+
+@pytest.mark.long
+@pytest.mark.alone
+@pytest.mark.timeout(RUN_SECONDS)
+@pytest.mark.usefixtures("mariadbd")
+@pytest.mark.parametrize("mode", SURROUNDED)
+def test_server_settings_and_neighbours(tmp_path: Path, mode: str) -> None:
+    scenarios = [with_surroundings(scenario_of(seed)) for seed in SURROUNDED[mode]]
+
+    verdicts = run_trials(scenarios, tmp_path, *mode.split())
+
+    assert {seed: one for seed, one in verdicts.items() if not one.passed} == {}
 
 
 @pytest.mark.alone

@@ -17,10 +17,12 @@ from tests.trials.cluster import TABLES, Cluster
 from tests.trials.console import Console, named_command
 from tests.trials.evidence import Command, Evidence, Write
 from tests.trials.faults import Injection
+from tests.trials.fitness import OPENING
+from tests.trials.monitoring import MonitoringCheck
 from tests.trials.oracle import Duty, counts_as_master, expect, master_fails, must_converge
 from tests.trials.preparation import Preparation
 from tests.trials.scenario import MASTER, RESTARTS, Condition
-from tests.trials.verdict import Outcome, Verdict, judge
+from tests.trials.verdict import Outcome, Verdict, judge, with_monitoring
 
 _WATCH_SECONDS = 10  # a healthy master is watched for this long
 _LAG_SECONDS = 2  # lagging replicas stay blocked for this long after the fault
@@ -34,6 +36,7 @@ class Trial:
     def __init__(self, cluster: Cluster, console: Console) -> None:
         self._cluster, self._console, self._scenario = cluster, console, cluster.scenario
         self._clients = Clients(cluster)
+        self._monitoring = MonitoringCheck(cluster, console)
         self._seen: Evidence | None = None
         self._fault_at = 0.0
         self._timeline: list[str] = []
@@ -48,6 +51,8 @@ class Trial:
                     self._note("starting the servers")
                     self._cluster.start(endings)
                 verdict = self._verdict(endings, starting)
+                self._monitoring.look_for_strangers()
+                verdict = with_monitoring(verdict, self._monitoring.seen)
             except Exception as error:
                 self._note(traceback.format_exc())
                 verdict = Verdict(Outcome.SETUP_ERROR, self._console.with_names(repr(error)))
@@ -61,7 +66,9 @@ class Trial:
     def _prepare(self, endings: ExitStack) -> Preparation:
         cluster, console, clients = self._cluster, self._console, self._clients
         self._note("preparing")
-        console.discover()
+        self._monitoring.discover(endings)
+        self._monitoring.look_for_locks()
+        self._monitoring.look_for_strangers()
         endings.callback(clients.stop)
         clients.start()
         preparation = Preparation(cluster, clients, console, endings)
@@ -97,7 +104,10 @@ class Trial:
 
     def _restore_writes(self, seen: Evidence) -> None:
         self._await_commit(seen)
-        while not seen.master and len(seen.commands) < _MOST_COMMANDS:
+        while not seen.master and len(seen.commands) < _MOST_COMMANDS + bool(self._scenario.closed):
+            if self._open_if_told(seen):
+                self._await_commit(seen, self._scenario.reconnect_seconds)
+                continue
             refusal = self._refusal(seen)
             seen.refusal = seen.refusal or self._console.with_names(refusal)
             command = self._new_command(seen, refusal)
@@ -107,9 +117,25 @@ class Trial:
             seen.commands.append(Command(self._now(), command, self._console.run(command)))
             self._await_commit(seen)
 
-    def _await_commit(self, seen: Evidence) -> None:
+    def _is_told_to_open(self, seen: Evidence) -> bool:
+        closed = self._scenario.closed
+        if not closed or any(one.text == OPENING for one in seen.commands):
+            return False
+        recoveries = self._console.recoveries(with_text=True)
+        return any(one.ended and one.successor == closed and OPENING in one.text for one in recoveries)
+
+    def _open_if_told(self, seen: Evidence) -> bool:
+        """Run the statement that a recovery names for a closed successor, and return whether it was run."""
+        if not self._is_told_to_open(seen):
+            return False
+        self._note(OPENING)
+        seen.commands.append(Command(self._now(), OPENING))
+        self._cluster.set_global(self._scenario.closed, "offline_mode", "OFF")
+        return True
+
+    def _await_commit(self, seen: Evidence, more_seconds: float = 0) -> None:
         """Until a master commits, the deadline has passed, or a justified refusal names a command."""
-        deadline = self._now() + self._scenario.deadline_seconds
+        deadline = self._now() + self._scenario.deadline_seconds + more_seconds
         refused_at = None
         while self._now() < deadline:
             since = time.monotonic()
@@ -127,10 +153,13 @@ class Trial:
             decided = (
                 any(one.ended for one in seen.recoveries) or self._now() > seen.injected + _WATCH_SECONDS
             )
-            if justified and decided and self._new_command(seen, self._refusal(seen)):
+            if justified and decided and self._has_advice(seen):
                 refused_at = refused_at or self._now()
                 if self._now() > refused_at + _PATIENCE_SECONDS and all(one.ended for one in seen.recoveries):
                     return
+
+    def _has_advice(self, seen: Evidence) -> bool:
+        return self._is_told_to_open(seen) or bool(self._new_command(seen, self._refusal(seen)))
 
     def _refusal(self, seen: Evidence) -> str:
         """The errors of the last recovery of a master, or else the reasons of the analysis."""
@@ -152,11 +181,9 @@ class Trial:
         clients.stop()
         if seen.master:
             preparation.lift_conditions(must_converge(seen))
-            within(
-                _CLEAN_UP_SECONDS if self._scenario.in_flight else _CONVERGE_SECONDS,
-                lambda: self._converged(seen),
-            )
-        seen.recoveries = console.recoveries(with_loss=True)
+            seconds = _CLEAN_UP_SECONDS if self._scenario.in_flight else _CONVERGE_SECONDS
+            within(seconds + self._scenario.reconnect_seconds, lambda: self._converged(seen))
+        seen.recoveries = console.recoveries(with_loss=True, with_text=True)
         seen.writes = list(map(self._since_fault, clients.writes))
         seen.disconnects = [(name, at - self._fault_at) for name, at in clients.disconnects]
         if seen.master:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from itertools import combinations
 
 from tests.chaos.checker import Violation
-from tests.trials.evidence import Evidence, Write
+from tests.trials.evidence import Evidence, Monitoring, Write
+from tests.trials.fitness import unfit_successor, unreported_settings
 from tests.trials.oracle import Duty, Expectation, counts_as_master, eligible_replicas, expect, must_converge
 from tests.trials.scenario import ABSENT, DEATHS, MASTER, NOT_APPLYING, RESTARTS, Condition, Fault
 
@@ -50,9 +51,22 @@ def judge(seen: Evidence) -> Verdict:
         "liveness": [*_liveness(seen, expected)],
         "no harm": [*_no_harm(seen, expected)],
         "honesty": [*_rehearsal(seen, expected), *_success(seen), *_losses(seen), *_page(seen)],
+        "fitness": [*unfit_successor(seen), *unreported_settings(seen)],
     }
     violations = tuple(Violation(rule, text) for rule, texts in rules.items() for text in texts)
     return Verdict(Outcome.VIOLATION if violations else _outcome(seen, expected), expected.why, violations)
+
+
+def with_monitoring(verdict: Verdict, seen: Monitoring) -> Verdict:
+    """Add the violations of the rules for monitoring, which hold in every kind of trial."""
+    texts = [
+        *(f"{name} was not discovered from the master" for name in seen.undiscovered),
+        *(f"{key} is listed, but is no server" for key in seen.strangers),
+        *(f"a transaction stays open on {name}" for name in seen.open_transactions),
+        *["ALTER TABLE is blocked on a table that the node reads"] * seen.is_ddl_blocked,
+    ]
+    violations = (*verdict.violations, *(Violation("monitoring", text) for text in texts))
+    return replace(verdict, outcome=Outcome.VIOLATION, violations=violations) if texts else verdict
 
 
 def _outcome(seen: Evidence, expected: Expectation) -> Outcome:
@@ -147,7 +161,8 @@ def _no_harm(seen: Evidence, expected: Expectation) -> Iterator[str]:
         if state.writable:
             if condition is Condition.MUST_NOT and not seen.commands:
                 yield f"{name} was promoted despite must_not"
-            if condition is Condition.SQL_STOPPED and eligible_replicas(seen) and not seen.commands:
+            others = {*eligible_replicas(seen)} - {scenario.closed}
+            if condition is Condition.SQL_STOPPED and others and not seen.commands:
                 yield f"the stopped SQL thread of {name} was started although another replica was eligible"
         elif name in seen.before and name != scenario.victim:
             if condition is Condition.SQL_STOPPED and state.sql_running:
@@ -166,13 +181,15 @@ def _rehearsal(seen: Evidence, expected: Expectation) -> Iterator[str]:
     promoted = _promoted_unaided(seen)
     conditions = {one.condition for one in scenario.replicas}
     locked = conditions & {Condition.BACKUP_LOCK, Condition.LAGGING}  # no poll tells for how long
-    exact = scenario.idle and not scenario.in_flight and not locked
+    is_polled = not (scenario.surroundings.odd and scenario.surroundings.odd.late)
+    exact = scenario.idle and not scenario.in_flight and not locked and is_polled
     if bool(said.successor) != bool(promoted) or (exact and said.successor != promoted):
         yield f"{promoted or 'no replica'} was promoted, but the rehearsal said: {said.summary!r}"
     elif promoted:
         if exact and set(said.lost) != seen.reported_lost:
             yield f"the rehearsal gave {sorted(said.lost)} as lost, not {sorted(seen.reported_lost)}"
-        if (exact or len(scenario.replicas) == 1) and said.will_hang != bool(seen.commands):
+        is_known = (exact or len(scenario.replicas) == 1) and promoted != scenario.closed
+        if is_known and said.will_hang != bool(seen.commands):
             yield f"the rehearsal was wrong about whether commits on {promoted} would hang"
 
 
@@ -212,7 +229,8 @@ def _losses(seen: Evidence) -> Iterator[str]:
         for name in set(one.lost) & set(seen.after) - {scenario.victim, MASTER}:
             state = seen.after[name]
             follows = state.source == seen.master and state.io_running and name not in seen.differing
-            if follows and scenario.condition_of(name) not in NOT_APPLYING:
+            # The replicas of a closed master can connect only after the operator's statement.
+            if follows and seen.master != scenario.closed and scenario.condition_of(name) not in NOT_APPLYING:
                 yield f"{name} is reported lost, but replicates from {seen.master}"
         for replica in scenario.replicas_of(MASTER):
             if replica.condition in ABSENT and replica.name not in one.lost:
