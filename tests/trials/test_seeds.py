@@ -14,7 +14,11 @@ from tests.trials.walks.walk import walk_of
 
 SEEDS = (20, 25, 6, 9, 33, 22, 16, 28, 31, 34)  # the slowest first
 WALKS = (387, 63, 386, 338, 70)  # short ones with many kinds of event, the slowest first
-SURROUNDED = {"": (4, 7), "--operations": (4,), "--managed": (4,)}
+SURROUNDED = {  # by option of scripts/trials
+    "": (253, 315, 35, 5, 213, 45, 4, 52),
+    "--operations": (5, 7, 50, 59, 143),
+    "--managed": (213, 4, 5, 37),
+}
 
 
 @pytest.mark.long
