@@ -76,6 +76,8 @@ class Preparation:
         if event.change not in (Change.RELOCATE, Change.TAKEOVER):
             # No node can know of a change made behind its back before its next poll.
             console.refresh([cluster.master if event.change is Change.DURABILITY else name])
+        if event.change is Change.RESTART:  # after a slow restart, the node may kill its new dump thread once
+            cluster.wait_connected(name)
 
     def _fail_over(self, old: str) -> None:
         cluster, console = self._cluster, self._console
