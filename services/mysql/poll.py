@@ -14,7 +14,7 @@ from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
 from services.model.master_settings import is_any_closed
 from services.mysql.channels_from_rows import apply_gtid_assignment, apply_replica_status
-from services.mysql.column_values import named_values
+from services.mysql.column_values import flag, named_values
 from services.mysql.connection import Connection, Login, Row
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import StatementError
@@ -121,6 +121,8 @@ class PolledServer:
         await self._update(_without_events(due) if is_optional else due, timeout)
         if is_optional and self._answers[Topic.VARIABLES][0].get("event_scheduler") == "ON":
             await self._update_events(due, timeout)
+        if self._has_become_writable:  # a new master that rejects clients must be reported at once
+            await self._update(self._queries_for(Topic.MASTER_SETTINGS), timeout)
         counts = self._reader_counts()
         self._readers_changed = counts != self._readers or not counts
         self._readers = counts
@@ -163,6 +165,11 @@ class PolledServer:
     def _is_closed(self) -> bool:
         """Return whether a setting keeps applications out. A DBA who changes it expects a prompt result."""
         return self._last is not None and is_any_closed(self._last[1].master_settings)
+
+    @property
+    def _has_become_writable(self) -> bool:
+        was_read_only = self._last is not None and self._last[1].read_only
+        return was_read_only and not flag(self._answers[Topic.VARIABLES][0]["read_only"])
 
     @property
     def _watches_events(self) -> bool:
