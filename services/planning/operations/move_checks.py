@@ -21,6 +21,7 @@ from services.planning.compatibility import (
     why_cannot_auto_position,
     why_cannot_follow,
 )
+from services.planning.fitness import is_offline
 from services.planning.step_kinds import StepKind
 
 __all__ = ["MoveRefusedError", "Servers", "check_co_master"]
@@ -122,6 +123,22 @@ class Servers:
     ) -> None:
         if reason := why_cannot_follow(replica, source, self.policy, in_place_of=in_place_of):
             raise MoveRefusedError(reason)
+        if (
+            is_offline(source)
+            and source.key != replica.master_key
+            and not self._has_connected_replica(source)
+        ):
+            raise MoveRefusedError(
+                f"{source.key} has offline_mode = ON, so {replica.key} cannot connect to it: run "
+                "SET GLOBAL offline_mode = OFF there"
+            )
+
+    def _has_connected_replica(self, source: Instance) -> bool:
+        """An offline server still admits a replication account that is an administrator."""
+        return any(
+            replica.is_last_check_valid and replica.receiver_state is ThreadState.RUNNING
+            for replica in self.replicas_of(source.key)
+        )
 
     def _positional_move_kind(self, replica: Instance, source: Instance) -> StepKind:
         if source.master_key == replica.master_key:

@@ -7,12 +7,13 @@ import pytest
 
 from services.changes.errors import ChangeRefusedError
 from services.model.master_settings import MASTER_SETTINGS, VARIABLE_NAMES, Effect
-from services.planning.fitness import drawbacks, mismatches
+from services.mysql.poll import PolledServer
+from services.planning.fitness import drawbacks, is_closed, mismatches
 from tests.support.changes.by_hand import run
 from tests.support.changes.healing import healing
 from tests.support.changes.operated import operating
 from tests.support.changes.recovery_rules import await_received
-from tests.support.changes.recovery_world import World, follows
+from tests.support.changes.recovery_world import World, follows, login_of
 from tests.support.mysql.servers import connect, wait_until
 from tests.support.nodes.node import ask
 
@@ -104,6 +105,32 @@ async def test_a_takeover_sees_a_replica_that_was_just_closed(make_cluster, tmp_
         assert world.state() == before
         assert (await operate("graceful-master-takeover-auto", world.master)).plan.successor == other.key
         assert application_writes(world, other)
+
+
+@pytest.mark.long
+async def test_a_move_below_an_offline_replica_is_refused_until_it_is_online(make_topology, tmp_path):
+    topology = make_topology(replicas=2, semi_sync=None)
+    offline, other = topology.replicas
+    async with operating(topology, tmp_path) as operate:
+        offline.execute("SET GLOBAL offline_mode = ON")
+        with pytest.raises(ChangeRefusedError, match="SET GLOBAL offline_mode = OFF"):
+            await operate("relocate", other, offline.key)
+        assert follows(other, topology.master)
+        offline.execute("SET GLOBAL offline_mode = OFF")
+        await operate("relocate", other, offline.key)
+        wait_until(lambda: follows(other, offline))
+
+
+async def test_the_settings_of_a_server_are_read_when_it_becomes_writable(make_cluster):
+    world = make_cluster(replicas=1, semi_sync=None)
+    (replica,) = world.replicas
+    polled = await PolledServer.connect(replica.key, login_of(world.topology), timeout=5)
+    try:
+        assert not is_closed(await polled.poll(timeout=5))
+        replica.execute(f"SET GLOBAL {closing_variable(replica)} = ON", "SET GLOBAL read_only = OFF")
+        assert is_closed(await polled.poll(timeout=5))
+    finally:
+        polled.connection.abort()
 
 
 @pytest.mark.long
