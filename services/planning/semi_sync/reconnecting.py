@@ -47,7 +47,7 @@ def reconnect_before_repair(master: Instance, cluster: Sequence[Instance]) -> It
             for replica in cluster
             if replica.is_last_check_valid
             and not is_excluded_from_automation(replica)
-            and awaits_reconnect(replica, master)
+            and awaits_reconnect(replica, master, is_paused=True)  # a stopped one may be a DBA's doing
         ]
     )
     if steps.made and write_gate(WriteReason.READ_ONLY_ROOT, master, master, cluster).is_granted:

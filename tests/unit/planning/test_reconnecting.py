@@ -29,6 +29,12 @@ def restarted(**facts):
     return site
 
 
+def test_a_mariadb_replica_that_was_stopped_during_the_outage_stays_stopped():
+    site, stopped = restarted(), ThreadState.STOPPED
+    site.set("b", using_mariadb_gtid=True, receiver_state=stopped, applier_state=stopped)
+    assert reconnected(site) == [["a"]]
+
+
 def test_the_waiting_replicas_of_a_restarted_master_reconnect_together():
     assert reconnected(restarted()) == [["a", "b"]]
 
