@@ -19,7 +19,12 @@ from services.planning.cluster_record_updates import (
     update_cluster_record,
     with_commanded_state,
 )
-from services.planning.lost_data import has_lost_transactions, has_only_dropped_extra, may_be_in_errant_reset
+from services.planning.lost_data import (
+    has_lost_transactions,
+    has_only_dropped_extra,
+    may_be_in_errant_reset,
+    was_reloaded,
+)
 
 __all__ = ["MembershipTracker"]
 
@@ -60,10 +65,14 @@ class MembershipTracker:
         elif may_be_in_errant_reset(before, after):
             self._before_reset[after.key] = before
             return
-        if has_lost_transactions(before, after):
+        has_lost = has_lost_transactions(before, after)
+        if has_lost or (before.gtid_purged != after.gtid_purged and not after.is_replica):
             for cluster_id, record in list(self.records.items()):
                 changed = mark_restored(record, after.key)
-                if changed is not record and not has_only_dropped_extra(before, after, record):
+                if changed is not record and (
+                    was_reloaded(before, after, record)
+                    or (has_lost and not has_only_dropped_extra(before, after, record))
+                ):
                     self._put(cluster_id, changed)
                     self.unsaved[cluster_id] = None
 

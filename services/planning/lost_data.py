@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from services.model.gtid import GtidSyntaxError
+from services.model.gtid import GtidSet, GtidSyntaxError
 from services.model.gtid_text import format_gtids, parse_gtids
 from services.model.instance import Instance
 from services.model.instance_fields import with_fields
@@ -43,6 +43,7 @@ __all__ = [
     "role_elsewhere",
     "shares_history",
     "transactions_on",
+    "was_reloaded",
 ]
 
 _REFUSED_BY_SOURCE = 1236
@@ -128,6 +129,21 @@ def has_only_dropped_extra(before: Instance, after: Instance, record: Membership
         return False
     lost = parse_gtids_for(after, before.executed) - parse_gtids_for(after, after.executed)
     return shares_history(after, record) and not lost & parse_gtids_for(after, record.gtid_set)
+
+
+def was_reloaded(before: Instance, after: Instance, record: Membership) -> bool:
+    """Return whether someone has begun to load a dump into a running MySQL server that used to be the master.
+
+    A dump sets gtid_purged before its first row. An errant reset sets it too, but adds nothing to the
+    executed set, and leaves super_read_only on.
+    """
+    member = record.member(after.key) if before.gtid_purged != after.gtid_purged else None
+    if member is None or member.role is not Role.MASTER or record.master == after.key or after.is_replica:
+        return False
+    if after.is_mariadb or GtidSet.parse(after.executed) != (purged := GtidSet.parse(after.gtid_purged)):
+        return False
+    gained = (purged - GtidSet.parse(before.executed)).without((after.server_uuid,))
+    return bool(gained) or not (before.super_read_only and after.super_read_only)
 
 
 def is_second_writer(server: Instance, member: Member, master: Instance) -> bool:

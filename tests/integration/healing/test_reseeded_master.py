@@ -41,6 +41,27 @@ def test_it_rejoins_on_request(program, keeps_logs):
         cluster.until(lambda: rows_of(old) == rows_of(master) >= rows)
 
 
+@pytest.mark.parametrize("has_new_writes", [True, False], ids=["busy cluster", "idle cluster"])
+def test_a_dump_that_is_interrupted_after_its_gtids_does_not_rejoin(mysqld, has_new_writes):
+    with healing(mysqld) as cluster:
+        old, *replicas = cluster.servers
+        cluster.watch(RejoinPolicy="auto").settled()
+        cluster.crash_with_extra(old)
+        master = cluster.master(replicas)
+        old.start()
+        finding(cluster, old, "lacks")
+        if has_new_writes:
+            commit(master)
+        old.execute(
+            "SET GLOBAL super_read_only = OFF",
+            "RESET BINARY LOGS AND GTIDS",
+            f"SET GLOBAL gtid_purged = '{master.variable('gtid_executed')}'",
+        )
+        finding(cluster, old, "if that copy is complete")
+        cluster.until(lambda: any("if that copy is" in row["Message"] for row in cluster.node.api("audit")))
+        assert not old.query("SHOW REPLICA STATUS")
+
+
 def forget_binary_logs(server):
     if server.flavour.name == "mariadb":
         server.execute("RESET MASTER")
