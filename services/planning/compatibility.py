@@ -229,6 +229,9 @@ def _why_server_refuses(replica: Instance, source: Instance) -> str:
         return f"{source.key} is newer, and replica_allow_higher_version_source is OFF on {replica.key}"
     if source.has_innodb_binlog and replica.is_replica and not uses_gtid(replica):
         return f"{source.key} has binlog_storage_engine = innodb, which needs GTID on {replica.key}"
+    is_plain = replica.is_replica and not replica.allow_tls and replica.master_key != source.key
+    if is_plain and ("require_secure_transport", "ON") in (source.master_settings or ()):
+        return f"{source.key} has require_secure_transport = ON, and {replica.key} replicates without TLS"
     return ""
 
 

@@ -155,7 +155,8 @@ def _sort_key(
         -sum(other.executed >= candidate.purged for other in followers),
         instance.data_center != failed.data_center,
         instance.physical_environment != failed.physical_environment,
-        _is_needlessly_weak(failed, instance, others),
+        _is_needlessly(Effect.WEAKER, failed, instance, others),
+        _is_needlessly(Effect.DIFFERENT, failed, instance, others),
         instance.replication_lag_seconds or 0
         if policy.is_takeover
         else candidate.unapplied_transactions.count,
@@ -166,15 +167,15 @@ def _sort_key(
     )
 
 
-def _is_needlessly_weak(failed: Instance, replica: Instance, others: Sequence[Candidate]) -> bool:
-    """Return whether the replica protects commits less than the master, unlike one that is about as current.
+def _is_needlessly(effect: Effect, failed: Instance, replica: Instance, others: Sequence[Candidate]) -> bool:
+    """Return whether the replica's settings have this effect, unlike those of one that is about as current.
 
-    A replica that does not sync is usually a little ahead, but one that lags would prolong the outage.
+    Under load, one replica is always a little ahead by chance. But one that lags would prolong the outage.
     """
     lag = replica.replication_lag_seconds or 0
-    return bool(mismatches(Effect.WEAKER, replica, failed)) and any(
+    return bool(mismatches(effect, replica, failed)) and any(
         not other.bans
-        and not mismatches(Effect.WEAKER, other.instance, failed)
+        and not mismatches(effect, other.instance, failed)
         and (other.instance.replication_lag_seconds or 0) <= lag + _SIMILAR_LAG_SECONDS
         for other in others
     )

@@ -13,6 +13,7 @@ from services.planning.failover.dead_master import plan_drain, plan_freeze, plan
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, indirect_replicas
 from services.planning.failover.loss import Loss, estimate_loss
 from services.planning.failover.poll_moments import extrapolate_replicas
+from services.planning.fitness import is_offline
 from services.planning.holdings import empty_set_for
 from services.planning.plan import FailoverPlan, Refusal, Step
 
@@ -112,6 +113,12 @@ def caveats(master: Instance, replicas: Sequence[Instance]) -> Iterator[str]:
             ", and without it commits on the new master may hang" if has_lossless_settings(master) else ""
         )
         yield f"without GTID, a replica that is behind the promoted one is lost{effect}: enable GTID"
+    may_be_ahead = (one for one in replicas if acknowledges(one) or not has_lossless_settings(master))
+    if replicas[1:] and (names := [str(replica.key) for replica in may_be_ahead if is_offline(replica)]):
+        yield (
+            f"offline_mode is ON on {', '.join(names)}: if no other replica has the last commits, that one "
+            "is promoted, and applications wait until you run SET GLOBAL offline_mode = OFF there"
+        )
     if not has_lossless_settings(master):
         return
     for applies, text in _SEMI_SYNC_REPLICA_CHECKS:

@@ -6,6 +6,7 @@ from services.analysis import AnalysisCode
 from services.model.instance import ThreadState
 from services.model.master_settings import MASTER_SETTINGS, Effect, setting_values
 from services.planning.eligibility import PromotionPolicy
+from services.planning.failover.rehearsal import caveats
 from services.planning.fitness import closed_warning, drawbacks, mismatches
 from services.planning.operations.takeover import TakeoverPolicy, plan_takeover
 from services.planning.plan import Refusal
@@ -131,9 +132,23 @@ def test_a_weaker_replica_ranks_after_its_sibling_unless_that_lags(lag, successo
     assert ("SET GLOBAL sync_binlog = 1" in " ".join(plan.consequences)) is (successor == "a")
 
 
-def test_a_different_replica_loses_only_a_tie_and_is_reported_when_promoted():
+@pytest.mark.parametrize(("has_tls", "successor"), [(False, "b"), (True, "a")])
+def test_a_replica_that_requires_tls_ranks_last_if_its_siblings_could_not_follow_it(has_tls, successor):
+    strict = replica("a", allow_tls=has_tls, **settings(require_secure_transport="ON"))
+    sibling = replica("b", allow_tls=has_tls, data_center="far", **USUAL)
+    assert plan_of(master(**USUAL), strict, sibling).successor == key(successor)
+
+
+def test_the_rehearsal_warns_that_an_offline_replica_may_be_promoted():
+    replicas = [replica("a", **settings(offline_mode="ON")), replica("b", **USUAL)]
+    assert any("offline_mode is ON on a" in text for text in caveats(master(**USUAL), replicas))
+    assert not list(caveats(master(**USUAL), replicas[1:] * 2))
+
+
+def test_a_different_replica_ranks_after_its_sibling_and_is_reported_when_promoted():
     different = replica("a", **settings(sql_mode="ANSI"))
-    assert plan_of(master(**USUAL), different, replica("b", **USUAL)).successor == key("b")
+    sibling = replica("b", "m:1-3", "m:1-5", replication_lag_seconds=0, **USUAL)
+    assert plan_of(master(**USUAL), different, sibling).successor == key("b")
     plan = plan_of(master(**USUAL), different, replica("b", data_center="far", **USUAL))
     assert plan.successor == key("a") and "sql_mode is 'ANSI'" in plan.consequences[0] and not plan.warning
 
