@@ -15,12 +15,13 @@ _READS = re.compile(
 _SHAPES = re.compile(_COMMENTS + rb"(?:SET|PREPARE|DEALLOCATE)\b", re.IGNORECASE | re.DOTALL)
 _KILL = re.compile(_COMMENTS + rb"KILL\s+(?:CONNECTION\s+|QUERY\s+)?(\d+)\s*$", re.IGNORECASE | re.DOTALL)
 _HAS_EFFECT = re.compile(rb"GET_LOCK|INTO\s+(?:OUT|DUMP)FILE", re.IGNORECASE)
+_VERSIONED = re.compile(rb"/\*M?!\d*(.*?)\*/", re.DOTALL)
 _LITERAL = re.compile(rb"'(?:[^'\\]|\\.|'')*'")
 
 
 def changes(text: bytes) -> bool:
     """Whether any of the statements may change something, or takes a lock."""
-    bare = _LITERAL.sub(b"''", text)
+    bare = _VERSIONED.sub(rb" \1 ", _LITERAL.sub(b"''", text))
     return bool(_HAS_EFFECT.search(bare)) or not all(
         _READS.match(each) for each in bare.split(b";") if each.strip()
     )
