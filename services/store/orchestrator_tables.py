@@ -67,6 +67,8 @@ def read_tables(connection: Connection) -> OrchestratorData | None:
     names = set(inspect(connection).get_table_names())
     if _SERVERS not in names:
         return None
+    if connection.dialect.name != "sqlite":  # timestamps are returned in the session's time zone
+        connection.exec_driver_sql("SET time_zone = '+00:00'")
     tables: Tables = {}
     for name in (name for name in KINDS if name in names):
         # Avoid reflection, which warns about column types that it does not know.
