@@ -106,7 +106,8 @@ class Failovers:
                 self._context.forced.pop(cluster.id, None)
         promoted = ended.successor_key
         if ended.type != MASTER_RECOVERY or promoted == NO_KEY:
-            raise TryAgainError("the recovery that was running did not promote a server")
+            text, why = "the recovery that was running did not promote a server", "; ".join(ended.all_errors)
+            raise TryAgainError(f"{text}: {why}" if why else text)
         if request.designated not in (NO_KEY, promoted):
             raise ChangeRefusedError(
                 f"{promoted} was promoted, not {request.designated}, by a recovery that was already running"
