@@ -249,6 +249,19 @@ def test_a_master_that_restarted_read_only_is_made_writable(cluster, commands):
     commit(master)
 
 
+@row("MasterRejectsClients")
+def test_a_master_that_rejects_clients_is_opened_by_the_named_statement(cluster, commands):
+    master = cluster.servers[0]
+    variable = "tx_read_only" if master.flavour.name == "mariadb" else "offline_mode"
+    cluster.watch(**UNMANAGED)
+    master.execute(f"SET GLOBAL {variable} = ON")
+    cluster.node.api(f"refresh/{master.host}/{master.port}")
+    text = finding(cluster, master, "MasterRejectsClientsStructureWarning")
+    master.execute(re.search(r"run (SET GLOBAL .+?) there", text)[1])
+    commit(master)
+    cluster.until(lambda: "MasterRejectsClients" not in cluster.findings(master))
+
+
 @row("SecondWriter")
 def test_a_second_writer_is_closed_and_rebuilt(cluster, commands):
     master, rival, _ = cluster.servers
