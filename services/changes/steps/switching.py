@@ -18,7 +18,8 @@ from __future__ import annotations
 import asyncio
 import re
 import time
-from collections.abc import Collection
+from collections.abc import AsyncIterator, Collection
+from contextlib import asynccontextmanager
 
 from services.changes.environment import Environment
 from services.changes.step_errors import RecoveryInterruptedError, StepFailedError
@@ -34,6 +35,7 @@ from services.changes.steps.takeover_checks import (
 )
 from services.host import round_trips
 from services.model.records.notes import Note, NoteCode
+from services.mysql.column_values import flag
 from services.mysql.errors import LostError, MySQLError, StatementError
 from services.mysql.server_socket import discard_result
 from services.mysql.session import FencedSession, MandateOverError
@@ -85,10 +87,40 @@ async def _attempt_switch(step: Step, env: Environment) -> None:
     privileged = await _users_bypassing_read_only(old)
     second = await old.second_session(timeout=env.timing.statement)
     try:
-        async with env.clients.held(env.cluster_id, step.source, step.instance, env.journal.note):
+        async with (
+            _applier_out_of_the_way(step, env, second),
+            env.clients.held(env.cluster_id, step.source, step.instance, env.journal.note),
+        ):
             await _hand_over(step, env, (old, second), new, privileged)
     finally:
         await second.close()
+
+
+@asynccontextmanager
+async def _applier_out_of_the_way(step: Step, env: Environment, old: FencedSession) -> AsyncIterator[None]:
+    """Pause the SQL thread of a MariaDB co-master if autocommit is off globally.
+
+    That thread then keeps the lock that it took to record its position, which blocks setting read_only.
+    """
+    is_blocking = False
+    if old.dialect.mariadb:
+        (row,), running = await old.read_all(
+            "SELECT @@global.autocommit AS autocommit", "SHOW GLOBAL STATUS LIKE 'Slave_running'"
+        )
+        is_blocking = not flag(row["autocommit"]) and any(status["Value"] == "ON" for status in running)
+    if not is_blocking:
+        yield
+        return
+    number = str(step.number)
+    await env.journal.note(f"pausing the SQL thread of {old.key}, which blocks read_only without autocommit")
+    await old.act(old.dialect.stop_applier, step=number, timeout=env.timing.stop)
+    try:
+        yield
+    finally:
+        try:
+            await old.act(old.dialect.start_applier, step=number, timeout=env.timing.stop)
+        except MySQLError as error:  # the outcome of the switch must not depend on it
+            await env.journal.note(f"the SQL thread of {old.key} stays stopped: {error}")
 
 
 async def _hand_over(
