@@ -15,8 +15,8 @@ from tests.trials.walks.walk import walk_of
 SEEDS = (20, 25, 6, 9, 33, 22, 16, 28, 31, 34)  # the slowest first
 WALKS = (387, 63, 386, 338, 70)  # short ones with many kinds of event, the slowest first
 SURROUNDED = {  # by option of scripts/trials
-    "": (253, 315, 35, 5, 213, 45, 4, 52),
-    "--operations": (5, 7, 50, 59, 143),
+    "": (253, 315, 35, 5, 213, 45, 4, 52, 5451799, 5451834),
+    "--operations": (5, 7, 50, 59, 143, 3231478),
     "--managed": (213, 4, 5, 37),
 }
 

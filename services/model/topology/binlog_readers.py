@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
-from services.model.instance import Instance
+from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.reported_replica import ReportedReplica
 from services.model.topology.ancestry import was_never_polled
@@ -41,7 +41,9 @@ def without_binlog_readers(
         others = [key for key in source.replicas if key not in replicas]
         if not source.registered_replicas or not (others or source.unlisted_replicas):
             continue
-        evidence = _Evidence(source, replicas.values())
+        moved = _moved_replicas(source, [key for key in others if key not in unread])
+        others = [key for key in others if key not in moved]
+        evidence = _Evidence(source, [*replicas.values(), *moved.values()])
         found = tuple(
             key
             for key in others
@@ -59,6 +61,18 @@ def without_binlog_readers(
     return {key: server for key, server in result.items() if key not in readers or key in masters}
 
 
+def _moved_replicas(source: Instance, keys: Collection[InstanceKey]) -> dict[InstanceKey, Instance]:
+    """Reconstruct from a dead source's last lists the replicas that a failover has since moved elsewhere."""
+    if source.last_check_outcome is CheckOutcome.OK:
+        return {}
+    users = {thread.host: thread.user for thread in source.dump_threads}
+    return {
+        key: Instance(key=key, server_id=row.server_id, replication_user=users[key.hostname])
+        for row in source.registered_replicas
+        if (key := InstanceKey(row.hostname, row.port)) in keys and key.hostname in users
+    }
+
+
 class _Evidence:
     """The registrations and dump threads of a source that its known replicas do not account for."""
 
@@ -74,6 +88,11 @@ class _Evidence:
         spare = len(source.dump_threads) - len(self._foreign) - connected
         self._has_spare_thread = spare > 0 or not self._foreign
         """Whether an undiscovered replica may be connected with the account that the known ones use."""
+        addresses = {server.ip_address or server.key.hostname for server in replicas}
+        self._is_explained = len(self._missing) <= len(self._foreign) and all(
+            thread in self._foreign or thread.host in addresses for thread in source.dump_threads
+        )
+        """Whether any spare thread is a known replica's old one, and readers can have made the other rows."""
         self.unlisted = source.unlisted_replicas if self._has_spare_thread else 0
 
     def rules_out_replica(self, key: InstanceKey) -> bool:
@@ -90,4 +109,4 @@ class _Evidence:
             return False
         threads = [thread for thread in self._source.dump_threads if thread.host == address.key.hostname]
         is_foreign_host = bool(threads) and all(thread in self._foreign for thread in threads)
-        return is_foreign_host or not self._has_spare_thread
+        return is_foreign_host or not self._has_spare_thread or (self._is_explained and not threads)

@@ -19,6 +19,7 @@ from services.model.log_prefix import LogPrefix
 from services.model.lossless import unsafe_settings
 from services.model.records.cluster_record import WriteState
 from services.model.records.departure import NO_POSITION, Departure, DepartureCause, Position
+from services.model.reported_replica import DumpThread
 from services.model.topology.merging import as_promoted, has_lossless_settings
 from services.model.transactions import TransactionSet
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges
@@ -38,6 +39,9 @@ __all__ = [
     "with_latest_departures",
     "without_stored_bounds",
 ]
+
+
+_RESTART_SECONDS = 60
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,8 +77,38 @@ def clients_of(master: Instance, replicas: Sequence[Instance]) -> Clients:
     known = {peer.server_id for peer in replicas}
     moved = {entry.server_id for entry in master.departures if entry.cause is DepartureCause.RECONFIGURED}
     surplus = max(0, count - sum(map(acknowledges, connected)) - len((moved & listed) - known))
-    unknown = min(surplus, len(listed - known - moved))
+    strangers = listed - known - moved
+    stale = (
+        _stale_clients(master, replicas, connected) if _are_readers(len(strangers), master, replicas) else 0
+    )
+    unknown = min(max(0, surplus - stale), len(strangers))
     return Clients(surplus, unknown, frozenset(peer.key for peer in connected), master.durability.replicas)
+
+
+def _origin(replica: Instance) -> DumpThread:
+    return DumpThread(replica.ip_address or replica.key.hostname, replica.replication_user)
+
+
+def _are_readers(strangers: int, master: Instance, replicas: Sequence[Instance]) -> bool:
+    """Return whether clients that use no replica's account can have made all the unknown registrations."""
+    if not strangers:
+        return False
+    origins, users = set(map(_origin, replicas)), {peer.replication_user for peer in replicas}
+    others = [thread for thread in master.dump_threads if thread not in origins]
+    return strangers <= len(others) and all(thread.user not in users for thread in others)
+
+
+def _stale_clients(master: Instance, replicas: Sequence[Instance], connected: Sequence[Instance]) -> int:
+    """Count the dump threads that semi-sync replicas have left behind, as when they restart.
+
+    An idle master counts them as clients until its next heartbeat, and its count and its lists are not read
+    at the same instant. Neither must be blamed on a reader.
+    """
+    origins = {_origin(peer) for peer in replicas if acknowledges(peer)}
+    threads = sum(thread in origins for thread in master.dump_threads)
+    unlisted = (peer for peer in replicas if acknowledges(peer) and peer not in connected)
+    restarted = sum(_is_up(peer) and peer.uptime_seconds < _RESTART_SECONDS for peer in unlisted)
+    return max(restarted, threads - sum(_origin(peer) in origins for peer in connected))
 
 
 def absent_but_connected_replicas(master: Instance, replicas: Sequence[Instance]) -> list[Instance]:

@@ -123,3 +123,30 @@ def test_a_reader_that_acknowledges_commits_is_still_an_unknown_semi_sync_client
     for count, unknown in ((2, 0), (3, 1)):
         inventory, _ = discover(source(*PAIR, READERS["own UUID"], semi_sync_master_clients=count), *servers)
         assert clients_of(inventory.topology(2.0).instances[MASTER], servers).unknown == unknown
+
+
+@FLAVOURS
+def test_the_thread_that_a_restarted_replica_left_behind_is_not_blamed_on_a_reader(version):
+    servers = [replace(one, semi_sync_replica_enabled=True, semi_sync_replica_status=True) for one in SERVERS]
+    clients = *PAIR, client(2, "db2", registers=False), client(9, "10.0.0.9", "cdc", "pod", has_uuid=False)
+    for count, unknown in ((3, 0), (4, 1)):
+        inventory, _ = discover(source(*clients, version=version, semi_sync_master_clients=count), *servers)
+        assert clients_of(inventory.topology(2.0).instances[MASTER], servers).unknown == unknown
+
+
+@pytest.mark.parametrize(("uptime", "unknown"), [(2, 0), (600, 1)])
+def test_a_replica_that_has_just_restarted_may_be_counted_but_not_listed(uptime, unknown):
+    master = source(PAIR[0], client(9, "10.0.0.9", "cdc", "pod", has_uuid=False), semi_sync_master_clients=2)
+    facts = {"is_last_check_valid": True, "last_check_outcome": CheckOutcome.OK, "uptime_seconds": uptime}
+    servers = [replace(one, semi_sync_replica_enabled=True, **facts) for one in SERVERS]
+    assert clients_of(master, servers).unknown == unknown
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_a_reader_is_not_listed_after_a_failover_has_moved_the_replicas(count):
+    master = source(*PAIR[:count], client(9, "10.0.0.9", "cdc", "pod"), version="10.11.9-MariaDB")
+    inventory, _ = discover(master, *SERVERS[:count])
+    promoted = Instance(key=SERVERS[0].key, server_id=2, server_uuid="u2")
+    followers = [ok(replace(one, master_key=promoted.key)) for one in SERVERS[1:count]]
+    inventory.observe([failed(MASTER, SILENT), ok(promoted), *followers], now=3.0, utc=UTC)
+    assert InstanceKey("pod", 3306) not in inventory.topology(3.0).instances
