@@ -89,7 +89,7 @@ class _Evidence:
         self._has_spare_thread = spare > 0 or not self._foreign
         """Whether an undiscovered replica may be connected with the account that the known ones use."""
         addresses = {server.ip_address or server.key.hostname for server in replicas}
-        self._is_explained = len(self._missing) <= len(self._foreign) and all(
+        self._is_explained = 0 < len(self._missing) <= len(self._foreign) and all(
             thread in self._foreign or thread.host in addresses for thread in source.dump_threads
         )
         """Whether any spare thread is a known replica's old one, and readers can have made the other rows."""
