@@ -1,4 +1,4 @@
-"""The delete gate's evidence about client connections, read from real binary logs of every format."""
+"""The delete gate reads which client connections committed from real binary logs of every format."""
 
 import asyncio
 import signal
@@ -16,19 +16,19 @@ from services.sandbox.binaries import find_mariadbd, find_mysqld
 from tests.support.changes.healing import healing
 from tests.support.mysql.servers import Stage, wait_until
 
-LOGGED = {"log-bin": "binlog", "binlog-format": "ROW", "server-id": "1"}
-GTIDS = {"gtid-mode": "ON", "enforce-gtid-consistency": "ON"}
+BINLOG_OPTIONS = {"log-bin": "binlog", "binlog-format": "ROW", "server-id": "1"}
+GTID_OPTIONS = {"gtid-mode": "ON", "enforce-gtid-consistency": "ON"}
 ROW = "INSERT INTO d.t (data) VALUES (REPEAT('x', 5000))"
 
 
-def prepared(stage, options):
-    server = stage.server(LOGGED | options)
+def start_server_with_table(stage, options):
+    server = stage.server(BINLOG_OPTIONS | options)
     server.execute("CREATE DATABASE d", "CREATE TABLE d.t (id SERIAL PRIMARY KEY, data TEXT)")
     return server
 
 
-def dumped(server, *sessions, execute=None):
-    """Run each list of statements on a connection of its own, and read what they logged."""
+def run_and_read_binlog(server, *sessions, execute=None):
+    """Run each list of statements on its own connection, and return a summary of the logged transactions."""
     is_mariadb = server.flavour.name == "mariadb"
 
     def executed():
@@ -48,42 +48,46 @@ def dumped(server, *sessions, execute=None):
     return asyncio.run(reading).dumped
 
 
-def test_mysql_shows_the_connection_of_every_kind_of_transaction(stage):
-    server = prepared(stage, GTIDS)
+def test_mysql_binlog_identifies_the_connection_of_every_kind_of_transaction(stage):
+    server = start_server_with_table(stage, GTID_OPTIONS)
     compressed, tagged = "SET binlog_transaction_compression = ON", "SET gtid_next = 'AUTOMATIC:tag'"
     strongest = "SET binlog_transaction_compression_level_zstd = 22"
     large = "INSERT INTO d.t (data) SELECT HEX(RANDOM_BYTES(1000)) FROM information_schema.COLLATIONS"
     for settings in ([], [compressed], [compressed, tagged], [compressed, strongest]):
-        assert dumped(server, [*settings, ROW], [*settings, large]).share_a_connection is False
-        assert dumped(server, [*settings, ROW, large]).share_a_connection is True
+        assert run_and_read_binlog(server, [*settings, ROW], [*settings, large]).share_a_connection is False
+        assert run_and_read_binlog(server, [*settings, ROW, large]).share_a_connection is True
     assert "Transaction_payload" in {row["Event_type"] for row in server.query("SHOW BINLOG EVENTS")}
-    assert dumped(server, [ROW, compressed, ROW]).share_a_connection is True
+    assert run_and_read_binlog(server, [ROW, compressed, ROW]).share_a_connection is True
     xa = [compressed, "XA START 'x'", ROW, "XA END 'x'", "XA PREPARE 'x'"]
-    assert dumped(server, [*xa, "XA COMMIT 'x'"]).share_a_connection is True
+    assert run_and_read_binlog(server, [*xa, "XA COMMIT 'x'"]).share_a_connection is True
 
 
-def test_mariadb_shows_the_connection_of_statements_and_the_groups_of_rows(mariadb_stage):
-    server = prepared(mariadb_stage, {"log-bin-compress": "ON", "log-bin-compress-min-len": "10"})
+def test_mariadb_binlog_gives_connections_for_statements_and_commit_groups_for_rows(mariadb_stage):
+    server = start_server_with_table(
+        mariadb_stage, {"log-bin-compress": "ON", "log-bin-compress-min-len": "10"}
+    )
     statements = "SET binlog_format = STATEMENT"
-    assert dumped(server, [statements, ROW, ROW]).share_a_connection is True
-    assert dumped(server, [statements, ROW], [statements, ROW]).share_a_connection is False
+    assert run_and_read_binlog(server, [statements, ROW, ROW]).share_a_connection is True
+    assert run_and_read_binlog(server, [statements, ROW], [statements, ROW]).share_a_connection is False
     assert "Query_compressed" in {row["Event_type"] for row in server.query("SHOW BINLOG EVENTS")}
-    rows = dumped(server, [ROW] * 5)
+    rows = run_and_read_binlog(server, [ROW] * 5)
     assert (rows.share_a_connection, rows.commit_groups) == (None, 5)
     server.execute("SET GLOBAL binlog_commit_wait_count = 4, GLOBAL binlog_commit_wait_usec = 10000000")
     with ThreadPoolExecutor(4) as clients:
-        together = dumped(server, [ROW], execute=lambda sql: list(clients.map(server.execute, [sql] * 4)))
+        together = run_and_read_binlog(
+            server, [ROW], execute=lambda sql: list(clients.map(server.execute, [sql] * 4))
+        )
     assert (together.count, together.commit_groups) == (4, 1)
 
 
 @pytest.mark.long
-@pytest.mark.timeout(600)  # with the download
+@pytest.mark.timeout(600)  # includes the download of the server
 @pytest.mark.parametrize("flavour", ["mysql", "mariadb"])
 def test_encrypted_binary_logs_are_read(flavour, tmp_path):
     keys = tmp_path / "keys"
     if flavour == "mysql":
         stage = Stage(find_mysqld("8.0"))
-        options = GTIDS | {
+        options = GTID_OPTIONS | {
             "early-plugin-load": "keyring_file.so",
             "keyring-file-data": str(keys),
             "binlog-encryption": "ON",
@@ -98,9 +102,9 @@ def test_encrypted_binary_logs_are_read(flavour, tmp_path):
             "binlog-format": "STATEMENT",
         }
     try:
-        server = prepared(stage, options)
-        assert dumped(server, [ROW, ROW]).share_a_connection is True
-        assert dumped(server, [ROW], [ROW]).share_a_connection is False
+        server = start_server_with_table(stage, options)
+        assert run_and_read_binlog(server, [ROW, ROW]).share_a_connection is True
+        assert run_and_read_binlog(server, [ROW], [ROW]).share_a_connection is False
     finally:
         stage.clear()
 

@@ -1,4 +1,4 @@
-"""The delete gate on real servers: what it refuses, what it holds back, and what it still heals."""
+"""The delete gate on real servers: which automatic rebuilds it refuses, postpones or allows."""
 
 import json
 import shutil
@@ -15,22 +15,22 @@ from tests.support.changes.healing import healing
 from tests.support.nodes.node import orchestray
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
-WITH_SCHEMA = {"performance-schema": "ON"}
+WITH_PERFORMANCE_SCHEMA = {"performance-schema": "ON"}
 
 
 def fail_over(cluster):
-    """Crash the master with an extra transaction. Returns it, still down, and its successor."""
+    """Crash the master with an extra transaction. Return the old master (still down) and the new one."""
     old = cluster.master()
     cluster.crash_with_extra(old)
     return old, cluster.master()
 
 
-def refused(cluster, server, why):
+def assert_rebuild_refused(cluster, server, why):
     cluster.node.wait_said(f"{server.key} cannot rejoin automatically.*{why}.*-c rebuild -i {server.key}", 60)
     assert not cluster.operations("rebuild")
 
 
-def unlogged(server, *statements):
+def execute_without_binlog(server, *statements):
     server.execute("SET sql_log_bin = 0", *statements)
 
 
@@ -40,27 +40,29 @@ def test_writes_after_the_failover_are_saved_and_shown_but_not_deleted(program, 
         old.pause()
         cluster.master(cluster.servers[1:])
         cluster.node.wait_said("promoted .* in place of")
-        with cluster.node_down():  # so that it does not see semi-sync being disabled
+        with cluster.node_down():  # so that the node does not see semi-sync being disabled
             old.resume()
             old.execute(old.flavour.to_dialect("SET GLOBAL rpl_semi_sync_source_enabled = OFF"))
             old.execute("SET GLOBAL read_only = 0", "DO SLEEP(2)", "INSERT INTO app.written VALUES (1, 1)")
             old.restart()
-        refused(cluster, old, "s after the failover began")
+        assert_rebuild_refused(cluster, old, "s after the failover began")
         assert old.query("SELECT id FROM app.written")
         (file,) = tmp_path.glob("*.binlog")
         assert str(file) in str(cluster.node.api(f"audit/instance/{old.host}/{old.port}"))
         assert cluster.client("locate-gtid-errant", "-i", old.key).stdout.split() == ["binlog.000001"]
         page = cluster.node.api(f"v2/clusters/{cluster.master().key}/tree")
-        assert [one["CountErrant"] for one in page["Servers"] if one["InstanceKey"]["Port"] == old.port] == [
-            1
-        ]
+        assert [
+            server["CountErrant"] for server in page["Servers"] if server["InstanceKey"]["Port"] == old.port
+        ] == [1]
         assert "may have been acknowledged" in cluster.client("rebuild", "-i", old.key, "--dry-run").stdout
 
 
 @pytest.mark.timeout(600)
 def test_each_master_in_turn_is_rebuilt_without_show_view(program, tmp_path):
-    """In the last round, every server is a copy, and the old master has been the master before."""
-    with healing(program, options={} if program.flavour.name == "mariadb" else WITH_SCHEMA) as cluster:
+    """In the last round, every server is a rebuilt copy, and the old master has been the master before."""
+    with healing(
+        program, options={} if program.flavour.name == "mariadb" else WITH_PERFORMANCE_SCHEMA
+    ) as cluster:
         cluster.topology.master.execute("REVOKE SHOW VIEW ON *.* FROM orchestray")
         cluster.watch(SavedTransactionsDirectory=str(tmp_path)).settled()
         cluster.write()
@@ -86,8 +88,10 @@ def test_the_old_master_is_rebuilt_after_a_failover_that_was_interrupted(program
         cluster.check_data()
 
 
-def test_a_replica_that_applied_the_waiting_commits_of_two_clients_is_rebuilt(mysqld):
-    """Its own binary log shows one connection, its applier's, as if the first commit had been confirmed."""
+def test_a_replica_that_applied_unacknowledged_commits_of_two_clients_is_rebuilt(mysqld):
+    """The replica's binary log shows only the applier's connection, as if the first commit had been
+    confirmed.
+    """
     with healing(mysqld, 3, options={"replica-parallel-workers": "1"}) as cluster:
         old, near, *far = cluster.servers
         cluster.watch(DurabilityPolicy="cross-zone", **cluster.in_zones("aabc")).settled(far)
@@ -106,7 +110,7 @@ def test_a_replica_that_applied_the_waiting_commits_of_two_clients_is_rebuilt(my
         cluster.node.wait_said(f"rebuild of {near.key}, requested by RejoinPolicy", 60)
 
 
-def test_a_forced_failover_after_a_power_cut_keeps_the_old_master(mysqld):
+def test_the_old_master_is_not_rebuilt_after_a_power_cut_and_a_forced_failover(mysqld):
     with healing(mysqld, options={"relay-log-recovery": "ON"}) as cluster:
         old, *replicas = cluster.servers
         cluster.watch().settled()
@@ -122,13 +126,13 @@ def test_a_forced_failover_after_a_power_cut_keeps_the_old_master(mysqld):
             lambda: not cluster.client("force-master-failover", "-i", old.key, "--accept-loss").returncode
         )
         old.start()
-        refused(cluster, old, "the failover was forced")
+        assert_rebuild_refused(cluster, old, "the failover was forced")
         assert old.query("SELECT id FROM app.written")
 
 
 @pytest.mark.parametrize("sees_tables", [True, False])
-def test_clone_does_not_empty_a_myisam_table_unless_that_is_accepted(mysqld, sees_tables):
-    with healing(mysqld, options=WITH_SCHEMA) as cluster:
+def test_clone_does_not_empty_a_myisam_table_without_accept_loss(mysqld, sees_tables):
+    with healing(mysqld, options=WITH_PERFORMANCE_SCHEMA) as cluster:
         cluster.topology.master.execute(
             "CREATE TABLE app.legacy (id INT) ENGINE = MyISAM",
             "INSERT INTO app.legacy VALUES (1)",
@@ -137,7 +141,7 @@ def test_clone_does_not_empty_a_myisam_table_unless_that_is_accepted(mysqld, see
         cluster.watch().settled()
         old, new = fail_over(cluster)
         old.start()
-        refused(cluster, old, r"non-InnoDB tables empty \(app.legacy\)")
+        assert_rebuild_refused(cluster, old, r"non-InnoDB tables empty \(app.legacy\)")
         command = f"`orchestray -c rebuild -i {old.key} --confirm --accept-loss`"
         assert command in cluster.client("rebuild", "-i", old.key, "--confirm").stderr
         cluster.until(lambda: command in cluster.findings(old))
@@ -161,29 +165,29 @@ def test_clone_does_not_empty_a_myisam_table_unless_that_is_accepted(mysqld, see
 def test_accept_loss_does_not_delete_the_last_copy_of_a_myisam_table(mysqld, is_reloaded):
     with healing(mysqld, 1) as cluster:
         master, target = cluster.servers
-        row, unlogged = "INSERT INTO app.legacy VALUES (1)", "SET sql_log_bin = 0"
+        row, disable_binlog = "INSERT INTO app.legacy VALUES (1)", "SET sql_log_bin = 0"
         master.execute("CREATE TABLE app.legacy (id INT) ENGINE = MyISAM", row)
         cluster.synchronise()
         cluster.watch(DurabilityPolicy="unmanaged")
         rebuild = "rebuild", "-i", target.key, "--accept-loss"
         cluster.until(lambda: not cluster.client(*rebuild, "--dry-run").returncode)
-        master.execute(unlogged, "DELETE FROM app.legacy")  # as an earlier clone would have left it
+        master.execute(disable_binlog, "DELETE FROM app.legacy")  # as an earlier clone would have left it
 
         refusal = cluster.client(*rebuild, "--confirm").stderr
 
         assert "empty on the donor (app.legacy)" in refusal and "--accept-loss" not in refusal
         assert target.query("SELECT id FROM app.legacy")
         if is_reloaded:
-            master.execute(unlogged, row)
+            master.execute(disable_binlog, row)
         else:
             target.execute(
-                "SET GLOBAL read_only = 0", unlogged, "TRUNCATE app.legacy", "SET GLOBAL read_only = 1"
+                "SET GLOBAL read_only = 0", disable_binlog, "TRUNCATE app.legacy", "SET GLOBAL read_only = 1"
             )
         assert not cluster.client(*rebuild, "--dry-run").returncode
 
 
-def test_clone_is_refused_while_the_engines_are_unknown(mysqld):
-    with healing(mysqld, options=WITH_SCHEMA) as cluster:
+def test_clone_is_refused_while_the_storage_engines_are_unknown(mysqld):
+    with healing(mysqld, options=WITH_PERFORMANCE_SCHEMA) as cluster:
         master, donor, target = cluster.servers
         master.execute("REVOKE SHOW VIEW ON *.* FROM orchestray")
         cluster.synchronise()
@@ -198,8 +202,8 @@ def test_clone_is_refused_while_the_engines_are_unknown(mysqld):
         assert cluster.client("rebuild", "-i", target.key, "--dry-run").stderr == ""
 
 
-def test_an_encrypted_donor_needs_a_keyring_on_the_server(tmp_path):
-    with healing(private_mysqld(tmp_path), 1, options=WITH_SCHEMA) as cluster:
+def test_cloning_an_encrypted_donor_requires_a_keyring_on_the_target(tmp_path):
+    with healing(mysqld_with_local_keyring(tmp_path), 1, options=WITH_PERFORMANCE_SCHEMA) as cluster:
         donor, target = cluster.servers
         (donor.data_directory / "mysqld.my").write_text('{"components": "file://component_keyring_file"}')
         donor.restart()
@@ -209,7 +213,7 @@ def test_an_encrypted_donor_needs_a_keyring_on_the_server(tmp_path):
         assert not cluster.operations("rebuild")
 
 
-def private_mysqld(folder):
+def mysqld_with_local_keyring(folder):
     """Return a MySQL 8.4 whose servers read a keyring manifest from their data directory."""
     shared = find_mysqld("8.4")
     prefix, plugins = shared.path.parents[1], folder / "plugin"
@@ -228,17 +232,17 @@ def private_mysqld(folder):
     )
 
 
-def test_a_table_that_only_the_old_master_has_is_kept(program):
+def test_the_old_master_is_not_rebuilt_if_it_has_a_table_that_the_donor_lacks(program):
     with healing(program) as cluster:
-        unlogged(cluster.topology.master, "CREATE TABLE app.notes (id INT)")
+        execute_without_binlog(cluster.topology.master, "CREATE TABLE app.notes (id INT)")
         cluster.watch().settled()
         old, _ = fail_over(cluster)
         old.start()
-        refused(cluster, old, r"1 table that the donor lacks \(app.notes\)")
+        assert_rebuild_refused(cluster, old, r"1 table that the donor lacks \(app.notes\)")
 
 
 @pytest.mark.parametrize("brake", ["downtime", "switch"])
-def test_a_pause_during_the_hook_holds_the_rebuild_back_until_it_ends(program, tmp_path, brake):
+def test_downtime_or_disabling_recoveries_during_the_hook_postpones_the_rebuild(program, tmp_path, brake):
     with healing(program) as cluster:
         hook = f"touch {tmp_path}/began; until [ -e {tmp_path}/go ]; do sleep 0.1; done"
         cluster.watch(PreRebuildProcesses=[hook]).settled()
@@ -275,7 +279,7 @@ def test_two_old_masters_are_rebuilt_one_after_the_other(program, tmp_path):
 
 
 def test_a_donor_that_becomes_the_master_completes_the_clone(mysqld):
-    with healing(mysqld, options=WITH_SCHEMA) as cluster:
+    with healing(mysqld, options=WITH_PERFORMANCE_SCHEMA) as cluster:
         master, donor, target = cluster.servers
         cluster.watch().settled()
         cluster.write()
@@ -291,7 +295,7 @@ def test_a_donor_that_becomes_the_master_completes_the_clone(mysqld):
         cluster.check_data()
 
 
-def test_a_copy_of_the_master_has_all_databases_and_no_enabled_event(program):
+def test_a_replica_rebuilt_from_the_master_has_all_databases_and_no_enabled_event(program):
     with healing(program, 1) as cluster:
         master, target = cluster.servers
         master.execute(
@@ -343,7 +347,7 @@ def test_a_relay_log_is_saved_before_it_is_discarded(mysqld, tmp_path):
         assert list(tmp_path.glob("*.binlog"))
 
 
-def test_a_running_node_names_the_grant_that_a_rebuild_will_need(program):
+def test_health_warns_about_a_missing_grant_that_a_rebuild_will_need(program):
     with healing(program, 1) as cluster:
         master = cluster.topology.master
         master.execute("REVOKE SHOW VIEW ON *.* FROM orchestray")

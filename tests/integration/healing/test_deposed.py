@@ -1,7 +1,7 @@
-"""Rule 12: a master that was replaced comes back, with a client that goes on writing to it.
+"""A deposed master comes back while a client keeps writing to it.
 
-It is read-only and its sessions are ended at first contact, and none of those writes is acknowledged: not
-even those that wait for a semi-sync acknowledgement when it is fenced.
+At first contact, it is set read-only and its connections are killed. None of those writes is acknowledged,
+not even the ones that are waiting for a semi-sync acknowledgement when it is fenced.
 """
 
 from __future__ import annotations
@@ -41,15 +41,15 @@ def shared(mysqld: Mysqld) -> Iterator[Shared]:
 
 @pytest.fixture
 def world(shared: Shared) -> World:
-    """With a row that everybody has."""
+    """Return a cluster with one row on every server."""
     world = World(shared.topology())
     world.create_table()
     world.write(1)
     return world
 
 
-class Client:
-    """Writes to one server all the time, reconnects at once, and remembers what was acknowledged when."""
+class ReconnectingWriter:
+    """Writes to one server continuously, reconnects at once, and records when each row was acknowledged."""
 
     def __init__(self, topology: MySQLTopology, server: MySQLServer) -> None:
         self.acknowledged: dict[int, float] = {}
@@ -64,7 +64,7 @@ class Client:
         self._stop.set()
         self._thread.join(15)
 
-    def since(self, moment: float) -> list[int]:
+    def acknowledged_since(self, moment: float) -> list[int]:
         return [row for row, at in dict(self.acknowledged).items() if at > moment]
 
     def _run(self) -> None:
@@ -90,8 +90,8 @@ class Client:
 
 
 @asynccontextmanager
-async def client_of(world: World) -> AsyncIterator[Client]:
-    client = Client(world.topology, world.master)
+async def writing_to_master(world: World) -> AsyncIterator[ReconnectingWriter]:
+    client = ReconnectingWriter(world.topology, world.master)
     try:
         await asyncio.to_thread(wait_until, lambda: client.acknowledged)
         yield client
@@ -99,35 +99,35 @@ async def client_of(world: World) -> AsyncIterator[Client]:
         await asyncio.to_thread(client.stop)
 
 
-async def promotion(node: LiveNode, world: World) -> tuple[MySQLServer, float]:
+async def wait_for_promotion(node: LiveNode, world: World) -> tuple[MySQLServer, float]:
     await node.until(lambda: node.promoted_to)
     moment = time.monotonic()
     await node.until(lambda: not node.coordinator.busy_clusters)
     return world.server(node.promoted_to[0]), moment
 
 
-async def assert_fenced(node: LiveNode, world: World, client: Client, moment: float) -> None:
-    """It is read-only for good, its client is told so, and was promised nothing since the promotion.
+async def assert_fenced(node: LiveNode, world: World, client: ReconnectingWriter, moment: float) -> None:
+    """Assert that the old master is read-only, rejects writes, and has acknowledged none since the promotion.
 
-    One write may be acknowledged late: the one that was under way, if a replica's acknowledgement of it
-    waited in a socket. Then the new master has it.
+    One write may be acknowledged late: the one in flight, if a replica's acknowledgement of it was waiting in
+    a socket. In that case, the new master has the row.
     """
     await node.until(lambda: world.master.variable("super_read_only") == "1")
     await node.until(lambda: node.heard("reachable again: it is now read-only"))
     before = client.refused
     await node.until(lambda: client.refused > before)
     promoted = world.server(node.promoted_to[0])
-    late = client.since(moment)
+    late = client.acknowledged_since(moment)
     assert len(late) <= 1
     assert client.acknowledged.keys() <= world.rows(promoted), "nothing that was acknowledged is missing"
     assert world.writable() == [promoted]
 
 
-async def test_rule_12_after_sigcont(world: World, tmp_path: Path) -> None:
-    async with live_node(world.topology, tmp_path) as node, client_of(world) as client:
+async def test_a_paused_master_is_fenced_when_it_resumes(world: World, tmp_path: Path) -> None:
+    async with live_node(world.topology, tmp_path) as node, writing_to_master(world) as client:
         idle = connect(world.master, world.topology.accounts.application)
         world.master.pause()
-        _, moment = await promotion(node, world)
+        _, moment = await wait_for_promotion(node, world)
         world.master.resume()
         await assert_fenced(node, world, client, moment)
         with pytest.raises(Exception, match=r"Lost connection|gone away|closed"), idle.cursor() as cursor:
@@ -135,34 +135,36 @@ async def test_rule_12_after_sigcont(world: World, tmp_path: Path) -> None:
         idle.close()
 
 
-async def test_rule_12_after_a_restart_by_its_supervisor(world: World, tmp_path: Path) -> None:
-    """It comes up writable, as it was configured."""
-    async with live_node(world.topology, tmp_path) as node, client_of(world) as client:
+async def test_a_crashed_master_is_fenced_when_it_restarts(world: World, tmp_path: Path) -> None:
+    """The old master starts writable, as its option file says."""
+    async with live_node(world.topology, tmp_path) as node, writing_to_master(world) as client:
         world.master.kill()
-        _, moment = await promotion(node, world)
+        _, moment = await wait_for_promotion(node, world)
         await asyncio.to_thread(world.master.start)
         await assert_fenced(node, world, client, moment)
 
 
-async def test_rule_12_one_that_is_opened_again_is_closed_again(world: World, tmp_path: Path) -> None:
-    """For as long as it is deposed: by a supervisor's script, say."""
+async def test_a_deposed_master_that_is_made_writable_is_set_read_only_again(
+    world: World, tmp_path: Path
+) -> None:
+    """This holds for as long as it is deposed. A supervisor's script, for example, could make it writable."""
     async with live_node(world.topology, tmp_path, InstancePollSeconds=1) as node:
         world.master.kill()
-        promoted, _ = await promotion(node, world)
+        promoted, _ = await wait_for_promotion(node, world)
         await asyncio.to_thread(world.master.start)
         await node.until(lambda: node.heard("reachable again: it is now read-only"))
         for number in (1, 2):
             world.master.execute("SET GLOBAL read_only = 0")
-            told = "was writable: made read-only again"
-            await node.until(lambda told=told, number=number: len(node.heard(told)) == number)
+            message = "was writable: made read-only again"
+            await node.until(lambda message=message, number=number: len(node.heard(message)) == number)
             assert world.writable() == [promoted]
 
 
-async def test_rule_12_across_a_restart_of_the_node(world: World, tmp_path: Path) -> None:
-    async with client_of(world) as client:
+async def test_a_deposed_master_is_fenced_after_the_node_has_restarted(world: World, tmp_path: Path) -> None:
+    async with writing_to_master(world) as client:
         async with live_node(world.topology, tmp_path) as node:
             world.master.kill()
-            promoted, moment = await promotion(node, world)
+            promoted, moment = await wait_for_promotion(node, world)
         async with live_node(world.topology, tmp_path) as node:
             node.promoted_to.append(promoted.key)
             await asyncio.to_thread(world.master.start)
@@ -170,8 +172,12 @@ async def test_rule_12_across_a_restart_of_the_node(world: World, tmp_path: Path
 
 
 @pytest.mark.long
-async def test_rule_12_behind_a_restored_network(make_topology: MakeTopology, tmp_path: Path) -> None:
-    """Cut off from its replicas and from us, not from its clients: whose writes nobody acknowledges."""
+async def test_a_partitioned_master_is_fenced_when_the_network_is_restored(
+    make_topology: MakeTopology, tmp_path: Path
+) -> None:
+    """The master is cut off from its replicas and the node. Its clients reach it, but no write is
+    acknowledged.
+    """
     world = World(make_topology(replicas=2))
     world.create_table()
     world.write(1)
@@ -179,13 +185,13 @@ async def test_rule_12_behind_a_restored_network(make_topology: MakeTopology, tm
         await asyncio.to_thread(_replicate_through, world, proxy.key)
         async with (
             live_node(world.topology, tmp_path, master=proxy.key) as node,
-            client_of(world) as client,
+            writing_to_master(world) as client,
         ):
             proxy.cut()
             await node.until(lambda: node.promoted_to)
             moment = time.monotonic()
             await node.until(lambda: not node.coordinator.busy_clusters)
-            assert world.master.variable("read_only") == "0", "nobody could reach it"
+            assert world.master.variable("read_only") == "0", "the node could not reach the old master"
             proxy.mend()
             await assert_fenced(node, world, client, moment)
 
@@ -205,10 +211,12 @@ def _replicate_through(world: World, key: InstanceKey) -> None:
 
 
 @pytest.mark.long
-async def test_what_a_failover_left_behind_is_never_recovered(
+async def test_a_deposed_master_with_a_lost_replica_is_not_failed_over_again(
     make_topology: MakeTopology, tmp_path: Path
 ) -> None:
-    """A replica that could not be reached stays with the old master, also when that dies again."""
+    """A replica that was unreachable during the failover stays with the old master, even if that crashes
+    again.
+    """
     world = World(make_topology(replicas=2, semi_sync=None))
     world.create_table()
     world.write(1)
@@ -216,7 +224,7 @@ async def test_what_a_failover_left_behind_is_never_recovered(
     async with live_node(world.topology, tmp_path, InstancePollSeconds=1) as node:
         lost.pause()
         world.master.kill()
-        promoted, _ = await promotion(node, world)
+        promoted, _ = await wait_for_promotion(node, world)
         lost.resume()
         await asyncio.to_thread(world.master.start)
         await node.until(lambda: node.heard("reachable again: it is now read-only"))
@@ -239,10 +247,10 @@ async def test_what_a_failover_left_behind_is_never_recovered(
 
 
 async def test_a_deposed_master_that_was_made_a_replica_is_left_alone(world: World, tmp_path: Path) -> None:
-    """By a person: it has nothing of its own, and replicates from the new master from now on."""
+    """A DBA makes the old master, which has no errant transactions, a replica of the new master."""
     async with live_node(world.topology, tmp_path, InstancePollSeconds=1) as node:
         world.master.kill()
-        promoted, _ = await promotion(node, world)
+        promoted, _ = await wait_for_promotion(node, world)
         await asyncio.to_thread(world.master.start)
         await node.until(lambda: node.heard("reachable again: it is now read-only"))
         account = world.topology.accounts.replication
@@ -258,10 +266,10 @@ async def test_a_deposed_master_that_was_made_a_replica_is_left_alone(world: Wor
         world.master.execute("SET GLOBAL read_only = 0")
         await node.until(lambda: not node.seen(world.master.key).read_only)
         await asyncio.sleep(2)
-        assert world.master.variable("read_only") == "0", "that is a person's business now"
+        assert world.master.variable("read_only") == "0", "a former deposed master is no longer fenced"
 
 
-# The order of fencing, on its own
+# The order of the fencing statements, tested without a node
 
 
 async def _fence(world: World) -> float:
@@ -275,12 +283,12 @@ async def _fence(world: World) -> float:
 
 
 @pytest.mark.parametrize("in_transaction", [False, True], ids=["autocommit", "transaction"])
-async def test_rule_8_a_commit_that_waits_for_an_acknowledgement_is_told_nothing(
+async def test_fencing_disconnects_a_waiting_commit_without_confirming_it(
     world: World, in_transaction: bool
 ) -> None:
     for server in world.replicas:
         server.execute("STOP REPLICA IO_THREAD")
-    told: list[str] = []
+    outcomes: list[str] = []
 
     def write() -> None:
         with (
@@ -291,9 +299,9 @@ async def test_rule_8_a_commit_that_waits_for_an_acknowledgement_is_told_nothing
                 cursor.execute("BEGIN" if in_transaction else "SELECT 1")
                 cursor.execute("INSERT INTO app.t VALUES (2)")
                 cursor.execute("COMMIT")
-                told.append("acknowledged")
+                outcomes.append("acknowledged")
             except pymysql.MySQLError as error:
-                told.append(str(error.args[0]))
+                outcomes.append(str(error.args[0]))
 
     thread = threading.Thread(target=write, daemon=True)
     thread.start()
@@ -301,13 +309,13 @@ async def test_rule_8_a_commit_that_waits_for_an_acknowledgement_is_told_nothing
     await asyncio.to_thread(wait_until, lambda: world.master.query(waits))
     took = await _fence(world)
     await asyncio.to_thread(thread.join, 10)
-    assert told == ["2013"], "the connection is lost: whether it was committed is not known"
+    assert outcomes == ["2013"], "the connection is lost: whether it was committed is not known"
     assert world.master.variable("super_read_only") == "1"
     assert took < 5
 
 
-async def test_rule_8_a_session_that_holds_a_lock_is_in_the_way_and_is_ended(world: World) -> None:
-    """And semi-sync stays on: nothing waited for it."""
+async def test_fencing_kills_a_connection_that_holds_a_table_lock(world: World) -> None:
+    """Semi-sync stays enabled, because no commit was waiting for it."""
     account = world.topology.accounts.application
     with suppress(pymysql.MySQLError), connect(world.master, account) as session, session.cursor() as cursor:
         cursor.execute("LOCK TABLES app.t WRITE")
@@ -318,12 +326,12 @@ async def test_rule_8_a_session_that_holds_a_lock_is_in_the_way_and_is_ended(wor
     assert world.master.variable("rpl_semi_sync_source_enabled") == "1"
 
 
-# Sessions that orchestray's account cannot kill
+# Connections that orchestray's account cannot kill
 
 
 @pytest.fixture
 def without_system_user(world: World) -> Iterator[World]:
-    """The old master as with an account that lacks SYSTEM_USER, which a session of ``tester`` has."""
+    """Revoke SYSTEM_USER from orchestray's account on the master, and create a ``tester`` that has it."""
     user = world.topology.accounts.orchestray.user
     world.master.execute(
         "SET SESSION sql_log_bin = 0",
@@ -341,14 +349,14 @@ def without_system_user(world: World) -> Iterator[World]:
     )
 
 
-def _write(world: World, account: Account, told: list[str]) -> threading.Thread:
-    """A commit that waits for an acknowledgement by then; what its client is told comes later."""
+def _write(world: World, account: Account, outcomes: list[str]) -> threading.Thread:
+    """Start a commit and return once it waits for semi-sync. A success is added to ``outcomes``."""
 
     def write() -> None:
         with suppress(pymysql.MySQLError), connect(world.master, account) as session:
             with session.cursor() as cursor:
                 cursor.execute("INSERT INTO app.t VALUES (2)")
-            told.append("acknowledged")
+            outcomes.append("acknowledged")
 
     thread = threading.Thread(target=write, daemon=True)
     thread.start()
@@ -357,36 +365,38 @@ def _write(world: World, account: Account, told: list[str]) -> threading.Thread:
     return thread
 
 
-async def test_rule_8_an_idle_session_that_cannot_be_ended_does_not_keep_the_master_writable(
+async def test_an_unkillable_idle_connection_does_not_prevent_fencing(
     without_system_user: World,
 ) -> None:
-    world, told = without_system_user, list[str]()
+    world, outcomes = without_system_user, list[str]()
     for server in world.replicas:
         server.execute("STOP REPLICA IO_THREAD")
     with connect(world.master, Account("tester", "x")) as idle, idle.cursor() as cursor:
         cursor.execute("SELECT 1")
-        thread = await asyncio.to_thread(_write, world, world.topology.accounts.application, told)
+        thread = await asyncio.to_thread(_write, world, world.topology.accounts.application, outcomes)
         await _fence(world)
         assert world.master.variable("super_read_only") == "1"
         with pytest.raises(pymysql.OperationalError, match="super-read-only"):
             cursor.execute("INSERT INTO app.t VALUES (3)")
     await asyncio.to_thread(thread.join, 10)
-    assert told == []
+    assert outcomes == []
 
 
-async def test_rule_8_a_session_that_cannot_be_ended_and_waits_itself_is_named(
+async def test_fencing_fails_and_names_an_unkillable_connection_whose_commit_is_waiting(
     without_system_user: World,
 ) -> None:
-    """Releasing its commit would report success to it: it stays, and the error says what to grant."""
-    world, told = without_system_user, list[str]()
+    """Releasing the commit would report success to its client. So it keeps waiting, and the error names the
+    missing grant.
+    """
+    world, outcomes = without_system_user, list[str]()
     for server in world.replicas:
         server.execute("STOP REPLICA IO_THREAD")
-    thread = await asyncio.to_thread(_write, world, Account("tester", "x"), told)
+    thread = await asyncio.to_thread(_write, world, Account("tester", "x"), outcomes)
     with pytest.raises(StatementError, match=r"cannot be killed: \d+ \(tester@.*SYSTEM_USER"):
         await _fence(world)
-    assert (told, world.master.variable("super_read_only")) == ([], "0")
+    assert (outcomes, world.master.variable("super_read_only")) == ([], "0")
     user = world.topology.accounts.orchestray.user
     world.master.execute("SET SESSION sql_log_bin = 0", f"GRANT SYSTEM_USER ON *.* TO '{user}'@'%'")
     await _fence(world)
     await asyncio.to_thread(thread.join, 10)
-    assert (told, world.master.variable("super_read_only")) == ([], "1")
+    assert (outcomes, world.master.variable("super_read_only")) == ([], "1")

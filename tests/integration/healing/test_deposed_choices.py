@@ -1,6 +1,6 @@
-"""A master that was replaced has transactions of its own: what docs/administration.md offers for it.
+"""The options that docs/administration.md offers for a deposed master with errant transactions.
 
-A replica has to be able to follow afterwards, and the new master never takes over what only the old one had.
+Afterwards the old master must be able to replicate, and the new master never receives the errant rows.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from services.changes.errors import ChangeRefusedError
 from services.planning.operations.request import OperationRequest
 from services.sandbox.server import MySQLServer
 from tests.conftest import MakeTopology
-from tests.integration.healing.test_rejoin import replaced, settings_of
+from tests.integration.healing.test_rejoin import fail_over, rejoin_settings
 from tests.support.changes.recovery_world import World, follows
 from tests.support.nodes.live_node import LiveNode, live_node
 
 
-async def _make_harmless(name: str, node: LiveNode, old: MySQLServer) -> None:
+async def _resolve_errant_gtids(name: str, node: LiveNode, old: MySQLServer) -> None:
     request = OperationRequest(name=name, key=old.key, by="ann")
     assert await node.deposed.handles_request(request)
     before = old.variable("gtid_executed")
@@ -31,26 +31,26 @@ async def _make_harmless(name: str, node: LiveNode, old: MySQLServer) -> None:
     await node.deposed.rejoin(request, node.mandate)
 
 
-async def diverged(world: World, folder: Path) -> MySQLServer:
-    """The old master runs again, not fenced yet, with row 666 of its own. Returns the new one."""
+async def fail_over_and_diverge(world: World, folder: Path) -> MySQLServer:
+    """Fail over, restart the old master unfenced, and insert errant row 666 there. Return the new master."""
     world.create_table()
     world.write(1)
-    async with live_node(world.topology, folder, **settings_of(world, "none")) as node:
-        new = await replaced(node, world)
+    async with live_node(world.topology, folder, **rejoin_settings(world, "none")) as node:
+        new = await fail_over(node, world)
     await asyncio.to_thread(world.master.start)
     world.master.execute("INSERT INTO app.t VALUES (666)")
     return new
 
 
 @pytest.mark.parametrize("choice", ["gtid-errant-inject-empty", "gtid-errant-reset-master"])
-async def test_what_only_the_old_master_has_is_made_harmless(
+async def test_the_old_master_rejoins_after_its_errant_gtids_are_injected_or_reset(
     choice: str, make_topology: MakeTopology, tmp_path: Path
 ) -> None:
     world = World(make_topology(replicas=2, semi_sync=None))
-    old, new = world.master, await diverged(world, tmp_path)
-    async with live_node(world.topology, tmp_path, **settings_of(world, "none")) as node:
+    old, new = world.master, await fail_over_and_diverge(world, tmp_path)
+    async with live_node(world.topology, tmp_path, **rejoin_settings(world, "none")) as node:
         await node.until(lambda: old.variable("super_read_only") == "1")
-        await _make_harmless(choice, node, old)
+        await _resolve_errant_gtids(choice, node, old)
         await node.until(lambda: node.seen(old.key).is_last_check_valid)
         await node.deposed.rejoin(OperationRequest(name="rejoin", key=old.key), node.mandate)
         new.execute("INSERT INTO app.t VALUES (2)")

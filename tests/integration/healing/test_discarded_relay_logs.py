@@ -7,10 +7,10 @@ from contextlib import contextmanager
 import pytest
 
 from tests.integration.healing.test_unpolled_changes import (
-    ACKNOWLEDGE,
-    acknowledging,
+    ENABLE_SEMI_SYNC_REPLICA,
     await_polls,
     refusal,
+    semi_sync_cluster,
     watch_lossless,
 )
 from tests.support.changes.by_hand import (
@@ -28,7 +28,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
 @pytest.fixture(params=["mysqld", "mariadbd"])
 def cluster(request):
-    with acknowledging(request.getfixturevalue(request.param)) as cluster:
+    with semi_sync_cluster(request.getfixturevalue(request.param)) as cluster:
         watch_lossless(cluster, cluster.servers[0], InstancePollSeconds=300)
         yield cluster
 
@@ -87,7 +87,7 @@ def test_the_master_is_replaced_if_the_other_replica_stayed_connected(cluster, f
 
 
 def test_a_relay_log_counts_as_lost_if_an_absent_replica_returned_and_crashed_between_polls(mariadbd):
-    with acknowledging(mariadbd) as cluster:
+    with semi_sync_cluster(mariadbd) as cluster:
         master, behind, holder = cluster.servers
         rows = watch_lossless(cluster, master, AbsentReplicaSeconds=0)
         holder.kill()
@@ -97,7 +97,7 @@ def test_a_relay_log_counts_as_lost_if_an_absent_replica_returned_and_crashed_be
             await_polls(cluster, master)
         with paused_node(cluster):
             holder.start()
-            execute(holder, *ACKNOWLEDGE)
+            execute(holder, *ENABLE_SEMI_SYNC_REPLICA)
             execute(behind, "STOP REPLICA IO_THREAD")
             rows |= commit(master)
             cluster.until(lambda: rows_of(holder) == rows)

@@ -1,4 +1,4 @@
-"""The statements by which docs/administration.md has an old master made a replica of the new one."""
+"""The statements in docs/administration.md make an old master a replica of the new one."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ from tests.support.paths import ROOT
 PAGE = ROOT / "docs" / "administration.md"
 
 
-def documented(first_word: str, topology: MySQLTopology, source: MySQLServer) -> list[str]:
-    """The statements of the block that has ``first_word`` replication in it, for these servers."""
+def documented_statements(first_word: str, topology: MySQLTopology, source: MySQLServer) -> list[str]:
+    """Return the statements of the code block that contains ``first_word``, adapted to these servers."""
     blocks = re.findall(r"(?:^ {7}.*\n)+", PAGE.read_text(encoding="utf-8"), re.MULTILINE)
-    (block,) = (one for one in blocks if f"{first_word} TO" in one)
+    (block,) = (text for text in blocks if f"{first_word} TO" in text)
     block = re.sub(r"--.*", "", block)  # first, because a password may have two dashes
     account = topology.accounts.replication
     for shown, real in {
@@ -32,12 +32,14 @@ def documented(first_word: str, topology: MySQLTopology, source: MySQLServer) ->
     }.items():
         assert shown in block, shown
         block = block.replace(shown, real)
-    return [" ".join(one.split()) for one in block.split(";") if one.strip()]
+    return [" ".join(statement.split()) for statement in block.split(";") if statement.strip()]
 
 
 @pytest.mark.parametrize("flavour", ["mysql", "mariadb"])
 @pytest.mark.long
-async def test_an_old_master_rejoins(flavour: str, request: pytest.FixtureRequest, tmp_path: Path) -> None:
+async def test_an_old_master_rejoins_with_the_documented_statements(
+    flavour: str, request: pytest.FixtureRequest, tmp_path: Path
+) -> None:
     is_mysql = flavour == "mysql"
     make: MakeTopology = request.getfixturevalue("make_topology" if is_mysql else "make_mariadb_topology")
     world = World(make(replicas=2))
@@ -53,7 +55,7 @@ async def test_an_old_master_rejoins(flavour: str, request: pytest.FixtureReques
         await node.until(lambda: node.heard("reachable again: it is now read-only"))
         new.execute("INSERT INTO app.t VALUES (2)")
         kind = "CHANGE REPLICATION SOURCE" if is_mysql else "CHANGE MASTER"
-        old.execute(*documented(kind, world.topology, new))
+        old.execute(*documented_statements(kind, world.topology, new))
         await node.until(lambda: world.rows(old) == {1, 2})
         await node.until(lambda: node.heard("it is no longer deposed"))
     clients = "Rpl_semi_sync_source_clients" if is_mysql else "Rpl_semi_sync_master_clients"

@@ -17,7 +17,7 @@ long = pytest.mark.long
 
 
 @long
-def test_settings_are_applied_restored_and_otherwise_left_alone(program):
+def test_semi_sync_settings_are_applied_restored_and_otherwise_left_alone(program):
     with healing(program, 3) as cluster:
         master, first, second, delayed = cluster.servers
         delay = (
@@ -33,10 +33,10 @@ def test_settings_are_applied_restored_and_otherwise_left_alone(program):
         )
         cluster.write()
         cluster.watch().settled({first, second})
-        for one in cluster.servers:
-            start_general_log(one)
+        for server in cluster.servers:
+            start_general_log(server)
         time.sleep(6)  # more than a poll interval
-        assert [line for one in cluster.servers for line in general_log(one, "orchestray term")] == []
+        assert [line for server in cluster.servers for line in general_log(server, "orchestray term")] == []
 
         first.options |= {
             f"rpl-semi-sync-{cluster.source}-enabled": "ON",
@@ -62,11 +62,11 @@ def test_settings_are_applied_restored_and_otherwise_left_alone(program):
 
 
 @long
-def test_a_restarted_master_is_made_writable_but_not_one_that_a_dba_set_read_only(program):
+def test_a_restarted_master_is_made_writable_but_read_only_set_by_a_dba_is_kept(program):
     with healing(program) as cluster:
-        for one in cluster.topology.replicas:
+        for replica in cluster.topology.replicas:
             retry = "CHANGE MASTER TO MASTER" if cluster.is_mariadb else "CHANGE REPLICATION SOURCE TO SOURCE"
-            one.execute("STOP REPLICA", f"{retry}_CONNECT_RETRY = 60", "START REPLICA")
+            replica.execute("STOP REPLICA", f"{retry}_CONNECT_RETRY = 60", "START REPLICA")
         master = cluster.watch(RecoverMasterClusterFilters=[]).settled()
         cluster.write()
         master.kill()
@@ -120,7 +120,7 @@ def test_an_unprotected_master_is_not_replaced_even_by_the_next_leader(program):
 
 
 @long
-def test_a_pair_that_blocks_waits_for_its_replica(program):
+def test_a_pair_blocks_writes_by_default_until_its_replica_returns(program):
     with healing(program, 1) as cluster:
         master, replica = cluster.servers
         cluster.watch().settled()
@@ -135,7 +135,7 @@ def test_a_pair_that_blocks_waits_for_its_replica(program):
 
 
 @long
-def test_the_survivor_of_a_pair_writes_alone_and_rebuilds_the_other(program):
+def test_the_survivor_of_a_pair_takes_writes_alone_and_the_old_master_rejoins(program):
     with healing(program, 1) as cluster:
         master, replica = cluster.servers
         cluster.watch(OnLastReplicaLost="continue").settled()
@@ -163,7 +163,7 @@ def test_the_blocked_survivor_of_a_pair_is_the_donor_and_commits_again(program):
 
 
 @long
-def test_a_replica_dies_and_later_the_master_and_both_return(program):
+def test_a_replica_and_a_master_that_died_in_turn_both_rejoin(program):
     with healing(program, 3) as cluster:
         master, lost, *others = cluster.servers
         cluster.watch(RejoinPolicy="auto").settled()
@@ -182,7 +182,7 @@ def test_a_replica_dies_and_later_the_master_and_both_return(program):
 
 
 @long
-def test_master_and_an_acknowledging_replica_die_together(program):
+def test_failover_is_refused_if_the_master_and_a_semi_sync_replica_die_together(program):
     with healing(program, 2) as cluster:
         master, dead, left = cluster.servers
         cluster.watch(OnLastReplicaLost="continue").settled()
@@ -197,29 +197,31 @@ def test_master_and_an_acknowledging_replica_die_together(program):
     ("zones", "lost_before", "last"),
     [("abc", "", "block"), ("aabbcc", "", "block"), ("aabbcc", "c", "block"), ("aabb", "", "continue")],
 )
-def test_the_loss_of_a_zone(program, zones, lost_before, last):
-    """After `lost_before`, the master alone dies; otherwise its whole zone."""
+def test_cross_zone_policy_survives_the_loss_of_a_zone(program, zones, lost_before, last):
+    """If the zone `lost_before` goes down first, only the master dies. Otherwise the master's whole zone
+    does.
+    """
     with healing(program, len(zones) - 1) as cluster:
         zone = dict(zip(cluster.servers, zones, strict=True))
         cluster.watch(DurabilityPolicy="cross-zone", OnLastReplicaLost=last, **cluster.in_zones(zones))
-        master = cluster.settled(one for one in zone if zone[one] != "a")
+        master = cluster.settled(server for server in zone if zone[server] != "a")
         assert cluster.survival(master)["a"] == "automatic-failover"
         cluster.write()
-        for one in (gone := [one for one in zone if zone[one] == lost_before]):
-            one.kill()
-        for one in gone:
-            cluster.node.wait_said(f"{one.key} is down, but other replicas have its commits", 20)
-        for one in reversed([master] if gone else [one for one in zone if zone[one] == "a"]):
-            one.kill()
+        for server in (gone := [server for server in zone if zone[server] == lost_before]):
+            server.kill()
+        for server in gone:
+            cluster.node.wait_said(f"{server.key} is down, but other replicas have its commits", 20)
+        for server in reversed([master] if gone else [server for server in zone if zone[server] == "a"]):
+            server.kill()
         assert cluster.resume() < 6, cluster.story()
         new = cluster.master()
-        remote = {one for one in cluster.running if zone[one] != zone[new]}
+        remote = {server for server in cluster.running if zone[server] != zone[new]}
         cluster.settled(remote or set(cluster.running) - {new})
         cluster.check_data()
 
 
 @long
-def test_the_wait_count_follows_the_replicas_that_are_left(mysqld):
+def test_the_semi_sync_wait_count_follows_the_number_of_running_replicas(mysqld):
     count = "rpl_semi_sync_source_wait_for_replica_count"
     with healing(mysqld, 3, options={count: "2"}) as cluster:
         master, dead, *left = cluster.servers
@@ -241,7 +243,7 @@ def test_the_wait_count_follows_the_replicas_that_are_left(mysqld):
 
 @long
 @pytest.mark.parametrize("why", ["no replica outside data center a", "lacks the semi-sync plugins"])
-def test_an_impossible_policy_is_a_finding_and_blocks_nothing(mysqld, why):
+def test_an_unsatisfiable_policy_is_reported_and_does_not_block_writes(mysqld, why):
     with healing(mysqld, 1, options={"plugin-load-add": ""} if "plugins" in why else {}) as cluster:
         cluster.watch(DurabilityPolicy="cross-zone", **cluster.in_zones("aa"))
         cluster.node.wait_said(f"DurabilityPolicyNotMet.*{why}", 20)
@@ -273,7 +275,7 @@ def test_commits_that_a_replica_received_without_acknowledging_them_are_released
 
 
 @long
-def test_without_a_policy_a_finding_names_the_command_that_releases_them(program):
+def test_without_a_policy_a_finding_names_the_command_that_releases_stuck_commits(program):
     with healing(program, 1) as cluster:
         master, replica = cluster.servers
         cluster.watch(StuckCommitSeconds=2).settled()
@@ -289,7 +291,7 @@ def test_without_a_policy_a_finding_names_the_command_that_releases_them(program
         cluster.check_data()
 
 
-def test_the_advice_for_a_replica_that_semi_sync_blocks_works(mariadbd):
+def test_the_advised_command_unblocks_a_replica_with_source_side_semi_sync(mariadbd):
     with healing(mariadbd, 1) as cluster:
         _, replica = cluster.servers
         cluster.synchronise()
@@ -313,9 +315,9 @@ def test_the_recommended_setup_works_as_documented(program):
         documented = {
             name.replace("_", "-"): value.strip('"') for name, value in re.findall(r"(\S+) = (.*)", lines)
         }
-        for one in cluster.servers:
-            one.options = dict(documented)
-            one.restart()
+        for server in cluster.servers:
+            server.options = dict(documented)
+            server.restart()
         keys = re.search(r'(?: {4}"(?:Durability|Rejoin|RecoveryPeriod).*\n)+', page)[0]
         cluster.watch(**json.loads(f"{{{keys}}}"))
         assert "-c set-writeable -i MASTER" in page
@@ -355,7 +357,7 @@ def test_restart_replica_reconnects_a_waiting_replica_and_keeps_its_relay_log(pr
 
 @pytest.mark.long
 def test_a_replica_that_was_restarting_when_its_master_died_is_promoted(mariadbd):
-    """It is back while the sessions that were opened in advance still hold its refused connection."""
+    """The replica is back while the sessions that were opened in advance still hold its connection error."""
     with healing(mariadbd, 1) as cluster:
         master, replica = cluster.servers
         cluster.watch(InstancePollSeconds=1).settled()

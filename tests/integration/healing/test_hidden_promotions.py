@@ -2,13 +2,13 @@
 
 import pytest
 
-from tests.integration.healing.test_restored_members import LOSSLESS, UNMANAGED, reinstall
+from tests.integration.healing.test_restored_members import ENABLE_LOSSLESS_SEMI_SYNC, UNMANAGED, reinstall
 from tests.integration.healing.test_unpolled_changes import (
-    ACKNOWLEDGE,
-    acknowledging,
+    ENABLE_SEMI_SYNC_REPLICA,
     await_polls,
-    detached_holder,
+    detach_replica_with_last_commits,
     refusal,
+    semi_sync_cluster,
     watch_lossless,
 )
 from tests.support.changes.by_hand import (
@@ -29,10 +29,10 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
 
 @pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
-def test_the_advice_to_start_the_only_holder_of_the_last_commits_works(request, flavour):
-    with acknowledging(request.getfixturevalue(flavour), 1, below_last=1) as cluster:
+def test_the_advice_to_start_the_only_replica_with_the_last_commits_works(request, flavour):
+    with semi_sync_cluster(request.getfixturevalue(flavour), 1, below_last=1) as cluster:
         master, behind, holder = cluster.servers
-        with detached_holder(cluster) as (_, rows):
+        with detach_replica_with_last_commits(cluster) as (_, rows):
             assert rows_of(behind) < rows
         await_polls(cluster, master, holder)
         holder.kill()
@@ -53,15 +53,15 @@ def test_an_old_errant_write_does_not_hide_a_later_promotion(mysqld):
     with healing(mysqld, 2, below_last=1) as cluster:
         master, intact, middle, leaf = cluster.servers
         for replica in (intact, leaf):
-            execute(replica, *ACKNOWLEDGE)
+            execute(replica, *ENABLE_SEMI_SYNC_REPLICA)
         rows = watch_lossless(cluster, master)
         middle.execute("SET GLOBAL super_read_only = 0", "CREATE DATABASE errant")
         await_polls(cluster, master, middle, leaf)
         with cluster.node_down():
             master.kill()
             detach(middle)
-            execute(middle, *LOSSLESS, "SET GLOBAL read_only = 0")
-            execute(leaf, *ACKNOWLEDGE)
+            execute(middle, *ENABLE_LOSSLESS_SEMI_SYNC, "SET GLOBAL read_only = 0")
+            execute(leaf, *ENABLE_SEMI_SYNC_REPLICA)
             rows |= commit(middle)
             cluster.until(lambda: rows_of(leaf) == rows)
             reinstall(cluster, middle, mysqld)

@@ -10,7 +10,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
 
 @pytest.mark.parametrize("policy", ["lossless", "unmanaged"])
-def test_the_candidate_is_fenced_and_rejoins(program, tmp_path, policy):
+def test_a_hung_candidate_is_fenced_and_rejoins_when_it_resumes(program, tmp_path, policy):
     flag = tmp_path / "hold"
     hold = {"PYTHONPATH": str(ROOT / "tests/support/changes/hold_at_open"), "HOLD_AT_OPEN": str(flag)}
     with healing(program, 3) as cluster:

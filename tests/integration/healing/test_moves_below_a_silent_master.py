@@ -4,8 +4,8 @@ import pymysql
 import pytest
 
 from tests.integration.healing.test_unpolled_changes import (
-    acknowledging,
     await_polls,
+    semi_sync_cluster,
     watch_lossless,
 )
 from tests.support.changes.by_hand import commit, execute, finding, rows_of, run
@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
 @pytest.fixture(params=["mysqld", "mariadbd"])
 def cluster(request):
-    with acknowledging(request.getfixturevalue(request.param)) as cluster:
+    with semi_sync_cluster(request.getfixturevalue(request.param)) as cluster:
         yield cluster
 
 
@@ -40,7 +40,7 @@ def test_a_failover_that_is_rolled_back_after_a_move_succeeds_when_retried(clust
     hooks = [fails_once] if interruption == "failed hook" else []
     rows = watch_lossless(cluster, master, InstancePollSeconds=2, FenceProcesses=hooks)
     run(cluster, "register-candidate", "-i", preferred.key, "--promotion-rule", "prefer")
-    # The lock keeps the preferred replica below its sibling until a poll has seen it there.
+    # The lock keeps the preferred replica replicating from its sibling until a poll has seen that.
     with pymysql.connect(unix_socket=str(preferred.socket_path), user="root", ssl_disabled=True) as lock:
         lock.cursor().execute("LOCK TABLES app.written READ")
         await_polls(cluster, master)
@@ -51,7 +51,7 @@ def test_a_failover_that_is_rolled_back_after_a_move_succeeds_when_retried(clust
         route = f"instance/{preferred.key.hostname}/{preferred.port}"
         cluster.until(lambda: cluster.node.api(route)["MasterKey"]["Port"] == sibling.port)
         if interruption == "node restart":
-            await_polls(cluster, preferred)  # so that the next leader starts from a poll below the sibling
+            await_polls(cluster, preferred)  # so that the next leader starts from a poll after the move
             with cluster.node_down():
                 lock.cursor().execute("UNLOCK TABLES")
 

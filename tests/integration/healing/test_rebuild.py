@@ -1,4 +1,4 @@
-"""Rebuilds on real servers: by CLONE on MySQL, by the shipped example on MariaDB."""
+"""Rebuilds on real servers: with CLONE on MySQL, and with the shipped example hook on MariaDB."""
 
 import signal
 from contextlib import suppress
@@ -14,21 +14,27 @@ long = pytest.mark.long
 WITH_PROGRESS = {"performance-schema": "ON"}
 
 
-def ended(cluster):
+def wait_for_rebuild_end(cluster):
     return cluster.until(
-        lambda: next((one for one in cluster.operations("rebuild")[:1] if one["State"] != "running"), None),
+        lambda: next(
+            (operation for operation in cluster.operations("rebuild")[:1] if operation["State"] != "running"),
+            None,
+        ),
         60,
     )
 
 
-def refusal(cluster, target, *more):
+def rebuild_refusal(cluster, target, *more):
     done = cluster.client("rebuild", "-i", target.key, *more)
     assert done.returncode == 1, done.stdout
     return done.stderr
 
 
-def slow_rebuild(cluster, target, donor):
-    """CLONE checks its bandwidth only every 100 ms, in which it can copy an almost empty server."""
+def start_slow_rebuild(cluster, target, donor):
+    """Start a throttled rebuild of a server with 128 MiB of data, and return its UID.
+
+    CLONE checks its bandwidth only every 100 ms, in which it can copy an almost empty server.
+    """
     cluster.master().execute(
         "CREATE TABLE app.ballast (id SERIAL, payload LONGBLOB)",
         *["INSERT INTO app.ballast (payload) VALUES (REPEAT('x', 8 << 20))"] * 16,
@@ -42,7 +48,7 @@ def slow_rebuild(cluster, target, donor):
 
 
 def is_cloning(server):
-    """The process list stops showing the statement partway through."""
+    """Check clone_status, because the process list stops showing the CLONE statement partway through."""
     return bool(server.query("SELECT 1 FROM performance_schema.clone_status WHERE STATE = 'In Progress'"))
 
 
@@ -68,7 +74,7 @@ def test_a_master_that_crashed_under_load_is_rebuilt(program, tmp_path):
 @pytest.mark.parametrize(
     "why", ["may have been written after the failover", "was not lossless", "failed or was vetoed"]
 )
-def test_no_automatic_rebuild_without_proof_and_consent(program, why):
+def test_no_automatic_rebuild_if_writes_may_be_lost_or_a_hook_vetoes_it(program, why):
     with healing(program) as cluster:
         old, veto = cluster.topology.master, ["false"] if "vetoed" in why else []
         if "lossless" in why:
@@ -93,21 +99,23 @@ def test_two_rebuilds_from_one_donor_take_turns(mysqld):
         master, donor, *targets = cluster.servers
         cluster.watch().settled()
         cluster.supervise()
-        for one in targets:
-            assert cluster.client("rebuild", "-i", one.key, "-d", donor.key, "--confirm").returncode == 0
-        cluster.until(lambda: [one["State"] for one in cluster.operations("rebuild")] == ["done"] * 2, 90)
+        for target in targets:
+            assert cluster.client("rebuild", "-i", target.key, "-d", donor.key, "--confirm").returncode == 0
+        cluster.until(
+            lambda: [operation["State"] for operation in cluster.operations("rebuild")] == ["done"] * 2, 90
+        )
         assert cluster.settled() is master
         assert "Too many concurrent" not in cluster.node.said
 
 
 @long
-def test_refusals_and_an_empty_server(mysqld):
+def test_unsafe_rebuilds_are_refused_and_an_empty_server_is_provisioned(mysqld):
     with healing(mysqld, 2, below_last=1) as cluster:
         master, first, middle, _ = cluster.servers
         cluster.watch().settled({first, middle})
-        assert "is a master" in refusal(cluster, master, "--confirm")
-        assert "has replicas" in refusal(cluster, middle, "--confirm")
-        assert "--confirm" in refusal(cluster, first)
+        assert "is a master" in rebuild_refusal(cluster, master, "--confirm")
+        assert "has replicas" in rebuild_refusal(cluster, middle, "--confirm")
+        assert "--confirm" in rebuild_refusal(cluster, first)
         assert "using CLONE" in cluster.client("rebuild", "-i", first.key, "--dry-run").stdout
         assert not cluster.operations("rebuild")
 
@@ -119,12 +127,12 @@ def test_refusals_and_an_empty_server(mysqld):
                 *account_statements(cluster.topology.accounts, flavour.grants), "CREATE DATABASE precious"
             )
             request = new, "-d", first.key, "--confirm"
-            assert "grant SHOW VIEW" in refusal(cluster, *request)
+            assert "grant SHOW VIEW" in rebuild_refusal(cluster, *request)
             new.execute("GRANT SHOW VIEW ON *.* TO orchestray")
-            assert "precious" in refusal(cluster, *request)
+            assert "precious" in rebuild_refusal(cluster, *request)
             new.execute("DROP DATABASE precious")
-            told = refusal(cluster, *request)
-            assert "lacks the clone plugin" in told and "GRANT CLONE_ADMIN" in told
+            message = rebuild_refusal(cluster, *request)
+            assert "lacks the clone plugin" in message and "GRANT CLONE_ADMIN" in message
             new.execute("GRANT CLONE_ADMIN ON *.* TO orchestray")
             new.options = dict(first.options)
             new.restart()
@@ -146,12 +154,12 @@ def test_a_clone_delays_no_failover_and_can_be_cancelled_and_repeated(mysqld):
         master, donor, other, target = cluster.servers
         cluster.watch().settled()
         cluster.write()
-        uid = slow_rebuild(cluster, target, donor)
+        uid = start_slow_rebuild(cluster, target, donor)
         master.kill()
         assert cluster.resume() < 1.5
         assert is_cloning(target)
         cluster.client("cancel-operation", "--uid", uid)
-        assert f"-c rebuild -i {target.key} --confirm" in str(ended(cluster)["Errors"])
+        assert f"-c rebuild -i {target.key} --confirm" in str(wait_for_rebuild_end(cluster)["Errors"])
         cluster.until(lambda: not is_cloning(target), 10)
         target.execute("SET GLOBAL clone_max_data_bandwidth = 0")
         cluster.supervise(target)
@@ -170,7 +178,7 @@ def test_a_rebuild_stops_waiting_for_a_server_that_is_forgotten(mysqld):
 
         cluster.client("forget", "-i", target.key)
 
-        assert f"cancelled by the removal of {target.key}" in str(ended(cluster)["Errors"])
+        assert f"cancelled by the removal of {target.key}" in str(wait_for_rebuild_end(cluster)["Errors"])
 
 
 @long
@@ -184,10 +192,10 @@ def test_the_next_leader_completes_a_rebuild_and_restores_the_delay(mysqld):
         )
         cluster.watch().settled({donor})
         cluster.supervise(target)
-        slow_rebuild(cluster, target, donor)
+        start_slow_rebuild(cluster, target, donor)
         cluster.node.actor("leader").signal(signal.SIGKILL)
         target.execute("SET GLOBAL clone_max_data_bandwidth = 0")
-        assert ended(cluster)["State"] == "done", cluster.story()
+        assert wait_for_rebuild_end(cluster)["State"] == "done", cluster.story()
         (channel,) = target.query("SHOW REPLICA STATUS")
         assert (cluster.source_of(target), channel["SQL_Delay"], channel["Connect_Retry"]) == (
             master.port,
@@ -197,18 +205,18 @@ def test_the_next_leader_completes_a_rebuild_and_restores_the_delay(mysqld):
 
 
 @long
-def test_a_rebuild_ends_when_its_server_crashes_during_the_clone(mysqld):
+def test_a_rebuild_ends_when_its_target_crashes_during_the_clone(mysqld):
     with healing(mysqld, options=WITH_PROGRESS) as cluster:
         master, donor, target = cluster.servers
         cluster.watch().settled()
-        slow_rebuild(cluster, target, donor)
+        start_slow_rebuild(cluster, target, donor)
         target.kill()
         cluster.supervise(target)
-        ended(cluster)
+        wait_for_rebuild_end(cluster)
         if cluster.source_of(target) != master.port:
             assert cluster.client("rebuild", "-i", target.key, "--confirm").stderr == ""
         cluster.settled()
-        assert (ended(cluster)["State"], cluster.source_of(target)) == ("done", master.port)
+        assert (wait_for_rebuild_end(cluster)["State"], cluster.source_of(target)) == ("done", master.port)
 
 
 @long
@@ -216,7 +224,7 @@ def test_the_next_leader_waits_for_a_server_that_is_restarting_after_its_clone(m
     with healing(mysqld, options=WITH_PROGRESS) as cluster:
         master, donor, target = cluster.servers
         cluster.watch().settled()
-        slow_rebuild(cluster, target, donor)
+        start_slow_rebuild(cluster, target, donor)
         leader = cluster.node.actor("leader")
         leader.signal(signal.SIGSTOP)
         target.execute("SET GLOBAL clone_max_data_bandwidth = 0")
@@ -225,7 +233,7 @@ def test_the_next_leader_waits_for_a_server_that_is_restarting_after_its_clone(m
             leader.signal(signal.SIGKILL)
         cluster.node.wait_said("leads with term 2")
         cluster.supervise(target, delay=5)  # longer than all attempts together
-        assert ended(cluster)["State"] == "done", cluster.operations("rebuild")
+        assert wait_for_rebuild_end(cluster)["State"] == "done", cluster.operations("rebuild")
         assert cluster.source_of(target) == master.port
 
 
@@ -247,7 +255,7 @@ def test_a_lost_replica_that_a_dba_has_stopped_is_left_alone(program):
 
 
 @long
-def test_a_lost_replica_returns_only_after_the_downtime_of_a_dba(program):
+def test_a_lost_replica_rejoins_only_after_its_manual_downtime_ends(program):
     with healing(program, 3) as cluster:
         master, lost, *others = cluster.servers
         cluster.watch().settled()
@@ -265,7 +273,7 @@ def test_a_lost_replica_returns_only_after_the_downtime_of_a_dba(program):
 
 
 @pytest.mark.long
-def test_an_unmanaged_master_whose_commits_would_wait_is_no_donor_until_the_advice_is_followed(mysqld):
+def test_an_unmanaged_master_blocked_by_semi_sync_is_a_donor_only_once_it_is_disabled(mysqld):
     with healing(mysqld, replicas=1) as cluster:
         master, replica = cluster.servers
         replica.execute("STOP REPLICA")
@@ -280,11 +288,11 @@ def test_an_unmanaged_master_whose_commits_would_wait_is_no_donor_until_the_advi
 
 
 @long
-def test_an_interrupted_clone_is_not_repeated_on_a_stranger_at_the_same_address(mysqld):
+def test_an_interrupted_clone_is_not_repeated_on_another_server_at_the_same_address(mysqld):
     with healing(mysqld, options=WITH_PROGRESS) as cluster:
         _, donor, target = cluster.servers
         cluster.watch().settled()
-        slow_rebuild(cluster, target, donor)
+        start_slow_rebuild(cluster, target, donor)
         target.kill()
         (target.data_directory / "auto.cnf").unlink()
         target.options["skip-networking"] = "ON"
@@ -292,6 +300,6 @@ def test_an_interrupted_clone_is_not_repeated_on_a_stranger_at_the_same_address(
         target.execute("SET GLOBAL read_only = 0", "CREATE DATABASE other", "CREATE TABLE other.own (id INT)")
         del target.options["skip-networking"]
         target.restart()
-        assert ended(cluster)["State"] != "done"
+        assert wait_for_rebuild_end(cluster)["State"] != "done"
         assert "since the rebuild began" in str(cluster.operations("rebuild"))
         assert target.query("SHOW TABLES FROM other")

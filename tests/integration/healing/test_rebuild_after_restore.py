@@ -4,14 +4,14 @@ import shutil
 
 import pytest
 
-from tests.integration.healing.test_saved_transactions import run_documented
+from tests.integration.healing.test_saved_transactions import run_documented_commands
 from tests.support.changes.healing import healing
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
 
 def insert(server, *ids):
-    server.execute(*(f"INSERT INTO app.written VALUES ({one}, 0)" for one in ids))
+    server.execute(*(f"INSERT INTO app.written VALUES ({row_id}, 0)" for row_id in ids))
 
 
 def analysis(cluster):
@@ -23,7 +23,9 @@ def ids_on(server):
 
 
 @pytest.mark.parametrize("is_seen_read_only", [True, False])
-def test_a_replica_that_is_ahead_of_a_restored_master_is_saved(program, tmp_path, is_seen_read_only):
+def test_transactions_that_a_restored_master_lacks_are_saved_before_a_rebuild(
+    program, tmp_path, is_seen_read_only
+):
     with healing(program, 1) as cluster:
         master, replica = cluster.servers
         insert(master, 1)
@@ -64,11 +66,11 @@ def test_a_replica_that_is_ahead_of_a_restored_master_is_saved(program, tmp_path
         cluster.node.wait_said(f"rebuild of {replica.key} done", 180)
         assert not ids_on(replica) & {2, 3, 4}
         (file,) = tmp_path.glob("*.binlog")
-        run_documented(program, file, master)
+        run_documented_commands(program, file, master)
         assert ids_on(master) >= {1, 2, 3, 4, 11}
 
 
-def test_a_master_without_transactions_is_a_donor(program):
+def test_a_master_with_an_empty_gtid_set_can_be_a_donor(program):
     with healing(program, 1) as cluster:
         master, replica = cluster.servers
         cluster.synchronise()
@@ -90,7 +92,7 @@ def test_a_server_whose_rebuild_failed_is_trusted_once_it_is_the_master(program)
         cluster.node.wait_said("may have incomplete data and stays downtimed", 60)
         assert "incomplete-copy" in cluster.client("tags", "-i", new.key).stdout
 
-        account, worded = cluster.topology.accounts.replication, old.flavour.to_dialect
+        account, to_dialect = cluster.topology.accounts.replication, old.flavour.to_dialect
         position = (
             "MASTER_USE_GTID = current_pos"
             if cluster.is_mariadb
@@ -100,7 +102,7 @@ def test_a_server_whose_rebuild_failed_is_trusted_once_it_is_the_master(program)
             f"CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{new.host}', SOURCE_PORT = {new.port}, "
             f"SOURCE_USER = '{account.user}', SOURCE_PASSWORD = '{account.password}', {position}"
         )
-        old.execute("SET GLOBAL read_only = 1", worded(change), worded("START REPLICA"))
+        old.execute("SET GLOBAL read_only = 1", to_dialect(change), to_dialect("START REPLICA"))
         cluster.until(lambda: f"-c end-downtime -i {new.key}" in analysis(cluster))
         new.execute("SET GLOBAL read_only = 0")
         cluster.node.wait_said(f"{new.key} is the writable master again", 30)

@@ -1,4 +1,4 @@
-"""``RejoinPolicy``: a master that was replaced comes back, and rejoins or is reported."""
+"""``RejoinPolicy``: a deposed master comes back, and either rejoins or is reported."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from tests.support.nodes.live_node import LiveNode, live_node
 FLAVOURS = pytest.mark.parametrize("flavour", ["mysql", "mariadb"])
 
 
-def world_of(flavour: str, request: pytest.FixtureRequest) -> World:
-    """With a row that everybody has."""
+def make_world(flavour: str, request: pytest.FixtureRequest) -> World:
+    """Return a cluster with one row on every server."""
     fixture = "make_topology" if flavour == "mysql" else "make_mariadb_topology"
     make: MakeTopology = request.getfixturevalue(fixture)
     world = World(make(replicas=2))
@@ -28,7 +28,7 @@ def world_of(flavour: str, request: pytest.FixtureRequest) -> World:
     return world
 
 
-def settings_of(world: World, policy: str) -> dict[str, object]:
+def rejoin_settings(world: World, policy: str) -> dict[str, object]:
     account = world.topology.accounts.replication
     return {
         "RejoinPolicy": policy,
@@ -37,8 +37,8 @@ def settings_of(world: World, policy: str) -> dict[str, object]:
     }
 
 
-async def replaced(node: LiveNode, world: World) -> MySQLServer:
-    """The master is dead, and another server has its place."""
+async def fail_over(node: LiveNode, world: World) -> MySQLServer:
+    """Kill the master, wait for the failover to finish, and return the new master."""
     world.master.kill()
     await node.until(lambda: node.promoted_to)
     await node.until(lambda: not node.coordinator.busy_clusters)
@@ -46,13 +46,13 @@ async def replaced(node: LiveNode, world: World) -> MySQLServer:
 
 
 @FLAVOURS
-async def test_an_old_master_rejoins_by_itself(
+async def test_an_old_master_rejoins_automatically(
     flavour: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
-    world = world_of(flavour, request)
+    world = make_world(flavour, request)
     old = world.master
-    async with live_node(world.topology, tmp_path, **settings_of(world, "auto")) as node:
-        new = await replaced(node, world)
+    async with live_node(world.topology, tmp_path, **rejoin_settings(world, "auto")) as node:
+        new = await fail_over(node, world)
         new.execute("INSERT INTO app.t VALUES (2)")
         await asyncio.to_thread(old.start)
         await node.until(lambda: node.heard("it is no longer deposed"))
@@ -67,23 +67,28 @@ async def test_an_old_master_rejoins_by_itself(
 
 
 @FLAVOURS
-async def test_one_with_a_transaction_of_its_own_is_only_reported(
+async def test_an_old_master_with_an_errant_transaction_is_only_reported(
     flavour: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
-    world = world_of(flavour, request)
+    world = make_world(flavour, request)
     old = world.master
-    async with live_node(world.topology, tmp_path, **settings_of(world, "auto")) as node:
-        new = await replaced(node, world)
+    async with live_node(world.topology, tmp_path, **rejoin_settings(world, "auto")) as node:
+        new = await fail_over(node, world)
     await asyncio.to_thread(old.start)  # while no node fences it
     semi_sync = "rpl_semi_sync_source_enabled" if flavour == "mysql" else "rpl_semi_sync_master_enabled"
     old.execute(f"SET GLOBAL {semi_sync} = 0", "INSERT INTO app.t VALUES (666)")
-    async with live_node(world.topology, tmp_path, **settings_of(world, "auto")) as node:
+    async with live_node(world.topology, tmp_path, **rejoin_settings(world, "auto")) as node:
         await node.until(lambda: node.heard("save any that you need"))
         assert "1 transaction that" in node.heard("save any that you need")[0]
 
         def reasons() -> list[str]:
-            found = (one for view in node.views() for one in view.findings)
-            return [text for one in found if one.analyzed_instance_key == old.key for text in one.reasons]
+            found = (finding for view in node.views() for finding in view.findings)
+            return [
+                text
+                for finding in found
+                if finding.analyzed_instance_key == old.key
+                for text in finding.reasons
+            ]
 
         await node.until(lambda: any("save any that you need" in text for text in reasons()))
         entries = await node.store.audit.page(instance=old.key)
@@ -97,32 +102,32 @@ async def test_one_with_a_transaction_of_its_own_is_only_reported(
 
 
 @pytest.mark.long
-async def test_one_that_could_rejoin_is_reported_with_the_command(
+async def test_the_report_policy_names_the_rejoin_command_instead_of_running_it(
     request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
-    world = world_of("mysql", request)
+    world = make_world("mysql", request)
     old = world.master
     async with live_node(world.topology, tmp_path, RejoinPolicy="report", InstancePollSeconds=1) as node:
-        new = await replaced(node, world)
+        new = await fail_over(node, world)
         await asyncio.to_thread(old.start)
         await node.until(lambda: node.heard(f"`orchestray -c rejoin -i {old.key}`"))
-        asked = OperationRequest(name="rejoin", key=old.key, by="somebody")
-        shown = await node.deposed.rejoin(asked, node.mandate, dry_run=True)
+        rejoin = OperationRequest(name="rejoin", key=old.key, by="somebody")
+        shown = await node.deposed.rejoin(rejoin, node.mandate, dry_run=True)
         assert [step.kind.value for step in shown.plan.steps][-1] == "rejoin"
         assert old.query("SHOW REPLICA STATUS") == [], "a dry run changes nothing"
-        await node.deposed.rejoin(asked, node.mandate)
+        await node.deposed.rejoin(rejoin, node.mandate)
         await node.until(lambda: follows(old, new))
         await node.until(lambda: node.heard("it is no longer deposed"))
 
 
 @pytest.mark.long
-async def test_while_recoveries_are_switched_off_nothing_rejoins_by_itself(
+async def test_no_automatic_rejoin_while_recoveries_are_disabled(
     request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
-    world = world_of("mysql", request)
+    world = make_world("mysql", request)
     old = world.master
     async with live_node(world.topology, tmp_path, RejoinPolicy="auto", InstancePollSeconds=1) as node:
-        new = await replaced(node, world)
+        new = await fail_over(node, world)
         await node.store.registrations.disable_recoveries()
         await asyncio.to_thread(old.start)
         await node.until(lambda: node.heard(f"`orchestray -c rejoin -i {old.key}`"))

@@ -1,6 +1,6 @@
-"""The Leader dies while a deposed master rejoins: the next one completes it or puts it back.
+"""The Leader dies while a deposed master rejoins. The next Leader completes the rejoin or rolls it back.
 
-The old master takes no writes at any time, and in the end it replicates from the new one.
+The old master never accepts writes, and in the end it replicates from the new master.
 """
 
 from __future__ import annotations
@@ -35,12 +35,12 @@ pytestmark = pytest.mark.timeout(240)
 
 _ROWS = count(1)
 _WRITES = 6
-"""Of a rejoin without incident: the request, the intents of each stage, the last outcomes, the end."""
+"""The store writes of an uninterrupted rejoin: request, each stage's intents, last outcomes, and end."""
 
 
 @dataclass
-class Scene:
-    """``new`` has taken the place of ``old``, which is back as it was: a master that takes writes."""
+class RejoinScenario:
+    """A cluster in which ``new`` has replaced ``old``, which has come back as a writable master."""
 
     world: World
     old: MySQLServer
@@ -48,8 +48,8 @@ class Scene:
     order: Order
     folder: Path
 
-    def come_back(self) -> None:
-        """Have the old one as after its return."""
+    def reset_old_master(self) -> None:
+        """Make the old master a writable standalone server again, as it is when it comes back."""
         flavour = self.world.topology.flavour
         is_mariadb = flavour.name == "mariadb"
         stop = "STOP SLAVE" if is_mariadb else "STOP REPLICA"
@@ -62,8 +62,8 @@ class Scene:
             *(["SET GLOBAL gtid_slave_pos = ''"] if is_mariadb else []),
         )
 
-    def run(self, ends_at: str = "", when: str = "before") -> tuple[int, dict[str, Any]]:
-        """A whole life of a Leader: its exit code, and what it reported."""
+    def run_leader(self, ends_at: str = "", when: str = "before") -> tuple[int, dict[str, Any]]:
+        """Run a Leader process until it exits, and return its exit code and its report."""
         file = self.folder / "order"
         file.write_bytes(pickle.dumps(replace(self.order, ends_at=ends_at, when=when)))
         done = subprocess.run(
@@ -100,7 +100,7 @@ def topology(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
 
 
 @pytest.fixture
-def scene(topology: MySQLTopology, tmp_path: Path) -> Scene:
+def scenario(topology: MySQLTopology, tmp_path: Path) -> RejoinScenario:
     world = World(topology)
     new, old = topology.master, topology.replicas[0]
     wait_until(lambda: all(map(world.has_table, topology.servers)))
@@ -140,33 +140,37 @@ def scene(topology: MySQLTopology, tmp_path: Path) -> Scene:
         await store.close()
 
     asyncio.run(depose())
-    return Scene(world, old, new, order, tmp_path)
+    return RejoinScenario(world, old, new, order, tmp_path)
 
 
-def _is_survived(scene: Scene, ends_at: str, when: str, *, restarts: bool = False) -> None:
-    scene.come_back()
-    code, _ = scene.run(ends_at, when)
+def _assert_rejoins_after_crash(
+    scenario: RejoinScenario, ends_at: str, when: str, *, restarts: bool = False
+) -> None:
+    scenario.reset_old_master()
+    code, _ = scenario.run_leader(ends_at, when)
     assert code == -signal.SIGKILL, f"it never came to {ends_at}"
-    assert scene.world.writable() == [scene.new]
+    assert scenario.world.writable() == [scenario.new]
     if restarts:
-        scene.old.options.pop(scene.world.topology.flavour.read_only, None)  # it was configured as a master
-        scene.old.restart()
-    _, report = scene.run()
+        scenario.old.options.pop(
+            scenario.world.topology.flavour.read_only, None
+        )  # it was configured as a master
+        scenario.old.restart()
+    _, report = scenario.run_leader()
     (state,) = [line for line in report["said"] if line.startswith("taken up: ")]
     print(ends_at, when, state)
     assert "read-only" in state
-    scene.assert_rejoined(report)
+    scenario.assert_rejoined(report)
 
 
 @pytest.mark.long
-def test_where_it_changes_the_old_master(scene: Scene) -> None:
+def test_rejoin_survives_a_leader_crash_around_the_change_source_statement(scenario: RejoinScenario) -> None:
     for when in ("before", "after"):
-        _is_survived(scene, "statement:CHANGE ", when)
-    _is_survived(scene, "statement:CHANGE ", "before", restarts=True)
+        _assert_rejoins_after_crash(scenario, "statement:CHANGE ", when)
+    _assert_rejoins_after_crash(scenario, "statement:CHANGE ", "before", restarts=True)
 
 
 @pytest.mark.long
-def test_before_and_after_every_write(scene: Scene) -> None:
+def test_rejoin_survives_a_leader_crash_before_and_after_every_store_write(scenario: RejoinScenario) -> None:
     for number in range(_WRITES, 0, -1):
         for when in ("before", "after"):
-            _is_survived(scene, f"write:{number}", when)
+            _assert_rejoins_after_crash(scenario, f"write:{number}", when)

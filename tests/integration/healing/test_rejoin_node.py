@@ -1,4 +1,4 @@
-"""The old master of a live node's cluster: what the API says of it, and the command that brings it back."""
+"""A running node reports a deposed master in its API, and the advised command makes it rejoin."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.timeout(120)
 
 
 @pytest.mark.long
-def test_the_analysis_names_the_command_and_the_command_works(mysqld: Mysqld) -> None:
+def test_the_analysis_names_a_rejoin_command_that_works(mysqld: Mysqld) -> None:
     spec = TopologySpec(replicas=2, semi_sync="lossless")
     with watching(mysqld, spec, RejoinPolicy="report", InstancePollSeconds=1) as watched:
         node, topology = watched.node, watched.topology
@@ -27,15 +27,15 @@ def test_the_analysis_names_the_command_and_the_command_works(mysqld: Mysqld) ->
         old.kill()
 
         def writable() -> list[MySQLServer]:
-            return [one for one in topology.replicas if one.variable("read_only") == "0"]
+            return [replica for replica in topology.replicas if replica.variable("read_only") == "0"]
 
         (new,) = wait_until(writable, 30, lambda: node.said)
         old.start()
 
         def reasons() -> list[str]:
             found: list[dict[str, Any]] = node.api("replication-analysis") or []
-            of_old = (one for one in found if key_of(one["AnalyzedInstanceKey"]) == str(old.key))
-            return [text for one in of_old for text in one["Reasons"] if "-c rejoin" in text]
+            of_old = (entry for entry in found if key_of(entry["AnalyzedInstanceKey"]) == str(old.key))
+            return [text for entry in of_old for text in entry["Reasons"] if "-c rejoin" in text]
 
         (reason,) = wait_until(reasons, 30, lambda: node.said)
         assert f"`orchestray -c rejoin -i {old.key}` makes it a replica of {new.key}" in reason

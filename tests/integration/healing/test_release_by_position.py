@@ -14,13 +14,13 @@ from tests.support.mysql.servers import wait_until, wait_until_async
 pytestmark = pytest.mark.long
 
 
-async def state(world):
+async def running_and_gtid_state(world):
     await world.look()
     replica = world.seen[world.replicas[0].key]
     return replica.replication_running, replica.using_oracle_gtid or replica.using_mariadb_gtid
 
 
-async def release(world):
+async def release_commits(world):
     replica, env = world.seen[world.replicas[0].key], world.environment()
     steps = in_sequence([step(replica, StepKind.ACKNOWLEDGE_RECEIVED, "release", source=world.master.key)])
     try:
@@ -39,17 +39,17 @@ async def test_a_blocked_applier_keeps_the_replica_receiving_and_a_retry_restore
     await world.look()
 
     async def is_by_position():
-        return await state(world) == (True, False)
+        return await running_and_gtid_state(world) == (True, False)
 
     with replica.root() as lock:
         lock.query("LOCK TABLES app.t READ")
-        releasing = asyncio.ensure_future(release(world))
+        releasing = asyncio.ensure_future(release_commits(world))
         await wait_until_async(is_by_position)
         await asyncio.to_thread(world.write, 1)
         assert "has not applied its relay log within" in (await releasing).error
         assert await is_by_position()
 
-    assert not (await release(world)).error
-    assert await state(world) == (True, True)
+    assert not (await release_commits(world)).error
+    assert await running_and_gtid_state(world) == (True, True)
     world.write(2)
     wait_until(lambda: world.rows(replica) == {1, 2})

@@ -1,4 +1,4 @@
-"""A replica that was down at the failover starts below the old master, and acknowledges its commits."""
+"""A replica that was down during the failover reconnects to the old master and acknowledges its commits."""
 
 import pytest
 

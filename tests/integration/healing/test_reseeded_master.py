@@ -11,7 +11,7 @@ pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
 
 
 @pytest.mark.parametrize("keeps_logs", [True, False], ids=["snapshot", "backup without binary logs"])
-def test_it_rejoins_on_request(program, keeps_logs):
+def test_a_reseeded_old_master_rejoins_on_request(program, keeps_logs):
     with healing(program) as cluster:
         old, *replicas = cluster.servers
         cluster.watch(RejoinPolicy="auto").settled()
@@ -31,7 +31,7 @@ def test_it_rejoins_on_request(program, keeps_logs):
         old.start()
         execute(old, "RESET REPLICA ALL")
         if not keeps_logs:
-            forget_binary_logs(old)
+            discard_binary_logs(old)
         del old.options["skip-networking"]
         old.restart()
 
@@ -42,7 +42,7 @@ def test_it_rejoins_on_request(program, keeps_logs):
 
 
 @pytest.mark.parametrize("has_new_writes", [True, False], ids=["busy cluster", "idle cluster"])
-def test_a_dump_that_is_interrupted_after_its_gtids_does_not_rejoin(mysqld, has_new_writes):
+def test_an_old_master_with_only_the_gtids_of_a_dump_does_not_rejoin_automatically(mysqld, has_new_writes):
     with healing(mysqld) as cluster:
         old, *replicas = cluster.servers
         cluster.watch(RejoinPolicy="auto").settled()
@@ -62,7 +62,7 @@ def test_a_dump_that_is_interrupted_after_its_gtids_does_not_rejoin(mysqld, has_
         assert not old.query("SHOW REPLICA STATUS")
 
 
-def forget_binary_logs(server):
+def discard_binary_logs(server):
     if server.flavour.name == "mariadb":
         server.execute("RESET MASTER")
     else:

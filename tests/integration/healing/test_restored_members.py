@@ -29,7 +29,7 @@ from tests.support.changes.healing import healing
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
 UNMANAGED = {"InstancePollSeconds": 1, "RejoinPolicy": "report", "DurabilityPolicy": "unmanaged"}
-LOSSLESS = (
+ENABLE_LOSSLESS_SEMI_SYNC = (
     "SET GLOBAL rpl_semi_sync_source_timeout = 4294967295",
     "SET GLOBAL rpl_semi_sync_source_wait_point = 'AFTER_SYNC'",
     "SET GLOBAL rpl_semi_sync_source_enabled = 1",
@@ -52,7 +52,7 @@ def take_over(cluster, old, new):
     cluster.until(lambda: cluster.source_of(old) == new.port)
 
 
-def test_an_empty_source_of_a_restored_master_is_neither_advised_as_master_nor_a_donor(program):
+def test_an_empty_source_of_a_restored_master_is_not_proposed_as_master_or_donor(program):
     with healing(program, 1) as cluster:
         old, new = cluster.servers
         rows = commit(old)
@@ -91,7 +91,7 @@ def test_a_rebuild_from_an_empty_master_needs_accept_loss(program):
         cluster.node.wait_said(f"rebuild of {replica.key} done", 180)
 
 
-def test_a_former_master_with_a_new_uuid_would_skip_its_own_transactions(mysqld):
+def test_a_restored_former_master_that_would_skip_its_own_transactions_needs_a_rebuild(mysqld):
     with healing(mysqld, 1) as cluster:
         old, new = cluster.servers
         backed_up(cluster, [old])
@@ -141,7 +141,7 @@ def test_writes_from_before_semi_sync_was_disabled_stay_protected(program):
     with healing(program) as cluster:
         master, ahead, behind = cluster.servers
         execute(ahead, "SET GLOBAL rpl_semi_sync_replica_enabled = 1", "STOP REPLICA", "START REPLICA")
-        execute(master, *LOSSLESS)
+        execute(master, *ENABLE_LOSSLESS_SEMI_SYNC)
         cluster.watch(**UNMANAGED, AheadReplicaWaitSeconds=1).await_record()
         execute(behind, "STOP REPLICA IO_THREAD")
         rows = commit(master)
@@ -158,12 +158,12 @@ def test_writes_from_before_semi_sync_was_disabled_stay_protected(program):
 
 
 @pytest.mark.parametrize("command", ["reset-replica", "stop-replica"])
-def test_an_sql_thread_that_waits_for_semi_sync_is_named_instead_of_awaited(program, command):
+def test_stop_and_reset_report_an_sql_thread_blocked_by_semi_sync_instead_of_hanging(program, command):
     with healing(program, 1) as cluster:
         master, replica = cluster.servers
         cluster.synchronise()
         cluster.watch(**UNMANAGED)
-        execute(replica, *LOSSLESS)
+        execute(replica, *ENABLE_LOSSLESS_SEMI_SYNC)
         if (
             command == "reset-replica" and not cluster.is_mariadb
         ):  # the SQL thread then queues behind this commit
@@ -206,7 +206,7 @@ def test_a_replica_that_was_restored_without_its_relay_log_can_be_moved(program)
         cluster.until(lambda: cluster.source_of(replica) == sibling.port and rows_of(replica) == rows)
 
 
-def test_a_detached_replica_is_not_advised_as_a_second_writer(program):
+def test_no_finding_advises_making_a_detached_replica_writable(program):
     with healing(program, 2) as cluster:
         master, _, replica = cluster.servers
         cluster.watch(**UNMANAGED | {"DurabilityPolicy": "lossless"}).await_record()
@@ -214,7 +214,7 @@ def test_a_detached_replica_is_not_advised_as_a_second_writer(program):
         assert "-c set-writeable" not in finding(cluster, replica, f"{master.key} is still the master")
 
 
-def test_a_manual_promotion_deposes_the_master_although_a_detached_replica_follows_the_successor(program):
+def test_a_manual_promotion_deposes_the_master_even_with_a_previously_detached_replica(program):
     with healing(program, 2) as cluster:
         old, new, detached = cluster.servers
         commit(old)
@@ -229,7 +229,7 @@ def test_a_manual_promotion_deposes_the_master_although_a_detached_replica_follo
         assert cluster.source_of(old) == new.port
 
 
-def test_a_donor_must_have_applied_what_the_old_master_wrote(program):
+def test_a_rebuild_does_not_lose_rows_that_a_lagging_donor_has_not_applied(program):
     with healing(program) as cluster:
         old, new, lagging = cluster.servers
         old.execute("CREATE TABLE app.busy (id INT PRIMARY KEY)", "INSERT INTO app.busy VALUES (1)")
@@ -266,7 +266,7 @@ def test_an_empty_root_is_not_made_writable_at_its_first_discovery(program):
         assert rows | commit(replica) == rows_of(replica)
 
 
-def test_a_replica_that_lacks_the_masters_tables_is_no_donor(program):
+def test_a_replica_that_lacks_the_masters_tables_is_refused_as_donor(program):
     with healing(program) as cluster:
         master, donor, target = cluster.servers
         cluster.synchronise()
@@ -336,7 +336,7 @@ def test_a_master_with_only_the_schema_is_a_donor_only_if_the_loss_is_accepted(m
         run(cluster, "rebuild", "-i", replica.key, "--accept-loss", "--dry-run")
 
 
-def test_a_downtimed_replica_whose_channel_a_crash_has_broken_is_reported(program):
+def test_a_downtimed_replica_that_has_lost_its_relay_log_is_reported(program):
     with healing(program) as cluster:
         master = cluster.watch(InstancePollSeconds=1).settled()
         replica = cluster.servers[-1]
@@ -399,7 +399,7 @@ def test_a_rejoin_or_rebuild_removes_the_channel_that_the_successor_has_kept(req
         assert not new.query(new.flavour.to_dialect("SHOW REPLICA STATUS"))
 
 
-def test_a_reinstalled_server_loses_the_tag_of_an_incomplete_copy_but_a_restored_one_keeps_it(mysqld):
+def test_the_incomplete_copy_tag_is_removed_after_a_reinstall_but_not_after_a_restore(mysqld):
     with healing(mysqld) as cluster:
         _, reinstalled, restored = cluster.servers
         backed_up(cluster, [restored])

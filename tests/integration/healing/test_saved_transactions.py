@@ -18,15 +18,17 @@ from services.sandbox.binaries import find_mariadbd, find_mysqld
 from tests.support.changes.healing import healing
 from tests.support.paths import ROOT
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]  # with the download
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]  # includes the download of the server
 DOCS = ROOT / "docs" / "rebuild.md"
 
 
-def tool(program, name):
-    """Prefer the client programs that come with the server."""
+def client_command(program, name):
+    """Return the command for a client program, preferring the one that comes with the server."""
     folder = program.path.parent
     candidates = (folder / name, folder / "root/usr/bin" / name, folder.parent / "bin" / name)
-    path = next((one for one in candidates if one.exists()), None) or Path(shutil.which(name))
+    path = next((candidate for candidate in candidates if candidate.exists()), None) or Path(
+        shutil.which(name)
+    )
     if path.parent == folder / "root/usr/bin":  # it needs the loader that the server's wrapper names
         return [
             "bash",
@@ -37,13 +39,13 @@ def tool(program, name):
     return [path]
 
 
-def run_documented(program, file, server):
-    """Run the two documented commands, to inspect and to apply the file. Returns the first one's output."""
+def run_documented_commands(program, file, server):
+    """Run the two documented commands that inspect and apply the file, and return the first one's output."""
     reader, client = (
         ("mariadb-binlog", "mariadb") if program.flavour.name == "mariadb" else ("mysqlbinlog", "mysql")
     )
     functions = "".join(
-        f'{name}() {{ {shlex.join(map(str, tool(program, name)))} --no-defaults "$@"; }}\n'
+        f'{name}() {{ {shlex.join(map(str, client_command(program, name)))} --no-defaults "$@"; }}\n'
         for name in (reader, client)
     )
     login = f"-u root -S {server.socket_path}"
@@ -65,7 +67,7 @@ def run_documented(program, file, server):
     return inspected
 
 
-def executed(server):
+def executed_gtids(server):
     is_mariadb = server.flavour.name == "mariadb"
     return parse_gtids(
         server.variable("gtid_binlog_state" if is_mariadb else "gtid_executed"), mariadb=is_mariadb
@@ -86,7 +88,7 @@ def save(cluster, server, wanted, directory):
 
 
 @pytest.mark.parametrize("version", ["5.7", "8.0", "8.4", "newest", "mariadb"])
-def test_save_inspect_and_apply(version, tmp_path, monkeypatch):
+def test_saved_transactions_can_be_inspected_and_applied(version, tmp_path, monkeypatch):
     program = {"newest": find_mysqld, "mariadb": find_mariadbd}.get(version, lambda: find_mysqld(version))()
     with healing(program, 1, options={"max-allowed-packet": "64M"}) as cluster:
         old, new = cluster.servers
@@ -107,19 +109,19 @@ def test_save_inspect_and_apply(version, tmp_path, monkeypatch):
         if version in ("8.4", "newest"):
             old.execute("SET gtid_next = 'AUTOMATIC:after'", "INSERT INTO app.t VALUES (3, '')")
         old.execute("CREATE TABLE app.later (id INT)")
-        before = executed(old)
-        extra = before - executed(new)
+        before = executed_gtids(old)
+        extra = before - executed_gtids(new)
 
         saved = save(cluster, old, extra, tmp_path / "saved")
         assert saved.dumped.count == extra.count and not saved.dumped.share_a_connection
         assert (saved.path.suffix, saved.path.stat().st_mode & 0o777) == (".binlog", 0o600)
         new.execute("INSERT INTO app.written VALUES (1, 1)")
-        shown = run_documented(program, saved.path, new)
+        shown = run_documented_commands(program, saved.path, new)
         assert b"'extra'" in shown and b"'replicated'" not in shown
         assert old.query("CHECKSUM TABLE app.t, app.later") == new.query("CHECKSUM TABLE app.t, app.later")
 
         old.execute("INSERT INTO app.t VALUES (4, REPEAT('x', 17 << 20))")  # more than one packet
-        extra = executed(old) - before
+        extra = executed_gtids(old) - before
         assert save(cluster, old, extra, tmp_path / "large").path.stat().st_size > 17 << 20
         monkeypatch.setattr(saved_transactions, "_MAX_BYTES", 2**20)
         with pytest.raises(SaveError, match="larger than 1 MiB"):

@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
 @pytest.fixture(params=["mysqld", "mariadbd"])
 def cluster(request):
-    """A pair whose master has restarted and taken writes while its replica was down."""
+    """Yield a pair whose master has restarted and accepted writes while its replica was down."""
     with healing(request.getfixturevalue(request.param), 1) as cluster:
         master, rival = cluster.servers
         cluster.watch(**UNMANAGED, RecoverMasterClusterFilters=[]).await_record(*cluster.servers)
@@ -34,7 +34,7 @@ def start_and_promote(server, *, keeps_channel=False):
 
 
 @pytest.mark.parametrize("keeps_channel", [False, True])
-def test_it_succeeds_a_dead_master_that_has_other_writes_only_on_request(cluster, keeps_channel):
+def test_a_manually_promoted_replica_replaces_a_diverged_dead_master_only_on_request(cluster, keeps_channel):
     master, rival = cluster.servers
     with cluster.node_down():
         master.kill()

@@ -4,7 +4,12 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.integration.healing.test_restored_members import LOSSLESS, UNMANAGED, reinstall, take_over
+from tests.integration.healing.test_restored_members import (
+    ENABLE_LOSSLESS_SEMI_SYNC,
+    UNMANAGED,
+    reinstall,
+    take_over,
+)
 from tests.support.changes.by_hand import (
     backed_up,
     commit,
@@ -23,7 +28,7 @@ from tests.support.changes.healing import healing
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
-ACKNOWLEDGE = ("SET GLOBAL rpl_semi_sync_replica_enabled = 1", "STOP REPLICA", "START REPLICA")
+ENABLE_SEMI_SYNC_REPLICA = ("SET GLOBAL rpl_semi_sync_replica_enabled = 1", "STOP REPLICA", "START REPLICA")
 
 
 def refusal(cluster, words):
@@ -31,8 +36,8 @@ def refusal(cluster, words):
 
 
 def watch_lossless(cluster, master, **settings):
-    """Enable lossless semi-sync, wait until the node has seen it, and return the rows that all have."""
-    execute(master, *LOSSLESS)
+    """Enable lossless semi-sync, wait until the node has seen it, and return the rows on all servers."""
+    execute(master, *ENABLE_LOSSLESS_SEMI_SYNC)
     rows = commit(master)
     cluster.synchronise()
     cluster.watch(**UNMANAGED | settings).await_record(*cluster.servers)
@@ -41,16 +46,16 @@ def watch_lossless(cluster, master, **settings):
 
 
 @contextmanager
-def acknowledging(binary, *replicas, **shape):
+def semi_sync_cluster(binary, *replicas, **shape):
     """Yield a cluster in which every replica has semi-sync enabled."""
     with healing(binary, *replicas, **shape) as cluster:
         for replica in cluster.servers[1:]:
-            execute(replica, *ACKNOWLEDGE)
+            execute(replica, *ENABLE_SEMI_SYNC_REPLICA)
         yield cluster
 
 
 @contextmanager
-def detached_holder(cluster):
+def detach_replica_with_last_commits(cluster):
     """With the node down, let only the last server acknowledge some rows, and detach it.
 
     Yield the rows that all servers have, and all rows.
@@ -89,9 +94,9 @@ def last_seen(cluster, server):
 def test_commits_that_only_a_detached_replica_acknowledged_block_the_failover(
     request, flavour, command, dies_later
 ):
-    with acknowledging(request.getfixturevalue(flavour), 1, below_last=1) as cluster:
+    with semi_sync_cluster(request.getfixturevalue(flavour), 1, below_last=1) as cluster:
         master, behind, holder = cluster.servers
-        with detached_holder(cluster) as (earlier, rows):
+        with detach_replica_with_last_commits(cluster) as (earlier, rows):
             if not dies_later:
                 master.kill()
         if dies_later:
@@ -113,12 +118,10 @@ def test_commits_that_only_a_detached_replica_acknowledged_block_the_failover(
 
 
 @pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
-def test_a_detached_replica_blocks_the_failover_of_a_master_that_restarted_without_semi_sync(
-    request, flavour
-):
+def test_a_detached_replica_blocks_failover_after_the_master_restarts_without_semi_sync(request, flavour):
     with healing(request.getfixturevalue(flavour)) as cluster:
         master, behind, holder = cluster.servers
-        execute(holder, *ACKNOWLEDGE)
+        execute(holder, *ENABLE_SEMI_SYNC_REPLICA)
         earlier = watch_lossless(cluster, master)
         execute(behind, "STOP REPLICA IO_THREAD")
         rows = earlier | commit(master)
@@ -167,7 +170,7 @@ def test_the_old_master_stays_read_only_if_its_successor_is_in_a_ring(mariadbd):
 
 
 @pytest.mark.parametrize("read_only", [1, 0])
-def test_the_replica_of_a_reinstalled_server_is_not_promoted_beside_the_master(mariadbd, read_only):
+def test_the_replica_of_a_reinstalled_server_is_not_promoted_as_a_second_master(mariadbd, read_only):
     with healing(mariadbd) as cluster:
         old, new, leaf = cluster.servers
         commit(old)
@@ -214,7 +217,7 @@ def test_a_replica_that_was_promoted_and_then_restored_does_not_replace_the_mast
     with healing(request.getfixturevalue(flavour)) as cluster:
         master, promoted, holder = cluster.servers
         backed_up(cluster, [promoted])
-        execute(holder, *ACKNOWLEDGE)
+        execute(holder, *ENABLE_SEMI_SYNC_REPLICA)
         earlier = watch_lossless(cluster, master)
         with cluster.node_down():
             master.kill()
@@ -236,7 +239,7 @@ def test_a_replica_that_was_promoted_and_then_restored_does_not_replace_the_mast
 
 
 @pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
-def test_an_old_errant_write_below_a_restored_replica_is_no_sign_of_a_promotion(request, flavour):
+def test_an_old_errant_write_of_a_restored_replica_is_not_mistaken_for_a_promotion(request, flavour):
     with healing(request.getfixturevalue(flavour), 2, below_last=1) as cluster:
         master, intact, middle, leaf = cluster.servers
         backed_up(cluster, [middle])
@@ -334,7 +337,7 @@ def test_the_advice_for_a_co_master_that_was_replaced_and_then_restored_works(re
 
 
 @pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
-def test_the_sign_of_a_promotion_still_counts_when_its_witness_goes_down(request, flavour):
+def test_evidence_of_a_promotion_still_counts_when_the_replica_that_has_it_goes_down(request, flavour):
     with healing(request.getfixturevalue(flavour), 3) as cluster:
         master, promoted, witness, _ = cluster.servers
         settings = {"RecoverMasterClusterFilters": [], "RecoverNonWriteableMaster": True}
@@ -359,7 +362,7 @@ def test_the_sign_of_a_promotion_still_counts_when_its_witness_goes_down(request
         assert is_writable(master)
 
 
-def test_an_old_errant_write_of_a_reinstalled_member_is_no_sign_of_a_promotion(mysqld):
+def test_an_old_errant_write_of_a_reinstalled_member_is_not_mistaken_for_a_promotion(mysqld):
     with healing(mysqld, 2, below_last=1) as cluster:
         master, intact, middle, leaf = cluster.servers
         cluster.watch(**UNMANAGED).await_record(*cluster.servers)

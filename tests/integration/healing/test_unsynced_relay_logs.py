@@ -1,4 +1,4 @@
-"""The recommended setup does not sync relay logs. That holds up only a failover after a shared power loss."""
+"""The recommended setup does not sync relay logs. That blocks a failover only after a shared power loss."""
 
 import pytest
 
@@ -27,16 +27,16 @@ def cut_power(cluster, replica, *also):
     return rows
 
 
-@pytest.mark.parametrize("way_on", ["restore the master", "--accept-loss"])
-def test_after_a_shared_power_loss_the_refusal_names_a_way_on_that_works(program, way_on):
+@pytest.mark.parametrize("remedy", ["restore the master", "--accept-loss"])
+def test_after_a_shared_power_loss_the_refusal_names_a_remedy_that_works(program, remedy):
     with healing(program) as cluster:
         master, replica, other = cluster.servers
         cluster.watch(RejoinPolicy="none").settled()
         rows = cut_power(cluster, replica, master)
 
         refusal = cluster.node.wait_said(r".*discarded its relay log.*", 60)[0]
-        assert way_on in refusal and stays_read_only(replica) and stays_read_only(other)
-        if way_on == "--accept-loss":
+        assert remedy in refusal and stays_read_only(replica) and stays_read_only(other)
+        if remedy == "--accept-loss":
             run_advice(cluster, refusal, "force-master-failover")
         else:
             master.start()
@@ -46,7 +46,7 @@ def test_after_a_shared_power_loss_the_refusal_names_a_way_on_that_works(program
 
 
 @pytest.mark.parametrize("replicas", [1, 2])
-def test_a_replica_that_lost_power_alone_does_not_hold_up_a_later_failover(program, replicas):
+def test_a_replica_that_lost_power_alone_does_not_block_a_later_failover(program, replicas):
     with healing(program, replicas) as cluster:
         master, replica = cluster.servers[:2]
         cluster.watch(RejoinPolicy="none", OnLastReplicaLost="continue").settled()
