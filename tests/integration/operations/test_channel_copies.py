@@ -29,21 +29,21 @@ _MARIADB_COLUMNS = (
 
 
 def add_channel(world, server, source, name, **options):
-    account, words = world.topology.accounts.replication, dialect(server).with_channel_name(name)
+    account, channel_dialect = world.topology.accounts.replication, dialect(server).with_channel_name(name)
     login = {"USER": f"'{account.user}'", "PASSWORD": f"'{account.password}'", "GET_PUBLIC_KEY": "1"}
-    place = {"HOST": f"'{source.host}'", "PORT": str(source.port), **words.by_gtid}
-    server.execute(words.change_options(place | login | options), words.start_replica)
-    wait_until(lambda: source.port in sources_of(server))
+    address = {"HOST": f"'{source.host}'", "PORT": str(source.port), **channel_dialect.by_gtid}
+    server.execute(channel_dialect.change_options(address | login | options), channel_dialect.start_replica)
+    wait_until(lambda: source.port in running_source_ports(server))
 
 
-def sources_of(server):
+def running_source_ports(server):
     rows = map(modern_columns, server.query(dialect(server).channels))
     return {
         row["Source_Port"] for row in rows if row["Replica_IO_Running"] == row["Replica_SQL_Running"] == "Yes"
     }
 
 
-def settings_of(server):
+def channel_settings(server):
     if dialect(server).mariadb:
         (row,) = server.query("SHOW ALL SLAVES STATUS")
         return {name: row[name] for name in _MARIADB_COLUMNS}
@@ -54,24 +54,24 @@ def settings_of(server):
     return {name: value for name, value in row.items() if name != "PORT"}
 
 
-async def test_a_pair_keeps_its_channel_over_a_takeover_a_failover_and_a_rejoin(make_cluster, tmp_path):
+async def test_a_pair_keeps_its_channel_settings_across_takeover_failover_and_rejoin(make_cluster, tmp_path):
     world = make_cluster(replicas=1)
     first, second = world.topology.servers
     second.execute("STOP REPLICA", "RESET REPLICA ALL")
     more = {"SSL": "0"} if dialect(first).mariadb else _MYSQL
     add_channel(world, second, first, "accounts", CONNECT_RETRY="2", HEARTBEAT_PERIOD="7.5", **more)
-    wanted, account = settings_of(second), world.topology.accounts.replication
+    wanted, account = channel_settings(second), world.topology.accounts.replication
     query = f"SELECT '{account.user}', '{account.password}'"
     async with operating(
         world.topology, tmp_path, ReplicationCredentialsQuery=query, RejoinPolicy="auto"
     ) as operate:
         assert not (await operate("graceful-master-takeover", first)).failures
-        assert settings_of(first) == wanted
+        assert channel_settings(first) == wanted
         second.kill()
         await operate.node.until(lambda: operate.node.heard(f"promoted {first.key}"))
         await asyncio.to_thread(second.start)
-        await operate.node.until(lambda: sources_of(second) == {first.port})
-        assert settings_of(second) == wanted
+        await operate.node.until(lambda: running_source_ports(second) == {first.port})
+        assert channel_settings(second) == wanted
 
 
 @pytest.mark.long
@@ -104,8 +104,8 @@ async def test_a_multi_source_replica_of_another_cluster_is_moved_or_reported(ma
             elsewhere.key,
             "",
         )
-        assert sources_of(warehouse) == {new.port, elsewhere.port}
+        assert running_source_ports(warehouse) == {new.port, elsewhere.port}
         new.kill()
         await node.until(lambda: node.heard(f"promoted {old.key}"))
         assert (await node.recoveries())[0].lost_replicas == (warehouse.key,)
-        assert sources_of(warehouse) == {elsewhere.port}
+        assert running_source_ports(warehouse) == {elsewhere.port}

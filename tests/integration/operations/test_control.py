@@ -1,4 +1,4 @@
-"""Operations on one MySQL server that replicates by GTID: each does what it says, and nothing is lost."""
+"""Operations on a single MySQL server that replicates by GTID take effect and lose no data."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ async def operate(shared: Shared, tmp_path: Path) -> AsyncIterator[Operated]:
     topology = shared.topology()
     topology.master.execute("CREATE TABLE app.t (id INT PRIMARY KEY, text TEXT)")
     for replica in topology.replicas:
-        wait_until(lambda replica=replica: executed(replica) == executed(topology.master))
+        wait_until(lambda replica=replica: executed_gtids(replica) == executed_gtids(topology.master))
     async with live_node(topology, tmp_path) as node:
         yield Operated(node)
 
 
-def executed(server: MySQLServer) -> GtidSet:
+def executed_gtids(server: MySQLServer) -> GtidSet:
     return GtidSet.parse(server.variable("gtid_executed"))
 
 
@@ -49,7 +49,7 @@ def channel(server: MySQLServer) -> dict[str, Any]:
     return row
 
 
-def retrieved(server: MySQLServer) -> GtidSet:
+def retrieved_gtids(server: MySQLServer) -> GtidSet:
     return GtidSet.parse(channel(server)["Retrieved_Gtid_Set"])
 
 
@@ -61,11 +61,11 @@ def write(master: MySQLServer, *numbers: int) -> None:
     master.execute(*(f"INSERT INTO app.t VALUES ({number}, 'master')" for number in numbers))
 
 
-async def test_a_replica_stops_nicely_once_it_has_executed_what_it_received(operate: Operated) -> None:
+async def test_stop_replica_nice_applies_the_relay_log_before_stopping(operate: Operated) -> None:
     master, replica, _ = operate.servers
     replica.execute("STOP REPLICA SQL_THREAD")
     write(master, 1, 2, 3)
-    wait_until(lambda: retrieved(replica) >= executed(master) - executed(replica))
+    wait_until(lambda: retrieved_gtids(replica) >= executed_gtids(master) - executed_gtids(replica))
     await operate("stop-replica-nice", replica)
     assert rows(replica) == rows(master)
     assert {channel(replica)[f"Replica_{thread}_Running"] for thread in ("IO", "SQL")} == {"No"}
@@ -73,9 +73,11 @@ async def test_a_replica_stops_nicely_once_it_has_executed_what_it_received(oper
     assert follows(replica, master)
 
 
-async def test_a_replica_that_cannot_execute_what_it_received_goes_on_receiving(operate: Operated) -> None:
+async def test_stop_replica_nice_leaves_the_io_thread_running_if_the_sql_thread_failed(
+    operate: Operated,
+) -> None:
     master, replica, _ = operate.servers
-    conflict(replica, 1)
+    insert_conflicting_rows(replica, 1)
     write(master, 1)
     wait_until(lambda: channel(replica)["Last_SQL_Errno"])
     with pytest.raises(ChangeRefusedError, match="its SQL thread stopped with"):
@@ -96,23 +98,25 @@ async def test_a_replica_is_detached_attached_and_reset(operate: Operated) -> No
     assert replica.query("SHOW REPLICA STATUS") == []
 
 
-async def test_a_delay_keeps_the_relay_log_and_the_threads_that_are_stopped(operate: Operated) -> None:
+async def test_setting_a_delay_keeps_the_relay_log_and_leaves_stopped_threads_stopped(
+    operate: Operated,
+) -> None:
     master, replica, _ = operate.servers
     replica.execute("STOP REPLICA SQL_THREAD")
     write(master, 1)
-    wait_until(lambda: retrieved(replica) >= executed(master) - executed(replica))
-    received = retrieved(replica)
+    wait_until(lambda: retrieved_gtids(replica) >= executed_gtids(master) - executed_gtids(replica))
+    received = retrieved_gtids(replica)
     await operate("delay-replication", replica, argument="60")
     state = channel(replica)
     threads = state["Replica_IO_Running"], state["Replica_SQL_Running"]
     assert (state["SQL_Delay"], threads) == (60, ("Yes", "No"))
-    assert retrieved(replica) == received
+    assert retrieved_gtids(replica) == received
     await operate("delay-replication", replica, argument="0")
     await operate("start-replica", replica)
     wait_until(lambda: rows(replica) == rows(master))
 
 
-async def test_binary_logs_are_flushed_and_purged_when_nobody_needs_them(operate: Operated) -> None:
+async def test_binary_logs_are_flushed_and_purged_only_when_no_replica_needs_them(operate: Operated) -> None:
     master, first, second = operate.servers
     before = master.query("SHOW BINARY LOGS")
     await operate("flush-binary-logs", master)
@@ -136,11 +140,11 @@ async def test_binary_logs_are_flushed_and_purged_when_nobody_needs_them(operate
     assert [row["Log_name"] for row in master.query("SHOW BINARY LOGS")] == [latest]
 
 
-async def test_a_statement_is_killed_and_its_session_stays(operate: Operated) -> None:
+async def test_kill_query_kills_the_statement_but_not_its_connection(operate: Operated) -> None:
     master = operate.servers[0]
     with master.root(timeout_seconds=40) as session, session.cursor() as cursor:
         running = asyncio.ensure_future(asyncio.to_thread(cursor.execute, "SELECT SLEEP(30) AS killed"))
-        await wait_until_async(lambda: _runs(master, session.thread_id()))
+        await wait_until_async(lambda: _is_running_sleep(master, session.thread_id()))
         await operate("kill-query", master, argument=str(session.thread_id()))
         await asyncio.wait_for(running, 5)
         cursor.execute("SELECT 1")
@@ -148,12 +152,12 @@ async def test_a_statement_is_killed_and_its_session_stays(operate: Operated) ->
         await operate("kill-query", master, argument="99999999")
 
 
-def _runs(server: MySQLServer, thread_id: int) -> bool:
+def _is_running_sleep(server: MySQLServer, thread_id: int) -> bool:
     sessions = server.query("SHOW PROCESSLIST")
     return any(row["Id"] == thread_id and "SLEEP" in str(row["Info"]) for row in sessions)
 
 
-async def test_semi_sync_is_switched_on_both_sides_and_takes_effect(operate: Operated) -> None:
+async def test_semi_sync_is_disabled_and_enabled_on_master_and_replica(operate: Operated) -> None:
     master, replica, _ = operate.servers
     await operate("disable-semi-sync-replica", replica)
     assert replica.status("Rpl_semi_sync_replica_status") == "OFF"
@@ -165,7 +169,7 @@ async def test_semi_sync_is_switched_on_both_sides_and_takes_effect(operate: Ope
     assert master.variable("rpl_semi_sync_source_enabled") == "1"
 
 
-async def test_a_replica_gets_the_account_that_is_configured(operate: Operated) -> None:
+async def test_change_master_credentials_applies_the_configured_account(operate: Operated) -> None:
     master, replica, _ = operate.servers
     master.execute(
         "CREATE USER 'other'@'%' IDENTIFIED BY 'its password'",
@@ -191,8 +195,8 @@ async def test_gtid_is_disabled_and_enabled_without_a_gap(operate: Operated) -> 
     wait_until(lambda: follows(replica, master) and rows(replica) == rows(master))
 
 
-def conflict(server: MySQLServer, *numbers: int) -> None:
-    """Rows of its own that the applier will stumble over."""
+def insert_conflicting_rows(server: MySQLServer, *numbers: int) -> None:
+    """Insert unlogged rows on a replica that will cause duplicate-key errors in its SQL thread."""
     inserts = (f"INSERT INTO app.t VALUES ({number}, 'replica')" for number in numbers)
     server.execute(
         "SET SESSION sql_log_bin = 0",
@@ -203,25 +207,25 @@ def conflict(server: MySQLServer, *numbers: int) -> None:
 
 
 async def test_exactly_the_transaction_that_failed_is_skipped(operate: Operated) -> None:
-    """Its executed set ends with transactions of another server, of which orchestrator would skip one."""
+    """The executed GTID set ends with another server's transactions, one of which orchestrator would skip."""
     master, replica, _ = operate.servers
     other = "ffffffff-0000-0000-0000-000000000000"
     master.execute(f"SET GTID_NEXT = '{other}:1'", "BEGIN", "COMMIT", "SET GTID_NEXT = AUTOMATIC")
-    conflict(replica, 2)
+    insert_conflicting_rows(replica, 2)
     write(master, 1, 2, 3, 4)
     wait_until(lambda: channel(replica)["Last_SQL_Errno"])
     workers = replica.variable("replica_parallel_workers")
     await operate("skip-query", replica)
-    wait_until(lambda: executed(replica) == executed(master))
+    wait_until(lambda: executed_gtids(replica) == executed_gtids(master))
     assert rows(replica) == {1: "master", 2: "replica", 3: "master", 4: "master"}
     assert replica.variable("replica_parallel_workers") == workers
     assert follows(replica, master)
 
 
-async def test_errant_transactions_get_empty_ones_on_the_master(operate: Operated) -> None:
-    """Tagged ones too."""
+async def test_inject_empty_commits_the_errant_gtids_on_the_master(operate: Operated) -> None:
+    """Tagged GTIDs are included."""
     master, replica, _ = operate.servers
-    _errant(replica, 40)
+    _commit_errant_transactions(replica, 40)
     with pytest.raises(ChangeRefusedError, match=r"GRANT TRANSACTION_GTID_TAG ON \*\.\*"):
         await operate("gtid-errant-inject-empty", replica)
     account = operate.node.topology.accounts.orchestray.user
@@ -233,18 +237,18 @@ async def test_errant_transactions_get_empty_ones_on_the_master(operate: Operate
             "SET SESSION sql_log_bin = 0", f"REVOKE TRANSACTION_GTID_TAG ON *.* FROM '{account}'@'%'"
         )
     for server in operate.servers:
-        wait_until(lambda server=server: executed(server) == executed(master))
+        wait_until(lambda server=server: executed_gtids(server) == executed_gtids(master))
     with pytest.raises(ChangeRefusedError, match="no errant transactions"):
         await operate("gtid-errant-inject-empty", replica)
 
 
-async def test_errant_transactions_are_forgotten(operate: Operated) -> None:
+async def test_reset_master_removes_the_errant_gtids_from_the_replica(operate: Operated) -> None:
     master, replica, _ = operate.servers
-    _errant(replica, 2)
+    _commit_errant_transactions(replica, 2)
     await operate("gtid-errant-reset-master", replica)
-    assert executed(replica) == executed(master)
+    assert executed_gtids(replica) == executed_gtids(master)
     write(master, 1)
-    wait_until(lambda: follows(replica, master) and executed(replica) == executed(master))
+    wait_until(lambda: follows(replica, master) and executed_gtids(replica) == executed_gtids(master))
 
 
 @pytest.mark.parametrize("name", ["gtid-errant-inject-empty", "gtid-errant-reset-master"])
@@ -257,8 +261,8 @@ async def test_errant_rows_are_saved_before_their_gtids_are_hidden(operate: Oper
     assert b"the only copy" in file.read_bytes()
 
 
-def _errant(server: MySQLServer, number: int) -> None:
-    """So many transactions that only this server has, and one with a tag."""
+def _commit_errant_transactions(server: MySQLServer, number: int) -> None:
+    """Commit ``number`` empty errant transactions on the server, plus one with a tagged GTID."""
     each = (("BEGIN", "COMMIT", "SET GTID_NEXT = AUTOMATIC") for _ in range(number))
     uuid = server.variable("server_uuid")
     server.execute(
@@ -276,8 +280,8 @@ def _errant(server: MySQLServer, number: int) -> None:
     )
 
 
-async def test_a_deposed_master_is_not_opened(operate: Operated) -> None:
-    """It would be made read-only again at once."""
+async def test_set_writeable_is_refused_for_a_deposed_master(operate: Operated) -> None:
+    """Fencing would set it read-only again at once."""
     old, new, _ = operate.servers
     old.execute("SET GLOBAL super_read_only = 1")
     deposed = DeposedMaster(

@@ -24,7 +24,7 @@ from tests.support.mysql.servers import wait_until
 
 
 class _LeaderDiedError(BaseException):
-    """Nothing handles it."""
+    """Simulates the death of the Leader. It is a BaseException so that no handler catches it."""
 
 
 @pytest.fixture(scope="module")
@@ -41,19 +41,19 @@ def world(shared: Shared) -> World:
     return world
 
 
-def _dies_before(monkeypatch: pytest.MonkeyPatch, pattern: str) -> None:
-    """The Leader ends when it is about to send a statement that begins so."""
+def _crash_leader_before(monkeypatch: pytest.MonkeyPatch, pattern: str) -> None:
+    """Make the Leader die just before it sends a statement that matches ``pattern``."""
     act = FencedSession.act
 
-    async def acting(session: FencedSession, *statements: str, **more: Any) -> Sequence[Row]:
+    async def act_or_crash(session: FencedSession, *statements: str, **more: Any) -> Sequence[Row]:
         if any(re.match(pattern, statement) for statement in statements):
             raise _LeaderDiedError
         return await act(session, *statements, **more)
 
-    monkeypatch.setattr(FencedSession, "act", acting)
+    monkeypatch.setattr(FencedSession, "act", act_or_crash)
 
 
-async def _next_term(world: World) -> ChangeResult:
+async def _resume_in_next_term(world: World) -> ChangeResult:
     env = world.environment(FakeMandate(term=world.mandate.term + 1))
     try:
         return await OperationRun(replace(env, state=replace(env.state, decided={}))).resume(
@@ -63,29 +63,31 @@ async def _next_term(world: World) -> ChangeResult:
         await env.sessions.close()
 
 
-def _executed(server: MySQLServer) -> GtidSet:
+def _executed_gtids(server: MySQLServer) -> GtidSet:
     return GtidSet.parse(server.variable("gtid_executed"))
 
 
 @pytest.mark.long
-async def test_a_wipe_without_its_gtids_is_completed(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_reset_master_interrupted_before_setting_gtid_purged_is_completed(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (replica,) = world.replicas
     replica.execute(
         "SET GLOBAL super_read_only = 0", "CREATE DATABASE errant", "SET GLOBAL super_read_only = 1"
     )
     with monkeypatch.context() as patch:
-        _dies_before(patch, "SET GLOBAL gtid_purged")
+        _crash_leader_before(patch, "SET GLOBAL gtid_purged")
         with pytest.raises(_LeaderDiedError):
             await carry_out(world, "gtid-errant-reset-master", replica)
-    assert not _executed(replica), "it would begin with the first transaction of its source"
-    outcome = await _next_term(world)
+    assert not _executed_gtids(replica), "it would begin with the first transaction of its source"
+    outcome = await _resume_in_next_term(world)
     assert (outcome.error, outcome.failures) == ("", {})
-    assert _executed(replica) == _executed(world.master)
+    assert _executed_gtids(replica) == _executed_gtids(world.master)
     world.write(1)
     wait_until(lambda: follows(replica, world.master) and world.rows(replica) == {1})
 
 
-async def test_a_skip_is_not_repeated_for_the_next_failure(
+async def test_a_resumed_skip_query_does_not_skip_a_second_transaction(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The first failed transaction was skipped when the Leader died, and the next one fails too."""
@@ -96,12 +98,12 @@ async def test_a_skip_is_not_repeated_for_the_next_failure(
     world.write(1, 2)
     wait_until(lambda: replica.query("SHOW REPLICA STATUS")[0]["Last_SQL_Errno"])
     with monkeypatch.context() as patch:
-        _dies_before(patch, "START REPLICA$")
+        _crash_leader_before(patch, "START REPLICA$")
         with pytest.raises(_LeaderDiedError):
             await carry_out(world, "skip-query", replica)
     # Outcomes are journalled with the next intents: a crash after the skip leaves none.
-    world.journal.entries = [one for one in world.journal.entries if one.phase is not JournalPhase.DONE]
-    await _next_term(world)
+    world.journal.entries = [entry for entry in world.journal.entries if entry.phase is not JournalPhase.DONE]
+    await _resume_in_next_term(world)
     wait_until(lambda: replica.query("SHOW REPLICA STATUS")[0]["Last_SQL_Errno"])
-    left = _executed(world.master) - _executed(replica)
+    left = _executed_gtids(world.master) - _executed_gtids(replica)
     assert left.count == 1, "only one of the two was skipped"

@@ -1,4 +1,4 @@
-"""Operations on one MariaDB server that replicates by GTID: no relay log is discarded unexecuted."""
+"""Operations on a single MariaDB server that replicates by GTID never discard an unapplied relay log."""
 
 from __future__ import annotations
 
@@ -23,19 +23,21 @@ from tests.support.nodes.live_node import live_node
 @pytest.fixture(scope="module")
 def topology(mariadbd: Mysqld) -> Iterator[MySQLTopology]:
     stage = Stage(mariadbd)
-    made = stage.topology(TopologySpec(replicas=2))
-    made.master.execute("CREATE TABLE app.t (id INT PRIMARY KEY, text TEXT)")
-    yield made
+    topology = stage.topology(TopologySpec(replicas=2))
+    topology.master.execute("CREATE TABLE app.t (id INT PRIMARY KEY, text TEXT)")
+    yield topology
     stage.clear()
 
 
 @pytest.fixture
 async def operate(topology: MySQLTopology, tmp_path: Path) -> AsyncIterator[Operated]:
-    """Every test leaves both replicas as they were; the table is emptied."""
+    """Empty the table and start a node. Every test must leave both replicas as it found them."""
     topology.master.execute("DELETE FROM app.t")
     for replica in topology.replicas:
         wait_until(
-            lambda replica=replica: follows(replica, topology.master) and has_all(replica, topology.master)
+            lambda replica=replica: (
+                follows(replica, topology.master) and is_caught_up(replica, topology.master)
+            )
         )
     async with live_node(topology, tmp_path, RecoverMasterClusterFilters=[]) as node:
         yield Operated(node)
@@ -46,7 +48,7 @@ def channel(server: MySQLServer) -> dict[str, Any]:
     return modern_columns(row)
 
 
-def has_all(server: MySQLServer, master: MySQLServer) -> bool:
+def is_caught_up(server: MySQLServer, master: MySQLServer) -> bool:
     return server.variable("gtid_slave_pos") == master.variable("gtid_binlog_pos")
 
 
@@ -78,7 +80,7 @@ async def test_a_replica_stops_nicely_restarts_and_is_delayed(operate: Operated)
     await operate("delay-replication", replica, argument="0")
 
 
-async def test_a_stop_executes_first_what_the_source_may_not_give_again(operate: Operated) -> None:
+async def test_stop_replica_applies_the_relay_log_first_if_the_source_is_down(operate: Operated) -> None:
     """The source is down, and the next start would discard the relay log."""
     master, replica, _ = operate.servers
     replica.execute("STOP REPLICA SQL_THREAD")
@@ -122,11 +124,11 @@ async def test_exactly_the_transaction_that_failed_is_skipped(operate: Operated)
     write(master, 1, 2, 3, 4)
     wait_until(lambda: int(channel(replica)["Last_SQL_Errno"]))
     await operate("skip-query", replica)
-    wait_until(lambda: has_all(replica, master))
+    wait_until(lambda: is_caught_up(replica, master))
     assert rows(replica) == {1: "master", 2: "replica", 3: "master", 4: "master"}
 
 
-async def test_binary_logs_and_semi_sync(operate: Operated) -> None:
+async def test_binary_logs_are_flushed_and_replica_semi_sync_is_toggled(operate: Operated) -> None:
     master, replica, _ = operate.servers
     before = len(master.query("SHOW BINARY LOGS"))
     await operate("flush-binary-logs", master)
@@ -138,13 +140,15 @@ async def test_binary_logs_and_semi_sync(operate: Operated) -> None:
     assert replica.variable("rpl_semi_sync_slave_enabled") == "0"
 
 
-async def test_single_transactions_cannot_be_told_apart(operate: Operated) -> None:
+async def test_errant_gtid_operations_are_refused_on_mariadb(operate: Operated) -> None:
     for name in ("gtid-errant-reset-master", "gtid-errant-inject-empty"):
         with pytest.raises(ChangeRefusedError, match="GTID positions rather than sets"):
             await operate(name, operate.servers[1])
 
 
-async def test_a_replica_forgets_its_source(operate: Operated, topology: MySQLTopology) -> None:
+async def test_reset_replica_removes_the_replication_channel(
+    operate: Operated, topology: MySQLTopology
+) -> None:
     replica = operate.servers[1]
     await operate("reset-replica", replica)
     assert replica.query("SHOW REPLICA STATUS") == []

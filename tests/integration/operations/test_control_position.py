@@ -10,7 +10,7 @@ import pytest
 from services.changes.errors import ChangeRefusedError
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.integration.operations.test_control import channel, conflict, rows, write
+from tests.integration.operations.test_control import channel, insert_conflicting_rows, rows, write
 from tests.support.changes.moving import without_gtid
 from tests.support.changes.operated import Operated
 from tests.support.changes.recovery_world import follows
@@ -21,14 +21,14 @@ from tests.support.nodes.live_node import live_node
 @pytest.fixture(scope="module")
 def topology(mysqld: Mysqld) -> Iterator[MySQLTopology]:
     stage = Stage(without_gtid(mysqld))
-    made = stage.topology(TopologySpec(replicas=1))
-    made.master.execute("CREATE TABLE app.t (id INT PRIMARY KEY, text TEXT)")
+    topology = stage.topology(TopologySpec(replicas=1))
+    topology.master.execute("CREATE TABLE app.t (id INT PRIMARY KEY, text TEXT)")
     wait_until(
-        lambda: made.replicas[0].query(
+        lambda: topology.replicas[0].query(
             "SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'app' AND TABLE_NAME = 't'"
         )
     )
-    yield made
+    yield topology
     stage.clear()
 
 
@@ -41,7 +41,7 @@ async def operate(topology: MySQLTopology, tmp_path: Path) -> AsyncIterator[Oper
         yield Operated(node)
 
 
-async def test_a_replica_stops_nicely_and_is_detached_without_losing_its_place(operate: Operated) -> None:
+async def test_a_replica_stops_nicely_and_is_detached_without_losing_its_position(operate: Operated) -> None:
     master, replica = operate.servers
     replica.execute("STOP REPLICA SQL_THREAD")
     write(master, 1, 2, 3)
@@ -58,7 +58,7 @@ async def test_a_replica_stops_nicely_and_is_detached_without_losing_its_place(o
 
 async def test_exactly_the_transaction_that_failed_is_skipped(operate: Operated) -> None:
     master, replica = operate.servers
-    conflict(replica, 2)
+    insert_conflicting_rows(replica, 2)
     write(master, 1, 2, 3, 4)
     wait_until(lambda: channel(replica)["Last_SQL_Errno"])
     await operate("skip-query", replica)
@@ -66,7 +66,7 @@ async def test_exactly_the_transaction_that_failed_is_skipped(operate: Operated)
     assert rows(replica) == {1: "master", 2: "replica", 3: "master", 4: "master"}
 
 
-async def test_what_needs_gtid_is_refused(operate: Operated) -> None:
+async def test_gtid_operations_are_refused_with_gtid_mode_off(operate: Operated) -> None:
     replica = operate.servers[1]
     with pytest.raises(ChangeRefusedError, match="gtid_mode is OFF"):
         await operate("enable-gtid", replica)

@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
 
 @pytest.mark.parametrize(
-    "words",
+    "command",
     [
         "graceful-master-takeover 0 1",
         "relocate 2 1",
@@ -24,21 +24,23 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
         "delay-replication 2",
     ],
 )
-async def test_the_master_dies_after_each_statement(make_cluster, tmp_path, words):
+async def test_no_write_is_lost_if_the_master_dies_after_any_statement_of_an_operation(
+    make_cluster, tmp_path, command
+):
     for statement in count(1):
         world, folder = make_cluster(semi_sync="lossless"), tmp_path / str(statement)
         folder.mkdir()
         with writing(world.topology.servers, world.topology.accounts.application) as client:
             async with operating(world.topology, folder) as operate:
-                if not await _dies_during(operate, world, words, statement):
+                if not await _kill_master_during(operate, world, command, statement):
                     break
                 await _assert_recovered(operate.node, world, client)
         world.topology.stop()
     assert statement > 1
 
 
-async def _dies_during(operate, world, words, fatal_statement):
-    name, *numbers = words.split()
+async def _kill_master_during(operate, world, command, fatal_statement):
+    name, *numbers = command.split()
     subject, *other = (world.topology.servers[int(number)] for number in numbers)
     send, sent = FencedSession._guarded, count(1)
 
@@ -53,7 +55,10 @@ async def _dies_during(operate, world, words, fatal_statement):
     with pytest.MonkeyPatch.context() as patch, suppress(ChangeRefusedError):
         patch.setattr(FencedSession, "_guarded", send_and_kill)
         await operate(
-            name, subject, *(one.key for one in other), argument="0" if name == "delay-replication" else ""
+            name,
+            subject,
+            *(server.key for server in other),
+            argument="0" if name == "delay-replication" else "",
         )
     return not all(server.is_running for server in world.topology.servers)
 

@@ -1,4 +1,4 @@
-"""Every move of replicas on real servers: the tree is as planned, and what is written arrives everywhere."""
+"""Every kind of replica move on real servers: the topology is as planned, and writes reach every server."""
 
 from __future__ import annotations
 
@@ -17,31 +17,31 @@ _SPEC = TopologySpec(replicas=4)
 
 
 @pytest.fixture(scope="module", params=["mysql", "mariadb"])
-def by_gtid(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
+def gtid_topology(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
     program = request.getfixturevalue("mysqld" if request.param == "mysql" else "mariadbd")
     with ready_servers(program, _SPEC) as topology:
         yield topology
 
 
 @pytest.fixture(scope="module", params=["mysql", "mariadb"])
-def by_place(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
+def position_topology(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
     program = request.getfixturevalue("mysqld" if request.param == "mysql" else "mariadbd")
     with ready_servers(without_gtid(program), _SPEC) as topology:
         yield topology
 
 
 @pytest.fixture
-def moves(by_gtid: MySQLTopology) -> Moves:
-    return Moves.fresh(by_gtid)
+def moves(gtid_topology: MySQLTopology) -> Moves:
+    return Moves.fresh(gtid_topology)
 
 
 @pytest.fixture
-def by_position(by_place: MySQLTopology) -> Moves:
-    return Moves.fresh(by_place)
+def position_moves(position_topology: MySQLTopology) -> Moves:
+    return Moves.fresh(position_topology)
 
 
-async def test_every_move_by_gtid(moves: Moves) -> None:
-    for words, tree in (
+async def test_every_move_by_gtid_produces_the_expected_topology(moves: Moves) -> None:
+    for command, tree in (
         ("relocate c a", "a>m b>m c>a d>m"),
         ("move-below d a", "a>m b>m c>a d>a"),
         ("move-up c", "a>m b>m c>m d>a"),
@@ -57,16 +57,16 @@ async def test_every_move_by_gtid(moves: Moves) -> None:
         ("move-equivalent b d", "a>m b>d c>a d>m"),
         ("make-co-master d", "m>d a>m b>d c>a d>m"),
     ):
-        await moves(words)
-        assert moves.tree() == tree, words
+        await moves(command)
+        assert moves.tree() == tree, command
     assert all(moves.channel(name).get("Auto_Position", 1) == 1 for name in "abcd")
     assert all(moves.channel(name).get("Using_Gtid", "Slave_Pos") == "Slave_Pos" for name in "abcd")
 
 
 @pytest.mark.long
-async def test_every_move_by_file_and_position(by_position: Moves) -> None:
-    moves = by_position
-    for words, tree in (
+async def test_every_move_by_file_and_position_produces_the_expected_topology(position_moves: Moves) -> None:
+    moves = position_moves
+    for command, tree in (
         ("relocate c a", "a>m b>m c>a d>m"),
         ("move-below d a", "a>m b>m c>a d>a"),
         ("move-up c", "a>m b>m c>m d>a"),
@@ -79,8 +79,8 @@ async def test_every_move_by_file_and_position(by_position: Moves) -> None:
         ("make-local-master c", "a>m b>c c>m d>c"),
         ("make-co-master c", "m>c a>m b>c c>m d>c"),
     ):
-        await moves(words)
-        assert moves.tree() == tree, words
+        await moves(command)
+        assert moves.tree() == tree, command
     other = moves.servers["c"]
     other.execute("SET GLOBAL read_only = 0", "INSERT INTO app.t VALUES (4711)", "SET GLOBAL read_only = 1")
     wait_until(lambda: 4711 in moves.world.rows(moves.servers["a"]), describe="by way of the master")
@@ -91,7 +91,9 @@ async def test_every_move_by_file_and_position(by_position: Moves) -> None:
 
 @pytest.mark.long
 async def test_a_replica_moves_into_another_cluster(moves: Moves) -> None:
-    """If that has all that the replica has: else its data would be of both."""
+    """The new source must have all of the replica's transactions, or the replica would mix two clusters'
+    data.
+    """
     apart = moves.servers["b"]
     moves._forget_source(apart)
     apart.execute("SET GLOBAL read_only = 0", "INSERT INTO app.t VALUES (4711)")
@@ -107,8 +109,8 @@ async def test_a_replica_moves_into_another_cluster(moves: Moves) -> None:
     assert f"{moves.servers['d'].key} has transactions that {apart.key} lacks" in refusal.reason
 
 
-async def test_one_that_missed_the_failover_is_brought_back(moves: Moves) -> None:
-    """It still replicates from the dead master, which is a cluster of its own by now."""
+async def test_a_replica_that_missed_the_failover_can_be_moved_to_the_new_master(moves: Moves) -> None:
+    """The replica still points at the dead master, which is a separate cluster by now."""
     late, new = moves.servers["d"], moves.servers["a"]
     late.kill()
     for name in "bc":
@@ -125,7 +127,7 @@ async def test_one_that_missed_the_failover_is_brought_back(moves: Moves) -> Non
 
 
 async def test_replicas_of_a_dead_server_are_regrouped(moves: Moves) -> None:
-    """The one that holds most takes them; then it replaces its source."""
+    """The most advanced replica becomes the source of its siblings, and then replaces its own source."""
     for name in "bcd":
         await moves(f"relocate {name} a")
     ahead = moves.servers["c"]
@@ -146,9 +148,11 @@ async def test_replicas_of_a_dead_server_are_regrouped(moves: Moves) -> None:
 
 
 @pytest.mark.long
-async def test_replicas_of_a_dead_server_are_regrouped_by_position(by_position: Moves) -> None:
-    """Only those that have received the same: the place of another one in its sibling is not known."""
-    moves = by_position
+async def test_replicas_of_a_dead_server_are_regrouped_by_position(position_moves: Moves) -> None:
+    """Only replicas that have received the same events are regrouped. For any other, the matching position in
+    a sibling's binary log is unknown.
+    """
+    moves = position_moves
     for name in "bcd":
         await moves(f"relocate {name} a")
     late = moves.servers["b"]
@@ -158,7 +162,7 @@ async def test_replicas_of_a_dead_server_are_regrouped_by_position(by_position: 
         wait_until(lambda name=name: 4711 in moves.world.rows(moves.servers[name]))
     moves.servers["a"].kill()
     plan = await moves.plan("regroup-replicas a")
-    if moves.mariadb:  # what its replicas have is compared by GTID only
+    if moves.mariadb:  # MariaDB replicas are compared by GTID only
         assert isinstance(plan, Refusal)
         assert "does not replicate by GTID" in plan.reason
         return
@@ -177,12 +181,12 @@ async def test_replicas_of_a_dead_server_are_regrouped_by_position(by_position: 
     )
 
 
-async def test_a_replica_that_cannot_follow_goes_on_as_before(moves: Moves) -> None:
-    """The new source refuses its account: it is pointed back, alone or among several."""
+async def test_a_move_is_rolled_back_if_the_new_source_refuses_the_replica(moves: Moves) -> None:
+    """The replica is pointed back at its old source, whether it was moved alone or in a group."""
     await moves("relocate d a")
     _lock_replication_account(moves, "b")
-    for words in ("relocate c b", "relocate-replicas a b"):
-        plan = await moves.plan(words)
+    for command in ("relocate c b", "relocate-replicas a b"):
+        plan = await moves.plan(command)
         assert isinstance(plan, Plan), plan
         outcome = await moves.run(plan)
         assert "it cannot replicate from" in outcome.error + str(outcome.failures)
@@ -190,12 +194,14 @@ async def test_a_replica_that_cannot_follow_goes_on_as_before(moves: Moves) -> N
 
 
 @pytest.mark.long
-async def test_by_position_too(by_position: Moves) -> None:
-    moves = by_position
+async def test_a_move_by_position_is_rolled_back_if_the_new_source_refuses_the_replica(
+    position_moves: Moves,
+) -> None:
+    moves = position_moves
     await moves("relocate d a")
-    for words, refusing in (("relocate c b", "b"), ("move-up d", "m")):
+    for command, refusing in (("relocate c b", "b"), ("move-up d", "m")):
         _lock_replication_account(moves, refusing)
-        plan = await moves.plan(words)
+        plan = await moves.plan(command)
         assert isinstance(plan, Plan), plan
         outcome = await moves.run(plan)
         assert "it cannot replicate from" in outcome.error
@@ -203,7 +209,7 @@ async def test_by_position_too(by_position: Moves) -> None:
 
 
 def _lock_replication_account(moves: Moves, name: str) -> None:
-    """Connected replicas stay connected."""
+    """Lock the replication account on one server. Replicas that are already connected stay connected."""
     user = moves.world.topology.accounts.replication.user
     moves.servers[name].execute(
         "SET SESSION sql_log_bin = 0",
@@ -214,14 +220,14 @@ def _lock_replication_account(moves: Moves, name: str) -> None:
 
 
 def _purge(server: MySQLServer) -> int:
-    """Returns how many binary logs are left: MariaDB keeps one that it still needs for a moment."""
+    """Purge the binary logs and return how many are left. MariaDB briefly keeps one that it still needs."""
     (*_, last) = server.query("SHOW BINARY LOGS")
     server.execute(f"PURGE BINARY LOGS TO '{last['Log_name']}'")
     return len(server.query("SHOW BINARY LOGS"))
 
 
-async def test_what_was_purged_is_noticed_by_the_servers(moves: Moves) -> None:
-    """After the plan was made: the source accepts the connection, and refuses the replica then."""
+async def test_a_move_is_rolled_back_if_the_new_source_has_purged_needed_binary_logs(moves: Moves) -> None:
+    """The logs are purged after planning, so the source accepts the connection but then fails the dump."""
     late = moves.servers["c"]
     moves.stop_receiver(late)
     plan = await moves.plan("relocate c b")

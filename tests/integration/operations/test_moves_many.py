@@ -1,4 +1,4 @@
-"""Thirty replicas get another source in seconds."""
+"""Thirty replicas are moved to another source within seconds."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ async def test_thirty_replicas_of_mariadb_are_relocated_within_three_seconds(
     with ready_servers(mariadbd, TopologySpec(replicas=_REPLICAS + 1)) as topology:
         moves = Moves(topology)
         moves.world.create_table()
-        for words in ("take-siblings a", "relocate-replicas a m"):
-            plan = await moves.plan(words)
+        for command in ("take-siblings a", "relocate-replicas a m"):
+            plan = await moves.plan(command)
             assert isinstance(plan, Plan), plan
             assert len(plan.steps) == _REPLICAS
             before, began = moves.tree(), time.monotonic()
@@ -34,5 +34,5 @@ async def test_thirty_replicas_of_mariadb_are_relocated_within_three_seconds(
             took = time.monotonic() - began
             assert (outcome.error, outcome.failures) == ("", {})
             moves.assert_sound(moves.planned(before, plan))
-            print(f"{words}: {took:.2f} s")
+            print(f"{command}: {took:.2f} s")
             check_speed(took, 3.0)

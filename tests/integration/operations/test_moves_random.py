@@ -1,4 +1,4 @@
-"""Random sequences of moves: whatever is requested, the data stay equal and the tree is as planned."""
+"""After any random sequence of moves, all servers have the same data and the topology is as planned."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.changes.moving import Moves, ready_servers, without_gtid
 from tests.support.mysql.servers import wait_until
 from tests.support.mysql.writing_client import writing
 
-_WITHOUT_OTHER = frozenset(
+_WITHOUT_DESTINATION = frozenset(
     {
         "make-local-master", "move-up", "move-up-replicas", "regroup-replicas", "regroup-replicas-gtid",
         "repoint-replicas", "take-master", "take-siblings",
@@ -32,30 +32,32 @@ def topology(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
         yield topology
 
 
-async def _sequence(topology: MySQLTopology, seed: int, count: int) -> None:
+async def _run_random_moves(topology: MySQLTopology, seed: int, count: int) -> None:
     """Run ``count`` operations that change something, while a client writes."""
-    moves, chance, done = Moves.fresh(topology), random.Random(seed), list[str]()
+    moves, rng, done = Moves.fresh(topology), random.Random(seed), list[str]()
     with writing(topology.servers, topology.accounts.application) as client:
         while len(done) < count:
-            words = chance.choice(_NAMES)
-            servers = chance.sample(sorted(moves.servers), 1 if words in _WITHOUT_OTHER else 2)
-            words = " ".join([words, *servers])
-            plan = await moves.plan(words)
+            command = rng.choice(_NAMES)
+            servers = rng.sample(sorted(moves.servers), 1 if command in _WITHOUT_DESTINATION else 2)
+            command = " ".join([command, *servers])
+            plan = await moves.plan(command)
             if not isinstance(plan, Plan) or not plan.steps:
                 continue
-            done.append(words)
-            story = f"seed {seed}: {', '.join(done)}"
+            done.append(command)
+            context = f"seed {seed}: {', '.join(done)}"
             before = moves.tree()
             outcome = await moves.run(plan)
-            assert (outcome.error, outcome.failures) == ("", {}), story
-            assert moves.tree() == moves.planned(before, plan), story
+            assert (outcome.error, outcome.failures) == ("", {}), context
+            assert moves.tree() == moves.planned(before, plan), context
             moves.assert_sound()
     for server in topology.servers:
-        wait_until(lambda server=server: not client.missing_on(server), 20, f"rows on {server}; {story}")
+        wait_until(lambda server=server: not client.missing_on(server), 20, f"rows on {server}; {context}")
 
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", range(3))
-async def test_long_random_sequences(topology: MySQLTopology, seed: int) -> None:
-    await _sequence(topology, seed, count=25)
+async def test_random_moves_produce_the_planned_topology_and_lose_no_writes(
+    topology: MySQLTopology, seed: int
+) -> None:
+    await _run_random_moves(topology, seed, count=25)

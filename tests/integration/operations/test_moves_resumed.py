@@ -1,4 +1,4 @@
-"""A move is interrupted at any of its statements: the next term completes it or puts all back."""
+"""A move is interrupted at each of its statements. The next term completes it or rolls it back."""
 
 from __future__ import annotations
 
@@ -19,35 +19,35 @@ from tests.support.changes.recovery_world import FakeMandate, MemoryJournal
 
 
 class _LeaderDiedError(BaseException):
-    """Nothing handles it."""
+    """Simulates the death of the Leader. It is a BaseException so that no handler catches it."""
 
 
-class _Life:
-    """Of a Leader that dies before or after its ``ends_at``-th changing message to a server."""
+class _LeaderCrash:
+    """Makes the Leader die before or after the ``ends_at``-th message that changes a server."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, ends_at: int, *, after: bool) -> None:
         self.sent = 0
-        self.is_over = False
+        self.has_crashed = False
         send = FencedSession._guarded
 
         async def guarded(session: FencedSession, statements: Sequence[str], *args: Any, **more: Any) -> Any:
             self.sent += 1
-            self._end(self.sent == ends_at and not after)
+            self._raise_if_crashed(self.sent == ends_at and not after)
             rows = await send(session, statements, *args, **more)
-            self._end(self.sent == ends_at)
+            self._raise_if_crashed(self.sent == ends_at)
             return rows
 
         async def write(journal: MemoryJournal, entries: Sequence[JournalEntry]) -> None:
-            self._end(False)
+            self._raise_if_crashed(False)
             journal.entries += entries
 
         monkeypatch.setattr(FencedSession, "_guarded", guarded)
         monkeypatch.setattr(MemoryJournal, "write", write)
 
-    def _end(self, now: bool) -> None:
-        """The dead do nothing, not even what is written behind ``finally``."""
-        self.is_over = self.is_over or now
-        if self.is_over:
+    def _raise_if_crashed(self, now: bool) -> None:
+        """Raise on every call after the crash, because a dead Leader does not even run ``finally`` blocks."""
+        self.has_crashed = self.has_crashed or now
+        if self.has_crashed:
             raise _LeaderDiedError
 
 
@@ -60,7 +60,7 @@ def topology(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
         yield topology
 
 
-async def _resumed(moves: Moves) -> ChangeResult:
+async def _resume_in_next_term(moves: Moves) -> ChangeResult:
     moves.world.mandate = FakeMandate(moves.world.mandate.term + 1)
     env = moves.environment()
     try:
@@ -69,25 +69,28 @@ async def _resumed(moves: Moves) -> ChangeResult:
         await env.sessions.close()
 
 
-async def _every_interruption(moves: Moves, there: str, back: str, *, after: bool) -> int:
-    """Both in turns, so that there is always something to do. Returns how many there were."""
-    count, whole = 0, set[str]()
-    while whole != {there, back}:
+async def _interrupt_at_every_message(moves: Moves, there: str, back: str, *, after: bool) -> int:
+    """Interrupt two opposite moves at each message in turn, and return the number of interruptions.
+
+    The moves alternate so that there is always something to do.
+    """
+    count, uninterrupted = 0, set[str]()
+    while uninterrupted != {there, back}:
         request, ends_at, before = (there, back)[count % 2], count // 2 + 1, moves.tree()
         plan = await moves.plan(request)
         assert isinstance(plan, Plan), plan
         moves.world.journal = MemoryJournal()
         moves.world.mandate = FakeMandate(moves.world.mandate.term + 1)
         with pytest.MonkeyPatch.context() as patch, suppress(_LeaderDiedError):
-            life = _Life(patch, ends_at, after=after)
+            crash = _LeaderCrash(patch, ends_at, after=after)
             await moves.run(plan)
-        story = f"{request}, interrupted {'after' if after else 'before'} message {ends_at}"
-        if life.is_over:
-            outcome = await _resumed(moves)
-            assert (outcome.error, outcome.failures) == ("", {}), story
+        context = f"{request}, interrupted {'after' if after else 'before'} message {ends_at}"
+        if crash.has_crashed:
+            outcome = await _resume_in_next_term(moves)
+            assert (outcome.error, outcome.failures) == ("", {}), context
         else:
-            whole.add(request)
-        assert moves.tree() == moves.planned(before, plan), story
+            uninterrupted.add(request)
+        assert moves.tree() == moves.planned(before, plan), context
         moves.assert_sound()
         count += 1
     return count - 2
@@ -95,15 +98,15 @@ async def _every_interruption(moves: Moves, there: str, back: str, *, after: boo
 
 @pytest.mark.parametrize("after", [False, True], ids=["before", "after"])
 @pytest.mark.long
-async def test_one_replica(topology: MySQLTopology, after: bool) -> None:
+async def test_an_interrupted_move_of_one_replica_is_completed(topology: MySQLTopology, after: bool) -> None:
     moves = Moves.fresh(topology)
-    assert await _every_interruption(moves, "relocate c a", "move-up c", after=after) >= 4
+    assert await _interrupt_at_every_message(moves, "relocate c a", "move-up c", after=after) >= 4
 
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("after", [False, True], ids=["before", "after"])
-async def test_a_replica_and_its_source_that_change_places(topology: MySQLTopology, after: bool) -> None:
+async def test_an_interrupted_take_master_is_completed(topology: MySQLTopology, after: bool) -> None:
     moves = Moves.fresh(topology)
     await moves("relocate c a")
-    assert await _every_interruption(moves, "take-master c", "take-master a", after=after) >= 8
+    assert await _interrupt_at_every_message(moves, "take-master c", "take-master a", after=after) >= 8

@@ -1,4 +1,4 @@
-"""What survives a change of source: every setting of the channel, and its filters."""
+"""Every setting and filter of a replication channel survives a change of source."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _ON_MARIADB = (
     "IGNORE_SERVER_IDS = (4711), IGNORE_DOMAIN_IDS = (4712)",
     "START SLAVE",
 )
-_OF_THE_SOURCE = {"HOST", "PORT", "Host", "Port", "Master_log_name", "Master_log_pos", "Uuid"}
+_SOURCE_SPECIFIC_COLUMNS = {"HOST", "PORT", "Host", "Port", "Master_log_name", "Master_log_pos", "Uuid"}
 
 
 @pytest.fixture(scope="module", params=["mysql", "mariadb", "position"])
@@ -39,7 +39,7 @@ def topology(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
 
 
 def _settings(moves: Moves) -> dict[str, Any]:
-    """Read from where the server keeps them."""
+    """Read the channel settings of replica b directly from the server."""
     server = moves.servers["b"]
     if moves.mariadb:
         (row,) = server.query("SHOW ALL SLAVES STATUS")
@@ -55,16 +55,16 @@ def _settings(moves: Moves) -> dict[str, Any]:
         "performance_schema.replication_applier_configuration",
     ):
         (row,) = server.query(f"SELECT * FROM {table}")
-        found |= {name: value for name, value in row.items() if name not in _OF_THE_SOURCE}
+        found |= {name: value for name, value in row.items() if name not in _SOURCE_SPECIFIC_COLUMNS}
     return found
 
 
 @pytest.mark.long
-async def test_every_setting_of_the_channel_is_as_before(topology: MySQLTopology) -> None:
+async def test_moves_preserve_every_channel_setting(topology: MySQLTopology) -> None:
     moves = Moves.fresh(topology)
     moves.servers["b"].execute(*(_ON_MARIADB if moves.mariadb else _ON_MYSQL))
     before = _settings(moves)
-    for words, tree in (("relocate b a", "a>m b>a"), ("repoint b a", "a>m b>a"), ("move-up b", "a>m b>m")):
-        await moves(words)
+    for command, tree in (("relocate b a", "a>m b>a"), ("repoint b a", "a>m b>a"), ("move-up b", "a>m b>m")):
+        await moves(command)
         assert moves.tree() == tree
-        assert _settings(moves) == before, words
+        assert _settings(moves) == before, command

@@ -1,4 +1,4 @@
-"""Operations on real servers, as the Leader runs them: journalled, holding their cluster."""
+"""Operations on real servers, run as the Leader runs them: with a journal, and with the cluster locked."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ async def test_replication_is_stopped_and_started(operate: Operated) -> None:
         await operate("stop-replica", operate.servers[0])
 
 
-async def test_a_server_is_closed_and_opened(operate: Operated) -> None:
+async def test_a_master_is_set_read_only_and_made_writable(operate: Operated) -> None:
     master = operate.servers[0]
     await operate("set-read-only", master)
     assert (master.variable("read_only"), master.variable("super_read_only")) == ("1", "0")
@@ -49,7 +49,7 @@ async def test_a_server_is_closed_and_opened(operate: Operated) -> None:
     assert master.variable("read_only") == "0"
 
 
-async def test_a_replica_is_relocated_and_its_plan_is_shown_before(operate: Operated) -> None:
+async def test_relocate_shows_its_plan_in_a_dry_run_and_then_moves_the_replica(operate: Operated) -> None:
     master, first, second, third = operate.servers
     shown = await operate("relocate", third, second.key, dry_run=True)
     assert [(step.kind.value, step.instance, step.source) for step in shown.plan.steps] == [
@@ -66,23 +66,21 @@ async def test_a_replica_is_relocated_and_its_plan_is_shown_before(operate: Oper
     assert follows(third, first)
 
 
-async def test_commands_run_once_a_replica_has_taken_the_place_of_its_source(
-    shared: Shared, tmp_path: Path
-) -> None:
-    noted = tmp_path / "noted"
-    hooks = {"PostTakeMasterProcesses": [f'echo "$1 $2" >>{noted}', "exit 3"]}
+async def test_post_take_master_hooks_run_after_take_master(shared: Shared, tmp_path: Path) -> None:
+    hook_log = tmp_path / "noted"
+    hooks = {"PostTakeMasterProcesses": [f'echo "$1 $2" >>{hook_log}', "exit 3"]}
     async with live_node(shared.topology(), tmp_path, **hooks) as node:
         operate = Operated(node)
         master, first, _, third = operate.servers
         await operate("relocate", third, first.key)
-        assert not noted.exists()
+        assert not hook_log.exists()
         await operate("take-master", third)
         assert (follows(third, master), follows(first, third)) == (True, True)
         await node.until(lambda: node.heard("exit code 3"))
-        assert noted.read_text() == f"{third.key} {first.key}\n"
+        assert hook_log.read_text() == f"{third.key} {first.key}\n"
 
 
-async def test_a_failover_that_would_lose_writes_is_made_if_that_is_accepted(operate: Operated) -> None:
+async def test_a_forced_failover_that_may_lose_writes_requires_accept_loss(operate: Operated) -> None:
     master, first, second, third = operate.servers
     third.kill()
     second.kill()
@@ -100,7 +98,7 @@ async def test_a_failover_that_would_lose_writes_is_made_if_that_is_accepted(ope
     assert first.variable("read_only") == "0"
 
 
-async def test_a_takeover_keeps_the_cluster_and_its_registration(operate: Operated) -> None:
+async def test_a_takeover_updates_the_cluster_record_and_is_stored_as_a_recovery(operate: Operated) -> None:
     old, new = operate.servers[0], operate.servers[2]
     done = await operate("graceful-master-takeover", old, new.key)
     assert done.failures == ()
@@ -117,8 +115,8 @@ async def test_a_takeover_keeps_the_cluster_and_its_registration(operate: Operat
     assert listed.recovery.uid == entry.uid
 
 
-async def test_an_old_master_that_restarts_as_one_is_reported(operate: Operated) -> None:
-    """Its option file has no ``read_only``: nobody has changed that after the takeover."""
+async def test_a_demoted_master_that_restarts_writable_is_reported(operate: Operated) -> None:
+    """Its option file still lacks ``read_only``, because it was not updated after the takeover."""
     old, new = operate.servers[0], operate.servers[2]
     await operate("graceful-master-takeover", old, new.key)
     old.kill()
@@ -126,9 +124,9 @@ async def test_an_old_master_that_restarts_as_one_is_reported(operate: Operated)
     wait_until(lambda: follows(old, new))
     assert old.variable("read_only") == "0"
 
-    def found() -> list[str]:
-        return [one.text for view in operate.node.views() for one in view.findings]
+    def finding_texts() -> list[str]:
+        return [finding.text for view in operate.node.views() for finding in view.findings]
 
-    await operate.node.until(lambda: "WritableReplicaStructureWarning" in found())
+    await operate.node.until(lambda: "WritableReplicaStructureWarning" in finding_texts())
     await operate("set-read-only", old)
-    await operate.node.until(lambda: "WritableReplicaStructureWarning" not in found())
+    await operate.node.until(lambda: "WritableReplicaStructureWarning" not in finding_texts())

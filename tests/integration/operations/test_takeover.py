@@ -1,4 +1,4 @@
-"""Planned takeovers on real servers: who is writable, how long nobody was, and that nothing is lost."""
+"""Planned takeovers on real servers: which server ends up writable, the write outage, and no lost writes."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ from tests.support.mysql.replica_setup import replicate
 from tests.support.mysql.servers import connect, wait_until
 from tests.support.mysql.writing_client import WritingClient, writing
 
-BOUNDED_SECONDS = 2.0
-"""Longer than any failure of a takeover may leave a cluster without a writable server."""
+MAX_OUTAGE_SECONDS = 2.0
+"""No failed takeover may leave a cluster without a writable server for this long."""
 
 
 @pytest.fixture(scope="module")
@@ -51,8 +51,8 @@ def client(world: World) -> Iterator[WritingClient]:
         yield client
 
 
-def assert_whole(world: World, client: WritingClient, master: MySQLServer) -> None:
-    """It alone takes writes, the others that run replicate from it, and nothing acknowledged is missing."""
+def assert_healthy(world: World, client: WritingClient, master: MySQLServer) -> None:
+    """Assert that only ``master`` is writable, all running servers are its replicas, and no write is lost."""
     before = len(client.acknowledged[master.port])
     wait_until(lambda: len(client.acknowledged[master.port]) > before + 20, describe=f"writes on {master}")
     assert world.writable() == [master]
@@ -65,39 +65,43 @@ def assert_whole(world: World, client: WritingClient, master: MySQLServer) -> No
         wait_until(lambda server=server: not client.missing_on(server), describe=f"rows on {server}")
 
 
-async def test_another_server_takes_the_masters_place(world: World, client: WritingClient) -> None:
+async def test_a_takeover_promotes_the_replica_and_loses_no_writes(
+    world: World, client: WritingClient
+) -> None:
     old, new = world.master, world.replicas[0]
     outcome = await take_over(world, new.key)
     assert (outcome.error, outcome.successor, outcome.failures) == ("", new.key, {})
-    assert_whole(world, client, new)
+    assert_healthy(world, client, new)
     assert old.variable("super_read_only") == "1"
     check_speed(client.longest_gap, 0.5)
 
 
-async def test_an_old_master_that_could_not_follow_stays_the_master(
+async def test_a_takeover_is_abandoned_if_the_old_master_cannot_replicate_from_the_new(
     world: World, client: WritingClient
 ) -> None:
-    """The new one refuses its account, which is seen while writes go on."""
+    """The candidate refuses the replication account, which is detected before writes are stopped."""
     world.timing = replace(world.timing, connect_replica=0.5)
     _lock_replication_account(world, world.replicas[0], "LOCK")
     outcome = await take_over(world, world.replicas[0].key)
     _lock_replication_account(world, world.replicas[0], "UNLOCK")
     assert "it cannot replicate from" in outcome.error
     assert StepKind.SWITCH.value not in world.journal.kinds()
-    assert_whole(world, client, world.master)
+    assert_healthy(world, client, world.master)
     assert world.master.query("SHOW REPLICA STATUS") == []
 
 
-def _lock_replication_account(world: World, server: MySQLServer, what: str) -> None:
+def _lock_replication_account(world: World, server: MySQLServer, action: str) -> None:
     server.execute(
         "SET SESSION sql_log_bin = 0",
         "SET GLOBAL super_read_only = 0",
-        f"ALTER USER '{world.topology.accounts.replication.user}'@'%' ACCOUNT {what}",
+        f"ALTER USER '{world.topology.accounts.replication.user}'@'%' ACCOUNT {action}",
         "SET GLOBAL super_read_only = 1",
     )
 
 
-async def test_a_candidate_that_dies_leaves_the_old_master_open(world: World, client: WritingClient) -> None:
+async def test_the_old_master_stays_writable_if_the_candidate_dies(
+    world: World, client: WritingClient
+) -> None:
     candidate = world.replicas[0]
 
     async def die() -> None:
@@ -106,8 +110,8 @@ async def test_a_candidate_that_dies_leaves_the_old_master_open(world: World, cl
     world.journal.at(StepKind.SWITCH, JournalPhase.INTENT, die)
     outcome = await take_over(world, candidate.key)
     assert outcome.error
-    assert_whole(world, client, world.master)
-    assert client.longest_gap < BOUNDED_SECONDS
+    assert_healthy(world, client, world.master)
+    assert client.longest_gap < MAX_OUTAGE_SECONDS
 
 
 @contextmanager
@@ -127,8 +131,10 @@ def long_statement(server: MySQLServer, world: World, seconds: int = 4) -> Itera
     thread.join(20)
 
 
-async def test_a_closing_that_has_to_wait_is_given_up(world: World, client: WritingClient) -> None:
-    """The statement begins after the last check."""
+async def test_a_takeover_is_abandoned_if_setting_read_only_blocks(
+    world: World, client: WritingClient
+) -> None:
+    """The blocking statement begins after the last check for long statements."""
     held, statements = long_statement(world.master, world, seconds=12), []
 
     async def hold() -> None:
@@ -139,12 +145,14 @@ async def test_a_closing_that_has_to_wait_is_given_up(world: World, client: Writ
     assert statements[0].is_alive(), "the takeover waited for the statement"
     assert "could not be set read-only within 0.3 s: session " in outcome.error
     assert " of app@" in outcome.error
-    assert_whole(world, client, world.master)
-    assert client.longest_gap < BOUNDED_SECONDS
+    assert_healthy(world, client, world.master)
+    assert client.longest_gap < MAX_OUTAGE_SECONDS
     held.__exit__(None, None, None)
 
 
-async def test_what_would_hold_it_up_is_named_before_writes_stop(world: World, client: WritingClient) -> None:
+async def test_a_blocking_statement_is_reported_before_writes_stop(
+    world: World, client: WritingClient
+) -> None:
     world.timing = replace(world.timing, obstacles=0.2)
     with long_statement(world.master, world):
         await asyncio.sleep(1.5)
@@ -155,12 +163,14 @@ async def test_what_would_hold_it_up_is_named_before_writes_stop(world: World, c
         check_speed(client.longest_gap, 0.5)  # writes went on
         outcome = await take_over(world, world.replicas[0].key, argument=END_TRANSACTIONS)
         assert (outcome.error, outcome.successor) == ("", world.replicas[0].key)
-    assert_whole(world, client, world.replicas[0])
+    assert_healthy(world, client, world.replicas[0])
     assert 99 not in world.rows(world.replicas[0])
 
 
-async def test_a_leader_that_dies_while_nobody_is_writable(world: World, client: WritingClient) -> None:
-    """The next term opens the old master: the new one never was."""
+async def test_the_next_leader_rolls_back_a_takeover_that_left_no_server_writable(
+    world: World, client: WritingClient
+) -> None:
+    """The next term makes the old master writable again, because the new master never was writable."""
     candidate = world.replicas[0]
 
     async def hold_back() -> None:
@@ -178,11 +188,12 @@ async def test_a_leader_that_dies_while_nobody_is_writable(world: World, client:
     outcome = await resume(world, FakeMandate(term=8))
     assert "interrupted before the new master was writable" in outcome.error
     candidate.execute("START REPLICA SQL_THREAD")
-    assert_whole(world, client, world.master)
+    assert_healthy(world, client, world.master)
 
 
-async def test_a_leader_that_dies_once_the_new_master_is_open(world: World, client: WritingClient) -> None:
-    """The next term does the rest."""
+async def test_the_next_leader_completes_a_takeover_whose_new_master_is_writable(
+    world: World, client: WritingClient
+) -> None:
     new = world.replicas[0]
 
     async def end() -> None:
@@ -194,12 +205,12 @@ async def test_a_leader_that_dies_once_the_new_master_is_open(world: World, clie
         pytest.fail(str(await take_over(world, new.key)))
     outcome = await resume(world, FakeMandate(term=8))
     assert (outcome.error, outcome.successor, outcome.failures) == ("", new.key, {})
-    assert_whole(world, client, new)
-    check_speed(client.longest_gap, 0.5)  # it takes writes before anybody resumes
+    assert_healthy(world, client, new)
+    check_speed(client.longest_gap, 0.5)  # the new master accepts writes before the takeover is resumed
 
 
 async def test_a_new_master_that_dies_with_the_leader_is_left_to_a_recovery(world: World) -> None:
-    """It may have acknowledged writes, so the old master is not opened again: it is a replica by now."""
+    """The new master may have acknowledged writes, so the old master, now its replica, stays read-only."""
     old, new = world.master, world.replicas[0]
 
     async def end() -> None:
@@ -219,7 +230,7 @@ async def test_a_new_master_that_dies_with_the_leader_is_left_to_a_recovery(worl
 
 
 async def test_an_old_master_that_dies_with_the_leader_is_left_to_a_recovery(world: World) -> None:
-    """Its replicas stay below the one that was to take its place: that one can be promoted."""
+    """The other replicas keep replicating from the candidate, so that it can be promoted."""
     old, new, third = world.topology.servers
 
     async def end() -> None:
@@ -242,4 +253,4 @@ async def test_co_masters_change_roles_and_stay_a_pair(world: World, client: Wri
     outcome = await take_over(world, second.key)
     assert (outcome.successor, outcome.failures) == (second.key, {})
     assert follows(second, first)
-    assert_whole(world, client, second)
+    assert_healthy(world, client, second)

@@ -29,7 +29,7 @@ from tests.support.mysql.writing_client import writing
 TAKEOVER = "graceful-master-takeover-auto"
 
 
-def clients_of(world):
+def writing_client(world):
     return writing(world.topology.servers, world.topology.accounts.application)
 
 
@@ -40,7 +40,7 @@ def assert_commits(client, master):
     check_speed(client.longest_gap, 1)
 
 
-def in_background(world, *statements):
+def run_in_background(world, *statements):
     def run():
         with (
             suppress(pymysql.Error),
@@ -54,7 +54,7 @@ def in_background(world, *statements):
     return thread
 
 
-def wait_running(server, part, seconds):
+def wait_for_statement(server, part, seconds):
     def runs():
         return any(
             part in str(row["Info"]) and row["Time"] >= seconds
@@ -64,11 +64,11 @@ def wait_running(server, part, seconds):
     wait_until(runs, 20)
 
 
-async def test_a_replica_that_does_not_acknowledge_takes_over(make_cluster):
+async def test_a_replica_without_semi_sync_can_take_over(make_cluster):
     world = make_cluster(semi_sync="lossless")
     new, other = world.replicas
     stop_acknowledging(new)
-    with clients_of(world) as client:
+    with writing_client(world) as client:
         assert_commits(client, world.master)
         outcome = await take_over(world, new.key)
         assert (outcome.error, outcome.failures) == ("", {})
@@ -76,7 +76,7 @@ async def test_a_replica_that_does_not_acknowledge_takes_over(make_cluster):
     assert follows(other, new) and follows(world.master, new)
 
 
-async def test_a_co_master_begins_to_acknowledge_unless_the_takeover_is_rolled_back(make_cluster):
+async def test_a_demoted_co_master_gets_semi_sync_unless_the_takeover_is_rolled_back(make_cluster):
     world = make_cluster(replicas=1, semi_sync="lossless")
     old, new = world.topology.servers
     old.execute(f"SET GLOBAL {semi_sync(old, 'replica_enabled')} = 0")
@@ -91,15 +91,15 @@ async def test_a_co_master_begins_to_acknowledge_unless_the_takeover_is_rolled_b
     assert "has not caught up" in (await take_over(world)).error
     new.execute("START REPLICA SQL_THREAD")
     assert world.state() == before
-    with clients_of(world) as client:
+    with writing_client(world) as client:
         assert_commits(client, old)
         assert (await take_over(world)).successor == new.key
         assert_commits(client, new)
 
 
 @pytest.mark.long
-async def test_a_replica_that_both_masters_need_changes_sides_during_the_switch(make_cluster):
-    """On MariaDB, which waits for one replica only, that is the old master of a pair."""
+async def test_a_semi_sync_replica_that_both_masters_need_is_moved_during_the_switch(make_cluster):
+    """MariaDB waits for only one replica, so there the needed replica is the old master of a pair."""
     world = make_cluster(semi_sync="lossless")
     old, new, other = world.topology.servers
     if dialect(old).mariadb:
@@ -116,7 +116,7 @@ async def test_a_replica_that_both_masters_need_changes_sides_during_the_switch(
     assert "it cannot replicate from" in outcome.error and not outcome.failures
     assert world.state() == before
     locally(new, f"{account} UNLOCK")
-    with clients_of(world) as client:
+    with writing_client(world) as client:
         assert_commits(client, old)
         assert (await take_over(world, new.key)).successor == new.key
         assert_commits(client, new)
@@ -131,15 +131,15 @@ async def test_a_replica_that_both_masters_need_changes_sides_during_the_switch(
     ],
 )
 @pytest.mark.long
-async def test_waiting_commits_are_released(make_cluster, tmp_path, command, waiting):
+async def test_semi_sync_commands_release_waiting_commits(make_cluster, tmp_path, command, waiting):
     world = make_cluster(replicas=1, semi_sync="lossless")
     master, replica = world.topology.servers
     stop_acknowledging(replica)
     by_gtid = channel(replica).get("Using_Gtid")
     async with operating(world.topology, tmp_path) as operate:
         for row in range(waiting):  # each in a commit group of its own
-            in_background(world, f"INSERT INTO app.t VALUES ({row})").join(0.1)
-            wait_running(master, f"VALUES ({row})", 0)
+            run_in_background(world, f"INSERT INTO app.t VALUES ({row})").join(0.1)
+            wait_for_statement(master, f"VALUES ({row})", 0)
         assert not world.rows(master)
         assert not (await operate(command, replica if "replica" in command else master)).failures
     wait_until(lambda: len(world.rows(master)) == len(world.rows(replica)) == waiting)
@@ -147,27 +147,27 @@ async def test_waiting_commits_are_released(make_cluster, tmp_path, command, wai
 
 
 @pytest.mark.long
-async def test_a_lagging_replica_catches_up_while_writes_flow(make_cluster):
+async def test_a_lagging_candidate_catches_up_before_writes_are_stopped(make_cluster):
     world = make_cluster(replicas=1, options={"loose-replica-parallel-workers": "1"})
     old, new = world.topology.servers
     old.execute("CREATE TABLE app.slow (n INT)", "SET GLOBAL binlog_format = STATEMENT")
     new.execute("STOP REPLICA SQL_THREAD")
-    in_background(world, *["INSERT INTO app.slow VALUES (SLEEP(0.1))", "DO SLEEP(0.1)"] * 200)
+    run_in_background(world, *["INSERT INTO app.slow VALUES (SLEEP(0.1))", "DO SLEEP(0.1)"] * 200)
     wait_until(lambda: len(old.query("SELECT n FROM app.slow")) > 35, 20)
     old.execute(f"SET GLOBAL binlog_format = {new.variable('binlog_format')}")
     new.execute("START REPLICA SQL_THREAD")
-    with clients_of(world) as client:
+    with writing_client(world) as client:
         assert (await take_over(world)).error == ""
         assert_commits(client, new)
 
 
 @pytest.mark.long
-async def test_the_rollback_of_a_killed_statement_is_waited_for(make_cluster):
+async def test_a_takeover_waits_for_the_rollback_of_a_killed_statement(make_cluster):
     world = make_cluster(replicas=1)
     rows = ", ".join(f"({row})" for row in range(500))
     world.master.execute(f"INSERT INTO app.t VALUES {rows}", "CREATE TABLE app.big (k INT, KEY (k))")
-    in_background(world, "INSERT INTO app.big SELECT a.id * b.id * c.id FROM app.t a, app.t b, app.t c")
-    wait_running(world.master, "INTO app.big", 5)
+    run_in_background(world, "INSERT INTO app.big SELECT a.id * b.id * c.id FROM app.t a, app.t b, app.t c")
+    wait_for_statement(world.master, "INTO app.big", 5)
     assert (await take_over(world, argument=END_TRANSACTIONS)).error == ""
     assert not any("trying again" in line for line in world.journal.said)
     assert not world.master.query("SELECT 1 FROM app.big LIMIT 1")
@@ -178,9 +178,9 @@ async def test_a_commented_select_and_a_stopped_sql_thread_are_left_alone(make_c
     old, new, stopped = world.topology.servers
     stopped.execute("STOP REPLICA SQL_THREAD")
     world.write(1)
-    in_background(world, f"/* {'long tag ' * 20} */ SELECT SLEEP(30) FROM app.t")
+    run_in_background(world, f"/* {'long tag ' * 20} */ SELECT SLEEP(30) FROM app.t")
     async with operating(world.topology, tmp_path) as operate:
-        wait_running(old, "long tag", 1)
+        wait_for_statement(old, "long tag", 1)
         notes = (await operate(TAKEOVER, old, dry_run=True)).plan.notes
         assert f"the SQL thread of {stopped.key} is stopped and stays stopped" in notes
         assert not (await operate(TAKEOVER, old)).failures
@@ -207,16 +207,16 @@ async def test_a_read_only_master_is_taken_over_and_never_made_writable(make_clu
     assert world.writable() == [new] and follows(old, new)
 
 
-async def test_the_dry_run_refuses_what_the_takeover_refuses(make_cluster, tmp_path):
+async def test_a_dry_run_is_refused_for_the_same_reasons_as_the_takeover(make_cluster, tmp_path):
     world = make_cluster()
     old, new, other = world.topology.servers
-    ours, theirs = (
-        f"'{one.user}'@'%'"
-        for one in (world.topology.accounts.orchestray, world.topology.accounts.replication)
+    orchestray_user, replication_user = (
+        f"'{account.user}'@'%'"
+        for account in (world.topology.accounts.orchestray, world.topology.accounts.replication)
     )
     async with operating(world.topology, tmp_path) as operate:
 
-        async def refused(reason):
+        async def assert_refused(reason):
             before = world.state()
             for dry_run in (True, False):
                 with pytest.raises(ChangeRefusedError, match=reason):
@@ -224,20 +224,24 @@ async def test_the_dry_run_refuses_what_the_takeover_refuses(make_cluster, tmp_p
                 assert world.state() == before
 
         for harm, fix, reason in (
-            (f"REVOKE RELOAD ON *.* FROM {ours}", f"GRANT RELOAD ON *.* TO {ours}", "lacks RELOAD: GRANT"),
             (
-                f"ALTER USER {theirs} ACCOUNT LOCK",
-                f"ALTER USER {theirs} ACCOUNT UNLOCK",
+                f"REVOKE RELOAD ON *.* FROM {orchestray_user}",
+                f"GRANT RELOAD ON *.* TO {orchestray_user}",
+                "lacks RELOAD: GRANT",
+            ),
+            (
+                f"ALTER USER {replication_user} ACCOUNT LOCK",
+                f"ALTER USER {replication_user} ACCOUNT UNLOCK",
                 "refuses the replication",
             ),
             (
-                f"REVOKE REPLICATION SLAVE ON *.* FROM {theirs}",
-                f"GRANT REPLICATION SLAVE ON *.* TO {theirs}",
+                f"REVOKE REPLICATION SLAVE ON *.* FROM {replication_user}",
+                f"GRANT REPLICATION SLAVE ON *.* TO {replication_user}",
                 "lacks REPLICATION SLAVE",
             ),
         ):
             locally(new, harm)
-            await refused(reason)
+            await assert_refused(reason)
             locally(new, fix)
 
         settings, query = (
@@ -245,7 +249,7 @@ async def test_the_dry_run_refuses_what_the_takeover_refuses(make_cluster, tmp_p
             f"SELECT '{world.topology.accounts.replication.user}', 'wrong'",
         )
         operate.node.settings = replace(settings, ReplicationCredentialsQuery=query)
-        await refused("check ReplicationCredentialsQuery")
+        await assert_refused("check ReplicationCredentialsQuery")
         operate.node.settings = settings
 
         other.execute("STOP REPLICA SQL_THREAD")
@@ -256,7 +260,7 @@ async def test_the_dry_run_refuses_what_the_takeover_refuses(make_cluster, tmp_p
         wait_until(
             lambda: new.execute("FLUSH LOCAL ENGINE LOGS", purge) or len(new.query("SHOW BINARY LOGS")) == 1
         )
-        await refused("has purged GTID entries")
+        await assert_refused("has purged GTID entries")
 
         other.execute("START REPLICA SQL_THREAD")
         wait_until(lambda: world.rows(other))

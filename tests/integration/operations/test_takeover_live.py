@@ -19,7 +19,7 @@ from tests.support.changes.recovery_world import Shared, follows
 from tests.support.mysql.servers import wait_until, wait_until_async
 from tests.support.nodes.live_node import live_node
 
-_EVENTS = (
+_HOOK_SETTINGS = (
     "PreGracefulTakeoverProcesses",
     "OnFailureDetectionProcesses",
     "PreFailoverProcesses",
@@ -38,26 +38,28 @@ def shared(mysqld: Mysqld) -> Iterator[Shared]:
 
 
 @asynccontextmanager
-async def _operated(shared: Shared, folder: Path, **settings: object) -> AsyncIterator[Operated]:
-    """With hooks that note their key, ``ORC_COMMAND`` and the successor's port."""
-    noted = folder / "noted"
-    hooks = {key: [f"echo {key} $ORC_COMMAND $ORC_SUCCESSOR_PORT >>{noted}"] for key in _EVENTS}
+async def _node_with_hooks(shared: Shared, folder: Path, **settings: object) -> AsyncIterator[Operated]:
+    """Start a node whose hooks log their setting's name, ``ORC_COMMAND`` and the successor's port."""
+    hook_log = folder / "noted"
+    hooks = {key: [f"echo {key} $ORC_COMMAND $ORC_SUCCESSOR_PORT >>{hook_log}"] for key in _HOOK_SETTINGS}
     async with live_node(shared.topology(), folder, **{**hooks, **settings}) as node:
         yield Operated(node)
 
 
-def _noted(folder: Path) -> list[str]:
+def _hook_log_lines(folder: Path) -> list[str]:
     file = folder / "noted"
     return file.read_text().splitlines() if file.exists() else []
 
 
-async def test_the_hooks_and_their_order(shared: Shared, tmp_path: Path) -> None:
-    async with _operated(shared, tmp_path) as operate:
+async def test_takeover_hooks_run_in_order(shared: Shared, tmp_path: Path) -> None:
+    async with _node_with_hooks(shared, tmp_path) as operate:
         old, new = operate.servers[:2]
         await operate("graceful-master-takeover", old, new.key)
-        await wait_until_async(lambda: len(_noted(tmp_path)) == 6, 10, lambda: str(_noted(tmp_path)))
+        await wait_until_async(
+            lambda: len(_hook_log_lines(tmp_path)) == 6, 10, lambda: str(_hook_log_lines(tmp_path))
+        )
     command = "graceful-master-takeover"
-    assert _noted(tmp_path) == [
+    assert _hook_log_lines(tmp_path) == [
         f"PreGracefulTakeoverProcesses {command} {new.port}",
         f"OnFailureDetectionProcesses {command}",
         f"PreFailoverProcesses {command}",
@@ -68,8 +70,8 @@ async def test_the_hooks_and_their_order(shared: Shared, tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("key", ["PreGracefulTakeoverProcesses", "PreFailoverProcesses"])
-async def test_a_hook_that_fails_refuses_the_takeover(shared: Shared, tmp_path: Path, key: str) -> None:
-    async with _operated(shared, tmp_path, **{key: ["exit 3"]}) as operate:
+async def test_a_failing_pre_hook_aborts_the_takeover(shared: Shared, tmp_path: Path, key: str) -> None:
+    async with _node_with_hooks(shared, tmp_path, **{key: ["exit 3"]}) as operate:
         old, new = operate.servers[:2]
         before = old.variable("gtid_executed"), new.query("SHOW REPLICA STATUS")[0]["Source_Port"]
         with pytest.raises(ChangeRefusedError, match=f"{key} 1 of 1: exit code 3"):
@@ -79,12 +81,12 @@ async def test_a_hook_that_fails_refuses_the_takeover(shared: Shared, tmp_path: 
         assert old.query("SHOW REPLICA STATUS") == [], "nothing was prepared"
         (recovery,) = await operate.node.recoveries()
         assert (recovery.is_successful, recovery.is_active) == (False, False)
-        assert not any(line.startswith("Post") for line in _noted(tmp_path))
+        assert not any(line.startswith("Post") for line in _hook_log_lines(tmp_path))
 
 
 async def test_a_new_master_that_fails_at_once_is_recovered(shared: Shared, tmp_path: Path) -> None:
     """A planned takeover blocks no recovery, whatever the block period is."""
-    async with _operated(shared, tmp_path, RecoveryPeriodBlockSeconds=3600) as operate:
+    async with _node_with_hooks(shared, tmp_path, RecoveryPeriodBlockSeconds=3600) as operate:
         old, new, third = operate.servers
         await operate("graceful-master-takeover-auto", old, new.key)
         new.kill()
@@ -96,8 +98,8 @@ async def test_a_new_master_that_fails_at_once_is_recovered(shared: Shared, tmp_
         wait_until(lambda: follows(other, last))
 
 
-async def test_a_forced_one_replaces_a_master_that_does_not_answer(shared: Shared, tmp_path: Path) -> None:
-    async with _operated(shared, tmp_path, RecoverMasterClusterFilters=[]) as operate:
+async def test_a_forced_takeover_replaces_an_unreachable_master(shared: Shared, tmp_path: Path) -> None:
+    async with _node_with_hooks(shared, tmp_path, RecoverMasterClusterFilters=[]) as operate:
         old, new = operate.servers[:2]
         old.kill()
         await operate.node.until(lambda: not operate.node.seen(old.key).is_last_check_valid)
@@ -123,8 +125,10 @@ async def test_a_forced_one_replaces_a_master_that_does_not_answer(shared: Share
         assert new.variable("read_only") == "0"
 
 
-async def test_a_forced_one_loses_nothing_of_a_master_that_answers(shared: Shared, tmp_path: Path) -> None:
-    async with _operated(shared, tmp_path) as operate:
+async def test_a_forced_failover_demotes_a_reachable_master_to_a_replica(
+    shared: Shared, tmp_path: Path
+) -> None:
+    async with _node_with_hooks(shared, tmp_path) as operate:
         old = operate.servers[0]
         done = await operate("force-master-failover", old)
         new = next(server for server in operate.servers if server.key == done.plan.successor)
@@ -134,7 +138,7 @@ async def test_a_forced_one_loses_nothing_of_a_master_that_answers(shared: Share
 
 async def test_a_master_that_dies_during_the_hooks_is_recovered(shared: Shared, tmp_path: Path) -> None:
     master = shared.topology().master
-    async with _operated(
+    async with _node_with_hooks(
         shared, tmp_path, PreGracefulTakeoverProcesses=[f"kill -KILL {master.pid}; sleep 0.5"]
     ) as operate:
         with pytest.raises(ChangeRefusedError):

@@ -1,4 +1,4 @@
-"""Planned takeovers on MariaDB, by GTID: there and back, with an account that read_only does not bind."""
+"""Planned takeovers on MariaDB by GTID, including one with a client that is exempt from read_only."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ from tests.support.mysql.writing_client import WritingClient, writing
 @pytest.fixture
 def world(mariadbd: Mysqld) -> Iterator[World]:
     stage = Stage(mariadbd)
-    with ExitStack() as endings:
-        endings.callback(stage.clear)
+    with ExitStack() as cleanup:
+        cleanup.callback(stage.clear)
         yield World(stage.topology(TopologySpec(replicas=2, semi_sync="lossless")))
 
 
@@ -40,7 +40,7 @@ async def _take_over(
     return outcome, client
 
 
-def _assert_sound(world: World, outcome: ChangeResult, client: WritingClient, new: MySQLServer) -> None:
+def _assert_healthy(world: World, outcome: ChangeResult, client: WritingClient, new: MySQLServer) -> None:
     assert (outcome.error, outcome.successor, outcome.failures) == ("", new.key, {})
     assert world.writable() == [new]
     for server in world.topology.servers:
@@ -49,22 +49,24 @@ def _assert_sound(world: World, outcome: ChangeResult, client: WritingClient, ne
         wait_until(lambda server=server: not client.missing_on(server), describe=f"rows on {server}")
 
 
-async def test_there_and_back(world: World) -> None:
+async def test_a_takeover_and_a_takeover_back_lose_no_writes(world: World) -> None:
     application = world.topology.accounts.application
     first, second = world.master, world.replicas[0]
     for old, new in ((first, second), (second, first)):
         outcome, client = await _take_over(world, old, new.key, application)
-        _assert_sound(world, outcome, client, new)
+        _assert_healthy(world, outcome, client, new)
         check_speed(client.longest_gap, 0.5)
 
 
-async def test_sessions_that_read_only_does_not_bind_are_ended(world: World) -> None:
-    """Such a client would go on writing to the old master; it writes to whichever server takes it next."""
-    strong = Account.named("strong")
+async def test_connections_that_are_exempt_from_read_only_are_killed(world: World) -> None:
+    """Such a client would keep writing to the old master. Once killed, it writes to any server that accepts
+    it.
+    """
+    privileged = Account.named("strong")
     (old,) = world.writable()
     old.execute(
-        f"CREATE USER '{strong.user}'@'%' IDENTIFIED BY '{strong.password}'",
-        f"GRANT ALL PRIVILEGES ON *.* TO '{strong.user}'@'%'",
+        f"CREATE USER '{privileged.user}'@'%' IDENTIFIED BY '{privileged.password}'",
+        f"GRANT ALL PRIVILEGES ON *.* TO '{privileged.user}'@'%'",
         f"GRANT SELECT ON mysql.* TO '{world.topology.accounts.orchestray.user}'@'%'",
     )
     for server in world.topology.servers:
@@ -72,16 +74,18 @@ async def test_sessions_that_read_only_does_not_bind_are_ended(world: World) -> 
         wait_until(lambda server=server, users=users: server.query(users))
     new = next(server for server in world.replicas if server is not old)
     old.execute("DROP TABLE IF EXISTS app.acknowledged")
-    bound = connect(old, world.topology.accounts.application, timeout_seconds=10)
-    with writing([old], strong) as client:
+    unprivileged = connect(old, world.topology.accounts.application, timeout_seconds=10)
+    with writing([old], privileged) as client:
         wait_until(lambda: len(client.acknowledged_at) > 50)
-        strong_ones = _sessions(old, strong.user)
+        privileged_ids = _connection_ids(old, privileged.user)
         outcome = await take_over(world, new.key, master=old.key)
-        assert not strong_ones & _sessions(old, strong.user)
+        assert not privileged_ids & _connection_ids(old, privileged.user)
     assert outcome.successor == new.key
-    assert bound.thread_id() in _sessions(old, world.topology.accounts.application.user), "it may stay"
-    bound.close()
+    assert unprivileged.thread_id() in _connection_ids(old, world.topology.accounts.application.user), (
+        "it may stay"
+    )
+    unprivileged.close()
 
 
-def _sessions(server: MySQLServer, user: str) -> set[int]:
+def _connection_ids(server: MySQLServer, user: str) -> set[int]:
     return {int(row["Id"]) for row in server.query("SHOW PROCESSLIST") if row["User"] == user}

@@ -25,7 +25,7 @@ def world(request: pytest.FixtureRequest) -> Iterator[World]:
 
 
 @pytest.mark.long
-async def test_one_that_fails_and_one_that_succeeds(world: World) -> None:
+async def test_a_takeover_by_position_is_rolled_back_on_lag_and_succeeds_on_retry(world: World) -> None:
     old, new, third = world.topology.servers
 
     async def hold_back() -> None:
