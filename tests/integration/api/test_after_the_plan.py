@@ -19,14 +19,14 @@ UNMANAGED = {"DurabilityPolicy": "unmanaged", "RejoinPolicy": "none", "RebuildPr
 def ordinary_cluster(program, replicas, **spec):
     """Start asynchronous GTID replication, with a master that starts writable."""
     stage = Stage(program)
-    with ExitStack() as endings:
-        endings.callback(stage.clear)
-        cluster = Healing(stage.topology(TopologySpec(replicas=replicas, **spec)), endings)
+    with ExitStack() as cleanup:
+        cleanup.callback(stage.clear)
+        cluster = Healing(stage.topology(TopologySpec(replicas=replicas, **spec)), cleanup)
         cluster.synchronise()
         yield cluster
 
 
-def report_of(cluster, settings, folder):
+def check_report(cluster, settings, folder):
     (report,) = json.loads(check(folder, cluster.settings(**settings), "--json")[1])["Clusters"]
     return report
 
@@ -35,18 +35,18 @@ def problems(report):
     return [problem["Message"] for problem in report["Problems"]]
 
 
-def follow(cluster, plan):
-    """Carry out the steps on the servers, and return the keys that the plan adds to the configuration."""
+def follow_plan(cluster, plan):
+    """Execute the plan's steps on the servers, and return the keys that it adds to the configuration."""
     servers, keys = {str(server.key): server for server in cluster.servers}, {}
     for step in plan:
         if step["Action"] == "configuration":
             keys |= json.loads(f"{{{''.join(step['Lines'])}}}")
         for server in map(servers.get, step["Servers"]):
-            carry_out(cluster, server, step)
+            execute_step(cluster, server, step)
     return keys
 
 
-def carry_out(cluster, server, step):
+def execute_step(cluster, server, step):
     action, lines = step["Action"], step["Lines"]
     if action == "options":
         server.options |= dict(line.split(" = ") for line in lines[1:])
@@ -68,7 +68,7 @@ def without_failover(cluster, master):
 
 
 def crash_and_restart(cluster, master):
-    """Kill the master while a commit waits that the replicas are about to get, and start it again."""
+    """Kill the master while a commit waits for the paused replicas, resume them, and restart the master."""
     replicas = [server for server in cluster.running if server is not master]
     for replica in replicas:
         replica.pause()
@@ -98,13 +98,13 @@ def test_no_acknowledged_write_is_lost_and_writes_resume(program, replicas, poli
     with ordinary_cluster(program, replicas) as cluster:
         old, *others = cluster.servers
         settings = UNMANAGED | ({"DurabilityPolicy": "lossless"} if policy == "beforehand" else {})
-        before = report_of(cluster, settings, tmp_path)
+        before = check_report(cluster, settings, tmp_path)
         assert before["Problems"] and "sync_relay_log" not in str(before)
-        keys = follow(cluster, before["Plan"])
+        keys = follow_plan(cluster, before["Plan"])
         settings |= {} if policy == "declined" else keys
         cluster.watch(**settings).write_everywhere()
         await_lossless(cluster, old)
-        after = report_of(cluster, settings, tmp_path)
+        after = check_report(cluster, settings, tmp_path)
         assert (after["Problems"], after["Plan"]) == ([], []) and "lossless" in after["Summary"]
         assert "sync_relay_log" not in str([after, cluster.rehearsal(old), cluster.findings(old)])
 
@@ -122,7 +122,7 @@ def test_no_acknowledged_write_is_lost_and_writes_resume(program, replicas, poli
         old.kill()
         new = cluster.master(others)
         cluster.resume()
-        with cluster.node_down():  # so that nothing but its option file keeps the old master from writing
+        with cluster.node_down():  # so that only its option file keeps the old master read-only
             old.start()
             assert stays_read_only(old)
         cluster.resume()
@@ -132,8 +132,8 @@ def test_no_acknowledged_write_is_lost_and_writes_resume(program, replicas, poli
 
 def test_a_pair_still_fails_over_if_the_configuration_step_is_skipped(program, tmp_path):
     with ordinary_cluster(program, 1) as cluster:
-        follow(cluster, report_of(cluster, UNMANAGED, tmp_path)["Plan"])
-        assert "can lose acknowledged writes" in problems(report_of(cluster, UNMANAGED, tmp_path))[0]
+        follow_plan(cluster, check_report(cluster, UNMANAGED, tmp_path)["Plan"])
+        assert "can lose acknowledged writes" in problems(check_report(cluster, UNMANAGED, tmp_path))[0]
         cluster.watch(**UNMANAGED).write_everywhere()
         cluster.resume()
         cluster.servers[0].kill()
@@ -143,8 +143,8 @@ def test_a_pair_still_fails_over_if_the_configuration_step_is_skipped(program, t
 def test_the_plan_lowers_a_wait_count_that_no_successor_could_meet(mysqld, tmp_path):
     options = {"rpl-semi-sync-source-wait-for-replica-count": "2", "rpl-semi-sync-source-timeout": "10000"}
     with ordinary_cluster(mysqld, 2, semi_sync="lossless", options=options) as cluster:
-        follow(cluster, report_of(cluster, UNMANAGED, tmp_path)["Plan"])
-        assert problems(report_of(cluster, UNMANAGED, tmp_path)) == []
+        follow_plan(cluster, check_report(cluster, UNMANAGED, tmp_path)["Plan"])
+        assert problems(check_report(cluster, UNMANAGED, tmp_path)) == []
         cluster.watch(**UNMANAGED).write_everywhere()
         await_lossless(cluster, cluster.servers[0])
         cluster.servers[0].kill()
@@ -154,17 +154,17 @@ def test_the_plan_lowers_a_wait_count_that_no_successor_could_meet(mysqld, tmp_p
 def test_a_master_that_starts_writable_without_semi_sync_is_a_problem(program, tmp_path):
     with ordinary_cluster(program, 2, semi_sync="lossless") as cluster:
         master, enabled = cluster.servers[0], cluster.topology.flavour.semi_sync_source
-        assert problems(report_of(cluster, UNMANAGED, tmp_path)) == []
+        assert problems(check_report(cluster, UNMANAGED, tmp_path)) == []
         master.options[enabled] = "OFF"
         master.restart()
         master.execute(f"SET GLOBAL {enabled.replace('-', '_')} = ON")
         cluster.until(lambda: master.status(master.flavour.semi_sync_clients) == "2")
 
-        report = report_of(cluster, UNMANAGED, tmp_path)
+        report = check_report(cluster, UNMANAGED, tmp_path)
         assert f"{master.key} starts writable" in problems(report)[0] and "lossless" not in report["Summary"]
 
-        follow(cluster, report["Plan"])
-        report = report_of(cluster, UNMANAGED, tmp_path)
+        follow_plan(cluster, report["Plan"])
+        report = check_report(cluster, UNMANAGED, tmp_path)
         assert problems(report) == [] and "cannot read option files" in str(report["Notes"])
 
 
@@ -173,11 +173,11 @@ def test_persisted_values_that_override_the_option_file_are_found_and_removed(my
         master, replica, _ = cluster.servers
         master.execute("SET PERSIST read_only = OFF", "SET PERSIST_ONLY rpl_semi_sync_source_timeout = 1000")
         replica.execute("SET PERSIST_ONLY rpl_semi_sync_source_enabled = ON")
-        report = report_of(cluster, UNMANAGED, tmp_path)
+        report = check_report(cluster, UNMANAGED, tmp_path)
         assert len(report["Problems"]) == 3 and "lossless" not in report["Summary"]
 
-        follow(cluster, report["Plan"])
-        assert problems(report_of(cluster, UNMANAGED, tmp_path)) == []
+        follow_plan(cluster, report["Plan"])
+        assert problems(check_report(cluster, UNMANAGED, tmp_path)) == []
         for server in (replica, master):
             server.restart()
         assert not is_writable(master) and cluster.waits(master) and not cluster.waits(replica)
@@ -187,10 +187,10 @@ def test_persisted_values_that_override_the_option_file_are_found_and_removed(my
 def test_a_mariadb_master_that_truncates_its_binary_log_is_reported_and_loses_nothing(mariadbd, tmp_path):
     with ordinary_cluster(mariadbd, 2, semi_sync="lossless", options={"init-rpl-role": "SLAVE"}) as cluster:
         old, *replicas = cluster.servers
-        report = report_of(cluster, UNMANAGED, tmp_path)
+        report = check_report(cluster, UNMANAGED, tmp_path)
         assert "init_rpl_role" in problems(report)[0] and "lossless" not in report["Summary"]
-        settings = UNMANAGED | follow(cluster, report["Plan"])
-        report = report_of(cluster, settings, tmp_path)
+        settings = UNMANAGED | follow_plan(cluster, report["Plan"])
+        report = check_report(cluster, settings, tmp_path)
         assert problems(report) == [] and "init_rpl_role" in str(report["Notes"])
 
         cluster.watch(**settings).write_everywhere()

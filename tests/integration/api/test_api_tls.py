@@ -1,4 +1,4 @@
-"""The API over TLS, with certificates of the callers."""
+"""The API over TLS, with client certificates."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import Node, orchestray
 
 
-def _status(node: Node, path: str, authority: Path, caller: TlsFiles | None = None) -> int:
+def _https_status(node: Node, path: str, authority: Path, caller: TlsFiles | None = None) -> int:
     context = ssl.create_default_context(cafile=str(authority))
     if caller is not None:
         context.load_cert_chain(caller.certificate, caller.key)
@@ -30,7 +30,9 @@ def _status(node: Node, path: str, authority: Path, caller: TlsFiles | None = No
             return error.code
 
 
-def test_mutual_tls(tmp_path: Path, make_node: Callable[..., Node]) -> None:
+def test_mutual_tls_accepts_only_trusted_certificates_with_a_valid_ou(
+    tmp_path: Path, make_node: Callable[..., Node]
+) -> None:
     authority = Authority(tmp_path / "ca")
     own = authority.files("127.0.0.1")
     node = make_node(
@@ -45,13 +47,13 @@ def test_mutual_tls(tmp_path: Path, make_node: Callable[..., Node]) -> None:
     )
     node.launch()
     node.wait_said("serving https://127.0.0.1", 60)
-    wait_until(lambda: _status(node, "api/lb-check", authority.file) == 200, 20, lambda: node.said)
-    assert _status(node, "api/clusters", authority.file) == 401
-    assert _status(node, "api/clusters", authority.file, authority.files("dba1", "dba")) == 200
-    assert _status(node, "api/clusters", authority.file, authority.files("app1", "app")) == 401
-    stranger = Authority(tmp_path / "other").files("dba1", "dba")
+    wait_until(lambda: _https_status(node, "api/lb-check", authority.file) == 200, 20, lambda: node.said)
+    assert _https_status(node, "api/clusters", authority.file) == 401
+    assert _https_status(node, "api/clusters", authority.file, authority.files("dba1", "dba")) == 200
+    assert _https_status(node, "api/clusters", authority.file, authority.files("app1", "app")) == 401
+    untrusted = Authority(tmp_path / "other").files("dba1", "dba")
     with pytest.raises(OSError, match=r"(?i)unknown ca|reset|eof|alert|remote end"):
-        _status(node, "api/clusters", authority.file, stranger)
+        _https_status(node, "api/clusters", authority.file, untrusted)
     with pytest.raises(OSError, match=r"(?i)reset|remote end|disconnected|aborted|refused"):
         node.get("clusters")
     node.wait_said("leads with term", 20)  # the events come over TLS, too
@@ -86,4 +88,4 @@ def test_the_health_command_passes_every_kind_of_access_control(
     node.wait_said("leads with term", 60)
     wait_until(lambda: orchestray(*command, "--ready").stdout == "ready\n", 20, lambda: node.said)
     assert orchestray(*command).stdout == "alive\n"
-    assert _status(node, "health/live", authority.file) == (200 if method == "basic" else 401)
+    assert _https_status(node, "health/live", authority.file) == (200 if method == "basic" else 401)

@@ -1,5 +1,7 @@
-"""Who may change something while ``AuthenticationMethod`` is empty: a node and its callers in network
-namespaces, so that the address of a caller really is what it is."""
+"""Which callers may make changes while ``AuthenticationMethod`` is empty.
+
+The node and its callers run in network namespaces, so that each caller has a real source address.
+"""
 
 from __future__ import annotations
 
@@ -34,86 +36,90 @@ READS = {
 
 
 @dataclass(frozen=True)
-class Between:
+class NamespacedNode:
     node: Node
-    home: Namespace
-    abroad: Namespace
+    node_namespace: Namespace
+    remote_namespace: Namespace
 
     def ask(self, path: str, *, of: str, at: Namespace, **headers: str) -> tuple[int, Any]:
-        """Ask the node by one of its addresses, from a namespace."""
+        """Send a request from the namespace ``at`` to the node's address ``of``."""
         with at.inside():
             return ask(f"http://{of}:{self.node.port}/api/{path}", 10, headers)
 
 
 @pytest.fixture(scope="module")
-def between() -> Iterator[Between]:
-    """A node without servers that listens on all addresses of a namespace."""
+def network() -> Iterator[NamespacedNode]:
+    """Start a node without servers that listens on all addresses of its namespace."""
     reason = why_none()
     if reason:
         pytest.skip(reason)
-    with ExitStack() as endings:
-        home, abroad = endings.enter_context(wired())
+    with ExitStack() as cleanup:
+        node_namespace, remote_namespace = cleanup.enter_context(wired())
         folder = short_directory()
-        endings.callback(shutil.rmtree, folder, ignore_errors=True)
-        node = Node(folder, within=home.within)
+        cleanup.callback(shutil.rmtree, folder, ignore_errors=True)
+        node = Node(folder, within=node_namespace.within)
         node.configure(ListenAddress=f":{node.port}")
-        endings.callback(node.destroy)
+        cleanup.callback(node.destroy)
         node.start()
-        found = Between(node, home, abroad)
-        wait_until(lambda: found.ask("leader-check", of="127.0.0.1", at=home) == (200, "OK"), 20)
+        found = NamespacedNode(node, node_namespace, remote_namespace)
+        wait_until(lambda: found.ask("leader-check", of="127.0.0.1", at=node_namespace) == (200, "OK"), 20)
         yield found
 
 
 @pytest.fixture(params=["another host", "its own outer address"])
-def stranger(between: Between, request: pytest.FixtureRequest) -> Callable[..., tuple[int, Any]]:
-    """A caller that is not on loopback: from elsewhere, or from here by an address that is not."""
-    at = between.abroad if request.param == "another host" else between.home
-    return lambda path, **headers: between.ask(path, of=between.home.address, at=at, **headers)
+def remote_caller(network: NamespacedNode, request: pytest.FixtureRequest) -> Callable[..., tuple[int, Any]]:
+    """Return a caller that does not use loopback: on another host, or here through the external address."""
+    at = network.remote_namespace if request.param == "another host" else network.node_namespace
+    return lambda path, **headers: network.ask(path, of=network.node_namespace.address, at=at, **headers)
 
 
 @pytest.mark.parametrize("path", CHANGES)
-def test_a_stranger_changes_nothing(stranger: Callable[..., tuple[int, Any]], path: str) -> None:
-    """Refused, with the keys that would allow it, before the request is looked at."""
-    status, reply = stranger(path)
+def test_a_non_loopback_caller_cannot_make_changes(
+    remote_caller: Callable[..., tuple[int, Any]], path: str
+) -> None:
+    """The request is refused before it is examined, and the error names the settings that would allow it."""
+    status, reply = remote_caller(path)
     assert (status, reply["Code"], reply["Details"]) == (500, "ERROR", None)
     assert reply["Message"].startswith("Unauthorized: no authentication is configured; ")
     for word in ("AuthenticationMethod", "HTTPAuthUser", "HTTPAuthPassword", "127.0.0.1"):
         assert word in reply["Message"]
-    assert stranger(path, Host="127.0.0.1") == (status, reply), "what it says of itself does not count"
-    assert stranger("check-global-recoveries")[1]["Details"] == "enabled"
+    assert remote_caller(path, Host="127.0.0.1") == (status, reply), "the Host header must not matter"
+    assert remote_caller("check-global-recoveries")[1]["Details"] == "enabled"
 
 
-def test_a_stranger_may_read(stranger: Callable[..., tuple[int, Any]]) -> None:
+def test_a_non_loopback_caller_may_read(remote_caller: Callable[..., tuple[int, Any]]) -> None:
     for path, value in READS.items():
-        assert stranger(path) == (200, value)
-    assert stranger("no-such-route") == (404, "404 page not found\n")
+        assert remote_caller(path) == (200, value)
+    assert remote_caller("no-such-route") == (404, "404 page not found\n")
 
 
-def test_loopback_may_change(between: Between) -> None:
+def test_a_loopback_caller_may_make_changes_unless_it_is_a_proxy(network: NamespacedNode) -> None:
     for path, details in (("disable-global-recoveries", "disabled"), ("enable-global-recoveries", "enabled")):
-        status, reply = between.ask(path, of="127.0.0.1", at=between.home)
+        status, reply = network.ask(path, of="127.0.0.1", at=network.node_namespace)
         assert (status, reply["Code"], reply["Details"]) == (200, "OK", details)
-    proxied = {"X-Forwarded-For": between.abroad.address}
-    status, reply = between.ask("disable-global-recoveries", of="127.0.0.1", at=between.home, **proxied)
+    proxied = {"X-Forwarded-For": network.remote_namespace.address}
+    status, reply = network.ask(
+        "disable-global-recoveries", of="127.0.0.1", at=network.node_namespace, **proxied
+    )
     assert status == 500, "a proxy on this host is not the caller"
     assert reply["Message"].startswith("Unauthorized")
 
 
 @pytest.fixture
-def authenticated(between: Between) -> Iterator[None]:
-    between.node.configure(AuthenticationMethod="basic", HTTPAuthUser="dba", HTTPAuthPassword="s3cret")
-    assert between.ask("reload-configuration", of="127.0.0.1", at=between.home)[0] == 200
+def authenticated(network: NamespacedNode) -> Iterator[None]:
+    network.node.configure(AuthenticationMethod="basic", HTTPAuthUser="dba", HTTPAuthPassword="s3cret")
+    assert network.ask("reload-configuration", of="127.0.0.1", at=network.node_namespace)[0] == 200
     yield
-    between.node.configure(AuthenticationMethod=None, HTTPAuthUser=None, HTTPAuthPassword=None)
-    between.node.signal(signal.SIGHUP)
-    wait_until(lambda: between.ask("clusters", of="127.0.0.1", at=between.home)[0] == 200, 40)
+    network.node.configure(AuthenticationMethod=None, HTTPAuthUser=None, HTTPAuthPassword=None)
+    network.node.signal(signal.SIGHUP)
+    wait_until(lambda: network.ask("clusters", of="127.0.0.1", at=network.node_namespace)[0] == 200, 40)
 
 
 @pytest.mark.usefixtures("authenticated")
-def test_the_keys_that_are_named_allow_it(between: Between) -> None:
-    """With them a stranger that knows the password may, and nobody else even reads."""
+def test_basic_authentication_lets_a_remote_caller_make_changes(network: NamespacedNode) -> None:
+    """A caller without the password can then not even read."""
     credentials = {"Authorization": "Basic ZGJhOnMzY3JldA=="}
-    where = {"of": between.home.address, "at": between.abroad}
-    assert between.ask("clusters", **where) == (401, "Not Authorized")  # type: ignore[arg-type]
-    status, reply = between.ask("disable-global-recoveries", **where, **credentials)  # type: ignore[arg-type]
+    where = {"of": network.node_namespace.address, "at": network.remote_namespace}
+    assert network.ask("clusters", **where) == (401, "Not Authorized")  # type: ignore[arg-type]
+    status, reply = network.ask("disable-global-recoveries", **where, **credentials)  # type: ignore[arg-type]
     assert (status, reply["Details"]) == (200, "disabled")

@@ -13,24 +13,24 @@ from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import orchestray, settings_of
 
 
-def check(tmp_path, settings: dict, *words: str) -> tuple[int, str]:
+def check(tmp_path, settings: dict, *arguments: str) -> tuple[int, str]:
     file = tmp_path / "orchestray.json"
     file.write_text(
         json.dumps({"BackendDB": "sqlite", "SQLite3DataFile": str(tmp_path / "s.db"), **settings})
     )
     file.chmod(0o600)
-    done = orchestray("check", "--config", str(file), *words)
+    done = orchestray("check", "--config", str(file), *arguments)
     assert done.stderr == ""
-    assert [one.name for one in tmp_path.iterdir()] == [file.name]
+    assert [path.name for path in tmp_path.iterdir()] == [file.name]
     return done.returncode, done.stdout
 
 
 @pytest.mark.parametrize("flavour", ["stage", "mariadb_stage"])
 @pytest.mark.long
-def test_its_advice_makes_a_cluster_lossless(request, flavour: str, tmp_path) -> None:
+def test_following_the_advice_of_check_makes_a_cluster_lossless(request, flavour: str, tmp_path) -> None:
     topology = request.getfixturevalue(flavour).topology(TopologySpec(replicas=2))
     account, (stopped, other) = topology.accounts.orchestray, topology.replicas
-    servers = {str(one.key): one for one in topology.servers}
+    servers = {str(server.key): server for server in topology.servers}
     stopped.execute("STOP REPLICA")
     grants = other.query(
         f"SELECT CONCAT('`', user, '`@`', host, '`') AS a FROM mysql.user WHERE user = '{account.user}'"
@@ -65,15 +65,15 @@ def test_its_advice_makes_a_cluster_lossless(request, flavour: str, tmp_path) ->
     assert "lossless" in wait_until(follow_advice, 60, lambda: check(tmp_path, settings)[1])["Summary"]
 
 
-def test_mistakes_before_any_server_is_read_name_their_fix(tmp_path) -> None:
+def test_configuration_and_connection_errors_name_their_cause(tmp_path) -> None:
     login = {"MySQLTopologyUser": "u", "MySQLTopologyPassword": "p"}
-    for settings, words, said in (
+    for settings, arguments, expected in (
         ({"InstancePollSeconds": "soon"}, (), "InstancePollSeconds"),
         (login, (), '"DiscoverySeeds"'),
         (login, (f"127.0.0.1:{free_port()}",), "cannot be read: connection refused"),
     ):
-        status, text = check(tmp_path, settings, *words)
-        assert (status, said in text) == (1, True), text
+        status, text = check(tmp_path, settings, *arguments)
+        assert (status, expected in text) == (1, True), text
 
 
 @pytest.mark.long

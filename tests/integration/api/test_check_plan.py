@@ -14,7 +14,7 @@ from tests.support.mysql.servers import wait_until
 from tests.support.mysql.writing_client import writing
 from tests.support.nodes.node import settings_of
 
-pytestmark = pytest.mark.timeout(600)  # with the download
+pytestmark = pytest.mark.timeout(600)  # includes the download of the server
 _STEP = re.compile(r"^    \d+\. (?:on (.+?): )?(.+)\n((?: {9}.+\n)*)", re.MULTILINE)
 
 
@@ -24,7 +24,7 @@ def long(*values):
 
 @contextmanager
 def bare_cluster(version, replicas, grants=("REPLICATION CLIENT",)):
-    """Replication by position, with writable replicas that log nothing, and too few privileges."""
+    """Start replication by position, with writable replicas that log no updates, and too few privileges."""
     mysqld = find_mariadbd() if version == "mariadb" else find_mysqld(*[version] * (version != "9"))
     options = {"log-replica-updates" if version == "9" else "log-slave-updates": "OFF"}
     if version == "mariadb":
@@ -68,7 +68,7 @@ def await_replication(server, client):
     wait_until(lambda: server.query(f"SELECT 1 FROM app.acknowledged WHERE id = {last}"), 60)
 
 
-def carry_out(server, text, lines, client):
+def execute_step(server, text, lines, client):
     if lines[:1] == ["[mysqld]"]:
         server.options |= dict(line.split(" = ") for line in lines[1:])
         server.write_configuration()
@@ -84,14 +84,14 @@ def carry_out(server, text, lines, client):
         server.execute(*lines)
 
 
-def follow(report, topology, client):
-    """Carry out the steps on the servers, and return the keys that the plan adds to the configuration."""
+def follow_plan(report, topology, client):
+    """Execute the plan's steps on the servers, and return the keys that it adds to the configuration."""
     servers, keys = {str(server.key): server for server in topology.servers}, {}
     for names, text, block in _STEP.findall(report):
         assert "orchestray -c" not in block, "client commands need a running node"
         keys |= {} if names else json.loads(f"{{{block}}}")
         for name in filter(None, names.split(", ")):
-            carry_out(servers[name], text, [line.strip() for line in block.splitlines()], client)
+            execute_step(servers[name], text, [line.strip() for line in block.splitlines()], client)
             await_writes(client)
     return keys
 
@@ -105,7 +105,9 @@ def follow(report, topology, client):
         *(long(version, 2, "lossless") for version in ("9", "mariadb")),
     ],
 )
-def test_two_rounds_prepare_a_bare_cluster(version, replicas, policy, tmp_path):
+def test_following_the_plan_twice_prepares_a_bare_cluster_without_failed_writes(
+    version, replicas, policy, tmp_path
+):
     with (
         bare_cluster(version, replicas) as topology,
         writing([topology.master], topology.accounts.application) as client,
@@ -120,11 +122,11 @@ def test_two_rounds_prepare_a_bare_cluster(version, replicas, policy, tmp_path):
             status, report = check(tmp_path, settings)
             assert status == 1 and "has no replicas" not in report, report
             assert version != "5.7" or "log_replica_updates" not in report
-            keys = follow(report, topology, client)
+            keys = follow_plan(report, topology, client)
             settings |= keys if replicas == 1 else {}  # with more replicas, a policy is optional
             for replica in topology.replicas:
                 await_replication(replica, client)
-        for replica in topology.replicas:  # the settings must last
+        for replica in topology.replicas:  # the settings must survive a restart
             replica.restart()
             await_replication(replica, client)
 
@@ -153,7 +155,7 @@ def test_restarts_do_not_block_semi_sync_that_was_enabled_with_set_global(replic
         )
         settings = settings_of(topology.accounts.orchestray, topology.master, DurabilityPolicy=policy)
 
-        follow(check(tmp_path, settings)[1], topology, client)
+        follow_plan(check(tmp_path, settings)[1], topology, client)
 
         assert [replica.variable("log_slave_updates") for replica in topology.replicas] == ["1"] * replicas
         assert topology.master.status("Rpl_semi_sync_master_status") == "ON"

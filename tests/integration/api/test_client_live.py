@@ -1,4 +1,4 @@
-"""Reading commands of ``orchestray -c`` on a live node with MySQL servers; MariaDB: test_mariadb_node."""
+"""Read-only commands of ``orchestray -c`` on a live node with MySQL. For MariaDB, see test_mariadb_node."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from tests.support.nodes.live_client import (
 from tests.support.nodes.live_routes import asked, bare, client
 from tests.support.nodes.node import Watched
 
-_WITHOUT_RAFT = ("raft-leader", "raft-health", "raft-leader-hostname", "raft-elect-leader")
-_ELSEWHERE = {  # what changes something: test_routes_recovery_live, test_changes_live, and registrations
+_RAFT_COMMANDS = ("raft-leader", "raft-health", "raft-leader-hostname", "raft-elect-leader")
+_TESTED_ELSEWHERE = {  # in test_routes_recovery_live, test_change_routes and registrations
     "forget", "forget-cluster", "recover", "ack-cluster-recoveries", "ack-all-recoveries",
     "disable-global-recoveries", "enable-global-recoveries", "register-candidate", "locate-gtid-errant",
     "snapshot-topologies", "topology-tags", "tags", "tag-value", "tag", "untag", "untag-all", "tagged",
@@ -29,7 +29,7 @@ _ELSEWHERE = {  # what changes something: test_routes_recovery_live, test_change
     "operations", "operation", "cancel-operation", "master-pos-wait", "force-master-failover",
     "submit-masters-to-kv-stores", "proxysql-test", "proxysql-servers",
     "rehearse", "outlook", "explain", "replay", "disable-recoveries", "enable-recoveries",
-    # test_orchestrator_binary
+    # in test_orchestrator_binary
     *(command.names[0] for command in COMPOSED), "recover-lite", "end-deposal", "follow-promotion",
     "regroup-replicas",
     "regroup-replicas-gtid", "relocate-below", "which-cluster-domain", "resolve", "bulk-instances",
@@ -37,19 +37,19 @@ _ELSEWHERE = {  # what changes something: test_routes_recovery_live, test_change
 }  # fmt: skip
 
 
-def test_every_reading_command_prints_what_the_servers_are(live: Watched) -> None:
+def test_every_read_only_command_prints_the_actual_state_of_the_servers(live: Watched) -> None:
     assert wrong_of_readers(live) == []
 
 
-def test_what_is_not_done_is_refused_with_a_text(live: Watched) -> None:
+def test_unsupported_commands_are_refused_with_a_message(live: Watched) -> None:
     assert wrong_of_refused(live) == []
 
 
-def test_raft_commands_without_raft(live: Watched) -> None:
-    for command in _WITHOUT_RAFT:
-        status, said, complaint = asked(live, command, "-H", "nobody")
-        assert (status, said) == (1, [])
-        assert "not running with raft setup" in complaint
+def test_raft_commands_fail_without_raft(live: Watched) -> None:
+    for command in _RAFT_COMMANDS:
+        status, lines, stderr = asked(live, command, "-H", "nobody")
+        assert (status, lines) == (1, [])
+        assert "not running with raft setup" in stderr
 
 
 def test_help_lists_every_command_and_each_is_tested(live: Watched) -> None:
@@ -59,12 +59,12 @@ def test_help_lists_every_command_and_each_is_tested(live: Watched) -> None:
     assert names[:3] == ["help", "which-api", "api"]
     assert sorted(names[3:]) == sorted(COMMANDS)
     tested = {words[0] for words, _ in printed_by_readers(live)}
-    tested |= {*CHANGING_COMMANDS, *REFUSED_COMMANDS, *_WITHOUT_RAFT, *_ELSEWHERE}
+    tested |= {*CHANGING_COMMANDS, *REFUSED_COMMANDS, *_RAFT_COMMANDS, *_TESTED_ELSEWHERE}
     assert set(COMMANDS) <= tested
 
 
 def test_errant_transactions_are_located(live: Watched) -> None:
-    """In the leaf's binary logs, in two of them; made good at the end by empty transactions on the master."""
+    """The transactions span two of the leaf's binary logs. Empty ones on the master clean up afterwards."""
     leaf, master = live.topology.below[0], live.topology.master
     assert asked(live, "locate-gtid-errant", "-i", str(leaf.key))[0] == 1
     uuid = leaf.variable("server_uuid")
@@ -74,7 +74,7 @@ def test_errant_transactions_are_located(live: Watched) -> None:
     leaf.execute("DROP DATABASE errant")
     leaf.execute("SET GLOBAL super_read_only = 1")
     try:
-        wait_until(lambda: errant(live, leaf) == [f"{uuid}:1-2"], 30, lambda: errant(live, leaf))
+        wait_until(lambda: errant_gtids(live, leaf) == [f"{uuid}:1-2"], 30, lambda: errant_gtids(live, leaf))
         files = [str(row["Log_name"]) for row in leaf.query("SHOW BINARY LOGS")][-2:]
         assert asked(live, "locate-gtid-errant", "-i", str(leaf.key)) == (0, files, "")
         assert "GTID:errant" in "\n".join(asked(live, "topology", "-i", str(leaf.key))[1])
@@ -84,7 +84,7 @@ def test_errant_transactions_are_located(live: Watched) -> None:
             master.execute(
                 f"SET GTID_NEXT = '{uuid}:{number}'", "BEGIN", "COMMIT", "SET GTID_NEXT = 'AUTOMATIC'"
             )
-    wait_until(lambda: errant(live, leaf) == [""], 30, lambda: errant(live, leaf))
+    wait_until(lambda: errant_gtids(live, leaf) == [""], 30, lambda: errant_gtids(live, leaf))
 
 
 def test_a_snapshot_of_topologies_is_kept_in_the_audit(live: Watched) -> None:
@@ -100,5 +100,5 @@ def test_a_snapshot_of_topologies_is_kept_in_the_audit(live: Watched) -> None:
     ]
 
 
-def errant(watched: Watched, server: MySQLServer) -> list[str]:
+def errant_gtids(watched: Watched, server: MySQLServer) -> list[str]:
     return asked(watched, "which-gtid-errant", "-i", str(server.key))[1]

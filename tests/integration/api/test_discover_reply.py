@@ -1,4 +1,4 @@
-"""What the first reply to ``discover`` tells of a server."""
+"""The first reply to ``discover`` already describes the server fully."""
 
 from __future__ import annotations
 
@@ -12,7 +12,9 @@ from tests.support.nodes.node import settings_of
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 
 
-def test_it_has_the_answers_of_the_configurations_queries(stage: Stage, make_node: MakeNode) -> None:
+def test_the_discover_reply_has_the_results_of_the_configured_detect_queries(
+    stage: Stage, make_node: MakeNode
+) -> None:
     topology = stage.topology(TopologySpec(replicas=0))
     key = topology.master.key
     node = make_node(

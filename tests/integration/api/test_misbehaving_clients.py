@@ -1,4 +1,4 @@
-"""A node among callers that misbehave, with every secret set: nothing changes, hangs or is given away."""
+"""Misbehaving clients cannot change anything, hang the node, or obtain any of its configured secrets."""
 
 from __future__ import annotations
 
@@ -37,10 +37,13 @@ LOGIN = {"Authorization": f"Basic {BASIC}"}
 
 @pytest.fixture(scope="module")
 def exposed(mariadbd: Mysqld) -> Iterator[Watched]:
-    """Nothing that it should tell is reached: errors are where secrets slip out."""
+    """Start a node whose integrations are all unreachable, because secrets tend to leak in error messages."""
     nowhere = f"127.0.0.1:{free_port()}"
     settings = {
-        **{name: f"http://{nowhere}/{one}" if name.endswith("URL") else one for name, one in SECRETS.items()},
+        **{
+            name: f"http://{nowhere}/{secret}" if name.endswith("URL") else secret
+            for name, secret in SECRETS.items()
+        },
         **dict.fromkeys(("ConsulAddress", "EtcdAddress", "ProxySQLAdminAddress"), nowhere),
         "PagerDutyURL": f"http://{nowhere}/",
         "WebhookRetrySeconds": 0,
@@ -58,7 +61,7 @@ def exposed(mariadbd: Mysqld) -> Iterator[Watched]:
 def _get(
     node: Node, path: str, headers: dict[str, str] = LOGIN, *, method: str = "GET", at: str = "127.0.0.1"
 ) -> str:
-    """Head and body of the reply."""
+    """Return the status, headers and body of the reply as one string."""
     with closing(http.client.HTTPConnection("127.0.0.1", node.port, 30, (at, 0))) as connection:
         connection.request(method, path, headers=headers)
         reply = connection.getresponse()
@@ -66,7 +69,7 @@ def _get(
 
 
 @contextmanager
-def _method(node: Node, method: str, **keys: object) -> Iterator[None]:
+def _authentication_method(node: Node, method: str, **keys: object) -> Iterator[None]:
     def reload(name: str, status: str) -> None:
         node.configure(AuthenticationMethod=name, **keys)
         node.signal(signal.SIGHUP)
@@ -79,7 +82,7 @@ def _method(node: Node, method: str, **keys: object) -> Iterator[None]:
         reload("basic", "401")
 
 
-def test_another_site_changes_nothing_with_the_browsers_password(exposed: Watched) -> None:
+def test_cross_site_requests_with_the_browsers_credentials_are_refused(exposed: Watched) -> None:
     browser = {**LOGIN, "User-Agent": "Mozilla/5.0"}
     for sent in (
         {"Sec-Fetch-Site": "cross-site"},
@@ -93,9 +96,9 @@ def test_another_site_changes_nothing_with_the_browsers_password(exposed: Watche
     assert exposed.node.api("check-global-recoveries") == "enabled"
 
 
-def test_a_header_counts_from_the_proxy_alone(exposed: Watched) -> None:
+def test_the_user_header_is_trusted_only_from_a_configured_proxy(exposed: Watched) -> None:
     node, path = exposed.node, "/api/enable-global-recoveries"
-    with _method(node, "proxy", AuthProxies=["127.0.0.2"]):
+    with _authentication_method(node, "proxy", AuthProxies=["127.0.0.2"]):
         assert "Unauthorized" in _get(node, path, {"X-Forwarded-User": "eve", "X-Forwarded-For": "127.0.0.2"})
         headers = {"X-Forwarded-User": "ann", "X-Forwarded-For": "192.0.2.7"}
         assert _get(node, path, headers, at="127.0.0.2").startswith("200")
@@ -104,14 +107,14 @@ def test_a_header_counts_from_the_proxy_alone(exposed: Watched) -> None:
 
 def test_a_token_from_the_command_line_logs_in(exposed: Watched) -> None:
     node, path = exposed.node, "/api/enable-global-recoveries"
-    with _method(node, "token"):
+    with _authentication_method(node, "token"):
         assert "Unauthorized" in _get(node, path)
         public = orchestray("access-token", "--config", str(node.config), "--owner", "bob").stdout.strip()
         (cookie,) = re.findall(
             "access-token=[^;]+", _get(node, f"/web/access-token?publicToken={public}", {})
         )
         assert _get(node, path, {"Cookie": cookie}).startswith("200")
-        for words, printed in (
+        for command, printed in (
             ("access-token -owner bob", b"bob".hex()),
             ("enable-global-recoveries", "enabled"),
         ):
@@ -120,14 +123,14 @@ def test_a_token_from_the_command_line_logs_in(exposed: Watched) -> None:
                 "-config",
                 str(node.config),
                 "-c",
-                *words.split(),
+                *command.split(),
             ]
             assert subprocess.check_output(line, text=True, timeout=60).startswith(printed)
     assert f"GET {path}, by bob from 127.0.0.1" in str(node.api("audit"))
 
 
-def _rest(connection: socket.socket) -> bytes:
-    """Until the node closes it. Raises TimeoutError if it does not."""
+def _read_until_closed(connection: socket.socket) -> bytes:
+    """Read until the node closes the connection. Raise TimeoutError if it does not."""
     found = b""
     with suppress(ConnectionError):
         while part := connection.recv(65536):
@@ -135,13 +138,13 @@ def _rest(connection: socket.socket) -> bytes:
     return found
 
 
-def test_oversized_and_malformed_requests(exposed: Watched) -> None:
+def test_oversized_and_malformed_requests_are_rejected(exposed: Watched) -> None:
     head = f" HTTP/1.1\r\nHost: x\r\nAuthorization: Basic {BASIC}\r\nX-Orchestray: 1\r\nConnection: close\r\n"
-    much = "a" * 3_000_000
+    padding = "a" * 3_000_000
     for request in (
-        f"GET {CHANGE}?reason={much}{head}\r\n",
-        f"GET {CHANGE}{head}Cookie: {much}\r\n\r\n",
-        f"POST /api/import{head}Content-Length: {len(much)}\r\n\r\n{much}",
+        f"GET {CHANGE}?reason={padding}{head}\r\n",
+        f"GET {CHANGE}{head}Cookie: {padding}\r\n\r\n",
+        f"POST /api/import{head}Content-Length: {len(padding)}\r\n\r\n{padding}",
         f"POST {CHANGE}{head}Content-Length: -1\r\n\r\n",
         f"POST {CHANGE}{head}Transfer-Encoding: gzip\r\n\r\n",
         f"GET {CHANGE}%00{head}\r\n",
@@ -151,55 +154,55 @@ def test_oversized_and_malformed_requests(exposed: Watched) -> None:
         with socket.create_connection(("127.0.0.1", exposed.node.port), 20) as connection:
             with suppress(ConnectionError):
                 connection.sendall(request.encode())
-            assert not _rest(connection).startswith(b"HTTP/1.1 2"), request[:80]
+            assert not _read_until_closed(connection).startswith(b"HTTP/1.1 2"), request[:80]
     assert exposed.node.api("check-global-recoveries") == "enabled"
 
 
 @pytest.mark.long
 @pytest.mark.alone
-def test_thousands_of_slow_connections(exposed: Watched) -> None:
-    """More than a gateway keeps, each with a request that never ends."""
+def test_thousands_of_slow_connections_are_closed_and_do_not_delay_polling(exposed: Watched) -> None:
+    """There are more connections than a gateway keeps open, each with a request that never ends."""
     node, gateway = exposed.node, exposed.node.actor("gateway")
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, 4096)), hard))
     post = f"POST /api/import HTTP/1.1\r\nHost: x\r\nAuthorization: Basic {BASIC}\r\nX-Orchestray: 1\r\n"
     beginnings = ("GET /", f"GET {CHANGE} HTTP/1.1\r\nHost: ", f"{post}Content-Length: 99999\r\n\r\n")
     ages, files = [], []
-    with ExitStack() as endings:
+    with ExitStack() as cleanup:
         slow = set()
         for number in range(2400):
-            connection = endings.enter_context(socket.create_connection(("127.0.0.1", node.port), 20))
+            connection = cleanup.enter_context(socket.create_connection(("127.0.0.1", node.port), 20))
             connection.sendall(beginnings[number % 3].encode())
             slow.add(connection)
         deadline = time.monotonic() + 40
         while slow:
             assert time.monotonic() < deadline, f"{len(slow)} are still open"
-            ages += [one["SecondsSinceLastSeen"]["Int64"] for one in node.api("all-instances", 5)]
+            ages += [instance["SecondsSinceLastSeen"]["Int64"] for instance in node.api("all-instances", 5)]
             files.append(len(list(Path(f"/proc/{gateway.pid}/fd").iterdir())))
             for connection in tuple(slow):
                 try:
                     connection.sendall(b"a")
                 except ConnectionError:
                     slow.remove(connection)
-            time.sleep(0.5)  # their pace
+            time.sleep(0.5)  # the pace of the slow clients
     assert 1000 < max(files) < 2200
     assert max(ages) <= 2, "polls are due each second"
     assert gateway.is_alive
     assert node.api("check-global-recoveries") == "enabled"
 
 
-def _replies(node: Node, values: dict[str, str]) -> dict[str, str]:
-    """Of all routes that read, of which the page is made too."""
+def _read_only_replies(node: Node, values: dict[str, str]) -> dict[str, str]:
+    """Return the reply of every read-only route, including those that the web page uses."""
     routes = node.api("openapi.json", 60)["paths"]
-    reading = [path for path, one in routes.items() if "Requires write permission" not in json.dumps(one)]
+    reading = [path for path, route in routes.items() if "Requires write permission" not in json.dumps(route)]
     assert len(reading) < len(routes), "the routes that change something are left out"
     paths = [re.sub(r"{(\w+)}", lambda found: values.get(found[1], "0"), path) for path in reading]
     more = ("/metrics", "/web/index.html", "/debug/metrics", "/api/submit-masters-to-kv-stores")
     return {path: _get(node, path) for path in (*paths, *more)}
 
 
-def test_no_secret_is_anywhere(exposed: Watched) -> None:
-    """After a takeover, a failover, a file that is refused, and a crash."""
+def test_no_secret_appears_in_replies_logs_the_store_or_the_process_list(exposed: Watched) -> None:
+    """The search follows a takeover, a failover, a rejected configuration file, and a crash."""
     node, topology = exposed.node, exposed.topology
     old, new, other = topology.servers
     node.configure(ReplicationCredentialsQuery=topology.flavour.account_query)
@@ -207,17 +210,17 @@ def test_no_secret_is_anywhere(exposed: Watched) -> None:
     places = {"takeover": str(node.api(f"graceful-master-takeover/orders/{new.host}/{new.port}"))}
     node.wait_settled(new, [old, other])
     new.kill()
-    for said in ("promoted ", "Consul is unreachable", "ProxySQL .* is unreachable: ", "hook .*Slack"):
-        node.wait_said(said, 30)
+    for pattern in ("promoted ", "Consul is unreachable", "ProxySQL .* is unreachable: ", "hook .*Slack"):
+        node.wait_said(pattern, 30)
     node.config.write_text(node.config.read_text().replace('",\n "HTTPReadOnly', '\n "HTTPReadOnly'))
     places["refused reload"] = _get(node, "/api/reload-configuration")
     places["refused start"] = orchestray("serve", "--config", str(node.config)).stderr
-    assert all(str(node.config) in places[f"refused {one}"] for one in ("reload", "start"))
+    assert all(str(node.config) in places[f"refused {action}"] for action in ("reload", "start"))
     os.kill(node.actor("leader").pid, signal.SIGABRT)
     node.wait_said("term 2", 60)
     for recovery in node.api("audit-recovery"):
         values = {"host": old.host, "port": str(old.port), "hint": "orders", "uid": recovery["UID"]}
-        places |= _replies(node, values)
+        places |= _read_only_replies(node, values)
     places["process list"] = "\n".join(node.marked.processes().values())
     (logs,) = set(re.findall(r"--log_dir=(\S+)", places["process list"]))
     for file in (*Path(logs).rglob("*"), *node.folder.glob("orchestray.db*"), node.output):
@@ -233,5 +236,5 @@ def test_no_secret_is_anywhere(exposed: Watched) -> None:
         "repl": accounts.replication.password,
     }
     assert [
-        (name, place) for name, one in sought.items() for place, text in places.items() if one in text
+        (name, place) for name, secret in sought.items() for place, text in places.items() if secret in text
     ] == []

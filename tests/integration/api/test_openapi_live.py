@@ -1,4 +1,4 @@
-"""The OpenAPI document against a live node with real servers: no crash, no hang, no actor that is lost."""
+"""Fuzzing a live node from its OpenAPI document causes no crash, no hang and no lost actor."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ _ACTORS = ("leader", "topology", "gateway")
 
 @pytest.fixture(scope="module")
 def live(mysqld: Mysqld) -> Iterator[Watched]:
-    """A master and a replica that is found again when it is forgotten."""
-    # Actors are not replaced for being slow: one that is new in the end was lost.
+    """Start a master and a replica, which is rediscovered if a request makes the node forget it."""
+    # Actors are not replaced for being slow, so a new process ID at the end means that one has crashed.
     settings = {"RestartLeaderAfterSeconds": 60, "AuditToBackendDB": True}
-    with watching(mysqld, TopologySpec(replicas=1), **settings) as both:
-        yield both
+    with watching(mysqld, TopologySpec(replicas=1), **settings) as watched:
+        yield watched
 
 
-def test_whatever_is_asked_is_answered_as_described(live: Watched) -> None:
+def test_fuzzed_requests_get_replies_that_match_the_openapi_document(live: Watched) -> None:
     wait_until(lambda: live.node.leads, 60)
     actors = {kind: live.node.actor(kind).pid for kind in _ACTORS}
     document = live.node.api("openapi.json")
@@ -41,6 +41,6 @@ def test_whatever_is_asked_is_answered_as_described(live: Watched) -> None:
     assert {kind: live.node.actor(kind).pid for kind in _ACTORS} == actors, live.node.said
     wait_until(lambda: live.node.leads, 60)
     assert live.node.api("lb-check") == "OK"
-    for server in live.topology.servers:  # it may have been forgotten; whatever was, it can be found
+    for server in live.topology.servers:  # a request may have made the node forget it
         live.node.api(f"discover/{server.host}/{server.port}")
     live.node.wait_instances(live.topology.servers)  # in either role: a takeover may have been requested

@@ -1,4 +1,4 @@
-"""The page's API on real servers: what breaks is told within a second, a failover is followed to its end."""
+"""The web page's API on real servers streams failures as they happen, and follows a failover to its end."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.nodes.node import Node, watching
 
 
 def post(node: Node, path: str, **headers: str) -> dict[str, Any]:
-    """The envelope, also of an error."""
+    """Send a POST request and return the JSON envelope, even for an error status."""
     request = urllib.request.Request(f"{node.url}/api/{path}", method="POST", headers=headers)
     try:
         with urllib.request.urlopen(request, timeout=60) as reply:
@@ -31,19 +31,19 @@ def post(node: Node, path: str, **headers: str) -> dict[str, Any]:
     return found
 
 
-def states(data: Any) -> list[str]:
+def cluster_states(data: Any) -> list[str]:
     return [cluster["State"] for cluster in data["Clusters"]]
 
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
-def test_a_night_as_the_page_shows_it(mysqld: Mysqld) -> None:
+def test_the_page_api_follows_a_replica_error_a_move_a_failover_and_a_gateway_restart(mysqld: Mysqld) -> None:
     spec = TopologySpec(replicas=3, below_last=1, semi_sync="lossless")
     with watching(mysqld, spec, DetectClusterAliasQuery="SELECT 'orders'") as watched:
         node, topology = watched.node, watched.topology
         node.wait_settled(topology.master, topology.replicas)
         stream = EventStream(node.port, "/api/v2/stream?cluster=orders")
-        assert states(stream.wait("clusters", lambda data: data["IsComplete"])) == ["Healthy"]
+        assert cluster_states(stream.wait("clusters", lambda data: data["IsComplete"])) == ["Healthy"]
 
         # a replica stops on an error
         leaf = topology.below[0]
@@ -55,13 +55,13 @@ def test_a_night_as_the_page_shows_it(mysqld: Mysqld) -> None:
             "INSERT INTO shop.line_items VALUES (7)",
         )
         topology.master.execute("INSERT INTO shop.line_items VALUES (7)")
-        broken = stream.wait("clusters", lambda data: "Degraded" in states(data))
+        broken = stream.wait("clusters", lambda data: "Degraded" in cluster_states(data))
         assert ": duplicate key in line_items" in broken["Clusters"][0]["Sentence"]
 
         leaf.execute("SET sql_log_bin = 0", "DELETE FROM shop.line_items", "START REPLICA")
-        wait_until(lambda: states(stream.of("clusters")[-1]) == ["Healthy"], 30)
+        wait_until(lambda: cluster_states(stream.of("clusters")[-1]) == ["Healthy"], 30)
 
-        # a move with its plan; by another site it is refused
+        # a move with its plan; a request without the page's header is refused
         moved, target = leaf.key, topology.replicas[0].key
         path = f"relocate/{moved.hostname}/{moved.port}/{target.hostname}/{target.port}"
         assert post(node, path)["Message"].startswith("Unauthorized")
@@ -73,7 +73,7 @@ def test_a_night_as_the_page_shows_it(mysqld: Mysqld) -> None:
 
         # the master dies
         topology.master.kill()
-        recovered = stream.wait("clusters", lambda data: "Recovered" in states(data))
+        recovered = stream.wait("clusters", lambda data: "Recovered" in cluster_states(data))
         uid = recovered["Clusters"][0]["RecoveryUID"]
         ended = stream.wait(
             "recovery", lambda data: data["UID"] == uid and data["Timeline"]["State"] == "done"
@@ -82,7 +82,9 @@ def test_a_night_as_the_page_shows_it(mysqld: Mysqld) -> None:
         timeline = node.api(f"v2/recoveries/{uid}")["Timeline"]
         assert {"Freeze", "Rank", "Open"} <= {step["Phase"] for step in timeline["Steps"]}
         assert 0 < timeline["NoWritesMs"] < 10_000
-        (listed,) = (one for one in node.api("v2/recoveries")["Recoveries"] if one["UID"] == uid)
+        (listed,) = (
+            recovery for recovery in node.api("v2/recoveries")["Recoveries"] if recovery["UID"] == uid
+        )
         assert (listed["NoWritesMs"], listed["Acknowledgement"]) == (timeline["NoWritesMs"], None)
 
         # the gateway is restarted: the page reads everything again
@@ -90,13 +92,13 @@ def test_a_night_as_the_page_shows_it(mysqld: Mysqld) -> None:
         wait_until(lambda: stream.has_ended, 10)
         stream.close()
 
-        def again() -> EventStream | None:
+        def reconnect() -> EventStream | None:
             try:
                 return EventStream(node.port, headers={"Last-Event-ID": stream.last_id})
             except OSError:
                 return None
 
-        second = wait_until(again, 30)
-        second.wait("clusters", lambda data: data["IsComplete"] and "Recovered" in states(data))
+        second = wait_until(reconnect, 30)
+        second.wait("clusters", lambda data: data["IsComplete"] and "Recovered" in cluster_states(data))
         assert second.events[0][0] == "reset"
         second.close()

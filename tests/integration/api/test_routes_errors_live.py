@@ -20,7 +20,7 @@ from tests.support.nodes.live_routes import (
 )  # fmt: skip
 from tests.support.nodes.node import Watched
 
-# what makes no sense
+# Invalid requests
 
 _LONG = "x" * 3000
 _DIGITS = "9" * 6000
@@ -98,7 +98,9 @@ _DIGITS = "9" * 6000
         ("cancel-operation/nobody", "no running operation has the uid nobody"),
     ],
 )  # fmt: skip
-def test_what_makes_no_sense_is_an_error_envelope(live: Watched, path: str, text: str) -> None:
+def test_an_invalid_request_returns_an_error_envelope_with_the_reason(
+    live: Watched, path: str, text: str
+) -> None:
     refused(live, path, text)
 
 
@@ -110,7 +112,7 @@ def test_what_makes_no_sense_is_an_error_envelope(live: Watched, path: str, text
     ],
 )  # fmt: skip
 def test_a_recovery_that_cannot_be_done_names_the_server(live: Watched, path: str) -> None:
-    """Refused with the key of the server that it is about, and nothing has changed."""
+    """The error carries the key of the server concerned, and nothing changes."""
     enveloped(live, path, "Key", "ERROR")
     assert sorted(live.node.instances()) == by_key(live.topology.servers)
     assert bare(live, "audit-recovery", "[Recovery]") == []
@@ -119,16 +121,16 @@ def test_a_recovery_that_cannot_be_done_names_the_server(live: Watched, path: st
 @pytest.mark.parametrize(
     "server", ["{nobody}", f"{_LONG}/3306", "a%00b/3306", "%20/3306", "%FF/3306", "x..y/3306"]
 )
-def test_what_does_not_answer_is_not_taken_up(live: Watched, server: str) -> None:
-    """Nor after an asynchronous discovery, as in orchestrator: no cluster appears without a server."""
+def test_an_unreachable_server_is_not_added_by_discovery(live: Watched, server: str) -> None:
+    """As in orchestrator, this also holds for asynchronous discovery: no cluster appears without a server."""
     since = max((event["Seq"] for event in live.node.api("events")), default=0)
     enveloped(live, f"async-discover/{server}", "null")
 
-    def told() -> list[str]:
+    def rejections() -> list[str]:
         later = live.node.api(f"events?since={since}")
         return [event["Message"] for event in later if event["Message"].startswith("not added: ")]
 
-    wait_until(lambda: len(told()) == 1, 30, told)
+    wait_until(lambda: len(rejections()) == 1, 30, rejections)
     enveloped(live, f"discover/{server}", "null", "ERROR")
     assert sorted(live.node.instances()) == by_key(live.topology.servers)
 
@@ -140,7 +142,9 @@ def test_what_does_not_answer_is_not_taken_up(live: Watched, server: str) -> Non
         ("resolve/x..y/1", "null"),
     ],
 )  # fmt: skip
-def test_what_cannot_be_resolved(live: Watched, path: str, kind: str) -> None:
+def test_resolve_returns_an_error_for_an_invalid_or_unreachable_address(
+    live: Watched, path: str, kind: str
+) -> None:
     enveloped(live, path, kind, "ERROR")
 
 
@@ -165,38 +169,42 @@ def test_what_cannot_be_resolved(live: Watched, path: str, kind: str) -> None:
         ("instance-replicas/{nobody}", "none"),
     ],
 )  # fmt: skip
-def test_lists_of_what_there_is_not_are_empty(live: Watched, path: str, kind: str) -> None:
+def test_list_routes_return_an_empty_list_if_nothing_matches(live: Watched, path: str, kind: str) -> None:
     bare(live, path, kind)
 
 
-def test_paths_that_are_very_long(live: Watched) -> None:
-    """One that a server of HTTP takes is answered as any other; what is longer is cut off, and no more."""
+def test_very_long_paths_are_refused_and_the_node_keeps_serving(live: Watched) -> None:
+    """A path within the HTTP server's limit gets a normal reply. A longer one only fails its own request."""
     refused(live, "cluster/" + "a" * 30_000, "Unable to determine cluster name by hint")
     with suppress(ConnectionError):
         assert 400 <= Reply(live.node, "/api/cluster/" + "a" * 1_000_000).status < 500
     assert get(live, "lb-check").body == b'"OK"'
 
 
-def test_the_client_tells_what_is_wrong(live: Watched) -> None:
-    nobody = ["-i", "127.0.0.1:1"]
-    status, said, complaint = client(live, "which-master", *nobody)
-    assert (status, said, complaint) == (1, [], "Cannot read instance: 127.0.0.1:1\n")
-    status, said, complaint = client(live, "recover", *nobody)
-    assert (status, said) == (1, ['{ "Hostname": "127.0.0.1", "Port": 1 }'])
+def test_the_client_prints_the_reason_for_an_error(live: Watched) -> None:
+    unknown_server = ["-i", "127.0.0.1:1"]
+    status, lines, complaint = client(live, "which-master", *unknown_server)
+    assert (status, lines, complaint) == (1, [], "Cannot read instance: 127.0.0.1:1\n")
+    status, lines, complaint = client(live, "recover", *unknown_server)
+    assert (status, lines) == (1, ['{ "Hostname": "127.0.0.1", "Port": 1 }'])
     assert complaint.startswith("Recovery not attempted")
-    for words in (["forget", *nobody], ["discover", *nobody], ["topology", *nobody]):
-        status, said, complaint = client(live, *words)
+    for arguments in (
+        ["forget", *unknown_server],
+        ["discover", *unknown_server],
+        ["topology", *unknown_server],
+    ):
+        status, lines, complaint = client(live, *arguments)
         assert status == 1
         assert complaint.count("\n") == 1
-    status, said, complaint = client(live, "api", "-P", "instance/127.0.0.1/0")
+    status, lines, complaint = client(live, "api", "-P", "instance/127.0.0.1/0")
     assert (status, complaint) == (1, "")
-    assert json.loads(said[0]) == {"Code": "ERROR", "Message": "Invalid port: 0", "Details": None}
-    for words, complaint in (
+    assert json.loads(lines[0]) == {"Code": "ERROR", "Message": "Invalid port: 0", "Details": None}
+    for arguments, complaint in (
         (["discover"], "instance must be provided"),
         (["ack-all-recoveries"], "reason must be provided"),
         (["api"], "path must be provided"),
         (["no-such"], "Unsupported command no-such"),
     ):
-        status, said, told = client(live, *words)
-        assert (status, said) == (1, [])
-        assert re.fullmatch(rf"\S+\[\d+\]: {re.escape(complaint)}\n", told)
+        status, lines, stderr = client(live, *arguments)
+        assert (status, lines) == (1, [])
+        assert re.fullmatch(rf"\S+\[\d+\]: {re.escape(complaint)}\n", stderr)

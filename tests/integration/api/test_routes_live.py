@@ -1,6 +1,6 @@
-"""The API of a live node with real servers and without problems, compared with orchestrator's.
+"""The API of a live node with healthy real servers, compared with orchestrator's.
 
-The other tests with this node leave it as it was.
+The other tests that share this node leave it unchanged.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ from tests.support.nodes.node import Watched, key_of, keys_of
 from tests.support.outside.orchestrator_routes import REFUSED, ROUTES, counts
 from tests.support.outside.orchestrator_shapes import names_of
 
-# transport (1)
+# HTTP transport
 
 
-def test_bytes_on_the_wire(live: Watched) -> None:
-    """Compact, no newline, text that a page could run escaped; closing slash and HEAD on every route."""
+def test_json_replies_are_compact_and_escape_html_characters(live: Watched) -> None:
+    """There is no trailing newline. A route also accepts a trailing slash and HEAD."""
     reply = get(live, "clusters-info")
     assert reply.type == JSON
     assert reply.body == json.dumps(reply.json, separators=(",", ":"), ensure_ascii=False).encode()
@@ -48,7 +48,7 @@ def test_bytes_on_the_wire(live: Watched) -> None:
     assert (head.status, head.type, head.body) == (200, JSON, b"")
 
 
-def test_compression_is_for_who_asks(live: Watched) -> None:
+def test_replies_are_compressed_only_if_the_client_accepts_gzip(live: Watched) -> None:
     plain, packed = get(live, "all-instances"), get(live, "all-instances", accept_encoding="gzip")
     assert "content-encoding" not in plain.headers
     assert packed.headers["content-encoding"] == "gzip"
@@ -68,27 +68,27 @@ def test_compression_is_for_who_asks(live: Watched) -> None:
         ("PATCH", "/api/clusters"), ("OPTIONS", "/api/clusters"), ("POST", "/api/no-such-route"),
     ],
 )  # fmt: skip
-def test_no_such_route(live: Watched, method: str, target: str) -> None:
+def test_an_unknown_route_or_method_returns_404(live: Watched, method: str, target: str) -> None:
     reply = Reply(live.node, target, method)
     assert (reply.status, reply.type) == (404, TEXT)
     assert reply.body == (b"" if method == "HEAD" else NOT_FOUND)
 
 
-def test_what_the_client_looks_for_first(live: Watched) -> None:
-    """It asks HEAD of the endpoint as it was given; anything but 401 lets it go on."""
+def test_the_root_redirects_to_the_web_page(live: Watched) -> None:
+    """orchestrator-client first sends HEAD to its endpoint, and continues on any status but 401."""
     assert Reply(live.node, "/", "HEAD").status == 302
     root = Reply(live.node, "/")
     assert (root.status, root.headers["location"]) == (302, "/web/clusters")
     assert Reply(live.node, "/web/").headers["location"] == "/web/clusters"
 
 
-# instances and clusters (5.5, 5.6)
+# Instances and clusters
 
 MEMBERS = ["all-instances", "cluster/{cluster}", "cluster/alias/{cluster}", "cluster/instance/{leaf}"]
 
 
 @pytest.mark.parametrize("path", [*MEMBERS, "search?s=", "search/127.0.0"])
-def test_lists_of_all_instances(live: Watched, path: str) -> None:
+def test_instance_lists_have_every_server_in_the_expected_order(live: Watched, path: str) -> None:
     found = bare(live, path, "[Instance]")
     assert sorted(keys_of(found)) == by_key(live.topology.servers)
     for instance in found:
@@ -96,7 +96,7 @@ def test_lists_of_all_instances(live: Watched, path: str) -> None:
     if path in MEMBERS:
         assert keys_of(found) == by_key(live.topology.servers), "by host, then port"
     else:
-        assert [one["ReplicationDepth"] for one in found] == [0, 1, 1, 2]
+        assert [instance["ReplicationDepth"] for instance in found] == [0, 1, 1, 2]
         assert keys_of(found)[1] == str(live.topology.replicas[1].key), "more replicas, earlier"
 
 
@@ -107,13 +107,17 @@ def test_a_cluster_is_found_by_its_name_or_a_member(live: Watched, hint: str) ->
     assert len(bare(live, path, "[Instance]")) == 4
 
 
-def test_instances_as_they_are(live: Watched) -> None:
-    """The values that the servers themselves tell, in both forms: as kept, and as probed."""
-    master, (one, two), leaf = live.topology.master, live.topology.replicas, live.topology.below[0]
+def test_instance_fields_match_the_real_servers(live: Watched) -> None:
+    """This covers both the stored instance and a freshly probed one."""
+    master, (first, second), leaf = live.topology.master, live.topology.replicas, live.topology.below[0]
     top = bare(live, "instance/{master}", "Instance")
     assert top["Key"] == key(master)
     assert top["MasterKey"] == {"Hostname": "", "Port": 0}
-    assert top["SlaveHosts"] == top["Replicas"] == sorted((key(one), key(two)), key=lambda each: each["Port"])
+    assert (
+        top["SlaveHosts"]
+        == top["Replicas"]
+        == sorted((key(first), key(second)), key=lambda replica_key: replica_key["Port"])
+    )
     assert (top["ReplicationSQLThreadState"], top["ReplicationIOThreadState"]) == (-1, -1)
     assert top["SecondsBehindMaster"] == {"Int64": 0, "Valid": False}
     assert (top["Version"], top["FlavorName"]) == (master.variable("version"), "MySQL")
@@ -121,7 +125,7 @@ def test_instances_as_they_are(live: Watched) -> None:
     assert top["SemiSyncMasterEnabled"] and top["SemiSyncMasterClients"] == 2
     assert top["Problems"] == []
     below = bare(live, "instance/{leaf}/", "Instance")
-    assert below["MasterKey"] == key(two)
+    assert below["MasterKey"] == key(second)
     assert below["ReplicationDepth"] == 2
     assert below["LastSQLError"] == below["LastIOError"] == ""
     assert below["SecondsSinceLastSeen"]["Valid"]
@@ -130,9 +134,9 @@ def test_instances_as_they_are(live: Watched) -> None:
         "Slave_SQL_Running ReplicationSQLThreadRuning",
     ):
         assert [below[name] for name in twins.split()] == [True, True]
-    uuids = [server.variable("server_uuid") for server in (master, two, leaf)]
+    uuids = [server.variable("server_uuid") for server in (master, second, leaf)]
     assert below["AncestryUUID"] == ",".join(uuids)
-    assert keys_of(bare(live, "instance-replicas/{master}", "[Instance]")) == by_key((one, two))
+    assert keys_of(bare(live, "instance-replicas/{master}", "[Instance]")) == by_key((first, second))
     assert bare(live, "instance-replicas/{leaf}", "[Instance]") == []
     probed = enveloped(live, "discover/{leaf}", "Instance")
     assert probed["Key"] == key(leaf)
@@ -141,7 +145,7 @@ def test_instances_as_they_are(live: Watched) -> None:
     assert enveloped(live, "resolve/{leaf}", "Key") == key(leaf)
 
 
-def test_clusters(live: Watched) -> None:
+def test_cluster_routes_describe_the_healthy_cluster(live: Watched) -> None:
     name = str(live.topology.master.key)
     assert bare(live, "clusters", "[str]") == [name]
     (info,) = bare(live, "clusters-info", "[ClusterInfo]")
@@ -165,9 +169,13 @@ def test_clusters(live: Watched) -> None:
         assert bare(live, path, "[Instance]") == []
 
 
-def drawn(watched: Watched) -> list[tuple[str, list[str]]]:
-    """Name and six tokens of each line, from the servers."""
-    master, (one, two), leaf = watched.topology.master, watched.topology.replicas, watched.topology.below[0]
+def expected_topology_lines(watched: Watched) -> list[tuple[str, list[str]]]:
+    """Return the name and the six tokens expected on each topology line, read from the servers."""
+    master, (first, second), leaf = (
+        watched.topology.master,
+        watched.topology.replicas,
+        watched.topology.below[0],
+    )
     version = master.variable("version")
 
     def line(prefix: str, server: MySQLServer, mode: str, extra: str) -> tuple[str, list[str]]:
@@ -177,17 +185,17 @@ def drawn(watched: Watched) -> list[tuple[str, list[str]]]:
     def semi(server: MySQLServer) -> str:
         return ",semi:replica" if server.status("Rpl_semi_sync_replica_status") == "ON" else ""
 
-    branches = {one: [line("+ ", one, "ro", semi(one))]}
-    branches[two] = [line("+ ", two, "ro", semi(two)), line("  + ", leaf, "ro", semi(leaf))]
+    branches = {first: [line("+ ", first, "ro", semi(first))]}
+    branches[second] = [line("+ ", second, "ro", semi(second)), line("  + ", leaf, "ro", semi(leaf))]
     lines = [line("", master, "rw", ",semi:master")]
     for replica in sorted(branches, key=lambda server: server.key):
         lines += branches[replica]
     return lines
 
 
-def test_text_forms(live: Watched) -> None:
-    """Exactly: prefix, order, tokens, and the padding of both forms."""
-    lines = drawn(live)
+def test_topology_text_and_table_match_exactly(live: Watched) -> None:
+    """The comparison covers the prefix, order, tokens and padding of both forms."""
+    lines = expected_topology_lines(live)
     widest = max(len(name) for name, _ in lines)
     tree = "\n".join(f"{name:{widest}} [{','.join(tokens)}]" for name, tokens in lines)
     for path in ("topology/{cluster}", "topology/{leaf}", "topology/{cluster}/"):
@@ -205,10 +213,10 @@ def test_text_forms(live: Watched) -> None:
             assert client(live, command, *hint) == (0, text.splitlines(), "")
 
 
-# this node (5.12)
+# The node itself
 
 
-def test_health(live: Watched) -> None:
+def test_health_and_status_report_the_node_as_active(live: Watched) -> None:
     wait_until(lambda: live.node.leads, 30)
     health = enveloped(live, "health", "HealthStatus")
     status = enveloped(live, "status", "HealthStatus")
@@ -218,7 +226,7 @@ def test_health(live: Watched) -> None:
     assert health["ActiveNode"]["DBBackend"] == str(live.node.database)
 
 
-def test_checks(live: Watched) -> None:
+def test_check_routes_reply_ok_raft_routes_fail_and_headers_hide_secrets(live: Watched) -> None:
     wait_until(lambda: live.node.leads, 30)
     ok = ("lb-check", "_ping", "leader-check", "leader-check/503", "leader-check/abc", "routed-leader-check")
     for path in ok:
@@ -233,8 +241,8 @@ def test_checks(live: Watched) -> None:
     assert shown["Authorization"] == ["***"], "no secret is shown"
 
 
-def test_reload_configuration(live: Watched) -> None:
-    """All or nothing, with a text that names key, value and mend; then what waits for a restart."""
+def test_reload_configuration_applies_a_valid_file_and_rejects_an_invalid_one(live: Watched) -> None:
+    """A reload is all or nothing, and its error names the key and the value."""
     assert enveloped(live, "reload-configuration", "empty") == ""
     extra = live.node.folder / "extra.json"
     extra.write_text('{"RecoveryIgnoreHostnameFilters": ["nobody"]}')
@@ -244,29 +252,31 @@ def test_reload_configuration(live: Watched) -> None:
     extra.write_text('{"InstancePollSeconds": "often"}')
     refused(live, f"reload-configuration?config={extra}", 'InstancePollSeconds: "often" is a string')
     refused(live, "reload-configuration?config=/no/such/file", "/no/such/file")
-    extra.write_text("{}")  # it belongs to the files that are read from then on
+    extra.write_text("{}")  # the node rereads this file on every later reload
     enveloped(live, "reload-configuration", "empty")
     assert enveloped(live, "automated-recovery-filters", "Filters")["RecoveryIgnoreHostnameFilters"] == []
 
 
-# what is registered, and the whole reference
+# Registrations, and all of orchestrator's routes
 
 
 @pytest.mark.long
-def test_registrations(live: Watched) -> None:
-    """Every route and command that registers; the same as on MariaDB (test_mariadb_node)."""
+def test_every_registration_route_and_command_works(live: Watched) -> None:
+    """test_mariadb_node runs the same checks on MariaDB."""
     what_is_registered(live)
 
 
 @pytest.mark.parametrize("group", dict.fromkeys(route.group for route in ROUTES))
-def test_every_route_of_the_reference(live: Watched, group: str) -> None:
-    """Status, envelope and shape; and as the OpenAPI document says."""
+def test_every_orchestrator_route_replies_in_orchestrators_format(live: Watched, group: str) -> None:
+    """The status, envelope and shape are checked, also against the OpenAPI document."""
     wait_until(lambda: live.node.leads, 60)
     assert misfits_of_group(live, group) == []
 
 
-def test_how_many_routes_are_answered(capsys: pytest.CaptureFixture[str]) -> None:
-    """Printed for whoever reads the log; a route that was answered once stays so."""
+def test_the_number_of_supported_orchestrator_routes_does_not_drop(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """The counts are also printed for the test log."""
     with capsys.disabled():
         print("", *counts(), sep="\n")
     assert sum(route.state != REFUSED for route in ROUTES) >= 210

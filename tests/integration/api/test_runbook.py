@@ -1,4 +1,4 @@
-"""Produces the symptom of each row of the runbook, and runs the commands that the row prescribes."""
+"""Each test produces the symptom of a runbook row, and runs the commands that the row prescribes."""
 
 import re
 import shlex
@@ -33,15 +33,15 @@ SETTINGS = {"InstancePollSeconds": 1, "RejoinPolicy": "report", "ClusterNameToAl
 UNMANAGED = SETTINGS | {"DurabilityPolicy": "unmanaged"}
 
 
-def row(symptom):
-    """Pass the row's commands to the test."""
+def runbook_row(symptom):
+    """Return a decorator that passes the commands of the symptom's row to the test."""
     TESTED.add(symptom)
     (action,) = (action for symptoms, action in ROWS if symptom in symptoms)
     commands = re.findall("`orchestray -c ([^`]+)`", action)
     return lambda test: pytest.mark.long(pytest.mark.parametrize("commands", [commands], ids=[""])(test))
 
 
-def follow(cluster, *commands):
+def run_commands(cluster, *commands):
     for command in commands:
         words = re.sub(r"db(\d):3306", lambda name: str(cluster.servers[int(name[1]) - 1].key), command)
         run(cluster, *shlex.split(words))
@@ -73,7 +73,7 @@ def lose_five_rows(cluster):
     return rows
 
 
-@row("`refused`")
+@runbook_row("`refused`")
 def test_a_refused_failover_continues_when_the_named_server_starts(cluster, commands):
     cluster.watch(**SETTINGS).settled()
     rows = lose_five_rows(cluster)
@@ -81,9 +81,9 @@ def test_a_refused_failover_continues_when_the_named_server_starts(cluster, comm
     assert rows <= rows_of(cluster.master())
 
 
-@row("`refused`")
+@runbook_row("`refused`")
 @pytest.mark.parametrize("policy", ["lossless", "unmanaged"])
-def test_a_forced_failover_states_its_loss_and_leads_back_to_a_whole_cluster(cluster, commands, policy):
+def test_a_forced_failover_reports_its_loss_and_its_advice_restores_the_cluster(cluster, commands, policy):
     old, holder, new = cluster.servers
     cluster.watch(**SETTINGS).settled()
     cluster.reload(DurabilityPolicy=policy)
@@ -91,7 +91,7 @@ def test_a_forced_failover_states_its_loss_and_leads_back_to_a_whole_cluster(clu
     preview = run(cluster, "force-master-failover", "-i", old.key, "--accept-loss", "--dry-run")
     assert "loses at least" in preview.stdout
 
-    follow(cluster, *commands)
+    run_commands(cluster, *commands)
 
     commit(new)
     line = cluster.node.wait_said(f"promoted {new.key} in place.*")[0]
@@ -103,7 +103,9 @@ def test_a_forced_failover_states_its_loss_and_leads_back_to_a_whole_cluster(clu
     finding(cluster, old, f"first rebuild its replica {holder.key}")
     for server in (holder, old):
         run_advice(cluster, cluster.client("rejoin", "-i", server.key).stderr, "rebuild")
-        cluster.until(lambda: all(one["State"] == "done" for one in cluster.operations("rebuild")), 100)
+        cluster.until(
+            lambda: all(operation["State"] == "done" for operation in cluster.operations("rebuild")), 100
+        )
         cluster.until(lambda server=server: cluster.source_of(server) == new.port)
     if policy == "unmanaged":
         new.execute(re.search("run (SET GLOBAL .+?) there", line)[1])
@@ -127,8 +129,8 @@ def test_a_later_failover_does_not_rewrite_an_earlier_refusal(cluster):
     assert cluster.node.api("v2/recoveries")["Recoveries"][-1]["Sentence"].endswith("came back.")
 
 
-@row("DeadMasterWithoutReplicas")
-def test_a_successor_dies_before_any_replica_follows_it(cluster, commands):
+@runbook_row("DeadMasterWithoutReplicas")
+def test_the_last_replica_is_promoted_manually_if_the_successor_dies_without_replicas(cluster, commands):
     old, new, left = cluster.servers
     rows = rows_of(old)
     cluster.watch(**UNMANAGED).await_record(*cluster.servers)
@@ -140,7 +142,7 @@ def test_a_successor_dies_before_any_replica_follows_it(cluster, commands):
 
     for server, command in zip((new, new, left), commands, strict=True):
         finding(cluster, server, f"-c {command.split()[0]}")
-        follow(cluster, command)
+        run_commands(cluster, command)
 
     assert cluster.master() is left and rows_of(left) == rows
     old.start()
@@ -148,7 +150,7 @@ def test_a_successor_dies_before_any_replica_follows_it(cluster, commands):
     assert stays_read_only(old) and not is_writable(new)
 
 
-@row("blocked until")
+@runbook_row("blocked until")
 def test_a_second_failover_starts_once_the_first_is_acknowledged(cluster, commands):
     cluster.watch(**UNMANAGED, RecoveryPeriodBlockSeconds=3600).await_record()
     cluster.servers[0].kill()
@@ -157,44 +159,44 @@ def test_a_second_failover_starts_once_the_first_is_acknowledged(cluster, comman
     cluster.until(lambda: cluster.rehearsal(second)["SuccessorKey"]["Port"])
     second.kill()
     cluster.node.wait_said("automatic recovery is blocked until", 30)
-    follow(cluster, *commands)
+    run_commands(cluster, *commands)
     commit(cluster.master())
 
 
-@row("is not recovered")
+@runbook_row("is not recovered")
 @pytest.mark.parametrize(
     "pause", ["disable-global-recoveries", "begin-downtime -i db1:3306 -r 'https://wiki/x #3'"]
 )
-def test_recover_overrides_a_pause(cluster, commands, pause):
+def test_recover_overrides_disabled_recoveries_and_downtime(cluster, commands, pause):
     cluster.watch(**SETTINGS).settled()
-    follow(cluster, pause)
+    run_commands(cluster, pause)
     cluster.servers[0].kill()
     cluster.node.wait_said("DeadMaster.*is not recovered", 30)
-    follow(cluster, *commands)
+    run_commands(cluster, *commands)
     commit(cluster.master())
 
 
-@row("under maintenance")
+@runbook_row("under maintenance")
 def test_the_end_of_maintenance_starts_the_failover(cluster, commands):
     cluster.watch(**SETTINGS).settled()
-    follow(cluster, "begin-maintenance -i db1:3306 -r 'ticket #3'")
+    run_commands(cluster, "begin-maintenance -i db1:3306 -r 'ticket #3'")
     cluster.servers[0].kill()
     cluster.node.wait_said("DeadMaster.*under maintenance", 30)
-    follow(cluster, *commands)
+    run_commands(cluster, *commands)
     commit(cluster.master())
 
 
-@row("UnreachableMaster")
+@runbook_row("UnreachableMaster")
 def test_an_unreachable_master_is_replaced_on_request(cluster, commands):
     old, *replicas = cluster.servers
     cluster.watch(**SETTINGS, UnresponsiveMasterSeconds=60).settled()
     old.pause()
     finding(cluster, old, "UnreachableMaster")
-    follow(cluster, *commands)
+    run_commands(cluster, *commands)
     commit(cluster.master(replicas))
 
 
-@row("will hang")
+@runbook_row("will hang")
 def test_commits_continue_without_semi_sync(cluster, commands):
     master, *replicas = cluster.servers
     cluster.watch(**SETTINGS).settled()
@@ -202,12 +204,12 @@ def test_commits_continue_without_semi_sync(cluster, commands):
     for replica in replicas:
         replica.kill()
     cluster.node.wait_said("will hang|LockedSemiSyncMaster|for a semi-sync replica", 30)
-    follow(cluster, *commands)
+    run_commands(cluster, *commands)
     cluster.resume()
     assert is_writable(master)
 
 
-@row("MasterWithStuckCommits")
+@runbook_row("MasterWithStuckCommits")
 def test_recover_reports_the_successor_of_a_master_with_a_full_disk(mysqld, commands):
     if reason := why_no_disk():
         pytest.skip(reason)
@@ -218,11 +220,11 @@ def test_recover_reports_the_successor_of_a_master_with_a_full_disk(mysqld, comm
         cluster.watch(**UNMANAGED, StuckCommitSeconds=2).await_record()
         Writers(old, cluster.topology.accounts.application)
         finding(cluster, old, "MasterWithStuckCommits")
-        follow(cluster, *commands)
+        run_commands(cluster, *commands)
         assert any(map(is_writable, replicas))
 
 
-@row("MasterWithStuckCommits")
+@runbook_row("MasterWithStuckCommits")
 def test_a_master_with_too_many_connections_is_replaced_on_request(mysqld, commands):
     with healing(mysqld) as cluster, ExitStack() as clients:
         old, *replicas = cluster.servers
@@ -235,22 +237,22 @@ def test_a_master_with_too_many_connections_is_replaced_on_request(mysqld, comma
             return "MasterWithTooManyConnections" in cluster.findings(old)
 
         cluster.until(is_reported)
-        follow(cluster, *commands)
+        run_commands(cluster, *commands)
         commit(cluster.master(replicas))
 
 
-@row("NoWriteableMaster")
+@runbook_row("NoWriteableMaster")
 def test_a_master_that_restarted_read_only_is_made_writable(cluster, commands):
     master = cluster.servers[0]
     cluster.watch(**UNMANAGED, RecoverMasterClusterFilters=[]).await_record()
     master.restart()
     finding(cluster, master, "NoWriteableMasterStructureWarning")
-    follow(cluster, *commands)
+    run_commands(cluster, *commands)
     commit(master)
 
 
-@row("MasterRejectsClients")
-def test_a_master_that_rejects_clients_is_opened_by_the_named_statement(cluster, commands):
+@runbook_row("MasterRejectsClients")
+def test_a_master_that_rejects_clients_is_fixed_by_the_advised_statement(cluster, commands):
     master = cluster.servers[0]
     variable = "tx_read_only" if master.flavour.name == "mariadb" else "offline_mode"
     cluster.watch(**UNMANAGED)
@@ -262,15 +264,15 @@ def test_a_master_that_rejects_clients_is_opened_by_the_named_statement(cluster,
     cluster.until(lambda: "MasterRejectsClients" not in cluster.findings(master))
 
 
-@row("SecondWriter")
-def test_a_second_writer_is_closed_and_rebuilt(cluster, commands):
+@runbook_row("SecondWriter")
+def test_a_second_writer_is_set_read_only_and_rebuilt(cluster, commands):
     master, rival, _ = cluster.servers
     cluster.watch(**UNMANAGED, RecoverMasterClusterFilters=[]).await_record()
     rival.kill()
     cluster.node.wait_said(f"{rival.key}: connection refused", 30)
     master.restart()
     finding(cluster, master, "NoWriteableMasterStructureWarning")
-    follow(cluster, "set-writeable -i db1:3306")
+    run_commands(cluster, "set-writeable -i db1:3306")
     time.sleep(3)  # the node stores the cluster record
     with cluster.node_down():
         rival.start()
@@ -279,13 +281,13 @@ def test_a_second_writer_is_closed_and_rebuilt(cluster, commands):
         commit(rival)
     cluster.until(lambda: "SecondWriter" in cluster.findings(master) + cluster.findings(rival))
     cluster.supervise(rival)
-    follow(cluster, *commands)
+    run_commands(cluster, *commands)
     cluster.until(lambda: cluster.source_of(rival) == master.port and rows_of(rival) == rows_of(master), 100)
 
 
-@row("has lost data")
+@runbook_row("has lost data")
 @pytest.mark.parametrize("keeps_backup", [True, False])
-def test_either_side_of_a_restored_master_can_be_kept(cluster, commands, keeps_backup):
+def test_after_a_restore_either_the_masters_or_the_replicas_data_can_be_kept(cluster, commands, keeps_backup):
     master, replica, _ = cluster.servers
     backed_up(cluster, [master])
     rows = commit(master)
@@ -297,28 +299,30 @@ def test_either_side_of_a_restored_master_can_be_kept(cluster, commands, keeps_b
     finding(cluster, master, "has lost data")
     cluster.supervise(replica)
 
-    follow(cluster, *(commands[:2] if keeps_backup else commands[2:]))
+    run_commands(cluster, *(commands[:2] if keeps_backup else commands[2:]))
 
     later = commit(cluster.master())
     cluster.until(lambda: later <= rows_of(replica), 100)
     assert (rows <= rows_of(replica)) is not keeps_backup
 
 
-@row("does not replicate from")
+@runbook_row("does not replicate from")
 @pytest.mark.parametrize("was_promoted", [True, False])
-def test_a_writable_former_replica_is_followed_or_closed(cluster, commands, was_promoted):
+def test_a_writable_former_replica_is_accepted_as_master_or_set_read_only(cluster, commands, was_promoted):
     old, suspect, other = cluster.servers
     cluster.watch(**UNMANAGED).await_record(suspect, other)
     # It is split off while the master is up. A promotion after the master's death would just be followed.
     detach(suspect)
     suspect.execute("SET GLOBAL read_only = 0")
     cluster.until(
-        lambda: len({cluster.rehearsal(one).get("ClusterId") for one in (old, suspect)} - {"", None}) == 2
+        lambda: (
+            len({cluster.rehearsal(server).get("ClusterId") for server in (old, suspect)} - {"", None}) == 2
+        )
     )
     old.kill()
     cluster.node.wait_said(f"{suspect.key} is writable and does not replicate from", 30)
 
-    follow(cluster, commands[not was_promoted])
+    run_commands(cluster, commands[not was_promoted])
 
     master = cluster.master()
     assert master is suspect or not was_promoted
