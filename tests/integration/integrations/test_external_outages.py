@@ -1,4 +1,4 @@
-"""An external system that is down uses up nothing that a recovery needs."""
+"""An outage of an external system exhausts no resource that a recovery needs."""
 
 from __future__ import annotations
 
@@ -29,25 +29,25 @@ from services.mysql.errors import ConnectError
 from tests.support.mysql.servers import StandaloneServer, wait_until_async
 from tests.support.outside.key_value_servers import zookeeper
 
-_CALLS = 40  # more than any pool for names has threads
+_CALLS = 40  # more than the threads of any name resolution pool
 
 
 @pytest.fixture
-async def hanging_names(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[list[str]]:
-    """Lookups of ``*.invalid`` hang until the test ends, and are listed. No name server is asked."""
-    asked: list[str] = []
-    over, resolve = threading.Event(), socket.getaddrinfo
+async def hanging_lookups(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[list[str]]:
+    """Make lookups of ``*.invalid`` hang until the test ends, and record them. No name server is used."""
+    hosts: list[str] = []
+    release, resolve = threading.Event(), socket.getaddrinfo
 
     def getaddrinfo(host: str, *arguments: Any, **named: Any) -> Any:
         if not host.endswith(".invalid"):
             return resolve(host, *arguments, **named)
-        asked.append(host)
-        over.wait(60)
+        hosts.append(host)
+        release.wait(60)
         raise socket.gaierror(socket.EAI_AGAIN, "no answer")
 
     monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
-    yield asked
-    over.set()
+    yield hosts
+    release.set()
     await asyncio.get_running_loop().shutdown_default_executor()
 
 
@@ -73,12 +73,12 @@ _SYSTEMS: dict[str, Callable[[str], Awaitable[object]]] = {
 
 
 @pytest.mark.parametrize("system", _SYSTEMS)
-async def test_hanging_names_of_one_system_delay_nothing_else(
-    system: str, hanging_names: list[str], mysql_server: StandaloneServer
+async def test_hanging_dns_lookups_of_one_system_delay_nothing_else(
+    system: str, hanging_lookups: list[str], mysql_server: StandaloneServer
 ) -> None:
     calls = [asyncio.ensure_future(_SYSTEMS[system](f"{system}{at}.invalid")) for at in range(_CALLS)]
     try:
-        await wait_until_async(lambda: len(hanging_names) >= 4)
+        await wait_until_async(lambda: len(hanging_lookups) >= 4)
         await asyncio.wait_for(asyncio.to_thread(int), 5)
         await _log_in_by_name(mysql_server)
     finally:
@@ -87,24 +87,24 @@ async def test_hanging_names_of_one_system_delay_nothing_else(
         await asyncio.gather(*calls, return_exceptions=True)
 
 
-async def test_retries_for_a_hanging_server_name_build_no_backlog(
-    hanging_names: list[str], mariadb_server: StandaloneServer
+async def test_retrying_a_hanging_dns_lookup_builds_no_backlog(
+    hanging_lookups: list[str], mariadb_server: StandaloneServer
 ) -> None:
     for _ in range(_CALLS):
         with pytest.raises(ConnectError, match="not resolved in time"):
             await Connection.open(InstanceKey("db.invalid", 3306), Login("", ""), timeout=0.005)
-    assert len(hanging_names) <= 2
+    assert len(hanging_lookups) <= 2
     await _log_in_by_name(mariadb_server)
 
 
 async def test_hooks_run_while_the_default_executor_is_exhausted() -> None:
-    loop, over = asyncio.get_running_loop(), threading.Event()
+    loop, release = asyncio.get_running_loop(), threading.Event()
     loop.set_default_executor(ThreadPoolExecutor(1))
-    loop.run_in_executor(None, over.wait, 60)
+    loop.run_in_executor(None, release.wait, 60)
     try:
         result = await asyncio.wait_for(run_shell_script("/bin/sh", "echo ran", {}, Limits(5, 100)), 5)
     finally:
-        over.set()
+        release.set()
     assert (result.failure, result.output) == ("", "ran")
 
 
@@ -112,10 +112,10 @@ async def test_hooks_run_while_the_default_executor_is_exhausted() -> None:
 async def test_a_zookeeper_outage_leaves_no_threads_and_no_queued_writes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with contextlib.AsyncExitStack() as endings:
+    async with contextlib.AsyncExitStack() as cleanup:
         with zookeeper(tmp_path) as address:
             store = ZooKeeper(address)
-            endings.push_async_callback(store.close)
+            cleanup.push_async_callback(store.close)
             await store.write({"master": "db1"})
         threads = threading.active_count()
         with monkeypatch.context() as patch:

@@ -1,4 +1,4 @@
-"""The health checks of docs/haproxy, with the clients and servers that users have."""
+"""The health checks in docs/haproxy work with the clients and servers that users run."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ listen checked from {defaults}
 
 @pytest.fixture(scope="module")
 def galera(mariadbd: Mysqld) -> Iterator[StandaloneServer]:
-    """A cluster of one, without TLS."""
+    """Start a single-node Galera cluster without TLS."""
     if not PROVIDER.exists():
         pytest.skip("there is no Galera (Debian: galera-4)")
     stage = Stage(mariadbd)
@@ -68,7 +68,7 @@ def galera(mariadbd: Mysqld) -> Iterator[StandaloneServer]:
 
 @pytest.mark.parametrize("client", _CLIENTS)
 def test_check_writer_works_with_each_client(galera: StandaloneServer, tmp_path: Path, client: str) -> None:
-    """MariaDB's since 11.4 demands TLS, unless the account's file speaks of it."""
+    """MariaDB's client requires TLS since 11.4, unless the account's option file has a TLS option."""
     if not _CLIENTS[client].exists():
         pytest.skip(f"there is no client {client}")
     script = shutil.copy(CONFIGURATION / "check-writer", tmp_path)
@@ -76,7 +76,7 @@ def test_check_writer_works_with_each_client(galera: StandaloneServer, tmp_path:
     (tmp_path / "bin" / "mysql").symlink_to(_CLIENTS[client])
     account = tmp_path / "check-writer.cnf"
     account.write_text(f"[client]\nuser = {galera.user}\npassword = {galera.password}\n")
-    if client == "mysql":  # it has MariaDB's usual plugin in a file of its own
+    if client == "mysql":  # it loads MariaDB's default auth plugin from a separate file
         plugins = cache_directory() / "mysql" / "root" / "usr" / "lib" / "mysql" / "plugin"
         account.write_text(f"{account.read_text()}plugin-dir = {plugins}\n")
 
@@ -101,18 +101,18 @@ def test_check_writer_works_with_each_client(galera: StandaloneServer, tmp_path:
     ("defaults", "option", "status", "found"),
     [("mysql-check", "", "UP", "L7OK"), ("plain", "option mysql-check user haproxy", "DOWN", "L7")],
 )
-def test_a_server_with_caching_sha2_password(
+def test_only_the_documented_check_works_with_caching_sha2_password(
     stage: Stage, defaults: str, option: str, status: str, found: str
 ) -> None:
-    """Up with the documented check, and down with HAProxy's own, which only knows the old plugin."""
+    """HAProxy's built-in check reports the server as down, because it supports only the old auth plugin."""
     if why_no_haproxy():
         pytest.skip(why_no_haproxy())
     server = stage.server()
     server.execute("CREATE USER haproxy@'%' IDENTIFIED WITH caching_sha2_password BY ''")
     folder = short_directory()
-    proxy = _haproxy(folder, server, defaults, option)
+    proxy = _start_haproxy(folder, server, defaults, option)
     try:
-        row = wait_until(lambda: _checked(folder), 15, (folder / "log").read_text)
+        row = wait_until(lambda: _check_result(folder), 15, (folder / "log").read_text)
         assert row["status"] == status, row
         assert row["check_status"].startswith(found), row
         assert server.status("Aborted_connects") == "0" or status == "DOWN"
@@ -122,7 +122,9 @@ def test_a_server_with_caching_sha2_password(
         shutil.rmtree(folder)
 
 
-def _haproxy(folder: Path, server: StandaloneServer, defaults: str, option: str) -> subprocess.Popen[bytes]:
+def _start_haproxy(
+    folder: Path, server: StandaloneServer, defaults: str, option: str
+) -> subprocess.Popen[bytes]:
     file = folder / "haproxy.cfg"
     file.write_text(
         _LISTENER.format(
@@ -139,13 +141,13 @@ def _haproxy(folder: Path, server: StandaloneServer, defaults: str, option: str)
     return spawn(command, log=folder / "log", directory=folder, die_with_parent=True)
 
 
-def _checked(folder: Path) -> dict[str, str] | None:
-    """What HAProxy's statistics say of the server, once it has been checked."""
-    with socket.socket(socket.AF_UNIX) as asked, contextlib.suppress(OSError):
-        asked.settimeout(5)
-        asked.connect(str(folder / "stats"))
-        asked.sendall(b"show stat\n")
-        text = asked.makefile().read().removeprefix("# ")
+def _check_result(folder: Path) -> dict[str, str] | None:
+    """Return the server's row of HAProxy's statistics, or None until it has been checked."""
+    with socket.socket(socket.AF_UNIX) as stats, contextlib.suppress(OSError):
+        stats.settimeout(5)
+        stats.connect(str(folder / "stats"))
+        stats.sendall(b"show stat\n")
+        text = stats.makefile().read().removeprefix("# ")
         row = next(row for row in csv.DictReader(io.StringIO(text)) if row["svname"] == "db")
         return row if row["check_status"].startswith("L") else None
     return None

@@ -1,4 +1,4 @@
-"""A failover as people see it who are not there: by webhook, in the metrics, in a log that is collected."""
+"""A failover as monitoring sees it: in webhooks, metrics and the JSON log."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ from tests.support.paths import ROOT
 
 
 @pytest.fixture
-def received() -> Iterator[tuple[str, list[dict[str, Any]]]]:
-    """The address of a receiver, and what it gets."""
-    got: list[dict[str, Any]] = []
+def webhook_receiver() -> Iterator[tuple[str, list[dict[str, Any]]]]:
+    """Yield the URL of a webhook receiver and the list of messages that it receives."""
+    messages: list[dict[str, Any]] = []
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
-            got.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+            messages.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
             self.send_response(204)
             self.end_headers()
 
@@ -40,13 +40,13 @@ def received() -> Iterator[tuple[str, list[dict[str, Any]]]]:
 
     server = HTTPServer(("127.0.0.1", 0), Handler)
     threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.05}, daemon=True).start()
-    yield f"http://127.0.0.1:{server.server_port}/hook", got
+    yield f"http://127.0.0.1:{server.server_port}/hook", messages
     server.shutdown()
     server.server_close()
 
 
-def _scraped(url: str) -> dict[tuple[str, ...], float]:
-    """By name and values of the labels."""
+def _scrape_metrics(url: str) -> dict[tuple[str, ...], float]:
+    """Return the node's metrics, keyed by name and label values."""
     with urllib.request.urlopen(f"{url}/metrics", timeout=20) as reply:
         text = reply.read().decode()
     return {
@@ -58,20 +58,20 @@ def _scraped(url: str) -> dict[tuple[str, ...], float]:
 
 @pytest.mark.long
 @pytest.mark.timeout(240)
-def test_a_failover_from_afar(
-    make_node: MakeNode, make_topology: MakeTopology, received: tuple[str, list[dict[str, Any]]]
+def test_a_failover_appears_in_metrics_json_logs_and_webhooks(
+    make_node: MakeNode, make_topology: MakeTopology, webhook_receiver: tuple[str, list[dict[str, Any]]]
 ) -> None:
-    address, got = received
+    address, messages = webhook_receiver
     topology = make_topology(replicas=2)
     settings = settings_of(topology.accounts.orchestray, topology.master)
     node = make_node({**settings, "LogFormat": "json", "WebhookURL": address})
     node.start()
     node.wait_settled(topology.master, topology.replicas, 90)
     ended = ("orchestrator_recoveries_total", "success", "DeadMaster")
-    assert _scraped(node.url)[ended] == 0
+    assert _scrape_metrics(node.url)[ended] == 0
     topology.master.kill()
-    wait_until(lambda: _scraped(node.url)[ended] == 1, 60, lambda: node.said)
-    found = _scraped(node.url)
+    wait_until(lambda: _scrape_metrics(node.url)[ended] == 1, 60, lambda: node.said)
+    found = _scrape_metrics(node.url)
     assert found["orchestray_recoveries_unacknowledged", "success", "DeadMaster"] == 1
     assert found["orchestray_recovery_stage_seconds_count", "open"] == 1
     assert [value for (name, *_), value in found.items() if name == "orchestray_cluster_writable"] == [1]
@@ -83,10 +83,10 @@ def test_a_failover_from_afar(
     assert any("promoted" in message for message in about), lines
 
     node.api(f"ack-recovery/uid/{recovery['UID']}?comment=seen")
-    wait_until(lambda: len(got) == 3, 20, lambda: got)
-    stages = [message["type"] for message in got]
+    wait_until(lambda: len(messages) == 3, 20, lambda: messages)
+    stages = [message["type"] for message in messages]
     assert stages == ["failure.detected", "failure.recovered", "failure.acknowledged"]
-    assert {message["data"]["failed"] for message in got} == {str(topology.master.key)}
+    assert {message["data"]["failed"] for message in messages} == {str(topology.master.key)}
 
 
 @pytest.mark.long
@@ -95,7 +95,7 @@ def test_a_failover_from_afar(
 def test_each_panel_of_the_dashboard_has_data_in_a_failover(
     make_node: MakeNode, make_topology: MakeTopology, tmp_path: Path
 ) -> None:
-    """Its queries, as Grafana would send them to a real Prometheus that has loaded the alert rules."""
+    """The panels' queries go, as from Grafana, to a real Prometheus that has loaded the alert rules."""
     deploy, topology, port = ROOT / "deploy", make_topology(replicas=2), free_port()
     node = make_node(settings_of(topology.accounts.orchestray, topology.master))
     node.configure(FailureHoldDownMilliseconds=3000, RecoveryPeriodBlockSeconds=3600)
@@ -109,18 +109,18 @@ def test_each_panel_of_the_dashboard_has_data_in_a_failover(
     }
     (tmp_path / "prometheus.yml").write_text(json.dumps(configuration))
     panels, began = json.loads((deploy / "grafana" / "orchestray.json").read_text())["panels"], time.time()
-    queries = {one["expr"]: panel["title"] for panel in panels for one in panel.get("targets", ())}
+    queries = {target["expr"]: panel["title"] for panel in panels for target in panel.get("targets", ())}
 
     def values(query: str) -> list[str]:
         query = (
             query.replace("$job", "orchestray").replace("$cluster", ".*").replace("$__rate_interval", "5s")
         )
-        asked = urlencode({"query": query, "start": began, "end": time.time(), "step": 0.5})
-        status, reply = ask(f"http://127.0.0.1:{port}/api/v1/query_range?{asked}")
+        parameters = urlencode({"query": query, "start": began, "end": time.time(), "step": 0.5})
+        status, reply = ask(f"http://127.0.0.1:{port}/api/v1/query_range?{parameters}")
         series = reply["data"]["result"] if status == 200 else ()
-        return [value for one in series for _, value in one["values"] if value != "NaN"]
+        return [value for result in series for _, value in result["values"] if value != "NaN"]
 
-    def empty() -> list[str]:
+    def empty_panels() -> list[str]:
         return [title for query, title in queries.items() if not values(query)]
 
     options = [
@@ -131,7 +131,7 @@ def test_each_panel_of_the_dashboard_has_data_in_a_failover(
     with served(tmp_path, port, [str(shutil.which("prometheus")), *options]):
         wait_until(lambda: values("orchestray_leader"), 60)
         topology.master.kill()
-        wait_until(lambda: not empty(), 60, empty)
+        wait_until(lambda: not empty_panels(), 60, empty_panels)
         (without_writer,) = (values(query) for query, title in queries.items() if "without a writer" in title)
         assert (without_writer[0], max(without_writer), without_writer[-1]) == ("0", "1", "0")
         assert values("ALERTS")

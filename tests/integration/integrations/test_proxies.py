@@ -1,4 +1,4 @@
-"""Clients behind a stand-in of ProxySQL and behind a real HAProxy, while a node replaces real masters."""
+"""Clients connect through a ProxySQL stand-in and a real HAProxy while a node replaces real masters."""
 
 from __future__ import annotations
 
@@ -33,67 +33,69 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 
 
 @dataclass
-class Behind:
+class ProxiedCluster:
     node: Node
     topology: MySQLTopology
     proxies: list[ProxySQLStandIn]
     haproxy: HAProxy
 
     def settled(self) -> tuple[MySQLServer, list[MySQLServer]]:
-        (master,) = [one for one in self.topology.servers if one.variable("read_only") == "0"]
-        replicas = [one for one in self.topology.servers if one is not master]
+        (master,) = [server for server in self.topology.servers if server.variable("read_only") == "0"]
+        replicas = [server for server in self.topology.servers if server is not master]
         self.node.wait_settled(master, replicas)
-        # MySQL counts a replica that has just reconnected twice, and rule 3 would wait for the other one.
+        # MySQL briefly counts a reconnected replica twice, and a failover would wait for the duplicate.
         wait_until(lambda: self.node.instances()[str(master.key)]["SemiSyncMasterClients"] == 2, 20)
-        self.wait_led_to(master)
+        self.wait_until_routed_to(master)
         return master, replicas
 
-    def wait_led_to(self, master: MySQLServer) -> None:
+    def wait_until_routed_to(self, master: MySQLServer) -> None:
         wanted = [{master.key: "ONLINE"}] * len(self.proxies)
-        wait_until(lambda: [one.servers() for one in self.proxies] == wanted, 30, lambda: self.node.said)
+        wait_until(lambda: [proxy.servers() for proxy in self.proxies] == wanted, 30, lambda: self.node.said)
         wait_until(
-            lambda: {self._behind_haproxy() for _ in range(4)} == {master.port}, 20, lambda: self.haproxy.said
+            lambda: {self._port_behind_haproxy() for _ in range(4)} == {master.port},
+            20,
+            lambda: self.haproxy.said,
         )
 
-    def _behind_haproxy(self) -> int:
+    def _port_behind_haproxy(self) -> int:
         account = self.topology.accounts.application
         login = {"user": account.user, "password": account.password, "ssl_disabled": True, "read_timeout": 5}
         with (
             suppress(pymysql.Error),
-            pymysql.connect(host="127.0.0.1", port=self.haproxy.port, **login) as one,
+            pymysql.connect(host="127.0.0.1", port=self.haproxy.port, **login) as connection,
         ):
-            cursor = one.cursor()
+            cursor = connection.cursor()
             cursor.execute("SELECT @@port")
             return cursor.fetchone()[0]
         return 0
 
 
 @pytest.fixture(scope="module", params=["mysqld", "mariadbd"])
-def behind(request: pytest.FixtureRequest) -> Iterator[Behind]:
-    with _behind(request) as behind:
-        yield behind
+def cluster(request: pytest.FixtureRequest) -> Iterator[ProxiedCluster]:
+    with _proxied_cluster(request) as cluster:
+        yield cluster
 
 
 @pytest.fixture(params=["mysqld", "mariadbd"])
-def expendable(request: pytest.FixtureRequest) -> Iterator[Behind]:
-    with _behind(request) as behind:
-        yield behind
+def disposable_cluster(request: pytest.FixtureRequest) -> Iterator[ProxiedCluster]:
+    with _proxied_cluster(request) as cluster:
+        yield cluster
 
 
 @contextmanager
-def _behind(request: pytest.FixtureRequest) -> Iterator[Behind]:
-    with ExitStack() as endings:
+def _proxied_cluster(request: pytest.FixtureRequest) -> Iterator[ProxiedCluster]:
+    with ExitStack() as cleanup:
         agent, spec = free_port(), TopologySpec(replicas=2, semi_sync="lossless")
         settings = {"HAProxyAgentAddress": f"127.0.0.1:{agent}", "DetectClusterAliasQuery": "SELECT 'orders'"}
-        watched = endings.enter_context(watching(request.getfixturevalue(request.param), spec, **settings))
+        watched = cleanup.enter_context(watching(request.getfixturevalue(request.param), spec, **settings))
         node, topology = watched.node, watched.topology
         topology.master.execute(TABLE)
-        proxies = [endings.enter_context(ProxySQLStandIn(topology.accounts.application)) for _ in range(2)]
+        proxies = [cleanup.enter_context(ProxySQLStandIn(topology.accounts.application)) for _ in range(2)]
         for proxy in proxies:
-            proxy.fill(*(one.key for one in topology.servers))
+            proxy.fill(*(server.key for server in topology.servers))
         proxies[1].monitor(0.2)
         own = {
-            "ProxySQLAdminAddress": ",".join(one.address for one in proxies),
+            "ProxySQLAdminAddress": ",".join(proxy.address for proxy in proxies),
             "ProxySQLHostgroups": [f"{WRITERS}/{READERS}"],
             "ProxySQLDrainMilliseconds": 5000,
         }
@@ -104,79 +106,79 @@ def _behind(request: pytest.FixtureRequest) -> Iterator[Behind]:
             ReplicationCredentialsQuery=topology.flavour.account_query,
         )
         node.api("reload-configuration")
-        wait_until(lambda: all(one.statements for one in proxies), 30, lambda: node.said)
-        # With the listener that finds the acting node in between, as in a setup of several.
+        wait_until(lambda: all(proxy.statements for proxy in proxies), 30, lambda: node.said)
+        # Route through the listener that finds the active node, as a setup with several nodes does.
         nodes = {f"orc-{at}.example.com:3307": f"127.0.0.1:{agent}" for at in (1, 2, 3)}
         acting = HAProxy(
             node.folder, "acting-agent", "bind 127.0.0.1:3308", {**nodes, "port 3000": f"port {node.port}"}
         )
-        endings.callback(acting.stop)
-        servers = {f"db{at}:3306": str(one.key) for at, one in enumerate(topology.servers, 1)}
+        cleanup.callback(acting.stop)
+        servers = {f"db{at}:3306": str(server.key) for at, server in enumerate(topology.servers, 1)}
         haproxy = HAProxy(
             node.folder, "orders-writer", "bind :3306", {"port 3308": f"port {acting.port}", **servers}
         )
-        endings.callback(haproxy.stop)
-        yield Behind(node, topology, proxies, haproxy)
+        cleanup.callback(haproxy.stop)
+        yield ProxiedCluster(node, topology, proxies, haproxy)
 
 
-def _lost(clients: Clients, master: MySQLServer) -> set[int]:
+def _lost_rows(clients: Clients, master: MySQLServer) -> set[int]:
     return set(clients.acknowledged) - {row["id"] for row in master.query("SELECT id FROM app.acknowledged")}
 
 
-def test_clients_see_a_pause_and_no_error_in_takeovers(behind: Behind) -> None:
+def test_clients_see_a_pause_and_no_error_in_takeovers(cluster: ProxiedCluster) -> None:
     """The second proxy runs the read_only monitor."""
-    with writing_through(*behind.proxies) as clients:
+    with writing_through(*cluster.proxies) as clients:
         for _ in range(2):
-            old, (new, _) = behind.settled()
+            old, (new, _) = cluster.settled()
             clients.go_on()
-            done = behind.node.api(f"graceful-master-takeover/orders/{new.host}/{new.port}")
-            behind.wait_led_to(new)
+            done = cluster.node.api(f"graceful-master-takeover/orders/{new.host}/{new.port}")
+            cluster.wait_until_routed_to(new)
             clients.go_on()
-    assert (clients.errors, _lost(clients, new)) == ([], set())
-    assert 0 < behind.node.api(f"v2/recoveries/{done['UID']}")["Timeline"]["NoWritesMs"] < 5000
-    steps = str(behind.node.api(f"audit-recovery-steps/{done['UID']}"))
-    assert all(f"clients of ProxySQL {one.address} are held" in steps for one in behind.proxies)
-    wait_until(lambda: behind.proxies[0].servers(READERS, layer="disk_")[old.key] == "ONLINE", 20)
+    assert (clients.errors, _lost_rows(clients, new)) == ([], set())
+    assert 0 < cluster.node.api(f"v2/recoveries/{done['UID']}")["Timeline"]["NoWritesMs"] < 5000
+    steps = str(cluster.node.api(f"audit-recovery-steps/{done['UID']}"))
+    assert all(f"clients of ProxySQL {proxy.address} are held" in steps for proxy in cluster.proxies)
+    wait_until(lambda: cluster.proxies[0].servers(READERS, layer="disk_")[old.key] == "ONLINE", 20)
 
 
 @pytest.mark.parametrize("statements", [0, 5])
 def test_auto_increment_inserts_are_held_only_without_sticky_connections(
-    behind: Behind, statements: int
+    cluster: ProxiedCluster, statements: int
 ) -> None:
-    old, (new, _) = behind.settled()
+    old, (new, _) = cluster.settled()
     old.execute("CREATE TABLE IF NOT EXISTS app.numbered (id BIGINT AUTO_INCREMENT PRIMARY KEY)")
-    proxy = behind.proxies[0]
+    proxy = cluster.proxies[0]
     proxy.set_variable(STICKY, statements)
     with writing_through(proxy, table="app.numbered") as clients:
         clients.go_on()
-        behind.node.api(f"graceful-master-takeover/orders/{new.host}/{new.port}")
+        cluster.node.api(f"graceful-master-takeover/orders/{new.host}/{new.port}")
         clients.go_on()
     proxy.set_variable(STICKY, 0)
     assert bool(clients.errors) == bool(statements)
 
 
-def test_a_transaction_that_runs_may_end_before_the_switch(behind: Behind) -> None:
-    old, (new, _) = behind.settled()
-    proxy = behind.proxies[0]
+def test_an_open_transaction_can_commit_before_the_switch(cluster: ProxiedCluster) -> None:
+    old, (new, _) = cluster.settled()
+    proxy = cluster.proxies[0]
     with proxy.connect() as client, ThreadPoolExecutor() as pool:
         client.query("BEGIN")
         client.query("INSERT INTO app.acknowledged VALUES (1)")
-        takeover = pool.submit(behind.node.api, f"graceful-master-takeover/orders/{new.host}/{new.port}")
-        wait_until(lambda: proxy.servers() == {old.key: "OFFLINE_SOFT"}, 20, lambda: behind.node.said)
-        client.query("DO SLEEP(1.5)")  # longer than an idle session of the Leader lives
+        takeover = pool.submit(cluster.node.api, f"graceful-master-takeover/orders/{new.host}/{new.port}")
+        wait_until(lambda: proxy.servers() == {old.key: "OFFLINE_SOFT"}, 20, lambda: cluster.node.said)
+        client.query("DO SLEEP(1.5)")  # longer than the Leader keeps an idle connection
         client.query("COMMIT")
         takeover.result(30)
     assert new.query("SELECT id FROM app.acknowledged WHERE id = 1")
 
 
-def test_the_client_shows_the_proxies(behind: Behind) -> None:
-    master, _ = behind.settled()
-    first = behind.proxies[0]
-    assert f"{first.address}: OK" in orchestray("-U", behind.node.url, "-c", "proxysql-test").stdout
-    listed = orchestray("-U", behind.node.url, "-c", "proxysql-servers").stdout
+def test_the_client_and_the_api_list_the_proxysql_servers(cluster: ProxiedCluster) -> None:
+    master, _ = cluster.settled()
+    first = cluster.proxies[0]
+    assert f"{first.address}: OK" in orchestray("-U", cluster.node.url, "-c", "proxysql-test").stdout
+    listed = orchestray("-U", cluster.node.url, "-c", "proxysql-servers").stdout
     assert f"{first.address}\t10\t{master.key}\tONLINE\t1\n" in listed
-    assert [one["Port"] for one in behind.node.api("proxysql/servers/10")] == [master.port] * 2
-    rows = behind.node.get("v2/proxysql/servers")[1]["data"]
+    assert [row["Port"] for row in cluster.node.api("proxysql/servers/10")] == [master.port] * 2
+    rows = cluster.node.get("v2/proxysql/servers")[1]["data"]
     writer = {
         "hostgroup_id": 10,
         "hostname": master.host,
@@ -187,46 +189,46 @@ def test_the_client_shows_the_proxies(behind: Behind) -> None:
     assert any(row.items() >= {**writer, "max_connections": 1000}.items() for row in rows)
 
 
-def test_a_proxy_that_hangs_is_a_warning(behind: Behind) -> None:
-    first = behind.proxies[0]
+def test_a_hanging_proxysql_causes_a_health_warning(cluster: ProxiedCluster) -> None:
+    first = cluster.proxies[0]
     first.answers.clear()
     try:
-        assert f"ProxySQL {first.address} is unreachable" in behind.node.get("proxysql/test")[1]["Message"]
-        wait_until(lambda: first.address in str(behind.node.api("health")["Warnings"]), 20)
+        assert f"ProxySQL {first.address} is unreachable" in cluster.node.get("proxysql/test")[1]["Message"]
+        wait_until(lambda: first.address in str(cluster.node.api("health")["Warnings"]), 20)
     finally:
         first.answers.set()
-    behind.node.wait_said("is in sync with the current masters again")
+    cluster.node.wait_said("is in sync with the current masters again")
 
 
-def test_writers_that_a_dead_leader_held_are_released_by_the_next(behind: Behind) -> None:
-    old, (new, other) = behind.settled()
-    proxy, leader = behind.proxies[0], behind.node.actor("leader")
+def test_writers_that_a_dead_leader_held_are_released_by_the_next(cluster: ProxiedCluster) -> None:
+    old, (new, other) = cluster.settled()
+    proxy, leader = cluster.proxies[0], cluster.node.actor("leader")
     proxy.count_in_use(old.key, 1)
     with ThreadPoolExecutor() as pool:
-        pool.submit(behind.node.get, f"graceful-master-takeover/orders/{new.host}/{new.port}")
-        wait_until(lambda: proxy.servers() == {old.key: "OFFLINE_SOFT"}, 20, lambda: behind.node.said)
+        pool.submit(cluster.node.get, f"graceful-master-takeover/orders/{new.host}/{new.port}")
+        wait_until(lambda: proxy.servers() == {old.key: "OFFLINE_SOFT"}, 20, lambda: cluster.node.said)
         os.kill(leader.pid, signal.SIGKILL)
     proxy.count_in_use(old.key, -1)
-    behind.wait_led_to(old)
-    behind.node.wait_said("it was interrupted before the new master was writable", 30)
-    behind.node.wait_settled(old, [new, other])
+    cluster.wait_until_routed_to(old)
+    cluster.node.wait_said("it was interrupted before the new master was writable", 30)
+    cluster.node.wait_settled(old, [new, other])
 
 
-def test_a_failover_costs_only_the_transactions_that_ran(expendable: Behind) -> None:
-    behind = expendable
-    old, replicas = behind.settled()
-    with writing_through(*behind.proxies) as clients:
+def test_a_failover_fails_only_the_transactions_in_flight(disposable_cluster: ProxiedCluster) -> None:
+    cluster = disposable_cluster
+    old, replicas = cluster.settled()
+    with writing_through(*cluster.proxies) as clients:
         clients.go_on()
         old.kill()
         (new,) = wait_until(
-            lambda: [one for one in replicas if one.variable("read_only") == "0"],
+            lambda: [replica for replica in replicas if replica.variable("read_only") == "0"],
             30,
-            lambda: behind.node.said,
+            lambda: cluster.node.said,
         )
-        behind.wait_led_to(new)
+        cluster.wait_until_routed_to(new)
         clients.go_on()
-    assert len(clients.errors) <= len(behind.proxies)
-    assert _lost(clients, new) == set()
+    assert len(clients.errors) <= len(cluster.proxies)
+    assert _lost_rows(clients, new) == set()
     old.start()
-    behind.node.wait_said(f"deposed .*{old.key}", 30)
-    behind.wait_led_to(new)
+    cluster.node.wait_said(f"deposed .*{old.key}", 30)
+    cluster.wait_until_routed_to(new)

@@ -1,4 +1,4 @@
-"""Masters in real key-value stores: Consul, etcd and ZooKeeper."""
+"""Masters are published to real key-value stores: Consul, etcd and ZooKeeper."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from tests.support.outside.key_value_servers import consul, etcd, zookeeper
 PAIRS = {"mysql/master/a": "db1:3306", "mysql/master/a/port": "3306", "mysql/master/a/ipv6": ""}
 
 
-async def _serves(store: KeyValueStore) -> None:
+async def _assert_reads_and_writes(store: KeyValueStore) -> None:
     try:
         assert await store.read("mysql/master") == {}
         await store.write(PAIRS)
@@ -53,26 +53,28 @@ async def _serves(store: KeyValueStore) -> None:
         await store.close()
 
 
-async def test_consul(tmp_path: Path) -> None:
+async def test_consul_stores_and_returns_keys(tmp_path: Path) -> None:
     with consul(tmp_path) as address:
-        await _serves(Consul(f"http://{address}", ""))
-        await _serves(MultiDataCenterConsul(f"http://{address}", ""))  # there are none, which is no failure
+        await _assert_reads_and_writes(Consul(f"http://{address}", ""))
+        await _assert_reads_and_writes(
+            MultiDataCenterConsul(f"http://{address}", "")
+        )  # having no other data centers is not an error
 
 
-async def test_etcd(tmp_path: Path) -> None:
+async def test_etcd_stores_and_returns_keys(tmp_path: Path) -> None:
     with etcd(tmp_path) as address:
-        await _serves(Etcd([f"http://{address}"]))
+        await _assert_reads_and_writes(Etcd([f"http://{address}"]))
 
 
-def _sent(url: str, body: object, method: str = "POST", **headers: str) -> Any:
+def _send_json(url: str, body: object, method: str = "POST", **headers: str) -> Any:
     request = urllib.request.Request(url, json.dumps(body).encode(), headers, method=method)
     with urllib.request.urlopen(request, timeout=10) as reply:
         return json.load(reply)
 
 
-async def _publishes(**keys: object) -> None:
-    """The publisher writes a master to the stores of these settings, and reports no problem."""
-    settings, said = from_mapping(keys).settings, []
+async def _assert_publishes(**keys: object) -> None:
+    """Assert that the publisher writes a master to the configured stores and reports no problem."""
+    settings, reports = from_mapping(keys).settings, []
 
     async def confirm(_key: InstanceKey) -> bool:
         return True
@@ -81,47 +83,51 @@ async def _publishes(**keys: object) -> None:
     masters.reported([PublishedMaster(cluster_id="c1", alias="shop", key=InstanceKey("127.0.0.1", 3306))])
     stores = partial(key_value_stores, settings)
     publisher = MasterPublisher(
-        masters, stores, lambda: "mysql/master", acts=lambda: True, report=said.append
+        masters, stores, lambda: "mysql/master", acts=lambda: True, report=reports.append
     )
     task, (store, *_) = asyncio.create_task(publisher.run()), stores()
     try:
         found = await wait_until_async(lambda: store.read("mysql/master/"), 20)
-        assert (found["mysql/master/shop"], said) == ("127.0.0.1:3306", [])
+        assert (found["mysql/master/shop"], reports) == ("127.0.0.1:3306", [])
     finally:
         task.cancel()
         await asyncio.wait({task})
         await store.close()
 
 
-async def test_consul_with_rights_on_the_prefix_alone(tmp_path: Path) -> None:
+async def test_publishing_to_consul_needs_permissions_only_on_the_prefix(tmp_path: Path) -> None:
     acl = {"enabled": True, "default_policy": "deny", "tokens": {"master": "root"}}
     with consul(tmp_path, primary_datacenter="dc1", acl=acl) as address:
         url, root = f"http://{address}/v1/acl", {"X-Consul-Token": "root"}
         wait_until(lambda: ask(f"{url}/policies", headers=root)[0] == 200, 30)
         rules = 'key_prefix "mysql/master/" { policy = "write" }'
-        _sent(f"{url}/policy", {"Name": "masters", "Rules": rules}, "PUT", **root)
-        token = _sent(f"{url}/token", {"Policies": [{"Name": "masters"}]}, "PUT", **root)["SecretID"]
-        await _publishes(ConsulAddress=address, ConsulAclToken=token, ConsulCrossDataCenterDistribution=True)
+        _send_json(f"{url}/policy", {"Name": "masters", "Rules": rules}, "PUT", **root)
+        token = _send_json(f"{url}/token", {"Policies": [{"Name": "masters"}]}, "PUT", **root)["SecretID"]
+        await _assert_publishes(
+            ConsulAddress=address, ConsulAclToken=token, ConsulCrossDataCenterDistribution=True
+        )
 
 
-async def test_etcd_with_rights_on_the_prefix_alone(tmp_path: Path) -> None:
+async def test_publishing_to_etcd_needs_permissions_only_on_the_prefix(tmp_path: Path) -> None:
     with etcd(tmp_path) as address:
         url = f"http://{address}/v3/auth"
         for name in ("root", "orc"):
-            _sent(f"{url}/user/add", {"name": name, "password": "pw"})
-            _sent(f"{url}/role/add", {"name": name})
-            _sent(f"{url}/user/grant", {"user": name, "role": name})
+            _send_json(f"{url}/user/add", {"name": name, "password": "pw"})
+            _send_json(f"{url}/role/add", {"name": name})
+            _send_json(f"{url}/user/grant", {"user": name, "role": name})
         first, end = (base64.b64encode(key).decode() for key in (b"mysql/master/", b"mysql/master0"))
-        _sent(f"{url}/role/grant", {"name": "orc", "perm": {"permType": 2, "key": first, "range_end": end}})
-        _sent(f"{url}/enable", {})
-        await _publishes(EtcdAddress=address, EtcdUser="orc", EtcdPassword="pw")
+        _send_json(
+            f"{url}/role/grant", {"name": "orc", "perm": {"permType": 2, "key": first, "range_end": end}}
+        )
+        _send_json(f"{url}/enable", {})
+        await _assert_publishes(EtcdAddress=address, EtcdUser="orc", EtcdPassword="pw")
 
 
-async def test_etcd_with_a_private_ca_and_a_client_certificate(tmp_path: Path) -> None:
+async def test_publishing_to_etcd_works_with_a_private_ca_and_a_client_certificate(tmp_path: Path) -> None:
     files = Authority(tmp_path / "tls").files("127.0.0.1")
 
     with etcd(tmp_path, files) as address:
-        await _publishes(
+        await _assert_publishes(
             EtcdAddress=address,
             EtcdSSLCAFile=str(files.authority),
             EtcdSSLCertFile=str(files.certificate),
@@ -131,7 +137,9 @@ async def test_etcd_with_a_private_ca_and_a_client_certificate(tmp_path: Path) -
 
 async def test_a_hung_etcd_member_is_tried_only_once(tmp_path: Path) -> None:
     with etcd(tmp_path) as address, socket.create_server(("127.0.0.1", 0)) as hung:
-        await _serves(Etcd([f"http://127.0.0.1:{hung.getsockname()[1]}", f"http://{address}"]))
+        await _assert_reads_and_writes(
+            Etcd([f"http://127.0.0.1:{hung.getsockname()[1]}", f"http://{address}"])
+        )
         hung.setblocking(False)
         hung.accept()[0].close()
         with pytest.raises(BlockingIOError):
@@ -139,13 +147,13 @@ async def test_a_hung_etcd_member_is_tried_only_once(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-async def test_zookeeper(tmp_path: Path) -> None:
+async def test_zookeeper_stores_and_returns_keys(tmp_path: Path) -> None:
     with zookeeper(tmp_path) as address:
-        await _serves(ZooKeeper(address))
+        await _assert_reads_and_writes(ZooKeeper(address))
 
 
 @pytest.mark.long
-def test_clients_are_led_to_the_promoted_server(
+def test_the_promoted_server_is_published_to_etcd_after_a_failover(
     tmp_path: Path, make_topology: Callable[..., MySQLTopology], make_node: Callable[..., Node]
 ) -> None:
     topology = make_topology(replicas=2)
@@ -162,7 +170,7 @@ def test_clients_are_led_to_the_promoted_server(
 
         def published() -> str:
             pairs = node.answers("submit-masters-to-kv-stores/orders", 10) or []
-            return next((one["Value"] for one in pairs if one["Key"] == "mysql/master/orders"), "")
+            return next((pair["Value"] for pair in pairs if pair["Key"] == "mysql/master/orders"), "")
 
         wait_until(lambda: published() == str(master.key), 20, lambda: node.said)
         master.kill()
@@ -176,19 +184,21 @@ def test_clients_are_led_to_the_promoted_server(
                 finally:
                     await store.close()
 
-            return asyncio.run(read()) in {str(one.key) for one in replicas}
+            return asyncio.run(read()) in {str(replica.key) for replica in replicas}
 
         promise.kept(written, lambda: node.said)
-        (new,) = [one for one in replicas if one.variable("read_only") == "0"]
+        (new,) = [replica for replica in replicas if replica.variable("read_only") == "0"]
         wait_until(lambda: published() == str(new.key), 20, lambda: node.said)
 
 
-async def test_a_master_is_confirmed_by_itself_and_by_the_store(tmp_path: Path, mariadb_stage: Stage) -> None:
-    server, store, said = mariadb_stage.server(), await Store.open(tmp_path / "store.db"), list[str]()
+async def test_a_master_is_confirmed_only_if_it_is_writable_and_not_deposed(
+    tmp_path: Path, mariadb_stage: Stage
+) -> None:
+    server, store, reports = mariadb_stage.server(), await Store.open(tmp_path / "store.db"), list[str]()
     settings = from_mapping(
         {"MySQLTopologyUser": server.user, "MySQLTopologyPassword": server.password}
     ).settings
-    confirm = Publishing(store, lambda: settings, acts=lambda: True, report=said.append).masters.confirm
+    confirm = Publishing(store, lambda: settings, acts=lambda: True, report=reports.append).masters.confirm
     try:
         server.execute("SET GLOBAL read_only = 1")
         assert [await confirm(server.key) for _ in range(2)] == [False, False]
@@ -203,4 +213,4 @@ async def test_a_master_is_confirmed_by_itself_and_by_the_store(tmp_path: Path, 
         assert not await confirm(server.key)
     finally:
         await store.close()
-    assert [one.rpartition(": ")[2] for one in said] == ["it is read-only", "it is deposed"]
+    assert [report.rpartition(": ")[2] for report in reports] == ["it is read-only", "it is deposed"]

@@ -22,13 +22,13 @@ from tests.support.outside.proxysql import ADMIN, READERS, WRITERS, ProxySQLStan
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
 
-class Front:
-    def __init__(self, cluster, folder, endings):
+class ReaderRouting:
+    def __init__(self, cluster, folder, cleanup):
         self.cluster, self.messages, agent = cluster, [], free_port()
         self._consul, self._etcd = (
-            f"http://{endings.enter_context(store(folder))}" for store in (consul, etcd)
+            f"http://{cleanup.enter_context(store(folder))}" for store in (consul, etcd)
         )
-        self.proxysql = endings.enter_context(ProxySQLStandIn(cluster.topology.accounts.application))
+        self.proxysql = cleanup.enter_context(ProxySQLStandIn(cluster.topology.accounts.application))
         self.proxysql.fill(*(server.key for server in cluster.servers))
         cluster.watch(
             InstancePollSeconds=1,
@@ -37,19 +37,19 @@ class Front:
             PublishReaders=True,
             ConsulAddress=self._consul.removeprefix("http://"),
             EtcdAddress=self._etcd,
-            WebhookURL=self._receive_webhooks(endings),
+            WebhookURL=self._receive_webhooks(cleanup),
             ProxySQLAdminAddress=self.proxysql.address,
             ProxySQLAdminUser=ADMIN.user,
             ProxySQLAdminPassword=ADMIN.password,
             ProxySQLHostgroups=[f"{WRITERS}/{READERS}"],
         )
-        servers = {f"db{number}:3306": str(one.key) for number, one in enumerate(cluster.servers, 1)}
+        servers = {f"db{number}:3306": str(server.key) for number, server in enumerate(cluster.servers, 1)}
         self.haproxy = HAProxy(
             folder, "orders-readers", "bind :3309", {"port 3308": f"port {agent}", **servers}
         )
-        endings.callback(self.haproxy.stop)
+        cleanup.callback(self.haproxy.stop)
 
-    def _receive_webhooks(self, endings):
+    def _receive_webhooks(self, cleanup):
         messages = self.messages
 
         class Handler(BaseHTTPRequestHandler):
@@ -60,9 +60,9 @@ class Front:
                 self.send_response_only(204)
                 self.end_headers()
 
-        server = endings.enter_context(HTTPServer(("127.0.0.1", 0), Handler))
+        server = cleanup.enter_context(HTTPServer(("127.0.0.1", 0), Handler))
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        endings.callback(server.shutdown)
+        cleanup.callback(server.shutdown)
         return f"http://127.0.0.1:{server.server_port}/"
 
     def read(self, port=None):
@@ -125,44 +125,44 @@ class Front:
 
 
 @pytest.fixture
-def front(program, tmp_path):
-    with healing(program) as cluster, ExitStack() as endings:
-        yield Front(cluster, tmp_path, endings)
+def routing(program, tmp_path):
+    with healing(program) as cluster, ExitStack() as cleanup:
+        yield ReaderRouting(cluster, tmp_path, cleanup)
 
 
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("rounds", [2, 20])
-def test_readers_get_no_error_in_takeovers_and_failovers(front, rounds):
-    cluster = front.cluster
+def test_readers_get_no_error_in_takeovers_and_failovers(routing, rounds):
+    cluster = routing.cluster
     cluster.supervise()
-    old, (new, _) = front.settled()
-    with front.reading_without_errors():
+    old, (new, _) = routing.settled()
+    with routing.reading_without_errors():
         for _ in range(rounds):
             run(cluster, "graceful-master-takeover-auto", "-i", old.key, "-d", new.key)
-            front.settled()[0].kill()
-            old, (new, _) = front.settled()
-    assert [] not in front.messages
+            routing.settled()[0].kill()
+            old, (new, _) = routing.settled()
+    assert [] not in routing.messages
 
 
-def test_a_reader_is_drained_before_its_data_is_deleted(front):
-    cluster = front.cluster
+def test_a_reader_is_drained_before_its_data_is_deleted(routing):
+    cluster = routing.cluster
     cluster.supervise()
-    _, (target, other) = front.settled()
+    _, (target, other) = routing.settled()
     cluster.write()
-    with front.reading_without_errors():
+    with routing.reading_without_errors():
         run(cluster, "rebuild", "-i", target.key, "--confirm")
-        cluster.until(lambda: [str(other.key)] in front.messages)
-        front.settled()
+        cluster.until(lambda: [str(other.key)] in routing.messages)
+        routing.settled()
 
 
-def test_writers_wait_while_the_master_restarts_read_only(front):
-    cluster, (master, _) = front.cluster, front.settled()
+def test_writers_wait_while_the_master_restarts_read_only(routing):
+    cluster, (master, _) = routing.cluster, routing.settled()
     run(cluster, "disable-global-recoveries")
     master.kill()
-    cluster.until(lambda: front.proxysql.servers() == {master.key: "OFFLINE_SOFT"})
+    cluster.until(lambda: routing.proxysql.servers() == {master.key: "OFFLINE_SOFT"})
     master.start()
     cluster.node.wait_instances(cluster.servers)
     time.sleep(2)  # two reports to the Leader
-    assert front.proxysql.servers() == {master.key: "OFFLINE_SOFT"}
+    assert routing.proxysql.servers() == {master.key: "OFFLINE_SOFT"}
     run(cluster, "enable-global-recoveries")
-    cluster.until(lambda: front.proxysql.servers() == {master.key: "ONLINE"})
+    cluster.until(lambda: routing.proxysql.servers() == {master.key: "ONLINE"})
