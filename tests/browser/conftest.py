@@ -1,4 +1,4 @@
-"""A browser, and the page of a node that watches real servers."""
+"""Fixtures for a browser, and for the web page of a node that monitors real servers."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.support.nodes.node import Watched, watching
 
-Open = Callable[..., Page]
+OpenPage = Callable[..., Page]
 
 ALIAS = "orders"
 expect.set_options(timeout=15_000)  # the machine may be busy
@@ -21,9 +21,9 @@ expect.set_options(timeout=15_000)  # the machine may be busy
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Browser]:
-    """Debian's Chromium. Tests that want it are skipped where it is not; in CI that is a failure.
+    """Launch Debian's Chromium. If it is missing, tests are skipped, except in CI, where they fail.
 
-    Ends with its module: until then an event loop runs here, and no asynchronous test can.
+    The fixture ends with its module, because its event loop keeps asynchronous tests from running.
     """
     program = shutil.which("chromium")
     if program is None:
@@ -36,13 +36,13 @@ def browser() -> Iterator[Browser]:
 
 
 @pytest.fixture(scope="package")
-def shown(mysqld: Mysqld) -> Iterator[Watched]:
-    """A master, three replicas and one more below the last of them. Tests leave the tree as it was."""
+def live_cluster(mysqld: Mysqld) -> Iterator[Watched]:
+    """Start a master with three replicas, the last with its own replica. Tests must restore this tree."""
     spec = TopologySpec(replicas=3, below_last=1, semi_sync="lossless")
     settings = {"RestartLeaderAfterSeconds": 30, "AuditToBackendDB": True}
-    with watching(mysqld, spec, **settings) as both:
-        name_cluster(both)
-        yield both
+    with watching(mysqld, spec, **settings) as watched:
+        name_cluster(watched)
+        yield watched
 
 
 def name_cluster(watched: Watched) -> None:
@@ -51,26 +51,26 @@ def name_cluster(watched: Watched) -> None:
 
 
 @pytest.fixture
-def open_page(browser: Browser) -> Iterator[Open]:
-    """``open_page(node, path, width=1280)``. What the page complains about fails the test at its end."""
-    contexts, complaints = [], []
+def open_page(browser: Browser) -> Iterator[OpenPage]:
+    """Yield ``open_page(node, path, width=1280)``. Page and console errors fail the test at its end."""
+    contexts, errors = [], []
 
     def show(watched: Watched, path: str = "", *, width: int = 1280, **more: object) -> Page:
         context = browser.new_context(viewport={"width": width, "height": 800}, **more)  # type: ignore[arg-type]
         contexts.append(context)
         page = context.new_page()
-        page.on("pageerror", lambda error: complaints.append(f"{path}: {error}"))
-        page.on("console", lambda said: complaints.extend(_faults(said.type, said.text)))
+        page.on("pageerror", lambda error: errors.append(f"{path}: {error}"))
+        page.on("console", lambda message: errors.extend(_unexpected_errors(message.type, message.text)))
         page.goto(f"{watched.node.url}/web/{path}")
         return page
 
     yield show
     for context in contexts:
         context.close()
-    assert not complaints
+    assert not errors
 
 
-def _faults(kind: str, text: str) -> list[str]:
-    """Refusals are replies with status 500, and a test may stop the node: the browser lists both."""
+def _unexpected_errors(kind: str, text: str) -> list[str]:
+    """Ignore the errors that tests provoke: status 500 for refusals, network errors for a stopped node."""
     is_expected = "status of 5" in text or "net::ERR_" in text
     return [text] if kind == "error" and not is_expected else []

@@ -1,4 +1,4 @@
-"""The page with made-up states, for sizes and shapes that nobody can start. No node is needed."""
+"""Renders the web page from fake state, for clusters too large or unusual to start. No node is needed."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 
 from playwright.sync_api import Browser, Page, Route
 
-__all__ = ["Meter", "State", "cluster", "draw", "server"]
+__all__ = ["CpuMeter", "State", "cluster", "draw", "server"]
 
 WEB = Path(__file__).parents[2] / "api" / "web"
 URL = "http://page.localhost/web/"
@@ -32,7 +32,7 @@ State = dict[str, Any]
 
 
 def server(name: str, source: str = "", **more: object) -> State:
-    """A healthy server as the page receives it."""
+    """Return the state of a healthy server, as the page receives it."""
     state: State = {
         "InstanceKey": _key(name), "Name": name, "Role": "replica" if source else "master",
         "SourceKey": _key(source), "Depth": 1 if source else 0, "CountReplicas": 0, "Tone": "ok", "Brief": "",
@@ -49,7 +49,7 @@ def server(name: str, source: str = "", **more: object) -> State:
 
 
 def cluster(name: str, master: str = "db1", **more: object) -> State:
-    """A healthy cluster as the page receives it."""
+    """Return the state of a healthy cluster, as the page receives it."""
     successor = {
         "Outcome": "safe",
         "InstanceKey": _key("db2"),
@@ -75,7 +75,7 @@ def _key(name: str) -> State:
 
 
 def draw(browser: Browser, path: str, clusters: Sequence[State], servers: Sequence[State] = ()) -> Page:
-    """The page at an address, with ``store`` of its script for changes."""
+    """Open the page at ``path``, and expose its ``store`` module so that tests can change the state."""
     standing = {
         "Time": _NOW, "Node": "one", "ActingNode": "one", "Term": 1, "IsHealthy": True, "Error": "",
         "Warnings": [], "RecoveriesEnabled": True, "RecoveriesOff": "", "CountUnacknowledged": 0,
@@ -117,8 +117,8 @@ def draw(browser: Browser, path: str, clusters: Sequence[State], servers: Sequen
     return page
 
 
-class Meter:
-    """Processor time of a page's main thread for a script and the frames after it, whatever else runs."""
+class CpuMeter:
+    """Measures the CPU time of a page's main thread for a script and the next frames, regardless of load."""
 
     def __init__(self, page: Page) -> None:
         self._page = page
@@ -128,22 +128,22 @@ class Meter:
         self._idle_ms = min(self.cpu_ms("") for _ in range(5))
 
     def cpu_ms(self, script: str) -> float:
-        before = self._used()
+        before = self._cpu_seconds()
         self._page.evaluate(
             f"async () => {{ {script}; await new Promise(done => setTimeout(done, 20));"
             "const frame = () => new Promise(done => requestAnimationFrame(done));"
             "await frame(); await frame(); }"
         )
-        return (self._used() - before) * 1000 - self._idle_ms
+        return (self._cpu_seconds() - before) * 1000 - self._idle_ms
 
-    def least_ms(self, script: str, *, before: str) -> float:
-        """Of some tries, each after the other script: whatever else the machine does only adds."""
+    def min_cpu_ms(self, script: str, *, before: str) -> float:
+        """Return the minimum of several runs, each after the script ``before``. Other load only adds time."""
         found = []
         for _ in range(4):
             self.cpu_ms(before)
             found.append(self.cpu_ms(script))
         return min(found)
 
-    def _used(self) -> float:
+    def _cpu_seconds(self) -> float:
         metrics = self._session.send("Performance.getMetrics")["metrics"]
-        return float(next(one["value"] for one in metrics if one["name"] == "TaskDuration"))
+        return float(next(metric["value"] for metric in metrics if metric["name"] == "TaskDuration"))

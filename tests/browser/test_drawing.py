@@ -1,4 +1,4 @@
-"""Sizes and shapes of clusters, drawn from made-up states."""
+"""The page draws clusters of many sizes and shapes from fake state."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ from itertools import combinations
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from tests.browser.drawn import Meter, State, cluster, draw, server
+from tests.browser.drawn import CpuMeter, State, cluster, draw, server
 from tests.support.hosts.promises import check_speed
 
 GROUP = {"Name": "g", "State": "ONLINE", "IsSinglePrimary": True}
 
 
-def tree(seed: int, size: int) -> list[State]:
-    chance = random.Random(seed)
+def random_tree(seed: int, size: int) -> list[State]:
+    rng = random.Random(seed)
     servers = [server("db1")]
     for number in range(2, size + 1):
-        source = servers[chance.randrange(min(len(servers), 12))]["Name"]
-        brief = "Lags" if chance.random() < 0.2 else ""
-        servers.append(server(f"db{number}", source, Brief=brief, DataCenter=chance.choice(["fra1", "ams1"])))
+        source = servers[rng.randrange(min(len(servers), 12))]["Name"]
+        brief = "Lags" if rng.random() < 0.2 else ""
+        servers.append(server(f"db{number}", source, Brief=brief, DataCenter=rng.choice(["fra1", "ams1"])))
     return servers
 
 
@@ -31,8 +31,8 @@ def channel(source: str) -> State:
 
 SHAPES: dict[str, list[State]] = {
     "one": [server("db1")],
-    "thirty": tree(1, 30),
-    "two hundred": tree(2, 200),
+    "thirty": random_tree(1, 30),
+    "two hundred": random_tree(2, 200),
     "co-masters": [server("db1", "db2"), server("db2", "db1"), server("db3", "db1"), server("db4", "db2")],
     "ring": [server("db1", "db3"), server("db2", "db1"), server("db3", "db2"), server("db4", "db2")],
     "group": [
@@ -50,7 +50,7 @@ SHAPES: dict[str, list[State]] = {
 
 @pytest.fixture(scope="module")
 def page(browser: Browser) -> Iterator[Page]:
-    """A tree whose servers the tests replace."""
+    """Yield a cluster page whose servers the tests replace."""
     page = draw(browser, "cluster/orders", [cluster("orders")], [server("db1")])
     yield page
     page.close()
@@ -68,22 +68,26 @@ def test_no_card_covers_another(page: Page, shape: str) -> None:
     page.wait_for_function("count => store.get().tree.servers.length === count", arg=len(servers))
     cards = page.locator(".card")
     expect(cards.last).to_be_visible()
-    page.wait_for_timeout(600)  # they glide to their places
+    page.wait_for_timeout(600)  # wait for the cards' animation
     boxes = cards.evaluate_all("all => all.map(one => one.getBoundingClientRect().toJSON())")
     stacked = sum(int(text.split()[0]) - 1 for text in page.locator(".card.stack b").all_inner_texts())
     assert len(boxes) + stacked == len(servers)
-    for one, other in combinations(boxes, 2):
-        beside = one["right"] <= other["left"] or other["right"] <= one["left"]
-        assert beside or one["bottom"] <= other["top"] or other["bottom"] <= one["top"], (one, other)
+    for box, other in combinations(boxes, 2):
+        beside = box["right"] <= other["left"] or other["right"] <= box["left"]
+        assert beside or box["bottom"] <= other["top"] or other["bottom"] <= box["top"], (box, other)
     if shape == "several sources":
         expect(page.locator(".channels text")).to_have_text(["from db2"])
 
 
-def test_many_servers_are_drawn_at_once(page: Page) -> None:
-    """Each with a rule, so that none is stacked."""
-    meter = Meter(page)
-    page.evaluate("all => { window.all = all; }", [one | {"PromotionRule": "prefer"} for one in tree(3, 500)])
-    first = meter.least_ms(f"const servers = all; {SHOW}", before=f"const servers = all.slice(0, 1); {SHOW}")
+def test_500_servers_are_drawn_and_updated_quickly(page: Page) -> None:
+    """Each server has a promotion rule, so that no cards are stacked."""
+    meter = CpuMeter(page)
+    page.evaluate(
+        "all => { window.all = all; }", [state | {"PromotionRule": "prefer"} for state in random_tree(3, 500)]
+    )
+    first = meter.min_cpu_ms(
+        f"const servers = all; {SHOW}", before=f"const servers = all.slice(0, 1); {SHOW}"
+    )
     expect(page.locator(".card")).to_have_count(500)
     change = (
         "const servers = store.get().tree.servers.slice(); servers[%d] = { ...servers[%d], Tone: 'pause' }; "
@@ -94,13 +98,13 @@ def test_many_servers_are_drawn_at_once(page: Page) -> None:
     check_speed(min(changes), 16)
 
 
-def test_many_clusters_are_drawn_at_once_and_keep_still_below_the_pointer(browser: Browser) -> None:
+def test_200_clusters_are_drawn_quickly_and_not_reordered_under_the_pointer(browser: Browser) -> None:
     clusters = [cluster(f"c{number}") for number in range(200)]
     page = draw(browser, "", clusters[:1])
-    meter = Meter(page)
+    meter = CpuMeter(page)
     page.evaluate("all => { window.all = all; }", clusters)
     few = "store.set({ clusters: all.slice(0, 1) }, true)"
-    spent = meter.least_ms("store.set({ clusters: all }, true)", before=few)
+    spent = meter.min_cpu_ms("store.set({ clusters: all }, true)", before=few)
     expect(page.locator(".rows .row")).to_have_count(200)
     check_speed(spent, 200)
 

@@ -1,4 +1,4 @@
-"""A master dies while somebody looks at the page."""
+"""A master dies while the page is open."""
 
 from __future__ import annotations
 
@@ -10,29 +10,29 @@ from playwright.sync_api import expect
 
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.browser.conftest import ALIAS, Open, name_cluster
+from tests.browser.conftest import ALIAS, OpenPage, name_cluster
 from tests.support.nodes.node import Watched, watching
 
 
 @pytest.fixture
-def dying(mysqld: Mysqld) -> Iterator[Watched]:
-    """A cluster of its own, whose master the test kills."""
+def disposable_cluster(mysqld: Mysqld) -> Iterator[Watched]:
+    """Start a separate cluster, whose master the test may kill."""
     settings = {"RestartLeaderAfterSeconds": 30, "AuditToBackendDB": True}
-    with watching(mysqld, TopologySpec(replicas=2, semi_sync="lossless"), **settings) as both:
-        name_cluster(both)
-        yield both
+    with watching(mysqld, TopologySpec(replicas=2, semi_sync="lossless"), **settings) as watched:
+        name_cluster(watched)
+        yield watched
 
 
 @pytest.mark.timeout(240)
 @pytest.mark.long
-def test_a_failover_is_seen_without_a_reload(dying: Watched, open_page: Open) -> None:
-    master = dying.topology.master
-    page, tree = open_page(dying), open_page(dying, f"cluster/{ALIAS}")
+def test_a_failover_is_seen_without_a_reload(disposable_cluster: Watched, open_page: OpenPage) -> None:
+    master = disposable_cluster.topology.master
+    page, tree = open_page(disposable_cluster), open_page(disposable_cluster, f"cluster/{ALIAS}")
     row = page.locator(f'[data-cluster="{ALIAS}"]')
     expect(row).to_contain_text("Healthy")
     expect(tree.locator(".card.master")).to_contain_text(str(master.port))
-    for one in (page, tree):
-        one.evaluate("window.isTheSamePage = true")
+    for tab in (page, tree):
+        tab.evaluate("window.isTheSamePage = true")
 
     master.kill()
     expect(row.locator(".c-state")).to_have_text("Recovered")
@@ -42,18 +42,18 @@ def test_a_failover_is_seen_without_a_reload(dying: Watched, open_page: Open) ->
     expect(tree.locator(".card.master")).not_to_contain_text(str(master.port))
     expect(tree.locator(".boxed")).to_have_text("Detached")
     expect(tree.locator(".card.tone-left")).to_contain_text(str(master.port))
-    for one in (page, tree):
-        assert one.evaluate("window.isTheSamePage")
+    for tab in (page, tree):
+        assert tab.evaluate("window.isTheSamePage")
     tree.reload()
     expect(tree.get_by_role("button", name="Downtime…")).to_be_visible()
     tree.get_by_role("link", name="Last recovery").click()
     expect(tree.get_by_role("heading", level=2).first).to_contain_text("took over")
 
-    dying.node.stop()
+    disposable_cluster.node.stop()
     expect(page.locator(".pulse")).to_have_text("No contact", timeout=6000)
     expect(page.get_by_role("status").first).to_contain_text(re.compile("No contact with orchestray for"))
     expect(page.get_by_role("button", name="Discover").first).to_be_disabled()
-    dying.node.start()
+    disposable_cluster.node.start()
     expect(page.locator(".pulse")).to_have_text("Live", timeout=10_000)
     expect(page.get_by_role("button", name="Discover").first).to_be_enabled()
     assert page.evaluate("window.isTheSamePage")

@@ -1,4 +1,4 @@
-"""The page after a forced failover: what was lost, which hook did not run, and what each server has."""
+"""The page after a forced failover: lost transactions, a hook that did not run, and executed GTID sets."""
 
 import pytest
 from playwright.sync_api import expect
@@ -9,7 +9,7 @@ from tests.support.changes.healing import healing
 
 
 @pytest.mark.long
-def test_the_page_follows_a_loss_from_the_refusal_to_its_exact_size(mysqld, open_page):
+def test_the_page_shows_a_minimum_loss_at_the_refusal_and_the_exact_loss_later(mysqld, open_page):
     with healing(mysqld) as cluster:
         old, _, new = cluster.servers
         hook = "sh -c 'echo {failureClusterAlias}'"

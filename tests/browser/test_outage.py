@@ -17,11 +17,17 @@ pytestmark = pytest.mark.timeout(300)
 
 
 @pytest.mark.long
-def test_from_a_refusal_to_a_forced_failover_and_a_blocked_one(mysqld, open_page) -> None:
+def test_the_page_handles_a_refused_a_forced_and_a_blocked_failover(mysqld, open_page) -> None:
     spec = TopologySpec(replicas=3, semi_sync="lossless")
-    with watching(mysqld, spec, RecoveryPeriodBlockSeconds=3600, RestartLeaderAfterSeconds=30) as shown:
-        name_cluster(shown)
-        node, master, (holder, *behind) = shown.node, shown.topology.master, shown.topology.replicas
+    with watching(
+        mysqld, spec, RecoveryPeriodBlockSeconds=3600, RestartLeaderAfterSeconds=30
+    ) as live_cluster:
+        name_cluster(live_cluster)
+        node, master, (holder, *behind) = (
+            live_cluster.node,
+            live_cluster.topology.master,
+            live_cluster.topology.replicas,
+        )
         for replica in behind:
             replica.execute("STOP REPLICA IO_THREAD")
         master.execute(*(f"CREATE DATABASE lost{number}" for number in range(5)))
@@ -36,8 +42,10 @@ def test_from_a_refusal_to_a_forced_failover_and_a_blocked_one(mysqld, open_page
         def recoveries() -> list[dict]:
             return node.api("v2/recoveries")["Recoveries"]
 
-        refused = wait_until(lambda: [one for one in recoveries() if one["State"] == "refused"], 40)[0]
-        page = open_page(shown, f"recovery/{refused['UID']}")
+        refused = wait_until(
+            lambda: [recovery for recovery in recoveries() if recovery["State"] == "refused"], 40
+        )[0]
+        page = open_page(live_cluster, f"recovery/{refused['UID']}")
         expect(page.locator(".figures .going")).to_contain_text("No writes for")
         page.get_by_role("button", name="Force…").click()
         expect(page.get_by_role("dialog")).to_contain_text("At least 5 transactions")
@@ -48,43 +56,47 @@ def test_from_a_refusal_to_a_forced_failover_and_a_blocked_one(mysqld, open_page
         expect(page.get_by_role("button", name="Force…")).to_have_count(0)
         expect(page.locator(".figures .going")).to_have_count(0)
 
-        (forced,) = wait_until(lambda: [one for one in recoveries() if one["State"] == "done"], 20)
+        (forced,) = wait_until(
+            lambda: [recovery for recovery in recoveries() if recovery["State"] == "done"], 20
+        )
         assert at_least <= forced["NoWritesMs"] / 1000 <= time.monotonic() - died + 1
-        page = open_page(shown, f"recovery/{forced['UID']}")
+        page = open_page(live_cluster, f"recovery/{forced['UID']}")
         expect(page.locator(".figures")).to_contain_text("At least 5 transactions (forced)")
         expect(page.locator(".verdict.safe")).to_have_count(0)
         wait_until(lambda: "orchestray_write_outage_seconds_count 1" in ask(f"{node.url}/metrics")[1], 20)
 
-        (new,) = (one for one in behind if one.variable("read_only") == "0")
-        page = open_page(shown, f"cluster/{ALIAS}", width=390)
+        (new,) = (replica for replica in behind if replica.variable("read_only") == "0")
+        page = open_page(live_cluster, f"cluster/{ALIAS}", width=390)
         expect(page.get_by_role("button", name="Switch master…")).to_be_enabled()
         new.kill()
         expect(page.locator(".head .state")).to_have_text("No master")
         expect(page.get_by_role("button", name="Acknowledge…")).to_be_visible()
-        expect(open_page(shown).locator(".c-why")).to_contain_text("-c ack-cluster-recoveries -a orders")
-        page = open_page(shown, f"cluster/{ALIAS}")
+        expect(open_page(live_cluster).locator(".c-why")).to_contain_text(
+            "-c ack-cluster-recoveries -a orders"
+        )
+        page = open_page(live_cluster, f"cluster/{ALIAS}")
         card(page, new).click()
         page.get_by_role("button", name="Recover now…").click()
         expect(page.get_by_role("dialog")).to_contain_text("would take over")
 
 
-def test_recoveries_that_are_off_are_not_all_well(shown, open_page) -> None:
-    page = open_page(shown)
-    shown.node.api("disable-global-recoveries")
+def test_the_headline_warns_while_recoveries_are_disabled(live_cluster, open_page) -> None:
+    page = open_page(live_cluster)
+    live_cluster.node.api("disable-global-recoveries")
     try:
         expect(page.locator("h1")).to_have_text(f"{ALIAS} has no automatic failover.")
     finally:
-        shown.node.api("enable-global-recoveries")
+        live_cluster.node.api("enable-global-recoveries")
     expect(page.locator("h1")).to_have_text("All is well.")
 
 
-def test_the_audit_says_who_did_what_and_fits_a_phone(shown, open_page) -> None:
-    leaf = shown.topology.below[0]
+def test_the_audit_page_describes_requests_and_fits_a_phone_screen(live_cluster, open_page) -> None:
+    leaf = live_cluster.topology.below[0]
     at = f"{leaf.host}/{leaf.port}"
-    shown.node.api(f"begin-downtime/{at}/ann/{'x' * 120}/1m")
-    shown.node.api(f"end-downtime/{at}")
-    shown.node.api(f"flush-binary-logs/{at}")
-    page = open_page(shown, "audit", width=390)
+    live_cluster.node.api(f"begin-downtime/{at}/ann/{'x' * 120}/1m")
+    live_cluster.node.api(f"end-downtime/{at}")
+    live_cluster.node.api(f"flush-binary-logs/{at}")
+    page = open_page(live_cluster, "audit", width=390)
     expect(page.locator(".events")).to_contain_text(f"requested flush-binary-logs ({leaf.key})")
     expect(page.locator(".events")).not_to_contain_text("/api/")
     assert page.evaluate(

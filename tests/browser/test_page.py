@@ -1,4 +1,4 @@
-"""What people do with the page, in a real browser on a live cluster."""
+"""Common tasks on the web page, in a real browser with a live cluster."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Locator, Page, expect
 
 from services.sandbox.server import MySQLServer
-from tests.browser.conftest import ALIAS, Open
+from tests.browser.conftest import ALIAS, OpenPage
 from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import Watched
 
-A_LOOK_MS = 300
-"""A plan cannot be confirmed before anybody can have seen it."""
+CONFIRM_DELAY_MS = 300
+"""The page accepts no confirmation until the user has had time to see the plan."""
 
 
 def card(page: Page, server: MySQLServer) -> Locator:
@@ -27,17 +27,19 @@ def card(page: Page, server: MySQLServer) -> Locator:
 
 def confirm(page: Page, verb: str) -> None:
     page.get_by_role("dialog").get_by_role("button", name=verb, exact=True).hover()
-    page.wait_for_timeout(A_LOOK_MS)
+    page.wait_for_timeout(CONFIRM_DELAY_MS)
     page.get_by_role("dialog").get_by_role("button", name=verb, exact=True).click()
 
 
-def source_of(shown: Watched, server: MySQLServer) -> str:
-    key = shown.node.instances()[str(server.key)]["MasterKey"]
+def source_of(live_cluster: Watched, server: MySQLServer) -> str:
+    key = live_cluster.node.instances()[str(server.key)]["MasterKey"]
     return f"{key['Hostname']}:{key['Port']}"
 
 
-def test_the_overview_says_how_it_is_and_who_would_take_over(shown: Watched, open_page: Open) -> None:
-    page = open_page(shown)
+def test_the_overview_shows_cluster_health_and_the_expected_successor(
+    live_cluster: Watched, open_page: OpenPage
+) -> None:
+    page = open_page(live_cluster)
     row = page.locator(f'[data-cluster="{ALIAS}"]')
     expect(row).to_contain_text("Healthy")
     expect(row.locator(".c-size")).to_have_text("5")
@@ -45,29 +47,37 @@ def test_the_overview_says_how_it_is_and_who_would_take_over(shown: Watched, ope
     expect(page.locator("h1")).to_have_text("All is well.")
     expect(page.locator(".pulse")).to_have_text("Live")
     row.get_by_role("link", name=ALIAS).click()
-    expect(card(page, shown.topology.master)).to_contain_text("master")
+    expect(card(page, live_cluster.topology.master)).to_contain_text("master")
     expect(page).to_have_url(re.compile(f"/web/cluster/{ALIAS}$"))
 
 
-def test_a_server_is_dragged_and_moved_once_that_is_confirmed(shown: Watched, open_page: Open) -> None:
-    leaf, master, before = shown.topology.below[0], shown.topology.master, shown.topology.replicas[-1]
-    page = open_page(shown, f"cluster/{ALIAS}")
+def test_a_dragged_server_is_moved_only_after_confirmation(
+    live_cluster: Watched, open_page: OpenPage
+) -> None:
+    leaf, master, before = (
+        live_cluster.topology.below[0],
+        live_cluster.topology.master,
+        live_cluster.topology.replicas[-1],
+    )
+    page = open_page(live_cluster, f"cluster/{ALIAS}")
     for target in (master, before):  # there and back again
         card(page, leaf).drag_to(card(page, target), steps=8)
         dialog = page.get_by_role("dialog")
         expect(dialog.get_by_role("heading")).to_contain_text("Move")
-        assert source_of(shown, leaf) != str(target.key), "nothing happens before it is confirmed"
+        assert source_of(live_cluster, leaf) != str(target.key), "nothing happens before it is confirmed"
         confirm(page, "Move")
         expect(dialog).to_have_count(0)
-        wait_until(lambda: source_of(shown, leaf) == str(target.key), 20, "it replicates from there")  # noqa: B023
+        wait_until(lambda: source_of(live_cluster, leaf) == str(target.key), 20, "it replicates from there")  # noqa: B023
         level = "2" if target is master else "3"
         expect(card(page, leaf)).to_have_attribute("aria-level", level)
         expect(card(page, leaf)).to_be_in_viewport(ratio=0.99)
 
 
-def test_an_impossible_target_says_why_before_the_drop_and_after(shown: Watched, open_page: Open) -> None:
-    source, leaf = shown.topology.replicas[-1], shown.topology.below[0]
-    page = open_page(shown, f"cluster/{ALIAS}")
+def test_an_invalid_drop_target_shows_the_reason_before_and_after_the_drop(
+    live_cluster: Watched, open_page: OpenPage
+) -> None:
+    source, leaf = live_cluster.topology.replicas[-1], live_cluster.topology.below[0]
+    page = open_page(live_cluster, f"cluster/{ALIAS}")
     card(page, source).hover()
     page.mouse.down()
     card(page, leaf).hover()
@@ -82,9 +92,13 @@ def test_an_impossible_target_says_why_before_the_drop_and_after(shown: Watched,
 
 
 @pytest.mark.long
-def test_the_keyboard_alone_moves_a_server(shown: Watched, open_page: Open) -> None:
-    leaf, master, before = shown.topology.below[0], shown.topology.master, shown.topology.replicas[-1]
-    page = open_page(shown)
+def test_the_keyboard_alone_moves_a_server(live_cluster: Watched, open_page: OpenPage) -> None:
+    leaf, master, before = (
+        live_cluster.topology.below[0],
+        live_cluster.topology.master,
+        live_cluster.topology.replicas[-1],
+    )
+    page = open_page(live_cluster)
     expect(page.locator(".rows .row")).to_have_count(1)
     page.keyboard.press("/")
     page.keyboard.type(str(leaf.port))
@@ -92,55 +106,59 @@ def test_the_keyboard_alone_moves_a_server(shown: Watched, open_page: Open) -> N
     page.keyboard.press("Enter")
     expect(page.get_by_role("heading", level=2)).to_contain_text(str(leaf.port))
     card(page, leaf).focus()
-    for way, target in ((["ArrowLeft", "ArrowLeft"], master), ([], before)):
+    for arrow_keys, target in ((["ArrowLeft", "ArrowLeft"], master), ([], before)):
         page.keyboard.press("m")
         if target is before:
-            go_to(page, before)
-        for key in way:
+            focus_with_arrow_keys(page, before)
+        for key in arrow_keys:
             page.keyboard.press(key)
         expect(card(page, target)).to_have_class(re.compile(r"\bcan\b.*\bover\b"))
         page.keyboard.press("Enter")
         dialog = page.get_by_role("dialog")
         expect(dialog.get_by_role("button", name="Move", exact=True)).to_be_focused()
-        page.wait_for_timeout(A_LOOK_MS)
+        page.wait_for_timeout(CONFIRM_DELAY_MS)
         page.keyboard.press("Enter")
-        wait_until(lambda: source_of(shown, leaf) == str(target.key), 20, "it replicates from there")  # noqa: B023
+        wait_until(lambda: source_of(live_cluster, leaf) == str(target.key), 20, "it replicates from there")  # noqa: B023
         expect(dialog).to_have_count(0)
         expect(card(page, leaf)).to_have_attribute("aria-level", "2" if target is master else "3")
         card(page, leaf).focus()
 
 
-def go_to(page: Page, server: MySQLServer) -> None:
-    """By the arrows, among those of the same column."""
+def focus_with_arrow_keys(page: Page, server: MySQLServer) -> None:
+    """Move the focus to a server in the same column."""
     for key in ["ArrowUp"] * 5 + ["ArrowDown"] * 5:
         if card(page, server).evaluate("one => one === document.activeElement"):
             return
         page.keyboard.press(key)
 
 
-def test_what_people_and_servers_say_stays_text(shown: Watched, open_page: Open) -> None:
+def test_html_in_tags_downtimes_and_searches_is_shown_as_text(
+    live_cluster: Watched, open_page: OpenPage
+) -> None:
     hostile = "<img src=x onerror=document.title='hacked'>"
-    leaf, text = shown.topology.below[0].key, quote(hostile)
+    leaf, text = live_cluster.topology.below[0].key, quote(hostile)
     at = f"{leaf.hostname}/{leaf.port}"
-    shown.node.api(f"tag/{at}?tag=owner={text}")
-    shown.node.api(f"begin-downtime/{at}/{text}/{text}/10m")
+    live_cluster.node.api(f"tag/{at}?tag=owner={text}")
+    live_cluster.node.api(f"begin-downtime/{at}/{text}/{text}/10m")
     try:
-        page = open_page(shown, f"cluster/{ALIAS}/{at}")
+        page = open_page(live_cluster, f"cluster/{ALIAS}/{at}")
         expect(page.locator(".panel")).to_contain_text(f"owner={hostile}")
         expect(page.locator(".panel")).to_contain_text(f"{hostile}: {hostile}")  # of the downtime
-        page.goto(f"{shown.node.url}/web/clusters?search={text}")
+        page.goto(f"{live_cluster.node.url}/web/clusters?search={text}")
         expect(page.get_by_role("combobox")).to_have_value(hostile)
         assert page.locator("img").count() == 0
         assert "hacked" not in page.title()
     finally:
-        shown.node.api(f"end-downtime/{at}")
-        shown.node.api(f"untag/{at}?tag=owner")
+        live_cluster.node.api(f"end-downtime/{at}")
+        live_cluster.node.api(f"untag/{at}?tag=owner")
 
 
-def test_who_may_only_look_sees_why(shown: Watched, open_page: Open) -> None:
-    leaf = shown.topology.below[0]
-    with read_only(shown):
-        page = open_page(shown, f"cluster/{ALIAS}/{leaf.key.hostname}/{leaf.key.port}")
+def test_a_read_only_user_is_told_why_changes_are_disabled(
+    live_cluster: Watched, open_page: OpenPage
+) -> None:
+    leaf = live_cluster.topology.below[0]
+    with read_only(live_cluster):
+        page = open_page(live_cluster, f"cluster/{ALIAS}/{leaf.key.hostname}/{leaf.key.port}")
         expect(page.locator(".looks")).to_have_text("Read-only")
         expect(page.locator(".panel")).to_contain_text("Replication")
         expect(page.locator(".panel button[data-act]")).to_have_count(0)
@@ -150,21 +168,23 @@ def test_who_may_only_look_sees_why(shown: Watched, open_page: Open) -> None:
 
 
 @contextmanager
-def read_only(shown: Watched) -> Iterator[None]:
-    def becomes(it: bool) -> None:
-        shown.node.configure(ReadOnly=it)
-        shown.node.signal(signal.SIGHUP)
-        wait_until(lambda: shown.node.api("v2/session")["MayChange"] is not it, 20, "its settings are read")
+def read_only(live_cluster: Watched) -> Iterator[None]:
+    def set_read_only(value: bool) -> None:
+        live_cluster.node.configure(ReadOnly=value)
+        live_cluster.node.signal(signal.SIGHUP)
+        wait_until(
+            lambda: live_cluster.node.api("v2/session")["MayChange"] is not value, 20, "its settings are read"
+        )
 
-    becomes(True)
+    set_read_only(True)
     try:
         yield
     finally:
-        becomes(False)
+        set_read_only(False)
 
 
-def test_the_first_view_is_small(shown: Watched, open_page: Open) -> None:
-    page = open_page(shown)
+def test_the_first_page_load_transfers_less_than_300_kb(live_cluster: Watched, open_page: OpenPage) -> None:
+    page = open_page(live_cluster)
     expect(page.locator(".rows .row")).to_have_count(1)
     sizes = "performance.getEntries().map(one => one.transferSize || 0)"
     assert 10_000 < sum(page.evaluate(sizes)) < 300_000
@@ -172,9 +192,13 @@ def test_the_first_view_is_small(shown: Watched, open_page: Open) -> None:
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 @pytest.mark.parametrize("path", ["", f"cluster/{ALIAS}"])
-def test_axe_finds_nothing_serious(shown: Watched, open_page: Open, path: str, scheme: str) -> None:
-    page = open_page(shown, path, color_scheme=scheme)
+def test_axe_finds_no_serious_accessibility_violation(
+    live_cluster: Watched, open_page: OpenPage, path: str, scheme: str
+) -> None:
+    page = open_page(live_cluster, path, color_scheme=scheme)
     expect(page.locator(".rows .row, .card").first).to_be_visible()
     found = Axe().run(page).response["violations"]
-    serious = [one for one in found if one["impact"] in ("serious", "critical")]
-    assert not serious, [(one["id"], [node["html"][:200] for node in one["nodes"]][:5]) for one in serious]
+    serious = [violation for violation in found if violation["impact"] in ("serious", "critical")]
+    assert not serious, [
+        (violation["id"], [node["html"][:200] for node in violation["nodes"]][:5]) for violation in serious
+    ]

@@ -1,4 +1,4 @@
-"""Whatever changes something shows its plan first, and what is refused says why."""
+"""Every change on the page shows its plan first, and every refusal shows its reason."""
 
 from __future__ import annotations
 
@@ -9,29 +9,29 @@ import pytest
 from playwright.sync_api import Locator, Page, expect
 
 from services.sandbox.server import MySQLServer
-from tests.browser.conftest import ALIAS, Open
+from tests.browser.conftest import ALIAS, OpenPage
 from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import Watched
 
 HOSTILE = "<img src=x onerror=document.title='hacked'>"
 
 
-def server_page(open_page: Open, shown: Watched, server: MySQLServer) -> Page:
-    page = open_page(shown, f"cluster/{ALIAS}/{server.key.hostname}/{server.key.port}")
+def server_page(open_page: OpenPage, live_cluster: Watched, server: MySQLServer) -> Page:
+    page = open_page(live_cluster, f"cluster/{ALIAS}/{server.key.hostname}/{server.key.port}")
     expect(page.get_by_role("heading", level=2)).to_contain_text(str(server.port))
     return page
 
 
-def opened(page: Page, name: str) -> Locator:
-    """The dialog behind a button."""
+def open_dialog(page: Page, name: str) -> Locator:
+    """Click a button and return the dialog that it opens."""
     page.get_by_role("button", name=name, exact=True).click()
     return page.get_by_role("dialog")
 
 
-def test_a_replica_is_made_master_and_the_old_one_again(shown: Watched, open_page: Open) -> None:
-    old, new = shown.topology.master, shown.topology.replicas[0]
-    page = server_page(open_page, shown, new)
-    dialog = opened(page, "Make master…")
+def test_the_master_is_switched_to_a_replica_and_back(live_cluster: Watched, open_page: OpenPage) -> None:
+    old, new = live_cluster.topology.master, live_cluster.topology.replicas[0]
+    page = server_page(open_page, live_cluster, new)
+    dialog = open_dialog(page, "Make master…")
     expect(dialog.get_by_role("heading")).to_contain_text(f"{new.key} the master of {ALIAS}")
     expect(dialog.get_by_role("listitem").filter(has_text="writable")).not_to_have_count(0)
     expect(dialog).to_contain_text("Nothing is lost")
@@ -44,17 +44,19 @@ def test_a_replica_is_made_master_and_the_old_one_again(shown: Watched, open_pag
     assert [server.variable("read_only") for server in (old, new)] == ["1", "0"]
 
     page.locator(f'.card[data-id="{old.key}"]').click()
-    opened(page, "Make master…").get_by_role("button", name="Switch master").click()
+    open_dialog(page, "Make master…").get_by_role("button", name="Switch master").click()
     expect(page.locator(".card.master")).to_contain_text(str(old.port))
-    shown.node.wait_settled(old, shown.topology.replicas)
+    live_cluster.node.wait_settled(old, live_cluster.topology.replicas)
 
 
-def test_a_refusal_has_the_reason_and_gives_the_focus_back(shown: Watched, open_page: Open) -> None:
-    replica = shown.topology.replicas[0]
-    page = server_page(open_page, shown, replica)
+def test_a_refusal_shows_its_reason_and_restores_the_focus(
+    live_cluster: Watched, open_page: OpenPage
+) -> None:
+    replica = live_cluster.topology.replicas[0]
+    page = server_page(open_page, live_cluster, replica)
     replica.execute("SET GLOBAL read_only = OFF")
     try:
-        dialog = opened(page, "Make master…")
+        dialog = open_dialog(page, "Make master…")
         expect(dialog.get_by_role("alert")).to_contain_text("is writable: make it read-only first")
         expect(dialog).to_contain_text("Nothing was changed.")
         page.keyboard.press("Escape")
@@ -64,34 +66,34 @@ def test_a_refusal_has_the_reason_and_gives_the_focus_back(shown: Watched, open_
 
 
 @pytest.mark.long
-def test_a_plan_that_is_old_is_made_anew(shown: Watched, open_page: Open) -> None:
-    master, (first, second, source) = shown.topology.master, shown.topology.replicas
-    page = server_page(open_page, shown, source)
-    dialog = opened(page, "Move its 1 replica…")
+def test_a_stale_plan_is_recomputed_instead_of_executed(live_cluster: Watched, open_page: OpenPage) -> None:
+    master, (first, second, source) = live_cluster.topology.master, live_cluster.topology.replicas
+    page = server_page(open_page, live_cluster, source)
+    dialog = open_dialog(page, "Move its 1 replica…")
     dialog.get_by_role("button", name=str(first.key)).click()
     confirm = dialog.get_by_role("button", name="Move", exact=False)
     expect(confirm).to_be_enabled()
-    paths = [f"{one.key.hostname}/{one.key.port}" for one in (second, source, master)]
-    shown.node.api(f"relocate/{paths[0]}/{paths[1]}")
+    paths = [f"{server.key.hostname}/{server.key.port}" for server in (second, source, master)]
+    live_cluster.node.api(f"relocate/{paths[0]}/{paths[1]}")
     try:
         confirm.click()
         expect(dialog).to_contain_text("The topology has changed meanwhile, and nothing was done.")
         expect(dialog.get_by_role("listitem").first).to_contain_text(str(second.key))
         dialog.get_by_role("button", name="Cancel").click()
     finally:
-        shown.node.api(f"relocate/{paths[0]}/{paths[2]}")
-        shown.node.wait_settled(master, shown.topology.replicas)
+        live_cluster.node.api(f"relocate/{paths[0]}/{paths[2]}")
+        live_cluster.node.wait_settled(master, live_cluster.topology.replicas)
 
 
-def test_a_downtime_has_a_reason_in_any_letters(shown: Watched, open_page: Open) -> None:
-    leaf = shown.topology.below[0]
-    page = server_page(open_page, shown, leaf)
-    dialog = opened(page, "Downtime…")
+def test_a_downtime_reason_may_contain_special_characters(live_cluster: Watched, open_page: OpenPage) -> None:
+    leaf = live_cluster.topology.below[0]
+    page = server_page(open_page, live_cluster, leaf)
+    dialog = open_dialog(page, "Downtime…")
     dialog.get_by_label("Reason").fill(f"disk #1/2? {HOSTILE}")
     dialog.get_by_label("Owner").fill("eva")
     dialog.get_by_role("button", name="Begin").click()
     expect(page.locator(".panel")).to_contain_text(f"disk #1/2? {HOSTILE}")
-    dialog = opened(page, "End downtime…")
+    dialog = open_dialog(page, "End downtime…")
     expect(dialog).to_contain_text("(eva)")
     dialog.get_by_role("button", name="End it").click()
     expect(page.get_by_role("button", name="Downtime…", exact=True)).to_be_visible()
@@ -99,9 +101,9 @@ def test_a_downtime_has_a_reason_in_any_letters(shown: Watched, open_page: Open)
     assert "hacked" not in page.title()
 
 
-def test_a_host_that_cannot_exist_is_refused_as_text(shown: Watched, open_page: Open) -> None:
-    page = open_page(shown)
-    dialog = opened(page, "Discover…")
+def test_an_invalid_hostname_is_refused_and_shown_as_text(live_cluster: Watched, open_page: OpenPage) -> None:
+    page = open_page(live_cluster)
+    dialog = open_dialog(page, "Discover…")
     dialog.get_by_label("Host").fill(HOSTILE)
     dialog.get_by_role("button", name="Discover").click()
     expect(dialog.get_by_role("alert")).to_contain_text("<img src=x")
@@ -110,18 +112,20 @@ def test_a_host_that_cannot_exist_is_refused_as_text(shown: Watched, open_page: 
 
 
 @pytest.fixture
-def read_only(shown: Watched) -> Iterator[Watched]:
+def read_only(live_cluster: Watched) -> Iterator[Watched]:
     def switch(value: bool) -> None:
-        shown.node.configure(ReadOnly=value)
-        shown.node.signal(signal.SIGHUP)
-        wait_until(lambda: shown.node.api("v2/session")["MayChange"] is not value, 10, "it is reloaded")
+        live_cluster.node.configure(ReadOnly=value)
+        live_cluster.node.signal(signal.SIGHUP)
+        wait_until(
+            lambda: live_cluster.node.api("v2/session")["MayChange"] is not value, 10, "it is reloaded"
+        )
 
     switch(True)
-    yield shown
+    yield live_cluster
     switch(False)
 
 
-def test_who_may_only_look_sees_no_actions(read_only: Watched, open_page: Open) -> None:
+def test_a_read_only_user_sees_no_action_buttons(read_only: Watched, open_page: OpenPage) -> None:
     page = server_page(open_page, read_only, read_only.topology.replicas[0])
     expect(page.locator(".panel")).to_contain_text("Promotion rule")
     texts = page.locator(".panel button").all_inner_texts()

@@ -10,7 +10,7 @@ from tests.support.changes.healing import healing
 
 
 @pytest.mark.long
-def test_a_replica_is_rebuilt(mysqld, open_page):
+def test_a_replica_is_rebuilt_from_the_page_after_confirmation(mysqld, open_page):
     with healing(mysqld) as cluster:
         master, target = cluster.watch().settled(), cluster.servers[2]
         cluster.supervise(target)

@@ -1,4 +1,4 @@
-"""A recovery on the page: its steps, what its hooks said, and its acknowledgement."""
+"""A recovery on the page: its steps, the output of its hooks, and its acknowledgement."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from playwright.sync_api import expect
 
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.browser.conftest import ALIAS, Open, name_cluster
+from tests.browser.conftest import ALIAS, OpenPage, name_cluster
 from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import Watched, watching
 
@@ -22,17 +22,19 @@ _HOOK = f"printf '%s ' '{_HOSTILE}'; printf '%04000d' 7"
 
 @pytest.fixture(scope="module")
 def recovered(mysqld: Mysqld) -> Iterator[Watched]:
-    """A cluster whose master was killed and replaced."""
+    """Yield a cluster whose master was killed and replaced."""
     settings = {"AuditToBackendDB": True, "PostMasterFailoverProcesses": [_HOOK]}
-    with watching(mysqld, TopologySpec(replicas=2, semi_sync="lossless"), **settings) as both:
-        name_cluster(both)
-        both.topology.master.kill()
-        wait_until(lambda: both.node.api("v2/recoveries")["Recoveries"], 30, "it is recovered")
-        wait_until(lambda: both.node.api("v2/recoveries")["Recoveries"][0]["State"] == "done", 30, "it ends")
-        yield both
+    with watching(mysqld, TopologySpec(replicas=2, semi_sync="lossless"), **settings) as watched:
+        name_cluster(watched)
+        watched.topology.master.kill()
+        wait_until(lambda: watched.node.api("v2/recoveries")["Recoveries"], 30, "it is recovered")
+        wait_until(
+            lambda: watched.node.api("v2/recoveries")["Recoveries"][0]["State"] == "done", 30, "it ends"
+        )
+        yield watched
 
 
-def test_it_is_read_and_acknowledged(recovered: Watched, open_page: Open) -> None:
+def test_a_recovery_is_shown_and_acknowledged_on_the_page(recovered: Watched, open_page: OpenPage) -> None:
     page = open_page(recovered, "recoveries")
     row = page.get_by_role("row").filter(has_text=ALIAS)
     expect(row).to_contain_text("Not acknowledged")
@@ -58,7 +60,9 @@ def test_it_is_read_and_acknowledged(recovered: Watched, open_page: Open) -> Non
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 @pytest.mark.parametrize("path", ["recoveries", "audit", "nodes", f"rehearsal/{ALIAS}", "recovery/"])
-def test_axe_finds_nothing_serious(recovered: Watched, open_page: Open, path: str, scheme: str) -> None:
+def test_axe_finds_no_serious_accessibility_violation(
+    recovered: Watched, open_page: OpenPage, path: str, scheme: str
+) -> None:
     if path == "recovery/":
         path += recovered.node.api("v2/recoveries")["Recoveries"][0]["UID"]
     page = open_page(recovered, path, color_scheme=scheme)
@@ -66,5 +70,7 @@ def test_axe_finds_nothing_serious(recovered: Watched, open_page: Open, path: st
         page.locator(".verdict, .recoveries .row + .row, .event, .recoveries .c-what").first
     ).to_be_visible()
     found = Axe().run(page).response["violations"]
-    serious = [one for one in found if one["impact"] in ("serious", "critical")]
-    assert not serious, [(one["id"], [node["html"][:200] for node in one["nodes"]][:5]) for one in serious]
+    serious = [violation for violation in found if violation["impact"] in ("serious", "critical")]
+    assert not serious, [
+        (violation["id"], [node["html"][:200] for node in violation["nodes"]][:5]) for violation in serious
+    ]
