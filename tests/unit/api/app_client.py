@@ -1,4 +1,4 @@
-"""The application over a `MemoryNode`, called without a network."""
+"""Helpers that call the application in-process, with a `MemoryNode` behind it."""
 
 from __future__ import annotations
 
@@ -16,24 +16,24 @@ from tests.unit.api.memory_node import MemoryNode, fleet, settings
 
 __all__ = ["client_of", "memory_node"]
 
-_EMPTY: list[bytes] = []
-"""A store without rows, once there is one: a copy is opened in a tenth of the time that its making takes."""
+_EMPTY_STORE: list[bytes] = []
+"""Caches the bytes of an empty store, because opening a copy is ten times faster than creating one."""
 
 
 async def _new_store(file: Path) -> Store:
-    if not _EMPTY:
+    if not _EMPTY_STORE:
         await (await Store.open(file)).close()
-        _EMPTY.append(await asyncio.to_thread(file.read_bytes))
-    await asyncio.to_thread(file.write_bytes, _EMPTY[0])
+        _EMPTY_STORE.append(await asyncio.to_thread(file.read_bytes))
+    await asyncio.to_thread(file.write_bytes, _EMPTY_STORE[0])
     return await Store.open(file)
 
 
 @asynccontextmanager
 async def memory_node(directory: Path, **keys: object) -> AsyncIterator[MemoryNode]:
-    """A node that knows `fleet`, with a store of its own in ``directory`` and these settings."""
+    """Yield a node that knows the servers of `fleet`, with these settings and a store in ``directory``."""
     store = await _new_store(directory / "store.sqlite3")
     node = MemoryNode(store, settings=settings(**keys))
-    node.show(fleet())
+    node.set_instances(fleet())
     try:
         yield node
     finally:
@@ -43,7 +43,7 @@ async def memory_node(directory: Path, **keys: object) -> AsyncIterator[MemoryNo
 def client_of(
     served: MemoryNode | FastAPI, *, peer: str = "127.0.0.1", base_url: str = "http://127.0.0.1:3000"
 ) -> httpx.AsyncClient:
-    """A caller at the address ``peer``. Crashes are answered, not raised, as behind a real server."""
+    """Return a client with the address ``peer``. As with a real server, a crash becomes a 500 reply."""
     app = served if isinstance(served, FastAPI) else create_app(served)
     transport = httpx.ASGITransport(app, raise_app_exceptions=False, client=(peer, 54321))
     return httpx.AsyncClient(transport=transport, base_url=base_url, headers={"user-agent": "curl/8"})

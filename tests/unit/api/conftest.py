@@ -1,4 +1,4 @@
-"""A node and a caller on its own host, for tests of the API."""
+"""Fixtures for the API tests: a node, and a client on the same host."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from tests.unit.api.memory_node import MemoryNode
 
 
 @pytest.fixture(autouse=True)
-def led_to(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """What is wrong with names that are registered: there are no servers here to compare."""
+def hostname_mismatches(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Stub the check that a registered name points to its server. Append a reason to make the check fail."""
     reasons = [""]
 
     async def why_not_same_server(*_arguments: object, **_named: object) -> str:

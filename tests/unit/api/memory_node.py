@@ -1,4 +1,4 @@
-"""A node without actors, for tests of the API: real values, a real store, changes written down."""
+"""A fake node without actors for the API tests. It has a real store and records the requested changes."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ def replica(key: InstanceKey, of: InstanceKey, **facts: object) -> Instance:
 
 
 def fleet() -> tuple[Instance, ...]:
-    """A master with two replicas, of which one is broken, and a server that stands alone."""
+    """Return a master with two replicas, one of them broken, and a standalone server."""
     return (
         master(M, replicas=(R1, R2), suggested_cluster_alias="orders", data_center="dc1"),
         replica(R1, M, data_center="dc1"),
@@ -114,7 +114,7 @@ def snapshot(instances: Iterable[Instance]) -> Topology:
 
 @dataclass
 class MemoryNode:
-    """Implements ``services.node.interface.Node``. Requested changes are recorded in ``done``."""
+    """Implements ``services.node.interface.Node``. Requested changes are recorded in ``calls``."""
 
     store: Store
     settings: Settings = field(default_factory=settings)
@@ -126,7 +126,7 @@ class MemoryNode:
     is_leader: bool = True
     error: str = ""
     events: EventLog = field(default_factory=EventLog)
-    done: list[tuple[object, ...]] = field(default_factory=list)
+    calls: list[tuple[object, ...]] = field(default_factory=list)
     fails_with: BaseException | None = None
     promotes: InstanceKey | None = None
     raft: MemberStatus | None = None
@@ -134,11 +134,11 @@ class MemoryNode:
     measured: Samples = field(default_factory=Samples)
     past: ReplicationHistory = field(default_factory=ReplicationHistory)
     errant_in: tuple[str, ...] = ()
-    acts: LeaderInfo = field(default_factory=lambda: LeaderInfo(me="node-1", term=1))
+    leader_info: LeaderInfo = field(default_factory=lambda: LeaderInfo(me="node-1", term=1))
     secret: Secret = SECRET
-    wins: bool = True
+    wins_election: bool = True
 
-    def show(self, instances: Iterable[Instance]) -> None:
+    def set_instances(self, instances: Iterable[Instance]) -> None:
         self.topology = snapshot(instances)
         self.analysis = analyze(self.topology, AnalysisPolicy())
 
@@ -158,54 +158,56 @@ class MemoryNode:
             raft=self.raft,
         )
 
-    def _note(self, *what: object) -> None:
+    def _record(self, *call: object) -> None:
         if self.fails_with is not None:
             raise self.fails_with
-        self.done.append(what)
+        self.calls.append(call)
 
     def acting(self) -> LeaderInfo:
-        return replace(self.acts, node=self.acts.me if self.is_leader else self.acts.node)
+        return replace(
+            self.leader_info, node=self.leader_info.me if self.is_leader else self.leader_info.node
+        )
 
     async def forwarding_secret(self) -> Secret:
         return self.secret
 
     async def catch_up(self) -> None:
-        self.done.append(("catch-up",))
+        self.calls.append(("catch-up",))
 
     async def discover(self, key: InstanceKey, *, background: bool = False) -> Instance | None:
-        self._note("discover", key, background)
+        self._record("discover", key, background)
         return None if background else self.topology.instances.get(key)
 
     async def locate_errant(self, key: InstanceKey) -> tuple[str, ...]:
-        self._note("locate-errant", key)
+        self._record("locate-errant", key)
         return self.errant_in
 
     async def refresh(self, key: InstanceKey) -> None:
-        self._note("refresh", key)
+        self._record("refresh", key)
 
     async def hostname_resolves(self) -> dict[str, tuple[str, int]]:
         return {"db-alias": ("db-7.example.com", 1_700_000_000_000_000_000)}
 
     async def reset_hostname_resolves(self) -> None:
-        self._note("reset-hostname-resolves")
+        self._record("reset-hostname-resolves")
 
     async def forget(self, key: InstanceKey) -> None:
-        self._note("forget", key)
+        self._record("forget", key)
 
     async def forget_cluster(self, cluster: Cluster) -> None:
-        self._note("forget-cluster", cluster.name)
+        self._record("forget-cluster", cluster.name)
 
     async def recover(
         self, key: InstanceKey, *, candidate: InstanceKey | None, skip_hooks: bool, caller: str
     ) -> InstanceKey:
-        self._note("recover", key, candidate, skip_hooks, caller)
+        self._record("recover", key, candidate, skip_hooks, caller)
         if self.promotes is None:
             raise RefusedError("Recovery not attempted", key)
         return candidate or self.promotes
 
     async def operate(self, request: OperationRequest, *, dry_run: bool) -> OperationResult:
-        """Plans it as the acting node does, and changes nothing."""
-        self._note("operate", request, dry_run)
+        """Plan the operation as the leader would, without executing it."""
+        self._record("operate", request, dry_run)
         instances = tuple(self.topology.instances.values())
         plan = plan_operation(request, instances, operation_policy(self.settings, request.name))
         if isinstance(plan, Refusal):
@@ -213,50 +215,50 @@ class MemoryNode:
         return OperationResult(plan=plan, instances=() if dry_run else instances)
 
     async def cancel_operation(self, uid: str, *, caller: str) -> None:
-        self._note("cancel-operation", uid, caller)
+        self._record("cancel-operation", uid, caller)
 
     async def acknowledge(self, which: RecoveryFilter, *, comment: str, owner: str) -> int:
-        self._note("acknowledge", which, comment, owner)
+        self._record("acknowledge", which, comment, owner)
         return await self.store.recoveries.acknowledge(which, owner=owner, comment=comment, at=utc_now())
 
     async def register(self, request: Request[T]) -> T:
-        """In the store, as the acting node does; nothing of it shows on the instances."""
+        """Write the registration to the store as the leader would. The instances do not reflect it."""
         if not isinstance(request, AuditRequest):
-            self._note("register", request)
+            self._record("register", request)
         result = await request.carry_out(RequestContext(self.store, self.settings))
         self.global_recoveries_enabled = await self.store.registrations.recoveries_enabled(utc_now())
         return result
 
     async def follow_promotion(self, old: InstanceKey, new: InstanceKey) -> None:
-        self._note("follow-promotion", old, new)
+        self._record("follow-promotion", old, new)
 
     async def end_deposal(self, key: InstanceKey, *, owner: str) -> None:
-        self._note("end-deposal", key, owner)
+        self._record("end-deposal", key, owner)
 
     async def reelect(self) -> None:
-        self._note("reelect")
+        self._record("reelect")
 
     async def stand(self) -> bool:
-        self._note("stand")
-        self.is_leader = self.wins
-        return self.wins
+        self._record("stand")
+        self.is_leader = self.wins_election
+        return self.wins_election
 
     async def raft_yield(self, member: str) -> None:
-        self._note("raft-yield", member)
+        self._record("raft-yield", member)
 
     async def raft_change_member(self, address: str, is_member: bool) -> str:
-        self._note("raft-change-member", address, is_member)
+        self._record("raft-change-member", address, is_member)
         return f"{address}:10008"
 
     async def submit_masters(self, cluster_ids: tuple[str, ...]) -> Mapping[str, str]:
-        self._note("submit-masters", *cluster_ids)
+        self._record("submit-masters", *cluster_ids)
         return {"mysql/master/main": "db1:3306"}
 
     async def raft_snapshot(self) -> None:
-        self._note("raft-snapshot")
+        self._record("raft-snapshot")
 
     async def reload_configuration(self, extra_path: str = "") -> tuple[str, ...]:
-        self._note("reload-configuration", extra_path)
+        self._record("reload-configuration", extra_path)
         return ("ListenAddress",) if extra_path else ()
 
 

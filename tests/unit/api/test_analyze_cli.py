@@ -1,4 +1,4 @@
-"""``orchestray analyze FILE``: a saved topology in, findings out."""
+"""Tests ``orchestray analyze FILE``, which prints the findings for a saved topology."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MASTER, BROKEN = 22293, "error connecting to master 'repl@db:22293' - retry-time
 
 
 def instance(port: int, source: int = 0, depth: int = 0, **fields: Any) -> dict[str, Any]:
-    """A server as orchestrator shows it when its own test topology is read from the backend."""
+    """Return a server of orchestrator's test topology, as its API shows it when read from the backend."""
     is_replica = source != 0
     return {
         "Key": {"Hostname": "db", "Port": port},
@@ -45,7 +45,10 @@ def instance(port: int, source: int = 0, depth: int = 0, **fields: Any) -> dict[
 
 
 def topology(**changes: dict[str, Any]) -> list[dict[str, Any]]:
-    """22293 with replicas 22294, 22296, 22297, and 22295 below 22294; ``p22294={…}`` changes one."""
+    """Return master 22293 with replicas 22294, 22296 and 22297, and 22295 as a replica of 22294.
+
+    An argument such as ``p22294={…}`` overrides fields of the server with that port.
+    """
     servers = [
         instance(22293),
         instance(22294, 22293, 1),
@@ -58,7 +61,7 @@ def topology(**changes: dict[str, Any]) -> list[dict[str, Any]]:
 
 @pytest.fixture
 def analyze(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Any:
-    """Run it on a value; returns exit status, stdout, stderr."""
+    """Return a function that analyzes a JSON value and returns exit status, stdout and stderr."""
 
     def call(value: Any, *options: str) -> tuple[int, str, str]:
         file = tmp_path / "instances.json"
@@ -72,7 +75,7 @@ def analyze(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Any:
 
 LOST = {"IsLastCheckValid": False}
 PARTIAL = {"IsLastCheckValid": False, "LastCheckPartialSuccess": True}
-# The reference's own tests change the flags and leave the states as they were.
+# Tests written for orchestrator change the flags and leave the thread states unchanged.
 NO_RECEIVER = {"ReplicationIOThreadRuning": False}
 NO_APPLIER = {"ReplicationSQLThreadRuning": False}
 CANNOT_CONNECT = {"ReplicationIOThreadRuning": False, "LastIOError": BROKEN}
@@ -137,7 +140,7 @@ def replicas(change: dict[str, Any]) -> dict[str, dict[str, Any]]:
         ({"p22295": NO_APPLIER}, ["22294 AllIntermediateMasterReplicasNotReplicating"]),
         (
             {"p22295": NO_APPLIER | {"IsDowntimed": True}},
-            [],  # skippable: only the JSON has it
+            [],  # skipped because of the downtime: only --json shows it
         ),
         ({"p22294": CANNOT_CONNECT}, ["22294 FirstTierReplicaFailingToConnectToMaster"]),
         ({"p22297": {"Version": "5.7.8"}}, ["22293 MultipleMajorVersionsLoggingReplicasStructureWarning"]),
@@ -157,20 +160,20 @@ def replicas(change: dict[str, Any]) -> dict[str, dict[str, Any]]:
         ({"p22297": {"GTIDMode": "ON"}}, ["22293 DifferentGTIDModesStructureWarning"]),
     ],
 )
-def test_the_answer_is_that_of_the_client(
+def test_findings_are_printed_in_the_format_of_orchestrator_client(
     analyze: Any, changes: dict[str, dict[str, Any]], expected: list[str]
 ) -> None:
     lines = [f"db:{port} (cluster db:22293): {text}" for port, text in map(str.split, expected)]
     assert analyze(topology(**changes)) == (0, "".join(f"{line}\n" for line in lines), "")
 
 
-def test_what_is_skipped_for_a_downtime_is_in_the_json(analyze: Any) -> None:
+def test_a_finding_skipped_for_a_downtime_appears_in_the_json(analyze: Any) -> None:
     status, out, _ = analyze(topology(p22295=NO_APPLIER | {"IsDowntimed": True}), "--json")
     assert status == 0
-    assert [one["SkippableDueToDowntime"] for one in json.loads(out)] == [True]
+    assert [entry["SkippableDueToDowntime"] for entry in json.loads(out)] == [True]
 
 
-def test_old_names_and_states_alone_do(analyze: Any) -> None:
+def test_legacy_flags_or_thread_states_alone_are_sufficient(analyze: Any) -> None:
     servers = [
         {"Key": {"Hostname": "m", "Port": 1}, "IsLastCheckValid": False},
         {
@@ -191,7 +194,7 @@ def test_old_names_and_states_alone_do(analyze: Any) -> None:
     assert analyze(servers)[1] == "m:1 (cluster m:1): DeadMaster\n"
 
 
-def test_places_and_clusters_are_derived_where_the_file_has_none(analyze: Any) -> None:
+def test_depth_and_cluster_name_are_derived_if_the_file_lacks_them(analyze: Any) -> None:
     missing = ("ClusterName", "ReplicationDepth")
     bare = [
         {name: value for name, value in server.items() if name not in missing}
@@ -202,7 +205,7 @@ def test_places_and_clusters_are_derived_where_the_file_has_none(analyze: Any) -
     assert analyze(blank)[1] == analyze(bare)[1]
 
 
-def test_places_and_clusters_in_the_file_are_taken_as_given(analyze: Any) -> None:
+def test_depth_and_cluster_name_in_the_file_are_taken_as_given(analyze: Any) -> None:
     named = [server | {"ClusterName": "shop"} for server in topology(p22294=CANNOT_CONNECT)]
     assert analyze(named)[1] == "db:22294 (cluster shop): FirstTierReplicaFailingToConnectToMaster\n"
     assert analyze(topology(p22294=CANNOT_CONNECT | {"ReplicationDepth": 3}))[1] == ""
@@ -215,7 +218,7 @@ def test_the_master_of_a_replica_need_not_be_in_the_file(analyze: Any) -> None:
     assert analyze([instance(1, 9, 1), instance(2, 9) | CANNOT_CONNECT]) == (0, "", "")
 
 
-def test_objects_of_the_api(analyze: Any) -> None:
+def test_json_output_has_the_apis_analysis_objects(analyze: Any) -> None:
     servers = topology(p22293=LOST | {"SuggestedClusterAlias": "shop"}, **replicas(CANNOT_CONNECT))
     status, out, err = analyze(servers, "--json")
     assert (status, err) == (0, "")
@@ -231,14 +234,16 @@ def test_objects_of_the_api(analyze: Any) -> None:
     assert analyze(topology(), "--json")[1] == "[]\n"
 
 
-def test_a_reply_of_the_api_as_it_is_saved(analyze: Any) -> None:
+def test_a_saved_api_envelope_and_a_byte_order_mark_are_accepted(analyze: Any) -> None:
     envelope = {"Code": "OK", "Message": "", "Details": topology(p22293=LOST)}
     assert analyze(envelope)[1] == "db:22293 (cluster db:22293): UnreachableMaster\n"
     with_mark = b"\xef\xbb\xbf" + json.dumps(topology(p22293=LOST)).encode()
     assert analyze(with_mark)[1] == analyze(envelope)[1]
 
 
-def test_standard_input(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_dash_reads_from_standard_input(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     text = io.TextIOWrapper(io.BytesIO(json.dumps(topology(p22293=LOST)).encode()))
     monkeypatch.setattr(sys, "stdin", text)
     assert run(["-"]) == 0
@@ -267,8 +272,8 @@ def test_a_configuration_sets_thresholds_and_filters(analyze: Any, tmp_path: Pat
     assert lines(lagging, RecoveryIgnoreHostnameFilters=["^db$"]) == []
 
 
-def test_a_configuration_serves_away_from_its_host(analyze: Any, tmp_path: Path) -> None:
-    """Without its credentials file, environment and raft peers, which the analysis does not need."""
+def test_a_configuration_can_be_used_on_another_host(analyze: Any, tmp_path: Path) -> None:
+    """The analysis does not need the credentials file, the environment variables or the raft peers."""
     config = tmp_path / "orchestray.conf.json"
     settings = {
         "MySQLTopologyCredentialsConfigFile": "/etc/mysql/none-such.cnf",
@@ -281,7 +286,7 @@ def test_a_configuration_serves_away_from_its_host(analyze: Any, tmp_path: Path)
     assert (status, err) == (0, "")
 
 
-def test_the_configuration_decides_what_is_recovered(analyze: Any, tmp_path: Path) -> None:
+def test_recovery_filters_set_the_automated_recovery_flags(analyze: Any, tmp_path: Path) -> None:
     config = tmp_path / "orchestray.conf.json"
     config.write_text(json.dumps({"RecoverMasterClusterFilters": ["alias=shop"]}))
     servers = topology(p22293=LOST | {"SuggestedClusterAlias": "shop"})
@@ -318,19 +323,21 @@ def test_a_file_that_cannot_be_analysed_is_an_error_on_one_line(
     assert err.count("\n") == 1
 
 
-def test_wrong_types_are_named(analyze: Any) -> None:
+def test_a_field_of_the_wrong_type_is_named_in_the_error(analyze: Any) -> None:
     status, out, err = analyze(topology(p22296={"IsLastCheckValid": "yes"}))
     assert (status, out) == (1, "")
     assert err.endswith(': instance 3 (db:22296): IsLastCheckValid: expected true or false, found "yes"\n')
 
 
-def test_a_server_that_is_there_twice_is_an_error(analyze: Any) -> None:
+def test_a_duplicate_server_is_an_error(analyze: Any) -> None:
     status, _, err = analyze([*topology(), instance(22295)])
     assert status == 1
     assert err.endswith("instance 5 (db:22295) is a duplicate of instance 2\n")
 
 
-def test_files_that_are_not_there(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_missing_input_or_configuration_file_is_an_error(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     missing = str(tmp_path / "missing")
     assert run([missing]) == 1
     assert (
@@ -343,13 +350,15 @@ def test_files_that_are_not_there(tmp_path: Path, capsys: pytest.CaptureFixture[
 
 
 @pytest.mark.parametrize(("argv", "status"), [([], 2), (["--nonsense", "x"], 2), (["--help"], 0)])
-def test_a_wrong_command_line(argv: list[str], status: int, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_arguments_and_help_print_the_usage(
+    argv: list[str], status: int, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(argv) == status
     out, err = capsys.readouterr()
     assert "usage: orchestray analyze" in out + err
 
 
-def test_it_starts_light(tmp_path: Path) -> None:
+def test_analyze_imports_no_heavy_packages(tmp_path: Path) -> None:
     file, config = tmp_path / "instances.json", tmp_path / "conf.json"
     file.write_text(json.dumps(topology(p22293=LOST)))
     config.write_text("{}")

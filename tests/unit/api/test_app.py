@@ -1,4 +1,4 @@
-"""What all routes have in common: slashes, methods, compression, errors, caches."""
+"""Tests behaviour common to all routes: slashes, methods, compression, errors and caching."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def summary(reply: httpx.Response) -> tuple[int, str, str]:
 
 
 async def test_bare_json_is_compact_escaped_and_typed(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    node.show([replace(fleet()[0], version_comment="<a> & b")])
+    node.set_instances([replace(fleet()[0], version_comment="<a> & b")])
     reply = await http.get("/api/all-instances")
     assert reply.status_code == 200
     assert reply.headers["content-type"] == "application/json; charset=UTF-8"
@@ -42,7 +42,7 @@ async def test_envelope_has_its_three_fields_in_order(http: httpx.AsyncClient) -
 
 
 @pytest.mark.parametrize("path", ["/api/clusters", "/api/lb-check", "/api/downtimed", "/api/status"])
-async def test_closing_slash_is_optional(http: httpx.AsyncClient, path: str) -> None:
+async def test_a_trailing_slash_is_optional(http: httpx.AsyncClient, path: str) -> None:
     assert (await http.get(path + "/")).text == (await http.get(path)).text
     assert (await http.get(path + "/")).status_code == 200
 
@@ -61,13 +61,13 @@ async def test_unknown_routes_are_plain_404(http: httpx.AsyncClient) -> None:
 
 
 @pytest.mark.parametrize("path", ["match/a/1/b/2", "last-pseudo-gtid/a/1"])
-async def test_what_is_not_built_yet_is_not_faked(http: httpx.AsyncClient, path: str) -> None:
+async def test_unsupported_pseudo_gtid_routes_return_an_error(http: httpx.AsyncClient, path: str) -> None:
     reply = await http.get(f"/api/{path}")
     assert (reply.status_code, reply.json()["Code"], reply.json()["Details"]) == (500, "ERROR", None)
     assert " not " in reply.json()["Message"]
 
 
-async def test_routes_that_only_the_client_requests(http: httpx.AsyncClient) -> None:
+async def test_a_route_known_only_to_orchestrator_client_is_404(http: httpx.AsyncClient) -> None:
     assert summary(await http.get("/api/move-gtid/a/1/b/2")) == NOT_FOUND
 
 
@@ -91,14 +91,16 @@ async def test_an_encoded_slash_splits_the_path(http: httpx.AsyncClient) -> None
     assert summary(await http.get("/api/master/ord%2Fers")) == NOT_FOUND
 
 
-async def test_parameters_are_percent_decoded_and_hold_no_marks(http: httpx.AsyncClient) -> None:
+async def test_path_parameters_are_decoded_and_cannot_contain_question_mark_or_hash(
+    http: httpx.AsyncClient,
+) -> None:
     assert (await http.get("/api/master/%6Frders")).status_code == 200
     assert summary(await http.get("/api/master/orders%3Fx")) == NOT_FOUND
     assert summary(await http.get("/api/master/orders%23x")) == NOT_FOUND
 
 
 async def test_replies_are_compressed_on_request(http: httpx.AsyncClient) -> None:
-    for path in ("/api/all-instances", "/api/search"):  # one is kept ready, the other is not
+    for path in ("/api/all-instances", "/api/search"):  # only the first reply is cached
         plain = await http.get(path, headers={"accept-encoding": "identity"})
         assert "content-encoding" not in plain.headers
         async with http.stream("GET", path, headers={"accept-encoding": "gzip"}) as packed:
@@ -109,7 +111,7 @@ async def test_replies_are_compressed_on_request(http: httpx.AsyncClient) -> Non
 
 
 @pytest.mark.parametrize("path", ["/api/lb-check", "/api/clusters", "/api/instance/nowhere/1", "/nothing"])
-async def test_gzip_of_what_is_short(http: httpx.AsyncClient, path: str) -> None:
+async def test_short_replies_and_errors_are_compressed_too(http: httpx.AsyncClient, path: str) -> None:
     packed = await http.get(path, headers={"accept-encoding": "gzip"})
     assert packed.headers["content-encoding"] == "gzip"
     plain = await http.get(path, headers={"accept-encoding": "identity"})
@@ -117,14 +119,14 @@ async def test_gzip_of_what_is_short(http: httpx.AsyncClient, path: str) -> None
     assert packed.content == plain.content
 
 
-async def test_root_leads_to_the_clusters(http: httpx.AsyncClient) -> None:
+async def test_the_root_redirects_to_the_cluster_list(http: httpx.AsyncClient) -> None:
     for path in ("/", "/web", "/web/"):
         reply = await http.get(path)
         assert (reply.status_code, reply.headers["location"]) == (302, "/web/clusters")
     assert "orders-1.example.com:3306" in (await http.get("/web/clusters")).text
 
 
-async def test_a_crash_is_reported_in_one_line(
+async def test_a_crash_returns_a_plain_500_and_only_the_log_has_the_details(
     node: MemoryNode, http: httpx.AsyncClient, capsys: pytest.CaptureFixture[str]
 ) -> None:
     node.fails_with = ZeroDivisionError("secret of the house")
@@ -151,7 +153,7 @@ async def test_errors_of_the_node_are_enveloped(
     assert reply.json() == {"Code": "ERROR", "Message": str(error), "Details": None}
 
 
-async def test_url_prefix_stands_before_everything(tmp_path: Path) -> None:
+async def test_url_prefix_applies_to_api_routes_and_redirects(tmp_path: Path) -> None:
     async with memory_node(tmp_path, URLPrefix="orc/") as node, client_of(node) as http:
         assert (await http.get("/orc/api/clusters")).status_code == 200
         assert (await http.get("/orc/api/status")).status_code == 200
@@ -189,7 +191,7 @@ async def test_messages_carry_the_identity(tmp_path: Path, keys: dict[str, str],
         assert failed.json()["Message"] == f"{prefix}Cannot read instance: nowhere:1"
 
 
-async def test_fqdn_identity_is_a_name(tmp_path: Path) -> None:
+async def test_the_fqdn_identity_prefixes_messages_with_a_host_name(tmp_path: Path) -> None:
     async with memory_node(tmp_path, PrependMessagesWithOrcIdentity="FQDN") as node, client_of(node) as http:
         message = (await http.get("/api/health")).json()["Message"]
         identity = message.removeprefix("Orchestrator ").partition(" says: ")[0]
@@ -200,10 +202,10 @@ async def test_fqdn_identity_is_a_name(tmp_path: Path) -> None:
 async def test_a_snapshot_is_serialised_once(
     node: MemoryNode, http: httpx.AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    made = []
+    serialised = []
 
     def counting(writer: JsonWriter, instance: Instance) -> list[str]:
-        made.append(instance)
+        serialised.append(instance)
         return lasting(writer, instance)
 
     lasting = JsonWriter.lasting
@@ -212,14 +214,14 @@ async def test_a_snapshot_is_serialised_once(
     for other in ("all-instances", "search?s=", "problems", "masters", "instance/users/3306"):
         assert (await http.get(f"/api/{other}")).status_code == 200
     assert (await http.get("/api/all-instances")).content == first.content
-    assert len(made) == len(fleet())
-    node.show([replace(fleet()[3], uptime_seconds=7)])
+    assert len(serialised) == len(fleet())
+    node.set_instances([replace(fleet()[3], uptime_seconds=7)])
     changed = await http.get("/api/all-instances")
     assert [entry["Uptime"] for entry in changed.json()] == [7]
     assert changed.json()[0]["Key"]["Hostname"] == ALONE.hostname
 
 
-async def test_new_settings_make_new_replies(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_new_settings_invalidate_cached_replies(node: MemoryNode, http: httpx.AsyncClient) -> None:
     def automated(reply: httpx.Response) -> list[bool]:
         return [entry["HasAutomatedMasterRecovery"] for entry in reply.json()]
 
@@ -236,7 +238,7 @@ async def test_new_settings_make_new_replies(node: MemoryNode, http: httpx.Async
         ({"UseMutualTLS": True}, "UseMutualTLS"),
     ],
 )
-async def test_access_rules_that_would_not_be_kept_are_refused(
+async def test_access_settings_that_cannot_be_enforced_prevent_startup(
     tmp_path: Path, keys: dict[str, object], named: str
 ) -> None:
     async with memory_node(tmp_path) as node:

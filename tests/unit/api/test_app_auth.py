@@ -1,4 +1,4 @@
-"""Authentication of callers, and their permission to change something."""
+"""Tests the authentication of callers and their permission to make changes."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.unit.api.memory_node import SECRET, MemoryNode
 
 CHANGE = "/api/disable-global-recoveries"
 READ = "/api/clusters"
-STRANGER = "198.51.100.7"
+REMOTE_IP = "198.51.100.7"
 BROWSER = {"user-agent": "Mozilla/5.0 (X11; Linux x86_64)"}
 
 
@@ -33,8 +33,8 @@ def basic(user: str, password: str) -> dict[str, str]:
     return {"authorization": "Basic " + base64.b64encode(f"{user}:{password}".encode()).decode()}
 
 
-class Case:
-    """One node and the ways to call it."""
+class AppUnderTest:
+    """Wraps a node's application, so that tests can call it from different addresses."""
 
     def __init__(self, node: MemoryNode, stack: AsyncExitStack) -> None:
         self.node = node
@@ -46,32 +46,32 @@ class Case:
         return await client.get(path, headers=headers)
 
     async def may_change(self, headers: dict[str, str] | None = None, **where: Any) -> bool:
-        """Whether the change was carried out; the reply to a refused one must be orchestrator's."""
-        self.node.done.clear()
+        """Return whether a change is executed, and check that a refusal has orchestrator's format."""
+        self.node.calls.clear()
         reply = await self.get(CHANGE, headers, **where)
         if reply.status_code == 500:
             assert reply.json()["Code"] == "ERROR"
             assert reply.json()["Message"].startswith("Unauthorized")
-            assert not self.node.done
+            assert not self.node.calls
             return False
         assert reply.status_code == 200, reply.text
-        assert [what for what, *_ in self.node.done] == ["register"]
+        assert [name for name, *_ in self.node.calls] == ["register"]
         assert not self.node.global_recoveries_enabled
         return True
 
 
 @pytest.fixture
-async def case(tmp_path: Path) -> Any:
+async def make_app(tmp_path: Path) -> Any:
     async with AsyncExitStack() as stack:
-        made = 0
+        count = 0
 
-        async def make(**keys: object) -> Case:
-            nonlocal made
-            made += 1
-            directory = tmp_path / str(made)
+        async def make(**keys: object) -> AppUnderTest:
+            nonlocal count
+            count += 1
+            directory = tmp_path / str(count)
             directory.mkdir()
             node = await stack.enter_async_context(memory_node(directory, **keys))
-            return Case(node, stack)
+            return AppUnderTest(node, stack)
 
         yield make
 
@@ -79,27 +79,27 @@ async def case(tmp_path: Path) -> Any:
 # no authentication
 
 
-async def test_open_lets_only_this_host_change_things(case: Any) -> None:
-    open_ = await case()
-    assert await open_.may_change()
-    assert await open_.may_change(peer="::1")
-    assert await open_.may_change(peer="::ffff:127.0.0.1")
-    assert await open_.may_change(peer="127.8.9.1", base_url="http://localhost:3000")
-    for stranger in (STRANGER, "2001:db8::1", "::ffff:198.51.100.7", "not an address"):
-        assert not await open_.may_change(peer=stranger), stranger
-        assert (await open_.get(READ, peer=stranger)).status_code == 200
+async def test_without_authentication_only_localhost_may_make_changes(make_app: Any) -> None:
+    no_auth = await make_app()
+    assert await no_auth.may_change()
+    assert await no_auth.may_change(peer="::1")
+    assert await no_auth.may_change(peer="::ffff:127.0.0.1")
+    assert await no_auth.may_change(peer="127.8.9.1", base_url="http://localhost:3000")
+    for address in (REMOTE_IP, "2001:db8::1", "::ffff:198.51.100.7", "not an address"):
+        assert not await no_auth.may_change(peer=address), address
+        assert (await no_auth.get(READ, peer=address)).status_code == 200
 
 
-async def test_the_refusal_names_the_keys_that_allow_it(case: Any) -> None:
-    message = (await (await case()).get(CHANGE, peer=STRANGER)).json()["Message"]
+async def test_a_refusal_names_the_keys_that_enable_remote_changes(make_app: Any) -> None:
+    message = (await (await make_app()).get(CHANGE, peer=REMOTE_IP)).json()["Message"]
     assert message.startswith("Unauthorized")
     for word in ("AuthenticationMethod", "HTTPAuthUser", "HTTPAuthPassword", "127.0.0.1"):
         assert word in message
 
 
 @pytest.mark.parametrize("header", ["x-forwarded-for", "forwarded", "x-real-ip"])
-async def test_a_proxy_on_this_host_is_not_the_caller(case: Any, header: str) -> None:
-    assert not await (await case()).may_change({header: STRANGER})
+async def test_a_request_through_a_local_proxy_does_not_count_as_local(make_app: Any, header: str) -> None:
+    assert not await (await make_app()).may_change({header: REMOTE_IP})
 
 
 @pytest.mark.parametrize(
@@ -123,27 +123,27 @@ async def test_a_proxy_on_this_host_is_not_the_caller(case: Any, header: str) ->
         "raft-yield-hint/a", "raft-snapshot",
     ],
 )  # fmt: skip
-async def test_every_changing_route_is_fenced(case: Any, path: str) -> None:
-    open_ = await case()
-    reply = await open_.get(f"/api/{path}", peer=STRANGER)
+async def test_every_changing_route_refuses_unauthenticated_remote_callers(make_app: Any, path: str) -> None:
+    no_auth = await make_app()
+    reply = await no_auth.get(f"/api/{path}", peer=REMOTE_IP)
     assert reply.status_code == 500
     assert reply.json()["Message"].startswith("Unauthorized")
-    assert open_.node.done == []
+    assert no_auth.node.calls == []
 
 
-async def test_a_name_that_somebody_points_at_loopback_is_refused(case: Any) -> None:
-    open_ = await case()
-    assert not await open_.may_change(base_url="http://rebound.example.net:3000")
-    assert await open_.may_change(base_url="http://[::1]:3000")
-    assert await open_.may_change(base_url="http://node-1:3000")  # the node's own name
-    listening = await case(ListenAddress="10.1.2.3:3000")
+async def test_a_foreign_host_header_is_refused_to_prevent_dns_rebinding(make_app: Any) -> None:
+    no_auth = await make_app()
+    assert not await no_auth.may_change(base_url="http://rebound.example.net:3000")
+    assert await no_auth.may_change(base_url="http://[::1]:3000")
+    assert await no_auth.may_change(base_url="http://node-1:3000")  # the node's own name
+    listening = await make_app(ListenAddress="10.1.2.3:3000")
     assert await listening.may_change(base_url="http://10.1.2.3:3000")
     assert not await listening.may_change(base_url="http://10.1.2.4:3000")
 
 
-async def test_with_authentication_the_name_does_not_matter(case: Any) -> None:
-    secured = await case(AuthenticationMethod="basic", HTTPAuthUser="me", HTTPAuthPassword="pw")
-    assert await secured.may_change(basic("me", "pw"), peer=STRANGER, base_url="http://rebound.example.net")
+async def test_with_authentication_the_host_header_is_not_checked(make_app: Any) -> None:
+    secured = await make_app(AuthenticationMethod="basic", HTTPAuthUser="me", HTTPAuthPassword="pw")
+    assert await secured.may_change(basic("me", "pw"), peer=REMOTE_IP, base_url="http://rebound.example.net")
 
 
 # browsers
@@ -153,7 +153,7 @@ async def test_with_authentication_the_name_does_not_matter(case: Any) -> None:
     ("headers", "allowed"),
     [
         ({"sec-fetch-site": "same-origin"}, True),
-        ({"sec-fetch-site": "none"}, True),  # typed by its user
+        ({"sec-fetch-site": "none"}, True),  # the user typed the URL
         ({"sec-fetch-site": "cross-site"}, False),
         ({"sec-fetch-site": "same-site"}, False),
         ({"origin": "http://127.0.0.1:3000"}, True),
@@ -166,10 +166,10 @@ async def test_with_authentication_the_name_does_not_matter(case: Any) -> None:
         ({}, False),  # no header about its origin
     ],
 )
-async def test_a_browser_must_come_from_our_own_pages(
-    case: Any, headers: dict[str, str], allowed: bool
+async def test_a_change_from_a_browser_must_be_same_origin(
+    make_app: Any, headers: dict[str, str], allowed: bool
 ) -> None:
-    secured = await case(AuthenticationMethod="basic", HTTPAuthUser="me", HTTPAuthPassword="pw")
+    secured = await make_app(AuthenticationMethod="basic", HTTPAuthUser="me", HTTPAuthPassword="pw")
     sent = {**BROWSER, **headers, **basic("me", "pw")}
     assert await secured.may_change(sent) is allowed
     assert (await secured.get(READ, sent)).status_code == 200
@@ -178,15 +178,15 @@ async def test_a_browser_must_come_from_our_own_pages(
 # basic
 
 
-async def test_basic_needs_credentials_for_every_request(case: Any) -> None:
-    secured = await case(AuthenticationMethod="Basic", HTTPAuthUser="me", HTTPAuthPassword="pä")
+async def test_basic_needs_credentials_for_every_request(make_app: Any) -> None:
+    secured = await make_app(AuthenticationMethod="Basic", HTTPAuthUser="me", HTTPAuthPassword="pä")
     for path in (READ, "/", "/api", "/api/lb-check", "/nothing", CHANGE):
         reply = await secured.get(path)
         assert (reply.status_code, reply.text) == (401, "Not Authorized"), path
         assert reply.headers["www-authenticate"] == 'Basic realm="Authorization Required"'
         assert reply.reason_phrase == "Unauthorized"
     assert (await secured.get(READ, basic("me", "pä"))).status_code == 200
-    assert await secured.may_change(basic("me", "pä"), peer=STRANGER)
+    assert await secured.may_change(basic("me", "pä"), peer=REMOTE_IP)
 
 
 @pytest.mark.parametrize(
@@ -204,35 +204,35 @@ async def test_basic_needs_credentials_for_every_request(case: Any) -> None:
         {"authorization": ""},
     ],
 )
-async def test_wrong_credentials(case: Any, headers: dict[str, str]) -> None:
-    secured = await case(AuthenticationMethod="basic", HTTPAuthUser="me", HTTPAuthPassword="pw")
+async def test_wrong_or_malformed_credentials_get_401(make_app: Any, headers: dict[str, str]) -> None:
+    secured = await make_app(AuthenticationMethod="basic", HTTPAuthUser="me", HTTPAuthPassword="pw")
     assert (await secured.get(READ, headers)).status_code == 401
 
 
-async def test_basic_without_any_credential_is_as_open_as_none(case: Any) -> None:
-    unset = await case(AuthenticationMethod="basic")
+async def test_basic_with_empty_credentials_allows_changes_only_from_localhost(make_app: Any) -> None:
+    unset = await make_app(AuthenticationMethod="basic")
     assert (await unset.get(READ)).status_code == 401
     assert (await unset.get(READ, basic("", ""))).status_code == 200
     assert await unset.may_change(basic("", ""))
-    assert not await unset.may_change(basic("", ""), peer=STRANGER)
+    assert not await unset.may_change(basic("", ""), peer=REMOTE_IP)
 
 
 # multi
 
 
-async def test_multi_lets_readonly_read(case: Any) -> None:
-    multi = await case(AuthenticationMethod="multi", HTTPAuthUser="me", HTTPAuthPassword="pw")
+async def test_multi_lets_the_readonly_user_read_but_not_change(make_app: Any) -> None:
+    multi = await make_app(AuthenticationMethod="multi", HTTPAuthUser="me", HTTPAuthPassword="pw")
     assert (await multi.get(READ, basic("readonly", "whatever"))).status_code == 200
     assert not await multi.may_change(basic("readonly", "whatever"))
     assert not await multi.may_change(basic("readonly", "pw"))
-    assert await multi.may_change(basic("me", "pw"), peer=STRANGER)
+    assert await multi.may_change(basic("me", "pw"), peer=REMOTE_IP)
     for headers in (None, basic("me", "wrong"), basic("", "")):
         assert (await multi.get(READ, headers)).status_code == 401
 
 
-async def test_multi_with_a_password_for_readers(case: Any) -> None:
+async def test_multi_checks_the_read_only_password_if_one_is_set(make_app: Any) -> None:
     login = {"HTTPAuthUser": "me", "HTTPAuthPassword": "pw", "HTTPReadOnlyPassword": "look"}
-    multi = await case(AuthenticationMethod="multi", **login)
+    multi = await make_app(AuthenticationMethod="multi", **login)
     assert (await multi.get(READ, basic("readonly", "look"))).status_code == 200
     assert (await multi.get(READ, basic("readonly", "whatever"))).status_code == 401
     assert not await multi.may_change(basic("readonly", "look"))
@@ -241,70 +241,72 @@ async def test_multi_with_a_password_for_readers(case: Any) -> None:
 # proxy
 
 
-async def test_only_the_proxies_header_is_believed(case: Any) -> None:
-    proxied = await case(AuthenticationMethod="proxy", AuthProxies=["10.0.0.0/8", "::1"])
+async def test_the_user_header_is_trusted_only_from_auth_proxies(make_app: Any) -> None:
+    proxied = await make_app(AuthenticationMethod="proxy", AuthProxies=["10.0.0.0/8", "::1"])
     header = {"x-forwarded-user": "ann"}
     assert await proxied.may_change(header, peer="10.1.2.3")
     assert await proxied.may_change(header, peer="::1")
-    for peer in (STRANGER, "127.0.0.1", "2001:db8::1"):
+    for peer in (REMOTE_IP, "127.0.0.1", "2001:db8::1"):
         assert not await proxied.may_change(header, peer=peer)
 
 
-async def test_proxy_lets_users_without_power_only_read(case: Any) -> None:
-    proxied = await case(AuthenticationMethod="proxy", AuthUserHeader="X-User", PowerAuthUsers=["ann"])
-    assert await proxied.may_change({"x-user": "ann"}, peer=STRANGER)
+async def test_proxy_allows_changes_only_for_power_users(make_app: Any) -> None:
+    proxied = await make_app(AuthenticationMethod="proxy", AuthUserHeader="X-User", PowerAuthUsers=["ann"])
+    assert await proxied.may_change({"x-user": "ann"}, peer=REMOTE_IP)
     for headers in ({"x-user": "bob"}, {"x-user": ""}, {}, {"x-forwarded-user": "ann"}):
-        assert not await proxied.may_change(headers, peer=STRANGER)
-        assert (await proxied.get(READ, headers, peer=STRANGER)).status_code == 200
+        assert not await proxied.may_change(headers, peer=REMOTE_IP)
+        assert (await proxied.get(READ, headers, peer=REMOTE_IP)).status_code == 200
 
 
-async def test_proxy_lets_everybody_by_default(case: Any) -> None:
-    assert await (await case(AuthenticationMethod="proxy")).may_change(
-        {"x-forwarded-user": "bob"}, peer=STRANGER
+async def test_proxy_allows_changes_for_any_user_by_default(make_app: Any) -> None:
+    assert await (await make_app(AuthenticationMethod="proxy")).may_change(
+        {"x-forwarded-user": "bob"}, peer=REMOTE_IP
     )
 
 
-async def test_proxy_knows_unix_groups(case: Any) -> None:
+async def test_proxy_allows_changes_for_members_of_a_power_group(make_app: Any) -> None:
     me = pwd.getpwuid(os.getuid()).pw_name
     group = grp.getgrgid(pwd.getpwnam(me).pw_gid).gr_name
-    powerful = await case(AuthenticationMethod="proxy", PowerAuthUsers=[], PowerAuthGroups=[group])
+    powerful = await make_app(AuthenticationMethod="proxy", PowerAuthUsers=[], PowerAuthGroups=[group])
     assert await powerful.may_change({"x-forwarded-user": me})
     assert not await powerful.may_change({"x-forwarded-user": "nobody-of-that-name"})
     assert not await powerful.may_change({})
-    other = await case(AuthenticationMethod="proxy", PowerAuthUsers=[], PowerAuthGroups=["no-such-group"])
+    other = await make_app(AuthenticationMethod="proxy", PowerAuthUsers=[], PowerAuthGroups=["no-such-group"])
     assert not await other.may_change({"x-forwarded-user": me})
 
 
 # all methods
 
 
-async def test_changes_by_get_can_be_switched_off(case: Any) -> None:
-    posted = await case(AllowChangesByGet=False)
+async def test_changes_by_get_can_be_switched_off(make_app: Any) -> None:
+    posted = await make_app(AllowChangesByGet=False)
     assert not await posted.may_change()
 
 
-async def test_a_caller_that_runs_wild_is_slowed_down(case: Any) -> None:
-    slow = await case(ChangesPerMinute=20)
+async def test_changes_beyond_the_rate_limit_get_429(make_app: Any) -> None:
+    slow = await make_app(ChangesPerMinute=20)
     replies = [await slow.get(CHANGE) for _ in range(3)]
     assert [reply.status_code for reply in replies] == [200, 200, 429]
     assert "127.0.0.1 exceeded the limit of 20 changes" in replies[2].json()["Message"]
     assert (await slow.get(READ)).status_code == 200
 
 
-async def test_read_only_refuses_everybody(case: Any) -> None:
-    frozen = await case(ReadOnly=True, AuthenticationMethod="basic", HTTPAuthUser="me", HTTPAuthPassword="pw")
+async def test_read_only_refuses_changes_even_from_authenticated_users(make_app: Any) -> None:
+    frozen = await make_app(
+        ReadOnly=True, AuthenticationMethod="basic", HTTPAuthUser="me", HTTPAuthPassword="pw"
+    )
     assert not await frozen.may_change(basic("me", "pw"))
     assert (await frozen.get(READ, basic("me", "pw"))).status_code == 200
 
 
-async def test_a_reload_changes_the_rules_at_once(case: Any) -> None:
-    node = await case()
-    assert await node.may_change()
-    node.node.settings = replace(node.node.settings, ReadOnly=True)
-    assert not await node.may_change()
-    # an unsupported method, which a reload brought, permits no changes
-    node.node.settings = replace(node.node.settings, ReadOnly=False, AuthenticationMethod="oauth")
-    assert not await node.may_change()
+async def test_a_reload_changes_the_rules_at_once(make_app: Any) -> None:
+    app = await make_app()
+    assert await app.may_change()
+    app.node.settings = replace(app.node.settings, ReadOnly=True)
+    assert not await app.may_change()
+    # an unsupported method set by a reload permits no changes
+    app.node.settings = replace(app.node.settings, ReadOnly=False, AuthenticationMethod="oauth")
+    assert not await app.may_change()
 
 
 @pytest.mark.parametrize(
@@ -320,17 +322,17 @@ async def test_a_reload_changes_the_rules_at_once(case: Any) -> None:
         ({"AuthenticationMethod": "proxy"}, {}, "node-1"),
     ],
 )
-async def test_acknowledgements_are_signed(
-    case: Any, keys: dict[str, object], headers: dict[str, str], owner: str
+async def test_an_acknowledgement_is_attributed_to_the_user_or_else_the_node(
+    make_app: Any, keys: dict[str, object], headers: dict[str, str], owner: str
 ) -> None:
-    signed = await case(**keys)
+    signed = await make_app(**keys)
     assert (await signed.get("/api/ack-all-recoveries?comment=seen", headers)).status_code == 200
-    [(_, _, comment, by)] = signed.node.done
+    [(_, _, comment, by)] = signed.node.calls
     assert (comment, by) == ("seen", owner)
 
 
-async def test_no_password_is_shown(case: Any) -> None:
-    secured = await case(AuthenticationMethod="basic", HTTPAuthUser="me", HTTPAuthPassword="hunter2")
+async def test_the_headers_route_masks_credentials(make_app: Any) -> None:
+    secured = await make_app(AuthenticationMethod="basic", HTTPAuthUser="me", HTTPAuthPassword="hunter2")
     sent = {**basic("me", "hunter2"), "cookie": "hunter2", "x-other": "shown"}
     reply = await secured.get("/api/headers", sent)
     assert "hunter2" not in reply.text
@@ -344,57 +346,57 @@ async def test_no_password_is_shown(case: Any) -> None:
 LOGIN = "/web/access-token?publicToken="
 
 
-async def test_a_token_logs_in_once(case: Any) -> None:
-    node, public = await case(AuthenticationMethod="token"), new_token(SECRET, "zoë", time.time())
-    assert (await node.get(READ)).status_code == 200
-    assert not await node.may_change()
-    reply = await node.get(LOGIN + public)
+async def test_a_token_logs_in_once(make_app: Any) -> None:
+    app, public = await make_app(AuthenticationMethod="token"), new_token(SECRET, "zoë", time.time())
+    assert (await app.get(READ)).status_code == 200
+    assert not await app.may_change()
+    reply = await app.get(LOGIN + public)
     assert (reply.status_code, reply.headers["location"]) == (302, "/")
     cookie, *flags = reply.headers["set-cookie"].split("; ")
     assert cookie.startswith(f"access-token={public}:")
     assert {"HttpOnly", "SameSite=strict"} <= set(flags)
-    assert await node.may_change({"cookie": f"theme=dark; {cookie}"}, peer=STRANGER)
-    assert not await node.may_change({"cookie": cookie, "sec-fetch-site": "same-site"})
-    again = await node.get(LOGIN + public)
+    assert await app.may_change({"cookie": f"theme=dark; {cookie}"}, peer=REMOTE_IP)
+    assert not await app.may_change({"cookie": cookie, "sec-fetch-site": "same-site"})
+    again = await app.get(LOGIN + public)
     assert "has already been used" in again.text
     assert "set-cookie" not in again.headers
-    audit = (await node.get("/api/audit")).text
-    assert f"from {STRANGER}" in audit
+    audit = (await app.get("/api/audit")).text
+    assert f"from {REMOTE_IP}" in audit
     assert public not in audit
 
 
-async def test_tokens_and_cookies_that_do_not_count(case: Any) -> None:
-    node, now = await case(AuthenticationMethod="token"), time.time()
+async def test_forged_or_expired_tokens_and_cookies_are_rejected(make_app: Any) -> None:
+    app, now = await make_app(AuthenticationMethod="token"), time.time()
     good, foreign = new_token(SECRET, "ann", now), new_token(Secret("another"), "ann", now)
     renamed = b"bob".hex() + good[6:]
     expired = new_token(SECRET, "ann", now - 61)
     for public in ("", "é", foreign, renamed, expired):
-        reply = await node.get(LOGIN + public)
+        reply = await app.get(LOGIN + public)
         reason = "is older than" if public == expired else "was not issued"
         assert reply.json()["Message"].startswith(f"Unauthorized: this token {reason}")
         assert "set-cookie" not in reply.headers
     old = cookie_for(SECRET, new_token(SECRET, "ann", now - 86_401))
     for cookie in ("", ":", '"\\351:x"', good, f"{good}:", f"{good}:{good[-64:]}", old):
-        assert not await node.may_change({"cookie": f"access-token={cookie}"})
+        assert not await app.may_change({"cookie": f"access-token={cookie}"})
 
 
 # all routes
 
 
-async def test_no_route_changes_anything_for_a_reader(case: Any) -> None:
-    """Whatever its declaration says: the node is asked for nothing."""
-    node, refused = await case(AuthenticationMethod="token"), 0
+async def test_no_route_changes_anything_for_a_reader(make_app: Any) -> None:
+    """Every route is called, including those that are declared as read-only."""
+    app, refused = await make_app(AuthenticationMethod="token"), 0
     values = {"host": "orders-1.example.com", "port": "3306", "hint": "orders"}
-    for prefix, router in create_app(node.node).state.api.served:
-        for one in router.routes:
-            path = re.sub(r"{(\w+):\w+}", lambda found: values.get(found[1], "1"), one.path)
-            reply = await node.get(f"{prefix}{path}?comment=x&tag=x&alias=x")
-            if one.endpoint in DESCRIPTIONS and DESCRIPTIONS[one.endpoint].changes:
+    for prefix, router in create_app(app.node).state.api.served:
+        for route in router.routes:
+            path = re.sub(r"{(\w+):\w+}", lambda found: values.get(found[1], "1"), route.path)
+            reply = await app.get(f"{prefix}{path}?comment=x&tag=x&alias=x")
+            if route.endpoint in DESCRIPTIONS and DESCRIPTIONS[route.endpoint].changes:
                 assert reply.json()["Message"] == "Unauthorized", path
                 refused += 1
     assert refused > 100
-    assert {what for what, *_ in node.node.done} <= {"locate-errant"}
-    assert await node.node.store.audit.page() == ()
+    assert {name for name, *_ in app.node.calls} <= {"locate-errant"}
+    assert await app.node.store.audit.page() == ()
 
 
 @pytest.mark.parametrize(
@@ -402,16 +404,16 @@ async def test_no_route_changes_anything_for_a_reader(case: Any) -> None:
     ["forget/users.example.com/3306", "ack-all-recoveries?comment=a%0Ab", "reelect", "reload-configuration",
      "stop-replica/orders-2.example.com/3306", "disable-global-recoveries", "forget/db/1?dry-run=true"],
 )  # fmt: skip
-async def test_a_change_is_audited_with_caller_address_and_route(case: Any, path: str) -> None:
-    node = await case(AuthenticationMethod="proxy", AuthProxies=["127.0.0.1"])
-    headers = {"x-forwarded-user": "ann", "x-forwarded-for": f"10.9.9.9, {STRANGER}"}
-    await node.get("/api/stop-replica/orders-2.example.com/3306?dry-run=true", headers)
-    await node.get(f"/api/{path}", headers)
-    found = [one.message for one in await node.node.store.audit.page() if one.type == "request"]
-    assert found == [f"GET /api/{path.removesuffix('?dry-run=true')}, by ann from {STRANGER}"]
+async def test_a_change_is_audited_with_caller_address_and_route(make_app: Any, path: str) -> None:
+    app = await make_app(AuthenticationMethod="proxy", AuthProxies=["127.0.0.1"])
+    headers = {"x-forwarded-user": "ann", "x-forwarded-for": f"10.9.9.9, {REMOTE_IP}"}
+    await app.get("/api/stop-replica/orders-2.example.com/3306?dry-run=true", headers)
+    await app.get(f"/api/{path}", headers)
+    found = [entry.message for entry in await app.node.store.audit.page() if entry.type == "request"]
+    assert found == [f"GET /api/{path.removesuffix('?dry-run=true')}, by ann from {REMOTE_IP}"]
 
 
-async def test_there_is_no_profiler(case: Any) -> None:
-    node = await case()
+async def test_pprof_routes_are_not_served(make_app: Any) -> None:
+    app = await make_app()
     for path in ("/debug/pprof/", "/debug/pprof/heap", "/debug/pprof/cmdline"):
-        assert (await node.get(path)).status_code == 404
+        assert (await app.get(path)).status_code == 404

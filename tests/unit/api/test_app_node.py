@@ -1,4 +1,4 @@
-"""Routes about the node itself, and events."""
+"""Tests the routes about the node itself and its events."""
 
 from __future__ import annotations
 
@@ -21,7 +21,9 @@ AT = "2026-11-22T20:46:24Z"
 
 
 @pytest.mark.parametrize("path", ["health", "status"])
-async def test_health(node: MemoryNode, http: httpx.AsyncClient, path: str) -> None:
+async def test_health_has_orchestrators_fields_and_the_warnings(
+    node: MemoryNode, http: httpx.AsyncClient, path: str
+) -> None:
     node.configuration_warnings = ("unknown key Foo",)
     reply = await http.get(f"/api/{path}")
     assert reply.status_code == 200
@@ -58,7 +60,7 @@ async def test_health(node: MemoryNode, http: httpx.AsyncClient, path: str) -> N
 async def test_an_unhealthy_node_replies_with_an_error_each_time(
     node: MemoryNode, http: httpx.AsyncClient, path: str
 ) -> None:
-    """Never status 200 with ``Healthy`` false."""
+    """A reply with ``Healthy`` false never has status 200."""
     node.error = "the backend is unreachable"
     for _ in range(2):
         reply = await http.get(f"/api/{path}")
@@ -78,8 +80,8 @@ async def test_lb_check_is_always_ok(node: MemoryNode, http: httpx.AsyncClient, 
     assert (reply.status_code, reply.text) == (200, '"OK"')
 
 
-async def test_a_node_without_a_view_still_answers_its_checks(tmp_path: Path) -> None:
-    class Blind(MemoryNode):
+async def test_a_node_without_a_topology_still_passes_its_health_checks(tmp_path: Path) -> None:
+    class NodeWithoutTopology(MemoryNode):
         @property  # type: ignore[override]
         def topology(self) -> Topology:
             raise UnavailableError("this node has no view of the topology yet")
@@ -88,7 +90,7 @@ async def test_a_node_without_a_view_still_answers_its_checks(tmp_path: Path) ->
         def topology(self, _: Topology) -> None:
             pass
 
-    async with memory_node(tmp_path) as sighted, client_of(Blind(sighted.store)) as http:
+    async with memory_node(tmp_path) as node, client_of(NodeWithoutTopology(node.store)) as http:
         for path in ("lb-check", "leader-check", "health"):
             assert (await http.get(f"/api/{path}")).status_code == 200, path
         reply = await http.get("/api/clusters")
@@ -99,7 +101,7 @@ async def test_a_node_without_a_view_still_answers_its_checks(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("path", ["leader-check", "leader-check/503", "routed-leader-check"])
-async def test_the_leader_is_ok(http: httpx.AsyncClient, path: str) -> None:
+async def test_leader_check_is_ok_on_the_leader(http: httpx.AsyncClient, path: str) -> None:
     reply = await http.get(f"/api/{path}")
     assert (reply.status_code, reply.text) == (200, '"OK"')
 
@@ -113,14 +115,14 @@ async def test_the_leader_is_ok(http: httpx.AsyncClient, path: str) -> None:
         ("leader-check/200", 200),
         ("leader-check/x", 404),
         ("leader-check/-5", 404),
-        ("leader-check/99999", 404),  # no status of HTTP
+        ("leader-check/99999", 404),  # not an HTTP status
         ("leader-check/5030", 404),
         ("leader-check/7", 404),
         ("leader-check/0503", 404),
         (f"leader-check/503{'0' * 6000}", 404),
     ],
 )
-async def test_a_follower_answers_with_the_wanted_code(
+async def test_leader_check_on_a_follower_returns_the_requested_status_or_404(
     node: MemoryNode, http: httpx.AsyncClient, path: str, status: int
 ) -> None:
     node.is_leader = False
@@ -130,7 +132,7 @@ async def test_a_follower_answers_with_the_wanted_code(
 
 
 @pytest.mark.parametrize("status", [204, 205, 304])
-async def test_a_code_that_allows_no_body_comes_without(
+async def test_leader_check_sends_no_body_if_the_status_forbids_a_body(
     node: MemoryNode, http: httpx.AsyncClient, status: int
 ) -> None:
     node.is_leader = False
@@ -144,17 +146,19 @@ async def test_leadership_is_checked_at_each_request(node: MemoryNode, http: htt
     assert (await http.get("/api/leader-check")).status_code == 404
 
 
-async def test_reload_configuration(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_reload_configuration_reports_needed_restarts_and_errors(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     for query, path in (("", ""), ("?config=/etc/extra.json", "/etc/extra.json")):
         reply = (await http.get(f"/api/reload-configuration{query}")).json()
         assert (reply["Code"], reply["Details"]) == ("OK", path)
         assert ("restart required for: ListenAddress" in reply["Message"]) is bool(path)
-    assert node.done == [("reload-configuration", ""), ("reload-configuration", "/etc/extra.json")]
+    assert node.calls == [("reload-configuration", ""), ("reload-configuration", "/etc/extra.json")]
     node.fails_with = RefusedError(str(ConfigurationError(["InstancePollSeconds: -1 is not positive"])))
     assert "InstancePollSeconds" in (await http.get("/api/reload-configuration")).json()["Message"]
 
 
-async def test_headers(http: httpx.AsyncClient) -> None:
+async def test_headers_are_echoed_with_canonical_names(http: httpx.AsyncClient) -> None:
     sent = {"x-some-thing": "a", "X-B1C": "b", "x_under": "c"}
     found = (await http.get("/api/headers", headers=sent)).json()
     assert found["X-Some-Thing"] == ["a"]
@@ -170,7 +174,7 @@ async def test_headers(http: httpx.AsyncClient) -> None:
         "raft-follower-health-report/t/b/a",
     ],
 )  # fmt: skip
-async def test_there_is_no_raft(http: httpx.AsyncClient, path: str) -> None:
+async def test_raft_routes_return_an_error_without_raft(http: httpx.AsyncClient, path: str) -> None:
     reply = await http.get(f"/api/{path}")
     name = path.partition("/")[0]
     assert reply.status_code == 500
@@ -215,7 +219,7 @@ async def test_events_can_be_waited_for(node: MemoryNode, http: httpx.AsyncClien
     assert time.monotonic() - began < 5
 
 
-async def test_waiting_is_bounded(
+async def test_wait_time_and_number_of_waiting_requests_are_limited(
     node: MemoryNode, http: httpx.AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("api.routes.events.WAIT_MAX_SECONDS", 0.05)
@@ -227,20 +231,20 @@ async def test_waiting_is_bounded(
     began = time.monotonic()
     assert (
         await http.get("/api/events?wait=20")
-    ).json() == []  # one waiting request too many: the reply comes at once
+    ).json() == []  # too many requests are waiting, so this one returns at once
     assert time.monotonic() - began < 5
     node.events.append("leader", "elected", at=AT)
     assert len((await waiting).json()) == 1
 
 
 @pytest.mark.parametrize("query", ["since=x", "since=-1", "wait=x", "wait=-1", "wait=nan", "since=1.5"])
-async def test_odd_questions_for_events(http: httpx.AsyncClient, query: str) -> None:
+async def test_invalid_event_query_parameters_are_errors(http: httpx.AsyncClient, query: str) -> None:
     reply = await http.get(f"/api/events?{query}")
     assert reply.status_code == 500
     assert query.partition("=")[0] in reply.json()["Message"]
 
 
-async def test_the_log_keeps_only_so_many() -> None:
+async def test_the_event_log_keeps_only_the_newest_events() -> None:
     log = EventLog(kept=3)
     for number in range(5):
         log.append("kind", str(number), at=AT)
@@ -256,7 +260,9 @@ async def test_all_waiting_readers_are_woken() -> None:
     assert [len(await reader) for reader in readers] == [2, 2, 2]
 
 
-async def test_names_and_what_they_stand_for(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_the_hostname_resolve_cache_can_be_listed_and_reset(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     reply = (await http.get("/api/hostname-resolve-cache")).json()
     assert (reply["Code"], reply["Details"]) == (
         "OK",
@@ -264,4 +270,4 @@ async def test_names_and_what_they_stand_for(node: MemoryNode, http: httpx.Async
     )
     reply = (await http.get("/api/reset-hostname-resolve-cache")).json()
     assert (reply["Code"], reply["Details"]) == ("OK", None)
-    assert [name for name, *_ in node.done] == ["reset-hostname-resolves"]
+    assert [name for name, *_ in node.calls] == ["reset-hostname-resolves"]

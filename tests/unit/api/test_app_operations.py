@@ -1,4 +1,4 @@
-"""Routes that change servers which work: what is requested of the acting node, and its plan."""
+"""Tests the routes for operations on healthy servers: the request sent to the leader, and its plan."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ TAKEOVER = "graceful-master-takeover"
 
 
 @pytest.fixture(autouse=True)
-def working(node: MemoryNode) -> None:
-    node.show(
+def healthy_cluster(node: MemoryNode) -> None:
+    node.set_instances(
         [master(M, replicas=(R1, R2), suggested_cluster_alias="orders"), replica(R1, M), replica(R2, M)]
     )
 
@@ -31,18 +31,18 @@ def working(node: MemoryNode) -> None:
         (f"enslave-siblings/{R1.hostname}/{R1.port}", "take-siblings", NO_KEY),
     ],
 )
-async def test_an_operation_is_requested_and_shows_the_server(
+async def test_an_operation_route_requests_the_operation_and_returns_the_server(
     node: MemoryNode, http: httpx.AsyncClient, path: str, name: str, other: object
 ) -> None:
     reply = await http.get(f"/api/{path}")
     assert reply.json()["Code"] == "OK", reply.text
-    ((_, (request, dry_run)),) = [(each[0], each[1:]) for each in node.done if each[0] == "operate"]
+    ((_, (request, dry_run)),) = [(call[0], call[1:]) for call in node.calls if call[0] == "operate"]
     assert (request.name, request.other, dry_run) == (name, other, False)
     assert reply.json()["Details"]["Key"]["Hostname"] == request.key.hostname
 
 
 @pytest.mark.parametrize("hint", ["orders", f"{M.hostname}/{M.port}"])
-async def test_a_takeover_can_be_planned_without_doing_it(
+async def test_a_takeover_dry_run_returns_the_plan(
     node: MemoryNode, http: httpx.AsyncClient, hint: str
 ) -> None:
     path = f"graceful-master-takeover/{hint}/{R2.hostname}/{R2.port}"
@@ -55,7 +55,7 @@ async def test_a_takeover_can_be_planned_without_doing_it(
         "check-takeover",
     ]
     request = OperationRequest(name=TAKEOVER, key=M, other=R2, by="node-1")
-    assert ("operate", request, True) in node.done
+    assert ("operate", request, True) in node.calls
 
 
 async def test_a_regrouping_names_the_new_source(http: httpx.AsyncClient) -> None:
@@ -64,32 +64,34 @@ async def test_a_regrouping_names_the_new_source(http: httpx.AsyncClient) -> Non
     assert reply["Details"]["Port"] == R1.port
 
 
-async def test_a_replica_is_made_master_by_a_recovery(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_make_master_recovers_with_the_replica_as_candidate(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     node.promotes = R2
     reply = (await http.get(f"/api/make-master/{R2.hostname}/{R2.port}")).json()
     assert reply["Details"]["Key"]["Port"] == R2.port
-    ((_, failed, candidate, *_),) = [each for each in node.done if each[0] == "recover"]
+    ((_, failed, candidate, *_),) = [call for call in node.calls if call[0] == "recover"]
     assert (failed, candidate) == (M, R2)
     refused = (await http.get(f"/api/make-master/{M.hostname}/{M.port}")).json()
     assert refused["Message"] == f"instance is not a replica: {M}"
 
 
-async def test_equivalent_places_are_those_that_stopped_replicas_show(http: httpx.AsyncClient) -> None:
+async def test_master_equivalent_is_empty_without_stopped_replicas(http: httpx.AsyncClient) -> None:
     reply = (await http.get(f"/api/master-equivalent/{M.hostname}/{M.port}/binlog.000001/4711")).json()
     assert (reply["Code"], reply["Details"]) == ("OK", [])
 
 
-async def test_what_cannot_be_done_is_refused_with_the_reason(http: httpx.AsyncClient) -> None:
+async def test_an_impossible_operation_is_refused_with_the_reason(http: httpx.AsyncClient) -> None:
     reply = await http.get(f"/api/stop-replica/{M.hostname}/{M.port}")
     assert (reply.status_code, reply.json()["Code"]) == (500, "ERROR")
     assert reply.json()["Message"] == f"{M}: it is not a replica"
 
 
-# those that run
+# running operations
 
 
-async def begun(node: MemoryNode) -> Recovery:
-    """A takeover that is registered, and whose first step runs."""
+async def begin_takeover(node: MemoryNode) -> Recovery:
+    """Store a takeover that has just begun, and return its record."""
     plan = (await node.operate(OperationRequest(name=TAKEOVER, key=M, other=R2), dry_run=True)).plan
     recovery = await node.store.operations.begin(
         Recovery(
@@ -107,11 +109,11 @@ async def begun(node: MemoryNode) -> Recovery:
     return recovery
 
 
-async def test_an_operation_that_runs_is_shown_with_its_steps(
+async def test_a_running_operation_is_listed_with_its_steps(
     node: MemoryNode, http: httpx.AsyncClient
 ) -> None:
     assert (await http.get("/api/operations")).json() == []
-    recovery = await begun(node)
+    recovery = await begin_takeover(node)
     (shown,) = (await http.get("/api/operations")).json()
     assert (shown["State"], shown["RequestedBy"], shown["Name"]) == ("running", "somebody", TAKEOVER)
     assert {step["State"] for step in shown["Steps"]} == {"waiting"}
@@ -125,4 +127,4 @@ async def test_an_operation_is_cancelled_in_the_name_of_the_caller(
 ) -> None:
     reply = (await http.get("/api/cancel-operation/1:a")).json()
     assert (reply["Code"], reply["Details"]) == ("OK", "1:a")
-    assert ("cancel-operation", "1:a", "node-1") in node.done
+    assert ("cancel-operation", "1:a", "node-1") in node.calls

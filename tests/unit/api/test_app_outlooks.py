@@ -1,4 +1,4 @@
-"""What would happen if a master died now, over the API and as text."""
+"""Tests failover rehearsals and recovery explanations, in the API and as client output."""
 
 from __future__ import annotations
 
@@ -26,22 +26,22 @@ from tests.unit.api.memory_node import ALONE, R1, M, MemoryNode, fleet, settings
 UUID = "00000001-0000-0000-0000-000000000000"
 
 
-def able_fleet(**of_master: Any) -> list[Instance]:
-    """As `fleet`, with GTID sets that planning can read."""
+def fleet_with_gtids(**of_master: Any) -> list[Instance]:
+    """Return `fleet` with executed GTID sets, which planning needs."""
     executed = {"executed_gtid_set": f"{UUID}:1-5"}
-    master, one, two, alone = (replace(each, **executed) for each in fleet())
-    return [replace(master, server_uuid=UUID, **of_master), one, two, alone]
+    master, first, second, alone = (replace(server, **executed) for server in fleet())
+    return [replace(master, server_uuid=UUID, **of_master), first, second, alone]
 
 
 @pytest.fixture
-def able(node: MemoryNode) -> MemoryNode:
+def recoverable(node: MemoryNode) -> MemoryNode:
     node.settings = settings(RecoverMasterClusterFilters=["*"])
-    node.show(able_fleet())
+    node.set_instances(fleet_with_gtids())
     return node
 
 
-async def read(http: httpx.AsyncClient, path: str) -> Any:
-    """The reply, which fits its description."""
+async def get_validated(http: httpx.AsyncClient, path: str) -> Any:
+    """Return the JSON reply after validating it against its OpenAPI schema."""
     reply = await http.get(f"/api/{path}")
     assert reply.status_code == 200, reply.text
     document = (await http.get("/api/openapi.json")).json()
@@ -54,8 +54,10 @@ async def read(http: httpx.AsyncClient, path: str) -> Any:
     return reply.json()
 
 
-async def test_a_rehearsal_names_successor_steps_and_loss(able: MemoryNode, http: httpx.AsyncClient) -> None:
-    found = await read(http, "v2/clusters/orders/rehearsal")
+async def test_a_rehearsal_names_successor_steps_and_loss(
+    recoverable: MemoryNode, http: httpx.AsyncClient
+) -> None:
+    found = await get_validated(http, "v2/clusters/orders/rehearsal")
     assert (found["Analysis"], found["IsMasterDead"]) == ("DeadMaster", False)
     assert found["SuccessorKey"] == {"Hostname": R1.hostname, "Port": R1.port}
     assert found["Candidates"][0]["InstanceKey"] == found["SuccessorKey"]
@@ -70,11 +72,13 @@ async def test_a_rehearsal_names_successor_steps_and_loss(able: MemoryNode, http
     assert f"  1. {R1} may be promoted: " in "\n".join(lines)
 
 
-async def test_what_holds_it_back_has_its_fix_in_the_text(able: MemoryNode, http: httpx.AsyncClient) -> None:
-    able.global_recoveries_enabled = False
-    able.settings = settings(FailureHoldDownMilliseconds=500)
-    found = await read(http, f"v2/clusters/{M}/rehearsal")
-    assert [one["Kind"] for one in found["HeldBackBy"]] == ["disabled", "filter", "hold-down"]
+async def test_a_rehearsal_lists_blockers_and_how_to_remove_them(
+    recoverable: MemoryNode, http: httpx.AsyncClient
+) -> None:
+    recoverable.global_recoveries_enabled = False
+    recoverable.settings = settings(FailureHoldDownMilliseconds=500)
+    found = await get_validated(http, f"v2/clusters/{M}/rehearsal")
+    assert [blocker["Kind"] for blocker in found["HeldBackBy"]] == ["disabled", "filter", "hold-down"]
     text = "\n".join(outlook_printers.rehearsal(found))
     assert "Recovery is blocked by:\n  - recoveries are globally disabled\n" in text
     assert "    enable them with `orchestray -c enable-global-recoveries`" in text
@@ -82,7 +86,7 @@ async def test_what_holds_it_back_has_its_fix_in_the_text(able: MemoryNode, http
 
 
 async def test_lossless_semi_sync_loses_nothing_that_was_acknowledged(
-    able: MemoryNode, http: httpx.AsyncClient
+    recoverable: MemoryNode, http: httpx.AsyncClient
 ) -> None:
     lossless = {
         "semi_sync_master_enabled": True,
@@ -92,14 +96,16 @@ async def test_lossless_semi_sync_loses_nothing_that_was_acknowledged(
         "semi_sync_master_wait_count": 1,
         "semi_sync_unbroken": True,
     }
-    able.show(able_fleet(**lossless))
-    found = await read(http, "v2/clusters/orders/rehearsal")
+    recoverable.set_instances(fleet_with_gtids(**lossless))
+    found = await get_validated(http, "v2/clusters/orders/rehearsal")
     assert found["Loss"]["IsLossless"] is True
     assert "no acknowledged transactions" in found["Summary"]
 
 
-async def test_the_overview_has_a_line_for_each_cluster(able: MemoryNode, http: httpx.AsyncClient) -> None:
-    orders, users = await read(http, "v2/clusters")
+async def test_the_overview_has_a_line_for_each_cluster(
+    recoverable: MemoryNode, http: httpx.AsyncClient
+) -> None:
+    orders, users = await get_validated(http, "v2/clusters")
     assert (orders["ClusterAlias"], orders["IsHeldBack"]) == ("orders", False)
     assert users["MasterKey"]["Hostname"] == ALONE.hostname
     assert users["Summary"] == f"no recovery: {ALONE} has no replicas"
@@ -114,36 +120,36 @@ async def test_an_unknown_cluster_is_an_error(http: httpx.AsyncClient) -> None:
     assert "Unable to determine cluster name by hint: nothing" in reply.json()["Message"]
 
 
-def test_a_command_without_its_subject_shows_how_to_use_it(capsys: pytest.CaptureFixture[str]) -> None:
+def test_rehearse_without_a_cluster_prints_the_usage(capsys: pytest.CaptureFixture[str]) -> None:
     assert explain.run(["rehearse"]) == 2
     assert explain.run(["rehearse", "--help"]) == 0
     assert capsys.readouterr().err.count("usage: orchestray rehearse CLUSTER") == 2
 
 
-def test_the_subject_is_handed_to_the_client(monkeypatch: pytest.MonkeyPatch) -> None:
-    asked: list[list[str]] = []
-    monkeypatch.setattr(explain, "run_client", lambda words: asked.append(words) or 0)
+def test_rehearse_passes_the_cluster_to_the_client(monkeypatch: pytest.MonkeyPatch) -> None:
+    calls: list[list[str]] = []
+    monkeypatch.setattr(explain, "run_client", lambda words: calls.append(words) or 0)
     explain.run(["rehearse", "shop", "-U", "http://orc"])
     explain.run(["rehearse", "eu west", "--json"])
-    assert asked == [
+    assert calls == [
         ["-U", "http://orc", "-c", "rehearse", "-a", "shop"],
         ["-c", "api", "-P", "v2/clusters/eu%20west/rehearsal"],
     ]
 
 
-async def test_a_recovery_is_explained_and_replayed(able: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_a_recovery_is_explained_and_replayed(recoverable: MemoryNode, http: httpx.AsyncClient) -> None:
     uid = f"17:{'ab' * 32}"
     entry = AnalysisEntry(
         analyzed_instance_key=M, analysis="DeadMaster", cluster_name=str(M), cluster_id="c-orders"
     )
     recovery = Recovery(uid=uid, analysis_entry=entry, recovery_start_timestamp=utc_now(), term=0)
-    await able.store.recoveries.begin(recovery)
-    before = await read(http, f"v2/recoveries/{uid}")
+    await recoverable.store.recoveries.begin(recovery)
+    before = await get_validated(http, f"v2/recoveries/{uid}")
     assert before["RecordedBy"] == ""
     assert any("No decision was recorded" in line for line in outlook_printers.explanation(before))
 
-    failed, *replicas = able.topology.instances.values()
-    reachable = tuple(one for one in replicas if one.master_key == M)
+    failed, *replicas = recoverable.topology.instances.values()
+    reachable = tuple(server for server in replicas if server.master_key == M)
     frozen = FrozenCluster(cluster_id="c-orders", failed=failed, reachable=reachable, unreachable=())
     policy, record = PromotionPolicy(), RecoveryRecord()
     plan = plan_promotion(frozen, policy)
@@ -151,13 +157,13 @@ async def test_a_recovery_is_explained_and_replayed(able: MemoryNode, http: http
     record.decisions.append(Decision(frozen=frozen, policy=policy, first_step=100, decided=plan))
     with record.running(plan.steps[0]):
         remark("unreachable: refused")
-    await able.store.journal.write(
+    await recoverable.store.journal.write(
         JournalEntry(
             recovery_uid=uid, term=0, step_no=0, kind=RECORD_KIND, phase=JournalPhase.DONE,
             detail=record_to_json(record), at=utc_now(),
         )
     )  # fmt: skip
-    found = await read(http, f"v2/recoveries/{uid}")
+    found = await get_validated(http, f"v2/recoveries/{uid}")
     (decision,) = found["Decisions"]
     assert (decision["ReplayDiffers"], decision["SuccessorKey"]["Hostname"]) == ("", R1.hostname)
     text = "\n".join(outlook_printers.explanation(found))

@@ -1,4 +1,4 @@
-"""Waiting until a replica has executed its source's binary log up to a place."""
+"""Tests ``master-pos-wait``, which waits until a replica has executed up to a binary log position."""
 
 from __future__ import annotations
 
@@ -12,18 +12,20 @@ _PATH = f"/api/master-pos-wait/{R1.hostname}/{R1.port}"
 
 
 @pytest.fixture(autouse=True)
-def working(node: MemoryNode) -> None:
-    place = BinlogCoordinates("binlog.000009", 100)
-    node.show([master(M, replicas=(R1,)), replica(R1, M, exec_coordinates=place)])
+def healthy_cluster(node: MemoryNode) -> None:
+    position = BinlogCoordinates("binlog.000009", 100)
+    node.set_instances([master(M, replicas=(R1,)), replica(R1, M, exec_coordinates=position)])
 
 
-async def test_a_replica_that_has_come_so_far_is_shown(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_a_replica_that_has_reached_the_position_is_returned(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     reply = (await http.get(f"{_PATH}/binlog.000009:100")).json()
     assert (reply["Code"], reply["Details"]["Key"]["Hostname"]) == ("OK", R1.hostname)
-    assert [done[0] for done in node.done] == ["refresh"], "it is read anew"
+    assert [call[0] for call in node.calls] == ["refresh"], "the replica is refreshed first"
 
 
-async def test_one_that_does_not_come_so_far_is_an_error(
+async def test_the_wait_times_out_if_the_position_is_not_reached(
     http: httpx.AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("api.routes.instances._WAIT_SECONDS", 0.3)
@@ -33,15 +35,15 @@ async def test_one_that_does_not_come_so_far_is_an_error(
 
 
 @pytest.mark.parametrize(
-    ("place", "reason"),
+    ("position", "reason"),
     [("binlog.000010", "no position"), ("other.000001:4", "different log file sequences")],
 )
-async def test_a_place_that_cannot_be_compared_is_refused(
-    http: httpx.AsyncClient, place: str, reason: str
+async def test_a_position_that_cannot_be_compared_is_refused(
+    http: httpx.AsyncClient, position: str, reason: str
 ) -> None:
-    assert reason in (await http.get(f"{_PATH}/{place}")).json()["Message"]
+    assert reason in (await http.get(f"{_PATH}/{position}")).json()["Message"]
 
 
-async def test_a_master_executes_no_binary_log_of_another(http: httpx.AsyncClient) -> None:
+async def test_waiting_on_a_master_is_refused(http: httpx.AsyncClient) -> None:
     path = f"/api/master-pos-wait/{M.hostname}/{M.port}/binlog.000001:4"
     assert "is not a replica" in (await http.get(path)).json()["Message"]

@@ -1,4 +1,4 @@
-"""Routes about a raft member."""
+"""Tests the raft routes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.support.outside.orchestrator_shapes import misfits
 from tests.unit.api.memory_node import MemoryNode
 
 A, B, C = (f"{name}.example:10008" for name in "abc")
-VIEW = MemberStatus(
+STATUS = MemberStatus(
     bind="0.0.0.0:10008",
     advertise=A,
     state=LEADER,
@@ -26,7 +26,7 @@ VIEW = MemberStatus(
 
 @pytest.fixture
 def member(node: MemoryNode) -> MemoryNode:
-    node.raft = VIEW
+    node.raft = STATUS
     return node
 
 
@@ -52,30 +52,32 @@ def member(node: MemoryNode) -> MemoryNode:
         ),
     ],
 )
-async def test_what_is_read(member: MemoryNode, http: httpx.AsyncClient, path: str, reply: object) -> None:
-    said = await http.get(f"/api/{path}")
-    assert (said.status_code, said.json()) == (200, reply)
-    assert path != "raft-status" or misfits(said.json(), "RaftStatus") == []
+async def test_raft_read_routes_return_the_member_status(
+    member: MemoryNode, http: httpx.AsyncClient, path: str, reply: object
+) -> None:
+    response = await http.get(f"/api/{path}")
+    assert (response.status_code, response.json()) == (200, reply)
+    assert path != "raft-status" or misfits(response.json(), "RaftStatus") == []
 
 
 @pytest.mark.parametrize(
     ("state", "leader", "is_healthy", "in_quorum"),
     [(FOLLOWER, B, True, True), (CANDIDATE, "", False, False), (SHUTDOWN, "", False, False)],
 )
-async def test_health_is_being_part_of_a_quorum(
+async def test_a_member_is_healthy_only_as_part_of_a_quorum(
     member: MemoryNode, http: httpx.AsyncClient, state: str, leader: str, is_healthy: bool, in_quorum: bool
 ) -> None:
     member.is_leader = False
-    member.raft = replace(VIEW, state=state, leader=leader, notes=("raft has no leader",))
-    said = await http.get("/api/raft-health")
-    assert said.status_code == (200 if is_healthy else 500)
+    member.raft = replace(STATUS, state=state, leader=leader, notes=("raft has no leader",))
+    response = await http.get("/api/raft-health")
+    assert response.status_code == (200 if is_healthy else 500)
     if not is_healthy:
-        assert said.json()["Message"] == "unhealthy: raft has no leader"
+        assert response.json()["Message"] == "unhealthy: raft has no leader"
     assert (await http.get("/api/raft-status")).json()["IsPartOfQuorum"] is in_quorum
     assert (await http.get("/api/raft-state")).json() == state
 
 
-async def test_health_shows_the_member(member: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_health_includes_the_raft_fields(member: MemoryNode, http: httpx.AsyncClient) -> None:
     details = (await http.get("/api/health")).json()["Details"]
     shown = {name: value for name, value in details.items() if "Raft" in name}
     assert shown == {
@@ -90,63 +92,69 @@ async def test_health_shows_the_member(member: MemoryNode, http: httpx.AsyncClie
 
 
 @pytest.mark.parametrize("name", [B, "b.example"])
-async def test_yielding_with_and_without_the_port(
+async def test_yield_accepts_a_member_with_or_without_its_port(
     member: MemoryNode, http: httpx.AsyncClient, name: str
 ) -> None:
     """Members are named by their advertised address."""
     assert (await http.get(f"/api/raft-yield/{name}")).json()["Code"] == "OK"
-    assert member.done == [("raft-yield", B)]
+    assert member.calls == [("raft-yield", B)]
 
 
-async def test_yielding_by_a_hint(member: MemoryNode, http: httpx.AsyncClient) -> None:
-    said = (await http.get("/api/raft-yield-hint/c.ex")).json()
-    assert (said["Code"], said["Details"]) == ("OK", "c.ex")
-    assert member.done == [("raft-yield", C)]
+async def test_yield_hint_selects_the_member_by_part_of_its_name(
+    member: MemoryNode, http: httpx.AsyncClient
+) -> None:
+    response = (await http.get("/api/raft-yield-hint/c.ex")).json()
+    assert (response["Code"], response["Details"]) == ("OK", "c.ex")
+    assert member.calls == [("raft-yield", C)]
     assert (await http.get("/api/raft-yield-hint/a.ex")).json()["Code"] == "OK"
-    assert member.done == [("raft-yield", C)], "the member with that name"
+    assert member.calls == [("raft-yield", C)], "the hint matches the leader itself"
 
 
 @pytest.mark.parametrize("path", ["raft-yield/d.example", "raft-yield-hint/d.ex"])
-async def test_yielding_to_a_stranger(member: MemoryNode, http: httpx.AsyncClient, path: str) -> None:
-    said = await http.get(f"/api/{path}")
-    assert said.status_code == 500
-    assert "d.ex" in said.json()["Message"]
-    assert B in said.json()["Message"]
-    assert member.done == []
+async def test_yielding_to_an_unknown_member_is_an_error(
+    member: MemoryNode, http: httpx.AsyncClient, path: str
+) -> None:
+    response = await http.get(f"/api/{path}")
+    assert response.status_code == 500
+    assert "d.ex" in response.json()["Message"]
+    assert B in response.json()["Message"]
+    assert member.calls == []
 
 
 @pytest.mark.parametrize("path", ["raft-yield/b.example", "raft-yield-hint/b"])
-async def test_nothing_is_yielded_without_a_leader(
+async def test_yield_is_refused_without_a_leader(
     member: MemoryNode, http: httpx.AsyncClient, path: str
 ) -> None:
-    member.is_leader, member.raft = False, replace(VIEW, state=FOLLOWER, leader="")
-    said = await http.get(f"/api/{path}")
-    assert said.status_code == 500
-    assert said.json()["Message"] == "Unauthorized: there is no leader, nothing was done; try again"
-    assert member.done == []
+    member.is_leader, member.raft = False, replace(STATUS, state=FOLLOWER, leader="")
+    response = await http.get(f"/api/{path}")
+    assert response.status_code == 500
+    assert response.json()["Message"] == "Unauthorized: there is no leader, nothing was done; try again"
+    assert member.calls == []
 
 
-async def test_snapshot_and_reelection(member: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_snapshot_and_reelect_are_passed_to_the_node(
+    member: MemoryNode, http: httpx.AsyncClient
+) -> None:
     assert (await http.get("/api/raft-snapshot")).json() == "snapshot created"
     assert (await http.get("/api/reelect")).json()["Code"] == "OK"
-    assert member.done == [("raft-snapshot",), ("reelect",)]
+    assert member.calls == [("raft-snapshot",), ("reelect",)]
 
 
 async def test_members_are_added_and_removed(member: MemoryNode, http: httpx.AsyncClient) -> None:
     assert (await http.get("/api/raft-add-peer/d")).json() == "d:10008"
     assert (await http.get("/api/raft-remove-peer/d")).json() == "d:10008"
-    assert member.done == [("raft-change-member", "d", True), ("raft-change-member", "d", False)]
+    assert member.calls == [("raft-change-member", "d", True), ("raft-change-member", "d", False)]
 
 
 @pytest.mark.parametrize(
-    ("path", "says"),
+    ("path", "message"),
     [
         ("raft-follower-health-report/t/b/a", "Health reports are not used"),
     ],
 )
-async def test_what_is_not_done_here(
-    member: MemoryNode, http: httpx.AsyncClient, path: str, says: str
+async def test_follower_health_reports_are_refused_as_unused(
+    member: MemoryNode, http: httpx.AsyncClient, path: str, message: str
 ) -> None:
-    said = await http.get(f"/api/{path}")
-    assert (said.status_code, said.json()["Code"]) == (500, "ERROR")
-    assert says in said.json()["Message"]
+    response = await http.get(f"/api/{path}")
+    assert (response.status_code, response.json()["Code"]) == (500, "ERROR")
+    assert message in response.json()["Message"]

@@ -1,4 +1,4 @@
-"""Routes that read the rules of replication, the audit and the measurements."""
+"""Tests the read-only routes for replication rules, the audit log and internal metrics."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.unit.api.memory_node import ALONE, R1, R2, M, MemoryNode, fleet, sett
 PAIR = "orders-2.example.com/3306/orders-1.example.com/3306"
 
 
-async def got(http: httpx.AsyncClient, path: str) -> Any:
+async def get_json(http: httpx.AsyncClient, path: str) -> Any:
     reply = await http.get(f"/api/{path}")
     assert reply.status_code == 200, reply.text
     return reply.json()
@@ -36,36 +36,44 @@ async def error_of(http: httpx.AsyncClient, path: str) -> str:
 # rules
 
 
-async def test_which_server_can_replicate_from_which(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    node.show([*fleet()[:1], replace(fleet()[1], server_id=2, server_uuid="b"), *fleet()[2:]])
+async def test_can_replicate_from_checks_the_pair_and_optionally_gtid(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
+    node.set_instances([*fleet()[:1], replace(fleet()[1], server_id=2, server_uuid="b"), *fleet()[2:]])
     source = {"Hostname": M.hostname, "Port": M.port}
     for form in ("can-replicate-from", "can-replicate-from-gtid"):
-        assert await got(http, f"{form}/{PAIR}") == {"Code": "OK", "Message": "true", "Details": source}
+        assert await get_json(http, f"{form}/{PAIR}") == {"Code": "OK", "Message": "true", "Details": source}
         assert "Cannot read instance: nobody:1" in await error_of(http, f"{form}/nobody/1/orders-1/3306")
         assert "from itself" in await error_of(http, f"{form}/orders-1/3306/orders-1/3306")
-    node.show([*fleet()[:1], replace(fleet()[1], server_id=2, server_uuid="b", using_oracle_gtid=False)])
-    assert (await got(http, f"can-replicate-from/{PAIR}"))["Message"] == "true"
-    assert (await got(http, f"can-replicate-from-gtid/{PAIR}"))["Message"] == "false"
-    said = await error_of(http, "can-replicate-from-gtid/orders-1/3306/orders-2/3306")
-    assert said.endswith("not GTID compatible or not using GTID"), "the first is a master"
+    node.set_instances(
+        [*fleet()[:1], replace(fleet()[1], server_id=2, server_uuid="b", using_oracle_gtid=False)]
+    )
+    assert (await get_json(http, f"can-replicate-from/{PAIR}"))["Message"] == "true"
+    assert (await get_json(http, f"can-replicate-from-gtid/{PAIR}"))["Message"] == "false"
+    message = await error_of(http, "can-replicate-from-gtid/orders-1/3306/orders-2/3306")
+    assert message.endswith("not GTID compatible or not using GTID"), "the first is a master"
 
 
-async def test_statements_around_another(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_restart_replica_statements_wrap_the_query_in_stop_and_start(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     path = "restart-replica-statements/orders-2/3306?q=do%201;"
-    words = ["STOP REPLICA IO_THREAD;", "STOP REPLICA SQL_THREAD;", "do 1;"]
-    words += ["START REPLICA SQL_THREAD;", "START REPLICA IO_THREAD;"]
-    assert (await got(http, path))["Details"] == words
-    assert (await got(http, path.replace("replica", "slave")))["Details"] == words
-    node.show([fleet()[0], replace(fleet()[1], receiver_state=ThreadState.STOPPED, version="5.7.44")])
-    assert (await got(http, path))["Details"] == [
-        words[1].replace("REPLICA", "SLAVE"),
+    statements = ["STOP REPLICA IO_THREAD;", "STOP REPLICA SQL_THREAD;", "do 1;"]
+    statements += ["START REPLICA SQL_THREAD;", "START REPLICA IO_THREAD;"]
+    assert (await get_json(http, path))["Details"] == statements
+    assert (await get_json(http, path.replace("replica", "slave")))["Details"] == statements
+    node.set_instances(
+        [fleet()[0], replace(fleet()[1], receiver_state=ThreadState.STOPPED, version="5.7.44")]
+    )
+    assert (await get_json(http, path))["Details"] == [
+        statements[1].replace("REPLICA", "SLAVE"),
         "do 1;",
         "START SLAVE SQL_THREAD;",
     ]
     several = (Channel(name="east"), Channel(name="west"))
-    node.show([fleet()[0], replace(fleet()[1], channels=several, channel_name="west")])
-    assert (await got(http, path))["Details"][0] == "STOP REPLICA IO_THREAD FOR CHANNEL 'west';"
-    node.show([fleet()[0], replace(fleet()[1], channel_name="it's")])
+    node.set_instances([fleet()[0], replace(fleet()[1], channels=several, channel_name="west")])
+    assert (await get_json(http, path))["Details"][0] == "STOP REPLICA IO_THREAD FOR CHANNEL 'west';"
+    node.set_instances([fleet()[0], replace(fleet()[1], channel_name="it's")])
     assert "cannot be quoted" in await error_of(http, path)
     assert "is not a replica" in await error_of(http, "restart-replica-statements/orders-1/3306?q=x")
 
@@ -74,62 +82,66 @@ async def test_errant_transactions_are_located_on_the_server(
     node: MemoryNode, http: httpx.AsyncClient
 ) -> None:
     node.errant_in = ("binlog.000002", "binlog.000003")
-    assert (await got(http, "locate-gtid-errant/orders-2/3306"))["Details"] == list(node.errant_in)
-    assert node.done == [("locate-errant", R1)]
+    assert (await get_json(http, "locate-gtid-errant/orders-2/3306"))["Details"] == list(node.errant_in)
+    assert node.calls == [("locate-errant", R1)]
     node.fails_with = RefusedError("no errant-gtid")
     assert await error_of(http, "locate-gtid-errant/orders-2/3306") == "no errant-gtid"
     assert "Cannot read instance" in await error_of(http, "locate-gtid-errant/nobody/1")
 
 
-async def test_control_replicas(http: httpx.AsyncClient) -> None:
+async def test_cluster_osc_replicas_lists_the_control_replicas(http: httpx.AsyncClient) -> None:
     for form in ("cluster-osc-replicas", "cluster-osc-slaves"):
-        found = await got(http, f"{form}/orders")
-        assert [one["Key"]["Hostname"] for one in found] == [R1.hostname, R2.hostname]
+        found = await get_json(http, f"{form}/orders")
+        assert [server["Key"]["Hostname"] for server in found] == [R1.hostname, R2.hostname]
     assert "by hint" in await error_of(http, "cluster-osc-replicas/nobody")
 
 
-# what happened
+# history
 
 
-async def test_the_general_audit(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_the_audit_is_paged_newest_first_and_can_be_filtered_by_server(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     for number in range(25):
         key = ALONE if number % 2 else M
         entry = AuditEntry(at="2026-11-22T20:46:24Z", type="test", instance=key, message=str(number))
         await node.store.audit.add(entry)
     node.settings = settings(AuditToBackendDB=False)
-    assert await got(http, "audit") == [], "the file says so"
+    assert await get_json(http, "audit") == [], "AuditToBackendDB is off"
     node.settings = settings()
-    newest = await got(http, "audit")
+    newest = await get_json(http, "audit")
     assert misfits(newest, "[Audit]") == []
-    assert [one["Message"] for one in newest] == [str(number) for number in range(24, 4, -1)]
-    assert await got(http, "audit/0") == newest
-    assert [one["Message"] for one in await got(http, "audit/1")] == ["4", "3", "2", "1", "0"]
-    of_one = await got(http, "audit/instance/users/3306/0")
-    assert {one["AuditInstanceKey"]["Hostname"] for one in of_one} == {ALONE.hostname}
+    assert [row["Message"] for row in newest] == [str(number) for number in range(24, 4, -1)]
+    assert await get_json(http, "audit/0") == newest
+    assert [row["Message"] for row in await get_json(http, "audit/1")] == ["4", "3", "2", "1", "0"]
+    of_one = await get_json(http, "audit/instance/users/3306/0")
+    assert {row["AuditInstanceKey"]["Hostname"] for row in of_one} == {ALONE.hostname}
     assert len(of_one) == 12
-    assert await got(http, "audit/instance/users/3306/1") == []
+    assert await get_json(http, "audit/instance/users/3306/1") == []
 
 
 async def test_a_snapshot_of_topologies_is_kept_in_the_audit(
     node: MemoryNode, http: httpx.AsyncClient
 ) -> None:
-    assert (await got(http, "snapshot-topologies"))["Details"].endswith("ms")
+    assert (await get_json(http, "snapshot-topologies"))["Details"].endswith("ms")
     node.settings = settings(AuditToBackendDB=True)
-    kept = {one["AuditInstanceKey"]["Hostname"]: one["Message"] for one in await got(http, "audit")}
+    kept = {row["AuditInstanceKey"]["Hostname"]: row["Message"] for row in await get_json(http, "audit")}
     assert kept.pop("") == "GET /api/snapshot-topologies, by 127.0.0.1"
     assert set(kept) == {M.hostname, ALONE.hostname}
     assert (
         kept[M.hostname].strip().removesuffix(", by 127.0.0.1")
-        == (await got(http, "topology/orders"))["Details"]
+        == (await get_json(http, "topology/orders"))["Details"]
     )
 
 
-async def test_the_changelog_of_the_analysis(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    assert await got(http, "replication-analysis-changelog") == []
-    node.show([replace(fleet()[0], last_check_outcome=CheckOutcome.REFUSED), *fleet()[1:]])
+async def test_the_analysis_changelog_records_when_a_problem_ends(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
+    assert await get_json(http, "replication-analysis-changelog") == []
+    node.set_instances([replace(fleet()[0], last_check_outcome=CheckOutcome.REFUSED), *fleet()[1:]])
     node.changelog.note(node.analysis, "2026-11-22T20:46:24Z")
     node.changelog.note((), "2026-11-22T20:46:25Z")
-    changes = await got(http, "replication-analysis-changelog")
+    changes = await get_json(http, "replication-analysis-changelog")
     assert misfits(changes, "[Changelog]") == []
     assert changes
     assert changes[0]["Changelog"][-1] == "2026-11-22 20:46:25;NoProblem,"
@@ -138,54 +150,58 @@ async def test_the_changelog_of_the_analysis(node: MemoryNode, http: httpx.Async
 # internal metrics
 
 
-async def test_measurements(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_internal_metrics_are_served_raw_and_aggregated(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     measured = node.measured
     for seconds in (0.1, 0.2, 0.3):
         measured.check(M, seconds, "", age_seconds=10)
     measured.check(InstanceKey("dead", 3306), 2.0, "refused", age_seconds=10)
     measured.query(0.001, 0.004, "")
     measured.flush(7, 0.25, 0.5)
-    raw = await got(http, "discovery-metrics-raw/60")
+    raw = await get_json(http, "discovery-metrics-raw/60")
     assert misfits(raw, "[DiscoveryMetric]") == []
-    assert [one["Err"] for one in raw] == ["", "", "", "refused"]
-    figures = await got(http, "discovery-metrics-aggregated/60")
+    assert [metric["Err"] for metric in raw] == ["", "", "", "refused"]
+    figures = await get_json(http, "discovery-metrics-aggregated/60")
     assert misfits(figures, "AggregatedDiscoveryMetrics") == []
     assert (figures["CountDistinctInstanceKeys"], figures["SuccessfulDiscoveries"]) == (2, 3)
     assert (figures["MedianTotalSeconds"], figures["FailedMaxInstanceSeconds"]) == (0.2, 2.0)
-    queue = await got(http, "discovery-queue-metrics-raw/60")
+    queue = await get_json(http, "discovery-queue-metrics-raw/60")
     assert misfits(queue, "[QueueMetric]") == []
     assert len(queue) == 60
-    assert (await got(http, "discovery-queue-metrics-aggregated/DEFAULT/60"))["ActiveMaxEntries"] == 3
-    assert (await got(http, "discovery-queue-metrics-aggregated/DEADINSTANCES/60"))["ActiveMaxEntries"] == 1
+    assert (await get_json(http, "discovery-queue-metrics-aggregated/DEFAULT/60"))["ActiveMaxEntries"] == 3
+    assert (await get_json(http, "discovery-queue-metrics-aggregated/DEADINSTANCES/60"))[
+        "ActiveMaxEntries"
+    ] == 1
     assert "Unknown queue X" in await error_of(http, "discovery-queue-metrics-raw/X/60")
-    (query,) = await got(http, "backend-query-metrics-raw/60")
+    (query,) = await get_json(http, "backend-query-metrics-raw/60")
     assert (query["WaitLatency"], query["ExecuteLatency"]) == (1_000_000, 4_000_000)
-    assert (await got(http, "backend-query-metrics-aggregated/60"))["P95LatencySeconds"] == 0.004
-    (flush,) = await got(http, "write-buffer-metrics-raw/60")
+    assert (await get_json(http, "backend-query-metrics-aggregated/60"))["P95LatencySeconds"] == 0.004
+    (flush,) = await get_json(http, "write-buffer-metrics-raw/60")
     assert misfits(flush, "WriteMetric") == []
-    assert (await got(http, "write-buffer-metrics-aggregated/60"))["CountInstances"] == 7
+    assert (await get_json(http, "write-buffer-metrics-aggregated/60"))["CountInstances"] == 7
 
 
-async def test_no_measurements_are_zeros(http: httpx.AsyncClient) -> None:
+async def test_aggregated_metrics_are_zero_without_samples(http: httpx.AsyncClient) -> None:
     for path in (
         "discovery-metrics-aggregated",
         "backend-query-metrics-aggregated",
         "write-buffer-metrics-aggregated",
     ):
-        figures = await got(http, f"{path}/60")
+        figures = await get_json(http, f"{path}/60")
         assert {value for value in figures.values() if isinstance(value, float)} == {0.0}
-    assert (await got(http, "discovery-queue-metrics-aggregated/0"))["ActiveMinEntries"] == 9e9
+    assert (await get_json(http, "discovery-queue-metrics-aggregated/0"))["ActiveMinEntries"] == 9e9
     assert "Not a number of seconds" in await error_of(http, "discovery-metrics-raw/x")
 
 
-# what is refused
+# refused routes
 
 
 @pytest.mark.parametrize("text", [text for text, _ in REFUSED])
 async def test_a_refused_route_gives_the_reason(http: httpx.AsyncClient, text: str) -> None:
-    for path in next(paths for said, paths in REFUSED if said == text):
-        asked = "/".join("1" if word.startswith(":") else word for word in path.split("/"))
-        assert await error_of(http, asked) == text
+    for path in next(paths for message, paths in REFUSED if message == text):
+        filled_path = "/".join("1" if word.startswith(":") else word for word in path.split("/"))
+        assert await error_of(http, filled_path) == text
 
 
 async def test_missing_permission_is_reported_before_the_refusal(node: MemoryNode) -> None:

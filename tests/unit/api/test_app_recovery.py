@@ -1,4 +1,4 @@
-"""Routes about failures and recoveries, over a real store."""
+"""Tests the routes about failures and recoveries, with a real store."""
 
 from __future__ import annotations
 
@@ -39,14 +39,14 @@ def entry(key: InstanceKey = M, **facts: Any) -> AnalysisEntry:
     return AnalysisEntry(**{**given, **facts})
 
 
-async def recovered(
-    node: MemoryNode, uid: str, *, start: str = START, end: str = END, what: AnalysisEntry | None = None,
-    outcome: RecoveryOutcome | None = None,
+async def store_recovery(
+    node: MemoryNode, uid: str, *, start: str = START, end: str = END,
+    analysis: AnalysisEntry | None = None, outcome: RecoveryOutcome | None = None,
 ) -> Recovery:  # fmt: skip
-    """Put a recovery that has ended into the store (one without ``end`` runs)."""
+    """Store a finished recovery, or a running one if ``end`` is empty."""
     recovery = Recovery(
         uid=uid,
-        analysis_entry=what or entry(),
+        analysis_entry=analysis or entry(),
         recovery_start_timestamp=start,
         term=0,
         processing_node_hostname="node-1",
@@ -62,20 +62,20 @@ async def recovered(
     return recovery
 
 
-async def listed(http: httpx.AsyncClient, path: str) -> list[dict[str, Any]]:
+async def get_list(http: httpx.AsyncClient, path: str) -> list[dict[str, Any]]:
     reply = await http.get(f"/api/{path}")
     assert reply.status_code == 200, reply.text
-    answer = reply.json()
-    assert isinstance(answer, list)
-    return answer
+    body = reply.json()
+    assert isinstance(body, list)
+    return body
 
 
 async def error_of(http: httpx.AsyncClient, path: str) -> dict[str, Any]:
     reply = await http.get(f"/api/{path}")
     assert reply.status_code == 500, reply.text
-    answer: dict[str, Any] = reply.json()
-    assert answer["Code"] == "ERROR"
-    return answer
+    body: dict[str, Any] = reply.json()
+    assert body["Code"] == "ERROR"
+    return body
 
 
 # analysis
@@ -83,7 +83,7 @@ async def error_of(http: httpx.AsyncClient, path: str) -> dict[str, Any]:
 
 @pytest.fixture
 def dead(node: MemoryNode) -> MemoryNode:
-    """The master of the fleet is dead."""
+    """Return the node after the master of its fleet has died."""
     lost = {
         "receiver_state": ThreadState.OTHER,
         "last_io_error": "error connecting to master",
@@ -91,23 +91,27 @@ def dead(node: MemoryNode) -> MemoryNode:
     }
     first, *replicas, alone = fleet()
     gone = replace(first, last_check_outcome=CheckOutcome.REFUSED)
-    node.show([gone, *(replace(each, **lost) for each in replicas), alone])  # type: ignore[arg-type]
+    node.set_instances([gone, *(replace(server, **lost) for server in replicas), alone])  # type: ignore[arg-type]
     return node
 
 
 @pytest.mark.parametrize(
     "path", ["", "/orders", f"/{M}", "/instance/orders-1/3306", "/instance/orders-1.example.com/3306"]
 )
-async def test_analysis_forms(dead: MemoryNode, http: httpx.AsyncClient, path: str) -> None:
+async def test_the_analysis_can_be_requested_for_all_a_cluster_or_a_server(
+    dead: MemoryNode, http: httpx.AsyncClient, path: str
+) -> None:
     reply = (await http.get(f"/api/replication-analysis{path}")).json()
     assert reply["Code"] == "OK"
-    meant = [found for found in dead.analysis if "instance" not in path or found.analyzed_instance_key == M]
-    assert reply["Details"] == [analysis_to_wire(found) for found in meant]
+    expected = [
+        found for found in dead.analysis if "instance" not in path or found.analyzed_instance_key == M
+    ]
+    assert reply["Details"] == [analysis_to_wire(found) for found in expected]
     assert reply["Details"][0]["Analysis"] == "DeadMaster"
 
 
 @pytest.mark.parametrize("path", ["/users.example.com:3306", "/nowhere", "/instance/users/3306"])
-async def test_analysis_of_what_is_well_is_empty(
+async def test_the_analysis_of_a_healthy_or_unknown_target_is_empty(
     dead: MemoryNode, http: httpx.AsyncClient, path: str
 ) -> None:
     assert (await http.get(f"/api/replication-analysis{path}")).json()["Details"] == []
@@ -117,7 +121,7 @@ async def test_analysis_of_what_is_well_is_empty(
 
 
 @pytest.mark.parametrize(
-    ("path", "asked"),
+    ("path", "expected"),
     [
         ("recover/orders-1/3306", (None, False)),
         ("recover/orders-1/3306?skipProcesses=true", (None, True)),
@@ -128,17 +132,17 @@ async def test_analysis_of_what_is_well_is_empty(
         ("recover-lite/orders-1/3306/orders-3/3307", (R2, True)),
     ],
 )
-async def test_recover_forms(
-    node: MemoryNode, http: httpx.AsyncClient, path: str, asked: tuple[InstanceKey | None, bool]
+async def test_recover_routes_pass_the_candidate_and_whether_to_skip_hooks(
+    node: MemoryNode, http: httpx.AsyncClient, path: str, expected: tuple[InstanceKey | None, bool]
 ) -> None:
     node.promotes = R1
     reply = (await http.get(f"/api/{path}")).json()
-    promoted = asked[0] or R1
+    promoted = expected[0] or R1
     assert (reply["Code"], reply["Details"]) == ("OK", {"Hostname": promoted.hostname, "Port": promoted.port})
-    assert node.done == [("recover", M, *asked, "node-1")]
+    assert node.calls == [("recover", M, *expected, "node-1")]
 
 
-async def test_a_refused_recovery_names_the_failed(http: httpx.AsyncClient) -> None:
+async def test_a_refused_recovery_names_the_failed_server(http: httpx.AsyncClient) -> None:
     error = await error_of(http, "recover/orders-1/3306")
     assert error["Message"] == "Recovery not attempted"
     assert error["Details"] == {"Hostname": M.hostname, "Port": M.port}
@@ -147,32 +151,34 @@ async def test_a_refused_recovery_names_the_failed(http: httpx.AsyncClient) -> N
 async def test_a_repeated_request_gets_the_result_of_the_first(
     node: MemoryNode, http: httpx.AsyncClient
 ) -> None:
-    """As orchestrator-client does: its second request must not fail because the first one worked."""
+    """orchestrator-client retries, and its second request must not fail because the first succeeded."""
     now = utc_now()
-    await recovered(node, UID, start=add_seconds(now, -5), end=add_seconds(now, -3))
+    await store_recovery(node, UID, start=add_seconds(now, -5), end=add_seconds(now, -3))
     reply = (await http.get("/api/recover/orders-1/3306")).json()
     assert (reply["Code"], reply["Details"]["Hostname"]) == ("OK", R1.hostname)
     again = (await http.get("/api/recover/orders-1/3306/orders-2/3306")).json()
     assert (again["Code"], again["Details"]["Hostname"]) == ("OK", R1.hostname)
-    # another candidate than the promoted one was not granted, and another server was not recovered
+    # the stored result does not apply to a different candidate or a different failed server
     await error_of(http, "recover/orders-1/3306/orders-3/3307")
     await error_of(http, "recover/orders-2/3306")
 
 
-async def test_an_old_or_failed_recovery_is_not_the_answer(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    await recovered(node, "1:old")
+async def test_the_result_of_an_old_or_failed_recovery_is_not_reused(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
+    await store_recovery(node, "1:old")
     await error_of(http, "recover/orders-1/3306")
     now = utc_now()
-    await recovered(node, "2:failed", start=now, end=now, outcome=RecoveryOutcome(is_successful=False))
+    await store_recovery(node, "2:failed", start=now, end=now, outcome=RecoveryOutcome(is_successful=False))
     await error_of(http, "recover/orders-1/3306")
 
 
 # the audit
 
 
-async def test_a_recovery_as_the_audit_has_it(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    stored = await recovered(node, UID)
-    [found] = await listed(http, "audit-recovery")
+async def test_audit_recovery_returns_orchestrators_fields(node: MemoryNode, http: httpx.AsyncClient) -> None:
+    stored = await store_recovery(node, UID)
+    [found] = await get_list(http, "audit-recovery")
     assert list(found) == names_of("Recovery")
     analysis = found.pop("AnalysisEntry")
     assert found == {
@@ -213,11 +219,11 @@ async def test_a_recovery_as_the_audit_has_it(node: MemoryNode, http: httpx.Asyn
     assert analysis["SlaveHosts"] == analysis["Replicas"]
 
 
-async def test_what_the_audit_does_not_keep_of_an_analysis_is_empty(
+async def test_analysis_fields_that_are_not_stored_are_empty_in_the_audit(
     dead: MemoryNode, http: httpx.AsyncClient
 ) -> None:
-    await recovered(dead, UID)
-    [found] = await listed(http, "audit-recovery")
+    await store_recovery(dead, UID)
+    [found] = await get_list(http, "audit-recovery")
     live = analysis_to_wire(dead.analysis[0])
     kept = {"AnalyzedInstanceKey", "Analysis", "ClusterDetails", "CountReplicas", "Replicas", "SlaveHosts"}
     assert list(found["AnalysisEntry"]) == list(live)
@@ -229,30 +235,34 @@ async def test_what_the_audit_does_not_keep_of_an_analysis_is_empty(
 
 
 async def test_a_running_recovery_has_no_end(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    await recovered(node, UID, end="")
-    [found] = await listed(http, "audit-recovery")
+    await store_recovery(node, UID, end="")
+    [found] = await get_list(http, "audit-recovery")
     assert (found["RecoveryEndTimestamp"], found["IsActive"]) == ("", True)
     assert found["SuccessorKey"] == {"Hostname": "", "Port": 0}
 
 
-async def test_errors_are_listed(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_a_failed_recovery_lists_its_errors_and_lost_replicas(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     failed = RecoveryOutcome(
         is_successful=False, all_errors=("no candidate", "too late"), lost_replicas=(R2,)
     )
-    await recovered(node, UID, outcome=failed)
-    [found] = await listed(http, "audit-recovery")
+    await store_recovery(node, UID, outcome=failed)
+    [found] = await get_list(http, "audit-recovery")
     assert found["AllErrors"] == ["no candidate", "too late"]
     assert found["LostReplicas"] == [{"Hostname": R2.hostname, "Port": 3307}]
 
 
-async def test_audit_recovery_forms(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    ids = [(await recovered(node, f"{number}:{TOKEN}")).id for number in range(23)]
+async def test_audit_recovery_is_paged_and_filtered_by_id_cluster_or_alias(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
+    ids = [(await store_recovery(node, f"{number}:{TOKEN}")).id for number in range(23)]
     other = entry(ALONE, cluster_alias="users", cluster_id="c-users")
-    last = await recovered(node, f"99:{TOKEN}", what=other)
+    last = await store_recovery(node, f"99:{TOKEN}", analysis=other)
     newest_first = [last.id, *reversed(ids)]
 
     async def found(path: str) -> list[int]:
-        return [recovery["Id"] for recovery in await listed(http, path)]
+        return [recovery["Id"] for recovery in await get_list(http, path)]
 
     assert await found("audit-recovery") == newest_first[:20]
     assert await found("audit-recovery/0") == newest_first[:20]
@@ -266,38 +276,40 @@ async def test_audit_recovery_forms(node: MemoryNode, http: httpx.AsyncClient) -
     assert await found(f"audit-recovery/cluster/{M}/1") == newest_first[21:]
     assert await found("audit-recovery/alias/users") == [last.id]
     assert await found("audit-recovery/alias/orders/1") == newest_first[21:]
-    # a recovery by hand acknowledges the earlier ones of the server
+    # a manual recovery acknowledges the server's earlier recoveries
     assert await found("audit-recovery?unacknowledged=true") == [last.id, ids[-1]]
     assert await found("audit-recovery/alias/orders?unacknowledged=true") == [ids[-1]]
     assert (await error_of(http, "audit-recovery/id/x"))["Message"] == "Not an id: x"
 
 
-async def test_steps_oldest_first(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    await recovered(node, UID, end="")
+async def test_recovery_steps_are_listed_oldest_first(node: MemoryNode, http: httpx.AsyncClient) -> None:
+    await store_recovery(node, UID, end="")
     await node.store.journal.add_step(UID, "ranking", at=START)
     await node.store.journal.add_step(UID, "promoting", at=END)
-    first, second = await listed(http, f"audit-recovery-steps/{UID}")
+    first, second = await get_list(http, f"audit-recovery-steps/{UID}")
     assert first == {"Id": first["Id"], "RecoveryUID": UID, "AuditAt": START, "Message": "ranking"}
     assert second["Message"] == "promoting"
-    assert await listed(http, "audit-recovery-steps/none") == []
+    assert await get_list(http, "audit-recovery-steps/none") == []
 
 
-async def test_times_are_written_as_the_backend_writes_them(tmp_path: Path) -> None:
+async def test_timestamps_have_the_mysql_format_with_a_mysql_backend(tmp_path: Path) -> None:
     backend = {"BackendDB": "mysql", "MySQLOrchestratorHost": "db", "MySQLOrchestratorDatabase": "orc"}
     account = {"MySQLOrchestratorUser": "orc"}
     async with memory_node(tmp_path, **backend, **account) as node, client_of(node) as http:
-        await recovered(node, UID)
+        await store_recovery(node, UID)
         shown = START.replace("T", " ").replace("Z", "")
-        [found] = await listed(http, "audit-recovery")
+        [found] = await get_list(http, "audit-recovery")
         assert found["RecoveryStartTimestamp"] == shown
-        for path in ("all-instances", "search?s=orders", "cluster/orders"):  # kept ready, and not
-            seen = {one["LastSeenTimestamp"] for one in await listed(http, path)}
+        for path in ("all-instances", "search?s=orders", "cluster/orders"):  # cached and uncached replies
+            seen = {server["LastSeenTimestamp"] for server in await get_list(http, path)}
             assert seen == {"2026-11-22 20:46:24"}, path
         own = (await http.get("/api/health")).json()["Details"]["ActiveNode"]
-        assert own["LastReported"] == "0001-01-01T00:00:00Z"  # is not the backend's
+        assert own["LastReported"] == "0001-01-01T00:00:00Z"  # not read from the backend
 
 
-async def test_detections(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_failure_detections_are_listed_and_filtered_by_id_or_alias(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     detection = FailureDetection(
         analysis_entry=entry(),
         is_actionable=True,
@@ -307,7 +319,7 @@ async def test_detections(node: MemoryNode, http: httpx.AsyncClient) -> None:
     )
     stored = (await node.store.detections.add(detection, active_seconds=1)).detection
     for path in ("", "/0", f"/id/{stored.id}", "/alias/orders", "/alias/orders/0"):
-        [found] = await listed(http, f"audit-failure-detection{path}")
+        [found] = await get_list(http, f"audit-failure-detection{path}")
         assert found["Id"] == stored.id
     assert list(found) == names_of("Detection")
     assert (found["UID"], found["SuccessorKey"], found["AllErrors"]) == ("", None, None)
@@ -315,18 +327,20 @@ async def test_detections(node: MemoryNode, http: httpx.AsyncClient) -> None:
     assert found["RecoveryStartTimestamp"] == found["AnalysisEntry"]["StartActivePeriod"] == START
     assert found["AnalysisEntry"]["Analysis"] == "DeadMaster"
     for path in ("/1", "/id/999", "/alias/users"):
-        assert await listed(http, f"audit-failure-detection{path}") == []
+        assert await get_list(http, f"audit-failure-detection{path}") == []
     await error_of(http, "audit-failure-detection/id/x")
 
 
-async def test_active_and_recent_recoveries(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_active_and_recent_recoveries_are_listed_separately(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     now = utc_now()
-    await recovered(node, "1:old")
-    await recovered(node, "2:recent", start=START, end=add_seconds(now, -240))
-    await recovered(node, "3:running", start=now, end="")
+    await store_recovery(node, "1:old")
+    await store_recovery(node, "2:recent", start=START, end=add_seconds(now, -240))
+    await store_recovery(node, "3:running", start=now, end="")
 
     async def found(path: str) -> list[str]:
-        return [recovery["UID"] for recovery in await listed(http, path)]
+        return [recovery["UID"] for recovery in await get_list(http, path)]
 
     assert await found(f"active-cluster-recovery/{M}") == ["3:running"]
     assert await found("active-cluster-recovery/other") == []
@@ -336,16 +350,18 @@ async def test_active_and_recent_recoveries(node: MemoryNode, http: httpx.AsyncC
     assert await found("recently-active-instance-recovery/orders-1/3306") == []
 
 
-async def test_blocked_recoveries(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_a_blocked_recovery_is_listed_with_the_recovery_that_blocks_it(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     now = utc_now()
-    blocking = await recovered(node, "1:a", start=now, end=now)
+    blocking = await store_recovery(node, "1:a", start=now, end=now)
     second = Recovery(
         uid="2:b", analysis_entry=entry(), recovery_start_timestamp=now, term=0, type="MasterRecovery"
     )
     with pytest.raises(ClusterBlockedError):
         await node.store.recoveries.begin(second)
     for path in ("blocked-recoveries", f"blocked-recoveries/cluster/{M}"):
-        assert await listed(http, path) == [
+        assert await get_list(http, path) == [
             {
                 "FailedInstanceKey": {"Hostname": M.hostname, "Port": 3306},
                 "ClusterName": str(M),
@@ -354,23 +370,25 @@ async def test_blocked_recoveries(node: MemoryNode, http: httpx.AsyncClient) -> 
                 "BlockingRecoveryId": blocking.id,
             }
         ]
-    assert await listed(http, "blocked-recoveries/cluster/other") == []
+    assert await get_list(http, "blocked-recoveries/cluster/other") == []
 
 
 # acknowledging
 
 
 async def acknowledged(http: httpx.AsyncClient) -> dict[str, bool]:
-    return {found["UID"]: found["Acknowledged"] for found in await listed(http, "audit-recovery")}
+    return {found["UID"]: found["Acknowledged"] for found in await get_list(http, "audit-recovery")}
 
 
 @pytest.fixture
-async def three(node: MemoryNode) -> AsyncIterator[list[Recovery]]:
-    """Of the cluster under its name of today, under an earlier one, and of another cluster."""
+async def three_recoveries(node: MemoryNode) -> AsyncIterator[list[Recovery]]:
+    """Store three recoveries: under the cluster's current name, its former name, and of another cluster."""
     yield [
-        await recovered(node, "1:now", what=entry(cluster_alias="")),
-        await recovered(node, "2:earlier", what=entry(InstanceKey("before", 3306), cluster_alias="")),
-        await recovered(node, "3:other", what=entry(ALONE, cluster_alias="", cluster_id="c-users")),
+        await store_recovery(node, "1:now", analysis=entry(cluster_alias="")),
+        await store_recovery(
+            node, "2:earlier", analysis=entry(InstanceKey("before", 3306), cluster_alias="")
+        ),
+        await store_recovery(node, "3:other", analysis=entry(ALONE, cluster_alias="", cluster_id="c-users")),
     ]
 
 
@@ -384,24 +402,26 @@ async def three(node: MemoryNode) -> AsyncIterator[list[Recovery]]:
         ("instance/orders-1/3306", {"Hostname": M.hostname, "Port": 3306}, {"1:now"}),
         ("1", "1", {"1:now"}),
         ("uid/3:other", "3:other", {"3:other"}),
-        ("4711", "4711", set()),  # unknown ones still answer OK
+        ("4711", "4711", set()),  # an unknown ID still returns OK
         ("uid/none", "none", set()),
     ],
 )
-async def test_acknowledging_forms(
-    three: list[Recovery], http: httpx.AsyncClient, path: str, details: object, meant: set[str]
+async def test_recoveries_are_acknowledged_by_cluster_server_id_or_uid(
+    three_recoveries: list[Recovery], http: httpx.AsyncClient, path: str, details: object, meant: set[str]
 ) -> None:
-    assert three[0].id == 1
+    assert three_recoveries[0].id == 1
     reply = (await http.get(f"/api/ack-recovery/{path}", params={"comment": "was the disk"})).json()
     assert (reply["Code"], reply["Details"]) == ("OK", details)
     assert {uid for uid, is_done in (await acknowledged(http)).items() if is_done} == meant
 
 
-async def test_acknowledging_all(three: list[Recovery], http: httpx.AsyncClient) -> None:
+async def test_ack_all_recoveries_acknowledges_each_with_owner_and_comment(
+    three_recoveries: list[Recovery], http: httpx.AsyncClient
+) -> None:
     reply = (await http.get("/api/ack-all-recoveries?comment=all%20seen%0A")).json()
     assert (reply["Code"], reply["Details"]) == ("OK", "all seen")
     assert set((await acknowledged(http)).values()) == {True}
-    [newest, *_] = await listed(http, "audit-recovery")
+    [newest, *_] = await get_list(http, "audit-recovery")
     assert (newest["AcknowledgedBy"], newest["AcknowledgedComment"]) == ("node-1", "all seen")
     assert newest["AcknowledgedAt"]
 
@@ -417,14 +437,14 @@ async def test_acknowledging_all(three: list[Recovery], http: httpx.AsyncClient)
     ],
 )
 @pytest.mark.parametrize("query", ["", "?comment=", "?comment=%20%0A"])
-async def test_a_comment_is_needed(
-    three: list[Recovery], http: httpx.AsyncClient, path: str, query: str
+async def test_an_acknowledgement_needs_a_comment(
+    three_recoveries: list[Recovery], http: httpx.AsyncClient, path: str, query: str
 ) -> None:
     assert (await error_of(http, path + query))["Message"] == "No acknowledge comment given"
     assert not any((await acknowledged(http)).values())
 
 
-async def test_acknowledging_what_is_none(http: httpx.AsyncClient) -> None:
+async def test_acknowledging_an_invalid_id_or_unknown_cluster_is_an_error(http: httpx.AsyncClient) -> None:
     assert (await error_of(http, "ack-recovery/x?comment=c"))["Message"] == "Not a recovery id: x"
     await error_of(http, "ack-recovery/cluster/nowhere?comment=c")
     assert (await http.get(f"/api/ack-recovery/{'9' * 40}?comment=c")).status_code in (200, 500)
@@ -433,7 +453,9 @@ async def test_acknowledging_what_is_none(http: httpx.AsyncClient) -> None:
 # switches
 
 
-async def test_global_recoveries(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_global_recoveries_are_disabled_and_enabled_with_audit_entries(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     async def details(path: str) -> object:
         reply = (await http.get(f"/api/{path}-global-recoveries")).json()
         return reply["Code"], reply["Details"]
@@ -461,18 +483,20 @@ async def test_recoveries_of_one_cluster_are_switched_off_for_a_time(
     assert (off.cluster_id, off.owner, off.reason) == ("c-orders", "ann", "new disks")
     assert off.ends_at == add_seconds(off.begins_at, 7200)
     found = (await http.get("/api/v2/clusters/orders/rehearsal")).json()["HeldBackBy"]
-    (hindrance,) = [one for one in found if one["Kind"] == "disabled"]
+    (hindrance,) = [blocker for blocker in found if blocker["Kind"] == "disabled"]
     assert hindrance["Message"].startswith("recoveries of cluster orders are disabled by ann (new disks)")
     assert 7100 < hindrance["SecondsLeft"] <= 7200
     others = (await http.get("/api/v2/clusters/users/rehearsal")).json()["HeldBackBy"]
-    assert "disabled" not in [one["Kind"] for one in others]
+    assert "disabled" not in [blocker["Kind"] for blocker in others]
     assert (await http.get("/api/enable-recoveries/orders")).json()["Message"].startswith("Enabled")
     assert "already" in (await http.get("/api/enable-recoveries/orders")).json()["Message"]
     refused = (await error_of(http, "disable-recoveries/orders?duration=soon"))["Message"]
     assert "Invalid duration" in refused
 
 
-async def test_automated_recovery_filters(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_automated_recovery_filters_returns_the_configured_filters(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     node.settings = settings(
         RecoverMasterClusterFilters=["orders", "*"], RecoveryIgnoreHostnameFilters=["^x"]
     )
@@ -484,7 +508,7 @@ async def test_automated_recovery_filters(node: MemoryNode, http: httpx.AsyncCli
     }
 
 
-async def test_end_deposal(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_end_deposal_is_passed_to_the_node(node: MemoryNode, http: httpx.AsyncClient) -> None:
     reply = await http.get("/api/end-deposal/orders-2/3306")
     assert reply.json()["Code"] == "OK"
-    assert [done[:2] for done in node.done] == [("end-deposal", R1)]
+    assert [call[:2] for call in node.calls] == [("end-deposal", R1)]

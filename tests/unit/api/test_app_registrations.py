@@ -1,4 +1,4 @@
-"""Routes that register something, and that list registrations, over a real store."""
+"""Tests the routes that create and list registrations, such as downtimes and tags, with a real store."""
 
 from __future__ import annotations
 
@@ -24,31 +24,31 @@ def wire(key: InstanceKey) -> dict[str, Any]:
     return {"Hostname": key.hostname, "Port": key.port}
 
 
-async def ok(http: httpx.AsyncClient, path: str) -> Any:
-    """``Details`` of an envelope that is OK."""
+async def get_details(http: httpx.AsyncClient, path: str) -> Any:
+    """Check that the reply is an OK envelope and return its ``Details``."""
     reply = await http.get(f"/api/{path}")
     assert (reply.status_code, reply.json()["Code"]) == (200, "OK"), reply.text
     assert reply.json()["Message"]
     return reply.json()["Details"]
 
 
-async def bare(http: httpx.AsyncClient, path: str) -> Any:
+async def get_json(http: httpx.AsyncClient, path: str) -> Any:
     reply = await http.get(f"/api/{path}")
     assert reply.status_code == 200, reply.text
     return reply.json()
 
 
-async def error(http: httpx.AsyncClient, path: str, details: Any = None) -> str:
+async def error_of(http: httpx.AsyncClient, path: str, details: Any = None) -> str:
     reply = await http.get(f"/api/{path}")
     assert (reply.status_code, reply.json()["Code"]) == (500, "ERROR"), reply.text
     assert reply.json()["Details"] == details
     return str(reply.json()["Message"])
 
 
-async def audited(store: Store) -> list[tuple[str, InstanceKey, str]]:
-    """Oldest first; of callers without a name, which are on this host, only what they did."""
+async def audit_entries(store: Store) -> list[tuple[str, InstanceKey, str]]:
+    """Return the audit entries oldest first, without the suffix that marks an anonymous local caller."""
     entries = reversed(await store.audit.page())
-    return [(one.type, one.instance, one.message.removesuffix(", by 127.0.0.1")) for one in entries]
+    return [(entry.type, entry.instance, entry.message.removesuffix(", by 127.0.0.1")) for entry in entries]
 
 
 # downtime
@@ -58,39 +58,43 @@ async def audited(store: Store) -> list[tuple[str, InstanceKey, str]]:
     ("duration", "seconds"),
     [("", 600), ("/0s", 600), ("/90s", 90), ("/2h", 7200), ("/3d", 259_200), ("/1w%0A", 604_800)],
 )
-async def test_downtime(node: MemoryNode, http: httpx.AsyncClient, duration: str, seconds: int) -> None:
+async def test_a_downtime_is_stored_with_owner_reason_and_duration(
+    node: MemoryNode, http: httpx.AsyncClient, duration: str, seconds: int
+) -> None:
     asked_at = utc_now()
-    assert await ok(http, f"begin-downtime/orders-2/3306/me%0A/disk%20%26%20more%0A{duration}") == wire(R1)
+    assert await get_details(
+        http, f"begin-downtime/orders-2/3306/me%0A/disk%20%26%20more%0A{duration}"
+    ) == wire(R1)
     (downtime,) = await node.store.registrations.downtimes(utc_now())
     assert (downtime.key, downtime.owner, downtime.reason) == (R1, "me", "disk & more")
     assert asked_at <= downtime.begins_at <= utc_now()
     assert downtime.ends_at == add_seconds(downtime.begins_at, seconds)
-    assert await audited(node.store) == [
+    assert await audit_entries(node.store) == [
         ("begin-downtime", R1, f"owner: me, reason: disk & more, until {downtime.ends_at}")
     ]
 
 
 @pytest.mark.parametrize("kind", ["downtime", "maintenance"])
-async def test_a_reason_with_letters_that_no_path_can_have(
+async def test_owner_and_reason_with_special_characters_can_be_query_parameters(
     node: MemoryNode, http: httpx.AsyncClient, kind: str
 ) -> None:
     duration = "&duration=2h" if kind == "downtime" else ""
-    await ok(http, f"begin-{kind}/orders-2/3306?owner=me%2Fus&reason=disk%20%231%3F{duration}")
+    await get_details(http, f"begin-{kind}/orders-2/3306?owner=me%2Fus&reason=disk%20%231%3F{duration}")
     registrations = node.store.registrations
     found = registrations.downtimes if kind == "downtime" else registrations.maintenances
-    assert [(one.key, one.owner, one.reason) for one in await found(utc_now())] == [(R1, "me/us", "disk #1?")]
-    await ok(http, f"begin-{kind}/orders-3/3307?reason=disk")
-    assert all(one.owner for one in await found(utc_now())), "the caller is the owner"
+    assert [(row.key, row.owner, row.reason) for row in await found(utc_now())] == [(R1, "me/us", "disk #1?")]
+    await get_details(http, f"begin-{kind}/orders-3/3307?reason=disk")
+    assert all(row.owner for row in await found(utc_now())), "the caller is the owner"
 
 
 async def test_a_downtime_is_replaced_and_ended(node: MemoryNode, http: httpx.AsyncClient) -> None:
     for owner in ("me", "you"):
-        await ok(http, f"begin-downtime/orders-2/3306/{owner}/disk/1h")
-    assert [one.owner for one in await node.store.registrations.downtimes(utc_now())] == ["you"]
+        await get_details(http, f"begin-downtime/orders-2/3306/{owner}/disk/1h")
+    assert [row.owner for row in await node.store.registrations.downtimes(utc_now())] == ["you"]
     for _ in range(2):
-        assert await ok(http, "end-downtime/orders-2/3306") == wire(R1), "also when there is none"
+        assert await get_details(http, "end-downtime/orders-2/3306") == wire(R1), "also when there is none"
     assert await node.store.registrations.downtimes(utc_now()) == ()
-    assert [one[0] for one in await audited(node.store)] == [
+    assert [entry[0] for entry in await audit_entries(node.store)] == [
         "begin-downtime",
         "begin-downtime",
         "end-downtime",
@@ -98,8 +102,8 @@ async def test_a_downtime_is_replaced_and_ended(node: MemoryNode, http: httpx.As
 
 
 async def test_an_unknown_server_can_be_downtimed(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    assert await ok(http, "begin-downtime/new.example.com/3306/me/why") == wire(NEW)
-    assert [one.key for one in await node.store.registrations.downtimes(utc_now())] == [NEW]
+    assert await get_details(http, "begin-downtime/new.example.com/3306/me/why") == wire(NEW)
+    assert [row.key for row in await node.store.registrations.downtimes(utc_now())] == [NEW]
 
 
 @pytest.mark.parametrize(
@@ -148,21 +152,23 @@ async def test_an_unknown_server_can_be_downtimed(node: MemoryNode, http: httpx.
 async def test_invalid_registrations_are_errors_and_change_nothing(
     node: MemoryNode, http: httpx.AsyncClient, path: str, message: str
 ) -> None:
-    assert message in await error(http, path)
-    assert await audited(node.store) == []
+    assert message in await error_of(http, path)
+    assert await audit_entries(node.store) == []
 
 
 # maintenance
 
 
-async def test_maintenance(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    assert await bare(http, "maintenance") == []
-    assert (await bare(http, "in-maintenance/orders-2/3306"))["Message"] == "false"
-    assert await ok(http, "in-maintenance/orders-2/3306") == ""
-    assert await ok(http, "begin-maintenance/orders-2/3306/me/disk") == wire(R1)
-    message = await error(http, "begin-maintenance/orders-2/3306/you/memory", details=0)
+async def test_maintenance_is_exclusive_and_can_be_ended_by_server_or_id(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
+    assert await get_json(http, "maintenance") == []
+    assert (await get_json(http, "in-maintenance/orders-2/3306"))["Message"] == "false"
+    assert await get_details(http, "in-maintenance/orders-2/3306") == ""
+    assert await get_details(http, "begin-maintenance/orders-2/3306/me/disk") == wire(R1)
+    message = await error_of(http, "begin-maintenance/orders-2/3306/you/memory", details=0)
     assert message == f"Cannot begin maintenance for instance: {R1}: it is already in maintenance"
-    (listed,) = await bare(http, "maintenance")
+    (listed,) = await get_json(http, "maintenance")
     begun = listed.pop("BeginTimestamp")
     assert 0 <= listed.pop("SecondsElapsed") <= -seconds_until(begun)
     assert list(listed.items()) == [
@@ -174,16 +180,16 @@ async def test_maintenance(node: MemoryNode, http: httpx.AsyncClient) -> None:
     ]
     (kept,) = await node.store.registrations.maintenances(utc_now())
     assert kept.ends_at == add_seconds(begun, 600)
-    assert (await bare(http, "in-maintenance/orders-2/3306"))["Message"] == "true"
-    assert await ok(http, "in-maintenance/orders-2/3306") == str(R1)
+    assert (await get_json(http, "in-maintenance/orders-2/3306"))["Message"] == "true"
+    assert await get_details(http, "in-maintenance/orders-2/3306") == str(R1)
     for _ in range(2):
-        assert await ok(http, "end-maintenance/orders-2/3306") == wire(R1), "also when there is none"
-    await ok(http, "begin-maintenance/orders-2/3306/me/disk")
-    assert await ok(http, "end-maintenance/1") == 1, "another one, which is over"
-    assert len(await bare(http, "maintenance")) == 1
-    assert await ok(http, "end-maintenance/2") == 2
-    assert await bare(http, "maintenance") == []
-    assert [one[:2] for one in await audited(node.store)] == [
+        assert await get_details(http, "end-maintenance/orders-2/3306") == wire(R1), "also when there is none"
+    await get_details(http, "begin-maintenance/orders-2/3306/me/disk")
+    assert await get_details(http, "end-maintenance/1") == 1, "ID 1 has already ended"
+    assert len(await get_json(http, "maintenance")) == 1
+    assert await get_details(http, "end-maintenance/2") == 2
+    assert await get_json(http, "maintenance") == []
+    assert [entry[:2] for entry in await audit_entries(node.store)] == [
         (kind, R1) for kind in 2 * ("begin-maintenance", "end-maintenance")
     ]
 
@@ -191,12 +197,14 @@ async def test_maintenance(node: MemoryNode, http: httpx.AsyncClient) -> None:
 # promotion rules
 
 
-async def test_register_candidate(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_register_candidate_stores_the_latest_rule_for_an_hour(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     for rule in ("prefer", "neutral", "prefer_not", "must_not"):
-        assert await ok(http, f"register-candidate/orders-2/3306/{rule}") == wire(R1)
+        assert await get_details(http, f"register-candidate/orders-2/3306/{rule}") == wire(R1)
     (kept,) = await node.store.registrations.candidates(utc_now())
     assert kept.expires_at == add_seconds(kept.last_suggested, 3600)
-    assert await bare(http, "bulk-promotion-rules") == [
+    assert await get_json(http, "bulk-promotion-rules") == [
         {
             **wire(R1),
             "PromotionRule": "must_not",
@@ -204,19 +212,19 @@ async def test_register_candidate(node: MemoryNode, http: httpx.AsyncClient) -> 
             "PromotionRuleExpiry": kept.expires_at,
         }
     ]
-    assert (await audited(node.store))[-1] == ("register-candidate", R1, "must_not")
+    assert (await audit_entries(node.store))[-1] == ("register-candidate", R1, "must_not")
 
 
-async def test_rules_that_a_query_tells_are_listed_in_place_of_registered_ones(
+async def test_a_promotion_rule_from_a_query_is_listed_instead_of_the_registered_rule(
     node: MemoryNode, http: httpx.AsyncClient
 ) -> None:
-    await ok(http, f"register-candidate/{R1.hostname}/{R1.port}/prefer")
-    await ok(http, f"register-candidate/{R2.hostname}/{R2.port}/prefer")
-    node.show(
+    await get_details(http, f"register-candidate/{R1.hostname}/{R1.port}/prefer")
+    await get_details(http, f"register-candidate/{R2.hostname}/{R2.port}/prefer")
+    node.set_instances(
         [master(M, replicas=(R1, R2)), replica(R1, M, detected_promotion_rule="must_not"), replica(R2, M)]
     )
-    listed = {one["Hostname"]: one for one in await bare(http, "bulk-promotion-rules")}
-    assert {host: one["PromotionRule"] for host, one in listed.items()} == {
+    listed = {row["Hostname"]: row for row in await get_json(http, "bulk-promotion-rules")}
+    assert {host: row["PromotionRule"] for host, row in listed.items()} == {
         R1.hostname: "must_not",
         R2.hostname: "prefer",
     }
@@ -227,44 +235,50 @@ async def test_rules_that_a_query_tells_are_listed_in_place_of_registered_ones(
 # names
 
 
-async def test_the_alias_of_a_cluster(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_a_cluster_alias_can_be_set_and_reset(node: MemoryNode, http: httpx.AsyncClient) -> None:
     await node.store.clusters.create(ClusterRecord(id="c-orders", master_key=M))
     for given, kept in (("shop%0A", "shop"), ("", "")):
-        assert await ok(http, f"set-cluster-alias/{M}?alias={given}") is None
+        assert await get_details(http, f"set-cluster-alias/{M}?alias={given}") is None
         (record,) = await node.store.clusters.load()
         assert record.alias == kept
-    assert await audited(node.store) == [
+    assert await audit_entries(node.store) == [
         ("set-cluster-alias", NO_KEY, f"cluster {M}: shop"),
         ("set-cluster-alias", NO_KEY, f"cluster {M}: reset to the alias suggested by its servers"),
     ]
-    assert "has no ID yet" in await error(http, f"set-cluster-alias/{ALONE}?alias=x")
-    assert "the alias has 256" in await error(http, f"set-cluster-alias/{M}?alias={'a' * 256}")
+    assert "has no ID yet" in await error_of(http, f"set-cluster-alias/{ALONE}?alias=x")
+    assert "the alias has 256" in await error_of(http, f"set-cluster-alias/{M}?alias={'a' * 256}")
 
 
-async def test_a_fragment_has_no_alias(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_a_fragment_left_by_a_failover_cannot_get_an_alias(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     identity = ClusterIdentity(id="c-orders", master_key=ALONE, deposed=frozenset({M}))
     node.topology = derive(fleet(), [identity], TreePolicy(), NOW)
-    assert "is a fragment left by an earlier failover" in await error(http, f"set-cluster-alias/{M}?alias=x")
+    assert "is a fragment left by an earlier failover" in await error_of(
+        http, f"set-cluster-alias/{M}?alias=x"
+    )
 
 
-async def test_unresolved_names(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    assert await ok(http, "register-hostname-unresolve/orders-2/3306/vip.example.com%0A") == wire(R1)
+async def test_a_hostname_unresolve_can_be_registered_and_deregistered(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
+    assert await get_details(http, "register-hostname-unresolve/orders-2/3306/vip.example.com%0A") == wire(R1)
     (kept,) = await node.store.registrations.unresolves(utc_now())
     assert (kept.hostname, kept.unresolved_hostname) == (R1.hostname, "vip.example.com")
     assert kept.expires_at == add_seconds(kept.registered_at, 3600)
     for _ in range(2):
-        assert await ok(http, "deregister-hostname-unresolve/orders-2/3306") == wire(R1)
+        assert await get_details(http, "deregister-hostname-unresolve/orders-2/3306") == wire(R1)
     assert await node.store.registrations.unresolves(utc_now()) == ()
-    assert [one[:2] for one in await audited(node.store)] == [
+    assert [entry[:2] for entry in await audit_entries(node.store)] == [
         ("register-hostname-unresolve", R1),
         ("deregister-hostname-unresolve", R1),
     ]
 
 
-async def test_a_name_that_does_not_lead_to_the_server_is_registered_with_a_warning(
-    node: MemoryNode, http: httpx.AsyncClient, led_to: list[str]
+async def test_a_name_that_does_not_resolve_to_the_server_is_registered_with_a_warning(
+    node: MemoryNode, http: httpx.AsyncClient, hostname_mismatches: list[str]
 ) -> None:
-    led_to.append("vip does not resolve on this node")
+    hostname_mismatches.append("vip does not resolve on this node")
     reply = await http.get("/api/register-hostname-unresolve/orders-2/3306/vip")
     assert reply.status_code == 200
     assert "; warning: vip does not resolve on this node. " in reply.json()["Message"]
@@ -273,10 +287,12 @@ async def test_a_name_that_does_not_lead_to_the_server_is_registered_with_a_warn
     assert entry.message == "vip (warning: vip does not resolve on this node), by 127.0.0.1"
 
 
-async def test_attributes_of_hosts(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    assert await bare(http, "host-attribute/attr/rack") == []
+async def test_host_attributes_are_stored_listed_and_filtered_by_value(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
+    assert await get_json(http, "host-attribute/attr/rack") == []
     for host, value in (("h2", "b%20x"), ("h1", "ab")):
-        assert await bare(http, f"host-attribute/{host}/rack/{value}") is True
+        assert await get_json(http, f"host-attribute/{host}/rack/{value}") is True
     (kept, _) = await node.store.attributes.named("rack")
     shown = {
         "Hostname": "h1",
@@ -285,63 +301,65 @@ async def test_attributes_of_hosts(node: MemoryNode, http: httpx.AsyncClient) ->
         "SubmitTimestamp": kept.submitted_at,
         "ExpireTimestamp": "",
     }
-    listed = await bare(http, "host-attribute/attr/rack")
-    assert [one["Hostname"] for one in listed] == ["h1", "h2"]
+    listed = await get_json(http, "host-attribute/attr/rack")
+    assert [row["Hostname"] for row in listed] == ["h1", "h2"]
     assert listed[0] == shown
-    assert await bare(http, "host-attribute/attr/rack?valueMatch=ab") == [shown]
-    assert (await audited(node.store))[-1] == ("host-attribute", NO_KEY, "h1: rack=ab")
+    assert await get_json(http, "host-attribute/attr/rack?valueMatch=ab") == [shown]
+    assert (await audit_entries(node.store))[-1] == ("host-attribute", NO_KEY, "h1: rack=ab")
 
 
 # tags
 
 
-async def test_tags(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_tags_are_set_listed_and_overwritten(node: MemoryNode, http: httpx.AsyncClient) -> None:
     for path in (
         "tag/orders-2/3306?tag=role%3Dbackup%0A",
         "tag/orders-2/3306?tag=new",
         "tag/orders-2/3306/owner/me",
     ):
-        assert await ok(http, path) == wire(R1)
-    assert await bare(http, "tags/orders-2/3306") == ["new=", "owner=me", "role=backup"]
-    assert await bare(http, "tags/orders-1/3306") == []
+        assert await get_details(http, path) == wire(R1)
+    assert await get_json(http, "tags/orders-2/3306") == ["new=", "owner=me", "role=backup"]
+    assert await get_json(http, "tags/orders-1/3306") == []
     for path, value in (
         ("?tag=role", "backup"),
         ("/role", "backup"),
         ("?tag=new", ""),
         ("?tag=owner%0A", "me"),
     ):
-        assert await bare(http, f"tag-value/orders-2/3306{path}") == value
-    await ok(http, "tag/orders-2/3306?tag=role=web")
-    assert await bare(http, "tag-value/orders-2/3306?tag=role") == "web"
-    assert ("put-instance-tag", R1, "role=web") in await audited(node.store)
+        assert await get_json(http, f"tag-value/orders-2/3306{path}") == value
+    await get_details(http, "tag/orders-2/3306?tag=role=web")
+    assert await get_json(http, "tag-value/orders-2/3306?tag=role") == "web"
+    assert ("put-instance-tag", R1, "role=web") in await audit_entries(node.store)
 
 
 @pytest.mark.parametrize("hint", ["orders", "orders-2/3306"])
-async def test_a_topology_with_its_tags(http: httpx.AsyncClient, hint: str) -> None:
-    plain = (await ok(http, f"topology/{hint}")).splitlines()
+async def test_topology_tags_appends_the_tags_to_each_server(http: httpx.AsyncClient, hint: str) -> None:
+    plain = (await get_details(http, f"topology/{hint}")).splitlines()
     for path in (
         "orders-2/3306?tag=role=web",
         "orders-2/3306?tag=new",
         "orders-3/3307?tag=[x]",
         "users/3306?tag=y",
     ):
-        await ok(http, f"tag/{path}")
+        await get_details(http, f"tag/{path}")
     expected = [f"{line} {tags}" for line, tags in zip(plain, ("[]", "[new,role=web]", "[[x]]"), strict=True)]
-    assert (await ok(http, f"topology-tags/{hint}")).splitlines() == expected
+    assert (await get_details(http, f"topology-tags/{hint}")).splitlines() == expected
 
 
-async def test_untagging(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_untag_removes_matching_tags_and_returns_the_affected_servers(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     for host in ("orders-1", "orders-2", "users"):
-        await ok(http, f"tag/{host}/3306?tag=role={'web' if host == 'users' else 'db'}")
-        await ok(http, f"tag/{host}/3306?tag=new")
-    assert await ok(http, "untag/orders-2/3306?tag=role=web") == []
-    assert await ok(http, "untag/orders-2/3306?tag=role=db") == [wire(R1)]
-    assert await ok(http, "untag/orders-2/3306/new") == [wire(R1)]
-    assert await ok(http, "untag/orders-2/3306/new") == []
-    assert await ok(http, "untag-all?tag=new=") == [wire(M), wire(ALONE)]
-    assert await ok(http, "untag-all/role/web") == [wire(ALONE)]
-    assert await bare(http, "tagged?tag=role") == [wire(M)]
-    assert [one[1:] for one in await audited(node.store) if one[0] == "delete-instance-tag"] == [
+        await get_details(http, f"tag/{host}/3306?tag=role={'web' if host == 'users' else 'db'}")
+        await get_details(http, f"tag/{host}/3306?tag=new")
+    assert await get_details(http, "untag/orders-2/3306?tag=role=web") == []
+    assert await get_details(http, "untag/orders-2/3306?tag=role=db") == [wire(R1)]
+    assert await get_details(http, "untag/orders-2/3306/new") == [wire(R1)]
+    assert await get_details(http, "untag/orders-2/3306/new") == []
+    assert await get_details(http, "untag-all?tag=new=") == [wire(M), wire(ALONE)]
+    assert await get_details(http, "untag-all/role/web") == [wire(ALONE)]
+    assert await get_json(http, "tagged?tag=role") == [wire(M)]
+    assert [entry[1:] for entry in await audit_entries(node.store) if entry[0] == "delete-instance-tag"] == [
         (R1, "role=db"),
         (R1, "new"),
         (M, "new="),
@@ -350,67 +368,73 @@ async def test_untagging(node: MemoryNode, http: httpx.AsyncClient) -> None:
     ]
 
 
-async def test_tagged(http: httpx.AsyncClient) -> None:
+async def test_tagged_returns_the_servers_that_match_a_tag_expression(http: httpx.AsyncClient) -> None:
     for path in ("orders-1/3306?tag=role=db", "orders-2/3306?tag=role=web", "orders-2/3306?tag=new"):
-        await ok(http, f"tag/{path}")
-    for expression, meant in (
+        await get_details(http, f"tag/{path}")
+    for expression, expected in (
         ("role", [M, R1]), ("role%3Dweb", [R1]), ("~new", [M]), ("!new,role", [M]), ("~role=web%0A", [M]),
         ("role,new", [R1]), ("nobody", []),
     ):  # fmt: skip
-        assert await bare(http, f"tagged?tag={expression}") == [wire(key) for key in meant]
+        assert await get_json(http, f"tagged?tag={expression}") == [wire(key) for key in expected]
 
 
 # pools
 
 
-async def test_pools(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_pools_are_submitted_and_listed_by_cluster_with_their_lag(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     name, lagging = str(M), {"seconds_behind_master": 9, "replication_lag_seconds": 9}
-    node.show([master(M, suggested_cluster_alias="orders"), replica(R1, M, **lagging), *fleet()[2:]])
+    node.set_instances([master(M, suggested_cluster_alias="orders"), replica(R1, M, **lagging), *fleet()[2:]])
     members = "orders-1,orders-2:3306,%20orders-3:3307,users,nowhere:1"
-    assert await ok(http, f"submit-pool-instances/web?instances={members}") == "web"
-    assert await ok(http, "submit-pool-instances/batch?instances=orders-1%0A") == "batch"
+    assert await get_details(http, f"submit-pool-instances/web?instances={members}") == "web"
+    assert await get_details(http, "submit-pool-instances/batch?instances=orders-1%0A") == "batch"
     (kept, *_) = await node.store.pools.members(utc_now())
     assert kept.expires_at == add_seconds(kept.registered_at, 3600)
-    assert await ok(http, f"cluster-pool-instances/{name}") == {
+    assert await get_details(http, f"cluster-pool-instances/{name}") == {
         "batch": [wire(M)],
         "web": [wire(M), wire(R1), wire(R2)],
     }
-    every = await bare(http, "v2/pools")
+    every = await get_json(http, "v2/pools")
     assert every["batch"] == [wire(M)]
     assert len(every["web"]) == 5, "with those of other clusters, and unknown ones"
-    assert await ok(http, f"cluster-pool-instances/{name}/batch") == {"batch": [wire(M)]}
-    assert await ok(http, "cluster-pool-instances/orders") == {}, "the exact name only"
+    assert await get_details(http, f"cluster-pool-instances/{name}/batch") == {"batch": [wire(M)]}
+    assert await get_details(http, "cluster-pool-instances/orders") == {}, "the exact name only"
     for hint in (name, "orders", "orders-3.example.com:3307"):
-        found = await ok(http, f"heuristic-cluster-pool-instances/{hint}")
-        assert [one["Key"] for one in found] == [wire(M), wire(R1), wire(R2)]
-    (found,) = await ok(http, "heuristic-cluster-pool-instances/orders/batch")
+        found = await get_details(http, f"heuristic-cluster-pool-instances/{hint}")
+        assert [server["Key"] for server in found] == [wire(M), wire(R1), wire(R2)]
+    (found,) = await get_details(http, "heuristic-cluster-pool-instances/orders/batch")
     assert found["Key"] == wire(M)
-    assert await ok(http, "heuristic-cluster-pool-lag/orders") == 9
-    assert await ok(http, "heuristic-cluster-pool-lag/orders/batch/") == 0
-    assert "No instances found" in await error(http, "heuristic-cluster-pool-lag/orders/nobody")
-    assert await ok(http, "submit-pool-instances/web?instances=") == "web"
-    assert await ok(http, f"cluster-pool-instances/{name}") == {"batch": [wire(M)]}
-    assert (await audited(node.store))[0] == ("submit-pool-instances", NO_KEY, "pool web: 5 instances")
+    assert await get_details(http, "heuristic-cluster-pool-lag/orders") == 9
+    assert await get_details(http, "heuristic-cluster-pool-lag/orders/batch/") == 0
+    assert "No instances found" in await error_of(http, "heuristic-cluster-pool-lag/orders/nobody")
+    assert await get_details(http, "submit-pool-instances/web?instances=") == "web"
+    assert await get_details(http, f"cluster-pool-instances/{name}") == {"batch": [wire(M)]}
+    assert (await audit_entries(node.store))[0] == ("submit-pool-instances", NO_KEY, "pool web: 5 instances")
 
 
-async def test_a_pool_shows_instances_that_qualify(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_a_heuristic_pool_omits_binlog_servers_and_unreachable_servers(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     down = {"last_check_outcome": fleet()[0].last_check_outcome.UNKNOWN}
-    node.show([master(M), replica(R1, M, version="2.5.1-maxscale"), replica(R2, M, **down)])
-    await ok(http, "submit-pool-instances/web?instances=orders-1,orders-2,orders-3:3307")
-    found = await ok(http, f"heuristic-cluster-pool-instances/{M}/web")
-    assert [one["Key"] for one in found] == [wire(M)], "neither a binlog server nor who is unreachable"
+    node.set_instances([master(M), replica(R1, M, version="2.5.1-maxscale"), replica(R2, M, **down)])
+    await get_details(http, "submit-pool-instances/web?instances=orders-1,orders-2,orders-3:3307")
+    found = await get_details(http, f"heuristic-cluster-pool-instances/{M}/web")
+    assert [server["Key"] for server in found] == [wire(M)], "no binlog server, no unreachable server"
 
 
 @pytest.fixture
-async def exact(tmp_path: Path) -> AsyncIterator[tuple[MemoryNode, httpx.AsyncClient]]:
+async def without_fuzzy_names(tmp_path: Path) -> AsyncIterator[tuple[MemoryNode, httpx.AsyncClient]]:
     async with memory_node(tmp_path, SupportFuzzyPoolHostnames=False) as node, client_of(node) as client:
         yield node, client
 
 
-async def test_names_in_a_pool_may_be_meant_exactly(exact: tuple[MemoryNode, httpx.AsyncClient]) -> None:
-    node, http = exact
-    await ok(http, f"submit-pool-instances/web?instances=orders-1,{R1}")
-    assert [one.key for one in await node.store.pools.members(utc_now())] == [
+async def test_pool_hostnames_are_taken_literally_if_fuzzy_matching_is_off(
+    without_fuzzy_names: tuple[MemoryNode, httpx.AsyncClient],
+) -> None:
+    node, http = without_fuzzy_names
+    await get_details(http, f"submit-pool-instances/web?instances=orders-1,{R1}")
+    assert [member.key for member in await node.store.pools.members(utc_now())] == [
         InstanceKey("orders-1", 3306),
         R1,
     ]
@@ -421,4 +445,4 @@ async def test_the_caller_is_in_the_audit(tmp_path: Path) -> None:
     async with memory_node(tmp_path, **secured) as node, client_of(node) as http:
         reply = await http.get("/api/tag/orders-2/3306?tag=new", auth=("dba", "pw"))
         assert reply.status_code == 200
-        assert await audited(node.store) == [("put-instance-tag", R1, "new=, by dba from 127.0.0.1")]
+        assert await audit_entries(node.store) == [("put-instance-tag", R1, "new=, by dba from 127.0.0.1")]

@@ -1,4 +1,4 @@
-"""Routes that list servers and clusters."""
+"""Tests the routes that list servers and clusters."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ def keys_of(reply: httpx.Response) -> list[InstanceKey]:
     return [InstanceKey(found["Key"]["Hostname"], found["Key"]["Port"]) for found in reply.json()]
 
 
-def message_of(reply: httpx.Response) -> str:
-    """Of an error: enveloped, 500."""
+def error_of(reply: httpx.Response) -> str:
+    """Check that the reply is an error envelope with status 500, and return its message."""
     assert reply.status_code == 500
-    answer = reply.json()
-    assert list(answer) == ["Code", "Message", "Details"]
-    assert answer["Code"] == "ERROR"
-    return str(answer["Message"])
+    body = reply.json()
+    assert list(body) == ["Code", "Message", "Details"]
+    assert body["Code"] == "ERROR"
+    return str(body["Message"])
 
 
 def wire(node: MemoryNode, *keys: InstanceKey) -> list[Any]:
@@ -43,12 +43,12 @@ async def test_an_instance_is_found_by_part_of_its_name(
     assert (await http.get(f"/api/instance/{path}")).json() == wire(node, R1)[0]
 
 
-async def test_problems_are_those_that_are_behind_by_their_channels_word_too(
+async def test_problems_include_a_replica_with_high_seconds_behind_master(
     node: MemoryNode, http: httpx.AsyncClient
 ) -> None:
-    """By the lag of the channel, whatever ReplicationLagQuery measures."""
+    """The channel's own lag counts, regardless of what ReplicationLagQuery measures."""
     behind, delayed = {"seconds_behind_master": 11}, {"seconds_behind_master": 600, "sql_delay_seconds": 600}
-    node.show(
+    node.set_instances(
         [
             master(M, replicas=(R1, R2)),
             replica(R1, M, **behind),
@@ -56,21 +56,21 @@ async def test_problems_are_those_that_are_behind_by_their_channels_word_too(
         ]
     )
     listed = (await http.get("/api/problems")).json()
-    assert [one["Key"]["Hostname"] for one in listed] == [R1.hostname]
+    assert [server["Key"]["Hostname"] for server in listed] == [R1.hostname]
     assert listed[0]["Problems"] == []
 
 
 async def test_an_unknown_instance_is_an_error(http: httpx.AsyncClient) -> None:
-    assert message_of(await http.get("/api/instance/nowhere/3306")) == "Cannot read instance: nowhere:3306"
-    assert message_of(await http.get("/api/instance/orders/3306")) == "Cannot read instance: orders:3306"
+    assert error_of(await http.get("/api/instance/nowhere/3306")) == "Cannot read instance: nowhere:3306"
+    assert error_of(await http.get("/api/instance/orders/3306")) == "Cannot read instance: orders:3306"
 
 
 @pytest.mark.parametrize("port", ["x", "0", "65536", "-1", "3306.0", "٣", "9" * 30])
-async def test_a_port_is_a_number(http: httpx.AsyncClient, port: str) -> None:
-    assert message_of(await http.get(f"/api/instance/orders-2/{port}")) == f"Invalid port: {port}"
+async def test_an_invalid_port_is_an_error(http: httpx.AsyncClient, port: str) -> None:
+    assert error_of(await http.get(f"/api/instance/orders-2/{port}")) == f"Invalid port: {port}"
 
 
-async def test_direct_replicas(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_instance_replicas_lists_the_direct_replicas(node: MemoryNode, http: httpx.AsyncClient) -> None:
     assert (await http.get("/api/instance-replicas/orders-1/3306")).json() == wire(node, R1, R2)
     assert keys_of(await http.get("/api/instance-replicas/users/3306")) == []
 
@@ -82,15 +82,13 @@ async def test_resolve_opens_a_connection(http: httpx.AsyncClient) -> None:
     assert reply.json()["Details"] == {"Hostname": "127.0.0.1", "Port": port}
     server.close()
     await server.wait_closed()
-    assert f"Cannot connect to 127.0.0.1:{port}" in message_of(
-        await http.get(f"/api/resolve/127.0.0.1/{port}")
-    )
+    assert f"Cannot connect to 127.0.0.1:{port}" in error_of(await http.get(f"/api/resolve/127.0.0.1/{port}"))
 
 
 # lists
 
 
-async def test_all_instances_by_key(http: httpx.AsyncClient) -> None:
+async def test_all_instances_are_sorted_by_key(http: httpx.AsyncClient) -> None:
     assert keys_of(await http.get("/api/all-instances")) == [M, R1, R2, ALONE]
 
 
@@ -108,18 +106,22 @@ async def test_all_instances_by_key(http: httpx.AsyncClient) -> None:
         ("", [M, ALONE, R1, R2]),  # by depth, then replicas, cluster, key
     ],
 )
-async def test_search(http: httpx.AsyncClient, text: str, found: list[InstanceKey]) -> None:
+async def test_search_matches_host_port_version_and_cluster_name(
+    http: httpx.AsyncClient, text: str, found: list[InstanceKey]
+) -> None:
     assert keys_of(await http.get("/api/search", params={"s": text})) == found
     if text:
         assert keys_of(await http.get(f"/api/search/{text}")) == found
 
 
-async def test_search_ignores_the_newline_that_the_old_client_sends(http: httpx.AsyncClient) -> None:
+async def test_search_ignores_the_newline_that_orchestrator_client_sends(http: httpx.AsyncClient) -> None:
     assert keys_of(await http.get("/api/search?s=users.example%0A")) == [ALONE]
 
 
 async def test_search_matches_a_server_id_only_as_a_whole(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    node.show([master(InstanceKey("a", 1), server_id=4711), master(InstanceKey("b", 2), server_id=47)])
+    node.set_instances(
+        [master(InstanceKey("a", 1), server_id=4711), master(InstanceKey("b", 2), server_id=47)]
+    )
     assert keys_of(await http.get("/api/search/47")) == [InstanceKey("b", 2)]
 
 
@@ -132,7 +134,7 @@ lagging: dict[str, Any] = {"seconds_behind_master": 999, "replication_lag_second
 
 
 async def test_problems_leave_out_downtimed_and_ignored(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    node.show(broken_fleet())
+    node.set_instances(broken_fleet())
     assert keys_of(await http.get("/api/problems")) == [R1, ALONE]
     assert node.topology.instances[R2].problems, "it has a problem too, but is downtimed"
     node.settings = settings(ProblemIgnoreHostnameFilters=["^users"])
@@ -156,24 +158,24 @@ async def test_problems_leave_out_downtimed_and_ignored(node: MemoryNode, http: 
         ("users.example.com:3306%25users.example.com:3306", []),
     ],
 )
-async def test_problems_of_clusters_like(
+async def test_problems_are_filtered_by_a_like_pattern_on_the_cluster_name(
     node: MemoryNode, http: httpx.AsyncClient, pattern: str, found: list[InstanceKey]
 ) -> None:
-    node.show(broken_fleet())
+    node.set_instances(broken_fleet())
     assert keys_of(await http.get(f"/api/problems/{pattern}")) == found
 
 
-async def test_downtimed(http: httpx.AsyncClient) -> None:
+async def test_downtimed_servers_are_listed_and_filtered_by_cluster(http: httpx.AsyncClient) -> None:
     assert keys_of(await http.get("/api/downtimed")) == [R2]
     assert keys_of(await http.get("/api/downtimed/orders")) == [R2]
     assert keys_of(await http.get("/api/downtimed/users.example.com")) == []
-    assert "nowhere" in message_of(await http.get("/api/downtimed/nowhere"))
+    assert "nowhere" in error_of(await http.get("/api/downtimed/nowhere"))
 
 
 # clusters
 
 
-async def test_clusters(http: httpx.AsyncClient) -> None:
+async def test_clusters_are_listed_by_name_and_with_details(http: httpx.AsyncClient) -> None:
     assert (await http.get("/api/clusters")).json() == [str(M), str(ALONE)]
     assert (await http.get("/api/clusters-info")).json() == [
         {
@@ -200,7 +202,7 @@ async def test_clusters(http: httpx.AsyncClient) -> None:
 @pytest.mark.parametrize(
     "filters", [["*"], ["orders"], [str(M)], ["alias=orders"], ["alias~=^ord"], ["^orders-1"]]
 )
-async def test_automation_follows_the_filters(
+async def test_automated_recovery_flags_follow_the_cluster_filters(
     node: MemoryNode, http: httpx.AsyncClient, filters: list[str]
 ) -> None:
     node.settings = settings(RecoverIntermediateMasterClusterFilters=filters)
@@ -212,47 +214,51 @@ async def test_automation_follows_the_filters(
 @pytest.mark.parametrize(
     "hint", ["orders", str(M), "orders-3.example.com:3307", "orders-3:3307", "orders-2", "alias/orders"]
 )
-async def test_cluster_forms(http: httpx.AsyncClient, hint: str) -> None:
+async def test_a_cluster_is_found_by_name_alias_or_member(http: httpx.AsyncClient, hint: str) -> None:
     assert keys_of(await http.get(f"/api/cluster/{hint}")) == [M, R1, R2]
     assert (await http.get(f"/api/cluster-info/{hint}")).json()["ClusterName"] == str(M)
 
 
-async def test_cluster_of_an_instance(http: httpx.AsyncClient) -> None:
+async def test_a_cluster_is_found_by_the_host_and_port_of_a_member(http: httpx.AsyncClient) -> None:
     assert keys_of(await http.get("/api/cluster/instance/orders-3/3307")) == [M, R1, R2]
-    message_of(await http.get("/api/cluster/instance/orders-3/3306"))
-    message_of(await http.get("/api/cluster/instance/orders-3/x"))
+    error_of(await http.get("/api/cluster/instance/orders-3/3306"))
+    error_of(await http.get("/api/cluster/instance/orders-3/x"))
 
 
 @pytest.mark.parametrize(
     "route", ["cluster", "cluster-info", "master", "topology", "topology-tabulated", "forget-cluster"]
 )
 async def test_an_unknown_cluster_is_an_error(http: httpx.AsyncClient, route: str) -> None:
-    assert "nowhere" in message_of(await http.get(f"/api/{route}/nowhere"))
+    assert "nowhere" in error_of(await http.get(f"/api/{route}/nowhere"))
 
 
 async def test_unknown_aliases_are_errors(http: httpx.AsyncClient) -> None:
-    assert "nowhere" in message_of(await http.get("/api/cluster/alias/nowhere"))
-    assert message_of(await http.get(f"/api/cluster-info/alias/{M}"))  # a name is no alias
+    assert "nowhere" in error_of(await http.get("/api/cluster/alias/nowhere"))
+    assert error_of(await http.get(f"/api/cluster-info/alias/{M}"))  # a cluster name is not an alias
 
 
-async def test_masters_are_writeable_and_by_cluster_name(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_masters_lists_only_writable_masters_sorted_by_cluster_name(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     assert keys_of(await http.get("/api/masters")) == [M, ALONE]
-    node.show([replace(fleet()[0], read_only=True), *fleet()[1:]])
+    node.set_instances([replace(fleet()[0], read_only=True), *fleet()[1:]])
     assert keys_of(await http.get("/api/masters")) == [ALONE]
     assert (await http.get("/api/master/orders")).json() == wire(node, M)[0]
 
 
-async def test_of_two_co_masters_the_writeable_one(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    node.show([replica(M, R1), replica(R1, M, read_only=False)])
+async def test_masters_lists_only_the_writable_co_master(node: MemoryNode, http: httpx.AsyncClient) -> None:
+    node.set_instances([replica(M, R1), replica(R1, M, read_only=False)])
     assert keys_of(await http.get("/api/masters")) == [R1]
 
 
 async def test_an_unknown_master_is_an_error(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    node.show([replica(R1, M), replica(R2, M)])
-    assert message_of(await http.get("/api/master/orders-2")) == f"No masters found for cluster {M}"
+    node.set_instances([replica(R1, M), replica(R2, M)])
+    assert error_of(await http.get("/api/master/orders-2")) == f"No masters found for cluster {M}"
 
 
-async def test_text_forms_are_those_of_the_cluster(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_plain_and_tabulated_topology_text_show_the_whole_cluster(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     cluster = node.topology.cluster_by_name(str(M))
     assert cluster is not None
     members, policy = node.topology.instances_of(cluster), RenderPolicy()
@@ -263,8 +269,10 @@ async def test_text_forms_are_those_of_the_cluster(node: MemoryNode, http: httpx
         assert tabulated["Details"] == topology_tabulated(members, policy), path
 
 
-async def test_the_text_knows_the_configured_lag(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    node.show(broken_fleet())
+async def test_the_topology_text_uses_the_configured_lag_threshold(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
+    node.set_instances(broken_fleet())
     assert ",lag," in (await http.get("/api/topology/orders")).json()["Details"]
     node.settings = settings(ReasonableMaintenanceReplicationLagSeconds=1000)
     assert ",lag," not in (await http.get("/api/topology/orders")).json()["Details"]
@@ -273,7 +281,9 @@ async def test_the_text_knows_the_configured_lag(node: MemoryNode, http: httpx.A
 # changes
 
 
-async def test_discover(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_discover_and_async_discover_are_passed_to_the_node(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     reply = await http.get("/api/discover/orders-2/3306")
     assert reply.json()["Details"] == wire(node, R1)[0]
     filtered = await http.get("/api/discover/new.example.com/3306")
@@ -281,18 +291,20 @@ async def test_discover(node: MemoryNode, http: httpx.AsyncClient) -> None:
     later = await http.get("/api/async-discover/new.example.com/3306")
     assert (later.json()["Code"], later.json()["Details"]) == ("OK", None)
     new = InstanceKey("new.example.com", 3306)
-    assert node.done == [("discover", R1, False), ("discover", new, False), ("discover", new, True)]
+    assert node.calls == [("discover", R1, False), ("discover", new, False), ("discover", new, True)]
 
 
-async def test_refresh(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_refresh_is_passed_to_the_node(node: MemoryNode, http: httpx.AsyncClient) -> None:
     reply = await http.get("/api/refresh/orders-2/3306")
     assert reply.json()["Details"] == {"Hostname": R1.hostname, "Port": 3306}
-    assert node.done == [("refresh", R1)]
+    assert node.calls == [("refresh", R1)]
 
 
-async def test_forget(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_forget_and_forget_cluster_are_passed_to_the_node(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     reply = await http.get("/api/forget/orders-2/3306")
     assert reply.json()["Details"] == {"Hostname": R1.hostname, "Port": 3306}
-    message_of(await http.get("/api/forget/nowhere/3306"))
+    error_of(await http.get("/api/forget/nowhere/3306"))
     assert (await http.get("/api/forget-cluster/orders")).json()["Details"] is None
-    assert node.done == [("forget", R1), ("forget-cluster", str(M))]
+    assert node.calls == [("forget", R1), ("forget-cluster", str(M))]

@@ -1,4 +1,4 @@
-"""Where a node and orchestrator see something else."""
+"""Tests ``orchestray compare``, which lists the differences between a node's view and orchestrator's."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ def _finding(port: int, code: str) -> dict[str, Any]:
     return {"AnalyzedInstanceKey": {"Hostname": "db", "Port": port}, "Analysis": code}
 
 
-def test_another_alias_is_a_difference() -> None:
+def test_a_different_cluster_alias_is_reported() -> None:
     here, there = (([_server(1, ClusterAlias=alias)], []) for alias in ("db:1", "shop"))
     assert list(compare.differences(here, there)) == [
         "db:1: cluster alias is db:1 in orchestray, shop in orchestrator"
     ]
 
 
-def test_what_differs_is_named() -> None:
+def test_differing_servers_and_findings_are_reported() -> None:
     ours = [_server(1), _server(2, 1), _server(4, 1, IsDowntimed=True)]
     theirs = [_server(1), _server(2, 3), _server(3, 1), _server(4, 1, SecondsBehindMaster=0)]
     here, there = (ours, [_finding(1, "DeadMaster")]), (theirs, [_finding(1, "UnreachableMaster")])
@@ -46,7 +46,7 @@ def test_what_differs_is_named() -> None:
     assert list(compare.differences(here, here)) == []
 
 
-def test_an_api_that_is_none(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_invalid_or_missing_api_url_is_a_usage_error(capsys: pytest.CaptureFixture[str]) -> None:
     assert compare.run(["--with", "ftp://x"]) == 2
     assert "it needs http or https" in capsys.readouterr().err
     assert compare.run([]) == 2

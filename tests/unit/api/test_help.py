@@ -1,4 +1,4 @@
-"""Help, suggestions, completion and the version."""
+"""Tests help, suggestions for typos, shell completion and the version output."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from services.version import RELEASE, build_id
 from tests.support.nodes.node import ORCHESTRAY
 
 
-def test_all_three_spellings_give_the_same_overview(capsys) -> None:
+def test_all_three_spellings_of_help_print_the_same_overview(capsys) -> None:
     shown = set()
     for word in ("-h", "--help", "help"):
         assert main([word]) == 0

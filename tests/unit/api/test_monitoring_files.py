@@ -1,4 +1,4 @@
-"""The alert rules and the dashboard in deploy/ ask for metrics and labels that there are."""
+"""The alert rules and the dashboard in deploy/ use only metrics and labels that exist."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ RULES = ROOT / "deploy" / "prometheus" / "orchestray.rules.yml"
 DASHBOARD = ROOT / "deploy" / "grafana" / "orchestray.json"
 PAGE = ROOT / "docs" / "monitoring.md"
 NAME = re.compile(r"\borchestra(?:y|tor)_[a-z_]+\b")
-OF_PROMETHEUS = {"job", "instance"}
+SCRAPE_LABELS = {"job", "instance"}
 
 
 def _texts(value: Any) -> Iterator[str]:
@@ -47,9 +47,10 @@ def _queries() -> list[str]:
 
 @pytest.fixture
 async def labels(node: MemoryNode, http: httpx.AsyncClient, tmp_path: Path) -> dict[str, set[str]]:
-    """Of each metric, on a node that has something to say with all of them."""
-    node.show(
-        replace(one, last_check_outcome=CheckOutcome.REFUSED) if one.key == M else one for one in fleet()
+    """Return the label names of each metric, from a node that is set up to export every metric."""
+    node.set_instances(
+        replace(server, last_check_outcome=CheckOutcome.REFUSED) if server.key == M else server
+        for server in fleet()
     )
     node.settings = replace(node.settings, SSLCAFile=str(Authority(tmp_path).file))
     node.raft = MemberStatus(bind="a:1", advertise="a:1", state=FOLLOWER)
@@ -70,28 +71,28 @@ async def test_every_metric_and_label_exists(labels: dict[str, set[str]]) -> Non
         names = set(NAME.findall(query))
         assert names, query
         assert names <= labels.keys(), query
-        there = OF_PROMETHEUS.union(*(labels[name] for name in names))
+        available = SCRAPE_LABELS.union(*(labels[name] for name in names))
         selected = re.findall(r"([a-z_]+)=~?\"|([a-z_]+)!~?\"", query)
         grouped = [
             name.strip() for group in re.findall(r"\bby \(([^)]*)\)", query) for name in group.split(",")
         ]
-        assert {name for pair in selected for name in pair if name} | set(grouped) <= there, query
+        assert {name for pair in selected for name in pair if name} | set(grouped) <= available, query
 
 
-async def test_the_page_lists_every_metric(labels: dict[str, set[str]]) -> None:
+async def test_the_documentation_lists_every_metric(labels: dict[str, set[str]]) -> None:
     text = PAGE.read_text(encoding="utf-8")
     families = {re.sub(r"_(bucket|count|sum)$", "", name) for name in labels}
     assert {name for name in families if f"`{name}" not in text} == set()
     assert set(NAME.findall(text)) - families - {"orchestray_rules"} == set()
 
 
-def test_prometheus_finds_nothing_wrong_and_alerts_as_meant(tmp_path: Path) -> None:
+def test_the_alert_rules_pass_promtool_check_and_test(tmp_path: Path) -> None:
     promtool = shutil.which("promtool")
     if promtool is None:
         pytest.skip("promtool is not here (on Debian: apt-get install prometheus)")
-    story = (ROOT / "tests" / "data" / "prometheus" / "rules.test.yml").read_text(encoding="utf-8")
+    template = (ROOT / "tests" / "data" / "prometheus" / "rules.test.yml").read_text(encoding="utf-8")
     test = tmp_path / "rules.test.yml"
-    test.write_text(story.replace("[RULES]", f"[{RULES}]"), encoding="utf-8")
+    test.write_text(template.replace("[RULES]", f"[{RULES}]"), encoding="utf-8")
     for words in (["check", "rules", str(RULES)], ["test", "rules", str(test)]):
         done = subprocess.run([promtool, *words], capture_output=True, text=True, timeout=60, check=False)
         assert done.returncode == 0, done.stdout + done.stderr

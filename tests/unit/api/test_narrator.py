@@ -1,4 +1,4 @@
-"""``serve`` reads the events of its own node, and of no other."""
+"""``serve`` reads events directly from its own node."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from services.config.loading import from_mapping
 _EVENT = {"Seq": 7, "At": "2026-11-22T20:46:24Z", "Kind": "leader", "Message": "leads with term 1"}
 
 
-def listener(asked: queue.Queue[tuple[str, str]], reply: object) -> HTTPServer:
+def start_server(requests: queue.Queue[tuple[str, str]], reply: object) -> HTTPServer:
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
-            asked.put((self.path, self.headers.get("Authorization", "")))
+            requests.put((self.path, self.headers.get("Authorization", "")))
             body = json.dumps(reply).encode()
             self.send_response(200)
             self.send_header("Content-Length", str(len(body)))
@@ -32,10 +32,10 @@ def listener(asked: queue.Queue[tuple[str, str]], reply: object) -> HTTPServer:
     return server
 
 
-def test_a_proxy_of_the_environment_is_not_used(monkeypatch: pytest.MonkeyPatch) -> None:
-    node_asked: queue.Queue[tuple[str, str]] = queue.Queue()
-    proxy_asked: queue.Queue[tuple[str, str]] = queue.Queue()
-    node, proxy = listener(node_asked, [_EVENT]), listener(proxy_asked, [])
+def test_proxy_environment_variables_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
+    node_requests: queue.Queue[tuple[str, str]] = queue.Queue()
+    proxy_requests: queue.Queue[tuple[str, str]] = queue.Queue()
+    node, proxy = start_server(node_requests, [_EVENT]), start_server(proxy_requests, [])
     for name in ("http_proxy", "all_proxy"):
         monkeypatch.setenv(name, f"http://127.0.0.1:{proxy.server_port}")
     monkeypatch.delenv("no_proxy", raising=False)
@@ -55,5 +55,5 @@ def test_a_proxy_of_the_environment_is_not_used(monkeypatch: pytest.MonkeyPatch)
             server.shutdown()
             server.server_close()
     assert events == [_EVENT]
-    assert node_asked.get(timeout=5) == ("/api/events?since=0", "Basic dTpw")
-    assert proxy_asked.empty()
+    assert node_requests.get(timeout=5) == ("/api/events?since=0", "Basic dTpw")
+    assert proxy_requests.empty()

@@ -1,4 +1,4 @@
-"""The OpenAPI document: it has every route, and replies match their schemas."""
+"""The OpenAPI document describes every route, and replies match their schemas."""
 
 from __future__ import annotations
 
@@ -22,15 +22,15 @@ async def document(http: httpx.AsyncClient) -> Any:
     return reply.json()
 
 
-def names_in(value: Any) -> set[str]:
-    """What is referred to, anywhere in it."""
+def references_in(value: Any) -> set[str]:
+    """Return every ``$ref`` in a JSON value, at any depth."""
     if isinstance(value, dict):
         own = {value["$ref"]} if "$ref" in value else set()
-        return own.union(*map(names_in, value.values()))
-    return set().union(*map(names_in, value)) if isinstance(value, list) else set()
+        return own.union(*map(references_in, value.values()))
+    return set().union(*map(references_in, value)) if isinstance(value, list) else set()
 
 
-async def test_it_has_every_route_of_orchestrator(document: Any) -> None:
+async def test_the_document_has_every_route_of_orchestrator(document: Any) -> None:
     served = {re.sub(r"{\w+}", "1", path) for path in document["paths"]}
     wanted = {"/api/" + re.sub(r":\w+", "1", route.path) for route in ROUTES}
     assert wanted - served == set()
@@ -42,16 +42,18 @@ async def test_each_operation_is_described(document: Any) -> None:
         operation = operations["get"]
         ids.append(operation["operationId"])
         assert operation["summary"], path
-        parameters = {one["name"] for one in operation["parameters"] if one["in"] == "path"}
+        parameters = {parameter["name"] for parameter in operation["parameters"] if parameter["in"] == "path"}
         assert parameters == set(re.findall(r"{(\w+)}", path)), path
-        assert all(one["description"] and one["schema"] for one in operation["parameters"]), path
+        assert all(
+            parameter["description"] and parameter["schema"] for parameter in operation["parameters"]
+        ), path
         assert "500" in operation["responses"], path
     assert len(ids) == len(set(ids))
 
 
-async def test_what_is_referred_to_is_there(document: Any) -> None:
-    there = {f"#/components/schemas/{name}" for name in document["components"]["schemas"]}
-    assert names_in(document) <= there
+async def test_every_referenced_schema_exists_and_is_valid(document: Any) -> None:
+    defined = {f"#/components/schemas/{name}" for name in document["components"]["schemas"]}
+    assert references_in(document) <= defined
     for name, schema in document["components"]["schemas"].items():
         jsonschema.Draft202012Validator.check_schema(schema)
         assert schema.get("additionalProperties") is False or name == "Nothing", name
@@ -74,12 +76,12 @@ async def test_replies_match_their_schemas(
     http: httpx.AsyncClient, document: Any, path: str, template: str
 ) -> None:
     reply = await http.get(f"/api/{path}")
-    said = document["paths"][f"/api/{template}"]["get"]["responses"][str(reply.status_code)]
-    schema = said["content"]["application/json"]["schema"]
+    described = document["paths"][f"/api/{template}"]["get"]["responses"][str(reply.status_code)]
+    schema = described["content"]["application/json"]["schema"]
     jsonschema.validate(reply.json(), {**schema, "components": document["components"]})
 
 
-async def test_a_reply_that_does_not_match_is_found(http: httpx.AsyncClient, document: Any) -> None:
+async def test_the_instance_schema_rejects_a_malformed_reply(http: httpx.AsyncClient, document: Any) -> None:
     schema = {"$ref": "#/components/schemas/Instance", "components": document["components"]}
     instance = (await http.get("/api/instance/users/3306")).json()
     jsonschema.validate(instance, schema)
@@ -95,7 +97,7 @@ async def test_paths_have_the_prefix(tmp_path: Path) -> None:
         assert "/mysql/api/status" in paths
 
 
-async def test_it_is_made_once(
+async def test_the_document_is_built_only_once(
     node: MemoryNode, http: httpx.AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first = await http.get("/api/openapi.json")

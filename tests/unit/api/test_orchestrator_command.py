@@ -1,4 +1,4 @@
-"""Start lines and scripts written for the program ``orchestrator``."""
+"""Tests command lines that were written for the ``orchestrator`` program."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from api.cli.client import main as client
 
 
 @pytest.fixture
-def called(monkeypatch: pytest.MonkeyPatch) -> list[list[str]]:
+def calls(monkeypatch: pytest.MonkeyPatch) -> list[list[str]]:
     calls: list[list[str]] = []
     monkeypatch.setattr(serve, "run", lambda words: calls.append(["serve", *words]) or 0)
     monkeypatch.setattr(client, "run", lambda words, _commands: calls.append(["client", *words]) or 0)
@@ -29,13 +29,13 @@ def called(monkeypatch: pytest.MonkeyPatch) -> list[list[str]]:
         "http -config /etc/o.json",
     ],
 )
-def test_a_node_is_started(called: list[list[str]], line: str) -> None:
+def test_the_http_command_starts_a_node(calls: list[list[str]], line: str) -> None:
     assert orchestrator.run(line.split()) == 0
-    assert called == [["serve", "--config", "/etc/o.json"]]
+    assert calls == [["serve", "--config", "/etc/o.json"]]
 
 
-def test_a_command_is_sent_to_the_node_of_the_configuration(
-    called: list[list[str]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_a_command_is_sent_to_the_node_named_in_the_configuration(
+    calls: list[list[str]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     file = tmp_path / "o.json"
     login = {"AuthenticationMethod": "basic", "HTTPAuthUser": "dba", "HTTPAuthPassword": "secret"}
@@ -57,7 +57,7 @@ def test_a_command_is_sent_to_the_node_of_the_configuration(
         "--reason=a b",
     ]
     assert orchestrator.run(line) == 0
-    assert called[0][:9] == ["client", "-c", "begin-downtime", "-i", "db1:3306", "-u", "1h", "-r", "a b"]
+    assert calls[0][:9] == ["client", "-c", "begin-downtime", "-i", "db1:3306", "-u", "1h", "-r", "a b"]
     environment = orchestrator.os.environ
     assert environment["ORCHESTRATOR_API"] == "http://127.0.0.1:3017"
     assert environment["ORCHESTRATOR_AUTH_PASSWORD"] == "secret"
@@ -74,9 +74,9 @@ def test_a_command_is_sent_to_the_node_of_the_configuration(
         ("-discovery=false http", "always polls"),
     ],
 )
-def test_what_it_cannot_do_is_named(
-    called: list[list[str]], line: str, why: str, capsys: pytest.CaptureFixture[str]
+def test_an_unsupported_command_line_is_refused_with_the_reason(
+    calls: list[list[str]], line: str, why: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert orchestrator.run(line.split()) == 2
     assert why in capsys.readouterr().err
-    assert called == []
+    assert calls == []

@@ -17,7 +17,9 @@ TEXT = "20:46:24 recovery   promoted b:1\n"
 @pytest.mark.parametrize(
     ("wanted", "is_json"), [(None, False), ("text", False), ("json", True), ("auto", True)]
 )
-def test_the_form_of_its_lines(wanted: str | None, is_json: bool, capsys: pytest.CaptureFixture[str]) -> None:
+def test_log_format_selects_text_or_json_lines(
+    wanted: str | None, is_json: bool, capsys: pytest.CaptureFixture[str]
+) -> None:
     output = Output()
     output.follow(from_mapping({"LogFormat": wanted} if wanted else {}).settings)
     output.event(EVENT)
@@ -33,7 +35,7 @@ def test_the_form_of_its_lines(wanted: str | None, is_json: bool, capsys: pytest
     assert json.loads(own).items() >= {"kind": "serve", "message": "stopping"}.items()
 
 
-def test_an_event_of_an_older_node(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_event_without_the_optional_fields_is_printed(capsys: pytest.CaptureFixture[str]) -> None:
     output = Output()
     output.event({name: EVENT[name] for name in ("At", "Kind", "Message")})
     assert capsys.readouterr().out == TEXT

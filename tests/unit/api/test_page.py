@@ -1,4 +1,4 @@
-"""What the web page reads and sends: views, files, addresses, changes by POST."""
+"""Tests the routes that the web UI uses: views, static files, redirects and changes by POST."""
 
 from __future__ import annotations
 
@@ -21,23 +21,25 @@ MOVE = f"/api/relocate/{R1.hostname}/{R1.port}/{R2.hostname}/{R2.port}"
 
 async def test_the_overview_has_each_cluster_with_its_state(http: httpx.AsyncClient) -> None:
     found = (await http.get("/api/v2/overview")).json()
-    states = {one["ClusterAlias"]: (one["State"], one["Rank"]) for one in found["Clusters"]}
+    states = {cluster["ClusterAlias"]: (cluster["State"], cluster["Rank"]) for cluster in found["Clusters"]}
     assert states == {str(ALONE): ("No successor", 2), "orders": ("No failover", 5)}, "no filter matches it"
     assert found["Standing"]["Headline"] == f"{ALONE} has no successor. orders has no automatic failover."
 
 
-async def test_a_tree_says_what_is_wrong_and_with_whom(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    master, well, broken, *_ = fleet()
+async def test_the_tree_names_the_broken_replica_and_its_error(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
+    master, healthy, broken, *_ = fleet()
     error = (
         "Could not execute Write_rows event on table shop.line_items; Duplicate entry '7' for key 'PRIMARY'"
     )
     broken = replace(broken, is_downtimed=False, last_sql_error=error, last_sql_errno=1062)
-    node.show([master, well, broken])
+    node.set_instances([master, healthy, broken])
     found = (await http.get("/api/v2/clusters/orders/tree")).json()
     sentence = "orders-3:3307 is not replicating: duplicate key in line_items."
     assert (found["Cluster"]["State"], found["Cluster"]["Sentence"]) == ("Degraded", sentence)
-    servers = {one["Name"]: one for one in found["Servers"]}
-    assert {name: one["Tone"] for name, one in servers.items()} == {
+    servers = {server["Name"]: server for server in found["Servers"]}
+    assert {name: server["Tone"] for name, server in servers.items()} == {
         "orders-1": "ok", "orders-2": "ok", "orders-3:3307": "warn",
     }  # fmt: skip
     assert servers["orders-3:3307"]["Link"] == "stopped"
@@ -46,26 +48,26 @@ async def test_a_tree_says_what_is_wrong_and_with_whom(node: MemoryNode, http: h
 
 async def test_hostile_names_and_errors_stay_text(node: MemoryNode, http: httpx.AsyncClient) -> None:
     hostile = "<img src=x onerror=alert(1)>"
-    master, well, *_ = fleet()
-    key = replace(well.key, hostname=hostile)
+    master, healthy, *_ = fleet()
+    key = replace(healthy.key, hostname=hostile)
     stopped = replace(
-        well,
+        healthy,
         key=key,
         applier_state=ThreadState.STOPPED,
         last_sql_error=f"{hostile}\n" * 200,
         data_center=hostile,
     )
-    node.show([master, stopped])
+    node.set_instances([master, stopped])
     reply = await http.get("/api/v2/clusters/orders/tree")
     assert "<" not in reply.text
     assert reply.headers["content-type"].startswith("application/json")
     assert reply.json()["Servers"][0]["InstanceKey"]["Hostname"] == hostile
 
 
-# files and addresses
+# static files and URLs
 
 
-async def test_each_view_has_the_page_with_a_strict_policy(http: httpx.AsyncClient) -> None:
+async def test_each_view_is_served_with_a_strict_content_security_policy(http: httpx.AsyncClient) -> None:
     for path in (
         "clusters",
         "cluster/orders",
@@ -80,7 +82,7 @@ async def test_each_view_has_the_page_with_a_strict_policy(http: httpx.AsyncClie
         assert "unsafe" not in policy
 
 
-async def test_a_file_is_sent_once(http: httpx.AsyncClient) -> None:
+async def test_a_static_file_with_a_matching_etag_gets_304(http: httpx.AsyncClient) -> None:
     first = await http.get("/web/main.js")
     assert first.headers["content-type"] == "text/javascript; charset=utf-8"
     assert first.headers["content-encoding"] == "gzip"
@@ -91,12 +93,12 @@ async def test_a_file_is_sent_once(http: httpx.AsyncClient) -> None:
 @pytest.mark.parametrize(
     "path", ["nothing.js", "%2e%2e/app.py", "..%2f..%2fpyproject.toml", "%00.js", "x" * 5000]
 )
-async def test_nothing_outside_of_the_folder_is_served(http: httpx.AsyncClient, path: str) -> None:
+async def test_nothing_outside_the_web_folder_is_served(http: httpx.AsyncClient, path: str) -> None:
     reply = await http.get(f"/web/{path}")
     assert reply.status_code == 404 or "<base href" in reply.text
 
 
-async def test_programs_get_the_list_of_clusters_as_text(http: httpx.AsyncClient) -> None:
+async def test_non_browser_clients_get_the_cluster_list_as_text(http: httpx.AsyncClient) -> None:
     reply = await http.get("/web/clusters", headers={"accept": "*/*"})
     assert reply.headers["content-type"] == "text/plain; charset=utf-8"
     assert f"{M}  orders  3 instances" in reply.text
@@ -116,7 +118,7 @@ async def test_programs_get_the_list_of_clusters_as_text(http: httpx.AsyncClient
         ("status", "nodes"),
     ],
 )
-async def test_addresses_of_orchestrators_page_lead_on(tmp_path: Path, former: str, present: str) -> None:
+async def test_urls_of_orchestrators_web_ui_are_redirected(tmp_path: Path, former: str, present: str) -> None:
     async with memory_node(tmp_path, URLPrefix="/my") as node, client_of(node) as http:
         reply = await http.get(f"/my/web/{former}")
         assert (reply.status_code, reply.headers["location"]) == (302, f"/my/web/{present}")
@@ -126,7 +128,7 @@ async def test_addresses_of_orchestrators_page_lead_on(tmp_path: Path, former: s
 # changes
 
 
-async def test_a_confirmed_plan_is_refused_once_it_is_another_one(
+async def test_an_operation_is_refused_if_the_confirmed_plan_has_changed(
     node: MemoryNode, http: httpx.AsyncClient
 ) -> None:
     plan = (await http.post(f"{MOVE}?dry-run=true", headers=PAGE)).json()["Details"]
@@ -155,19 +157,19 @@ async def test_an_operation_that_outlasts_its_request_has_an_error_code(
         {**PAGE, "origin": "null"},
     ],
 )
-async def test_a_post_of_another_site_is_refused(
+async def test_a_cross_site_post_is_refused(
     node: MemoryNode, http: httpx.AsyncClient, headers: dict[str, str]
 ) -> None:
     reply = await http.post(MOVE, headers=headers)
     assert reply.json()["Message"].startswith("Unauthorized: this request may come from another web site")
-    assert node.done == []
+    assert node.calls == []
 
 
-async def test_reads_take_no_post(http: httpx.AsyncClient) -> None:
+async def test_a_post_to_a_read_route_is_404(http: httpx.AsyncClient) -> None:
     assert (await http.post("/api/v2/overview", headers=PAGE)).status_code == 404
 
 
-async def test_a_user_who_may_only_look_is_told_so(tmp_path: Path) -> None:
+async def test_the_session_tells_a_read_only_user_why_changes_are_refused(tmp_path: Path) -> None:
     keys = {"AuthenticationMethod": "multi", "HTTPAuthUser": "dba", "HTTPAuthPassword": "x"}
     async with memory_node(tmp_path, **keys) as node, client_of(node) as http:
         assert (await http.get("/web/nodes")).status_code == 401

@@ -1,4 +1,4 @@
-"""The page's lists of what happened, where servers can be moved, and the nodes."""
+"""Tests the web UI's routes for history, relocation targets and nodes."""
 
 from __future__ import annotations
 
@@ -26,8 +26,10 @@ async def all_pages(http: httpx.AsyncClient, query: str = "") -> list[dict[str, 
             return found
 
 
-async def test_each_entry_is_on_one_page(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    """Also where many have the same time, and of all kinds."""
+async def test_paging_returns_each_audit_entry_exactly_once(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
+    """The entries are of all kinds, and many have the same timestamp."""
     store = node.store
     entry = AnalysisEntry(
         analyzed_instance_key=M, analysis="DeadMaster", cluster_name=str(M), cluster_id="c-orders"
@@ -45,15 +47,17 @@ async def test_each_entry_is_on_one_page(node: MemoryNode, http: httpx.AsyncClie
         )
         await store.detections.add(detection, active_seconds=1)
     found = await all_pages(http)
-    assert len(found) == len({(one["Kind"], one["Type"], one["Id"]) for one in found})
-    assert sum(one["Kind"] == "change" for one in found) == 130
-    assert sum(one["Kind"] == "recovery" for one in found) == 3
-    assert [one["At"] for one in found] == sorted((str(one["At"]) for one in found), reverse=True)
+    assert len(found) == len({(row["Kind"], row["Type"], row["Id"]) for row in found})
+    assert sum(row["Kind"] == "change" for row in found) == 130
+    assert sum(row["Kind"] == "recovery" for row in found) == 3
+    assert [row["At"] for row in found] == sorted((str(row["At"]) for row in found), reverse=True)
     assert len(await all_pages(http, "kind=change&text=NO. 1")) == 41  # 1, 10 to 19, 100 to 129
-    assert [one["Sentence"] for one in await all_pages(http, "kind=recovery&text=dead")] == []
+    assert [row["Sentence"] for row in await all_pages(http, "kind=recovery&text=dead")] == []
 
 
-async def test_entries_are_chosen_by_cluster_and_time(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_audit_entries_are_filtered_by_cluster_and_time(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     for key, hour in ((R1, 1), (R2, 2), (NO_KEY, 3)):
         entry = AuditEntry(
             at=f"2026-11-22T0{hour}:00:00Z", type="leader", instance=key, message="vm acts with term 1"
@@ -61,23 +65,28 @@ async def test_entries_are_chosen_by_cluster_and_time(node: MemoryNode, http: ht
         await node.store.audit.add(entry)
     assert len(await all_pages(http, "cluster=orders")) == 2
     assert [
-        one["At"] for one in await all_pages(http, "from=2026-11-22T02:00:00Z&until=2026-11-22 02:30:00")
+        row["At"] for row in await all_pages(http, "from=2026-11-22T02:00:00Z&until=2026-11-22 02:30:00")
     ] == ["2026-11-22T02:00:00Z"]
     assert len(await all_pages(http, "text=%25")) == 0
     for query in ("from=yesterday", "kind=gossip", "before=x%2B1", "cluster=nowhere"):
         assert (await http.get(f"/api/v2/audit?{query}")).json()["Code"] == "ERROR"
 
 
-async def test_a_refused_target_says_why(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    master, well, late = fleet()[:3]
-    node.show([master, well, replace(late, version="8.0.42", is_downtimed=False)])
+async def test_an_ineligible_relocation_target_has_a_reason(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
+    master, healthy, older = fleet()[:3]
+    node.set_instances([master, healthy, replace(older, version="8.0.42", is_downtimed=False)])
     found = (await http.get(f"/api/v2/targets/{R2.hostname}/{R2.port}")).json()["Targets"]
-    acts = {one["InstanceKey"]["Hostname"].partition(".")[0]: (one["Act"], one["Reason"]) for one in found}
-    assert acts["orders-2"][0] == "no"
-    assert "orders-3:3307 has version 8.0.42, which is lower than 8.4.6 on orders-2" in acts["orders-2"][1]
+    actions = {
+        target["InstanceKey"]["Hostname"].partition(".")[0]: (target["Act"], target["Reason"])
+        for target in found
+    }
+    assert actions["orders-2"][0] == "no"
+    assert "orders-3:3307 has version 8.0.42, which is lower than 8.4.6 on orders-2" in actions["orders-2"][1]
 
 
-async def test_members_of_raft_and_what_the_loss_of_one_means(
+async def test_nodes_lists_raft_members_and_warns_if_quorum_is_at_risk(
     node: MemoryNode, http: httpx.AsyncClient
 ) -> None:
     peers = ("orc-1:10008", "orc-2:10008", "orc-3:10008")
@@ -85,12 +94,12 @@ async def test_members_of_raft_and_what_the_loss_of_one_means(
         bind=peers[0], advertise=peers[0], state=FOLLOWER, leader=peers[1], peers=peers, reached=peers[:2]
     )
     node.is_leader = False
-    node.acts = replace(node.acts, me=peers[0], node=peers[1], term=41)
+    node.leader_info = replace(node.leader_info, me=peers[0], node=peers[1], term=41)
     await node.store.audit.add(
         AuditEntry(at=utc_now(), type="leader", message="orc-2:10008 acts with term 41")
     )
     found = (await http.get("/api/v2/nodes")).json()
-    assert [(one["Name"], one["Acts"], one["Tone"]) for one in found["Nodes"]] == [
+    assert [(member["Name"], member["Acts"], member["Tone"]) for member in found["Nodes"]] == [
         ("orc-1", False, "ok"), ("orc-2", True, "ok"), ("orc-3", False, "down"),
     ]  # fmt: skip
     assert (found["ActingNode"], found["Since"] != "", found["Terms"][0]["Node"]) == ("orc-2", True, "orc-2")
@@ -98,5 +107,7 @@ async def test_members_of_raft_and_what_the_loss_of_one_means(
 
 
 @pytest.mark.parametrize("page", ["0", "99999999999999999999", "x"])
-async def test_pages_of_recoveries(http: httpx.AsyncClient, page: str) -> None:
+async def test_without_recoveries_any_page_parameter_gives_an_empty_last_page(
+    http: httpx.AsyncClient, page: str
+) -> None:
     assert (await http.get(f"/api/v2/recoveries?page={page}")).json() == {"Recoveries": [], "IsLast": True}

@@ -1,4 +1,4 @@
-"""``/metrics`` as a scraper reads it, with the parser of Prometheus' own client library."""
+"""Tests ``/metrics`` with the parser of the official Prometheus client library."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.unit.api.memory_node import NOW, R1, M, MemoryNode, fleet, master, re
 
 Samples = dict[tuple[str, tuple[tuple[str, str], ...]], float]
 
-OF_ORCHESTRATOR = {
+ORCHESTRATOR_METRICS = {
     "orchestrator_discoveries_total": "counter",
     "orchestrator_discovery_errors_total": "counter",
     "orchestrator_instances_total": "gauge",
@@ -49,13 +49,13 @@ def value(found: Samples, name: str, **labels: str) -> float | None:
     return found.get((name, tuple(sorted(labels.items()))))
 
 
-async def test_names_and_types_of_orchestrator(http: httpx.AsyncClient) -> None:
+async def test_orchestrators_metrics_keep_their_names_and_types(http: httpx.AsyncClient) -> None:
     text = (await http.get("/metrics")).text
     types = dict(line.split()[2:] for line in text.splitlines() if line.startswith("# TYPE"))
-    assert OF_ORCHESTRATOR.items() <= types.items()
+    assert ORCHESTRATOR_METRICS.items() <= types.items()
 
 
-async def test_polls(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_polls_are_counted_by_outcome_and_duration(node: MemoryNode, http: httpx.AsyncClient) -> None:
     for seconds, outcome in ((0.002, "ok"), (0.003, "ok"), (2.0, "silent")):
         node.measured.check(M, seconds, "", outcome=outcome)
     found = await scrape(http)
@@ -71,20 +71,24 @@ async def test_polls(node: MemoryNode, http: httpx.AsyncClient) -> None:
     assert value(found, "orchestrator_clusters_total") == 2
 
 
-async def test_orchestrators_counters_as_json(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_debug_metrics_returns_orchestrators_counters_as_json(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
     for outcome in ("ok", "ok", "silent"):
         node.measured.check(M, 0.1, "", outcome=outcome)
     node.measured.totals.recovery("DeadMaster", "failed", 0.1, {})
     node.measured.totals.recovery("DeadMasterAndSomeReplicas", "success", 0.1, {})
     found = (await http.get("/debug/metrics")).json()
     assert (found["discoveries.attempt"], found["discoveries.fail"], found["elect.is_elected"]) == (3, 1, 1)
-    assert [found[f"recover.dead_master.{one}"] for one in ("start", "success", "fail")] == [2, 1, 1]
+    assert [found[f"recover.dead_master.{suffix}"] for suffix in ("start", "success", "fail")] == [2, 1, 1]
     assert (found["recover.dead_co_master.start"], found["recover.pending"]) == (0, 0)
 
 
-async def test_clusters(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    late = replica(R1, M, replication_lag_seconds=40, sql_delay_seconds=10, checked_at=NOW - 30)
-    node.show([late, *(one for one in fleet() if one.key != R1)])
+async def test_cluster_metrics_show_writability_lag_and_poll_age(
+    node: MemoryNode, http: httpx.AsyncClient
+) -> None:
+    lagging = replica(R1, M, replication_lag_seconds=40, sql_delay_seconds=10, checked_at=NOW - 30)
+    node.set_instances([lagging, *(server for server in fleet() if server.key != R1)])
     found = await scrape(http)
     assert value(found, "orchestray_cluster_writable", cluster="orders") == 1
     assert value(found, "orchestray_replication_lag_seconds", cluster="orders") == 30
@@ -94,27 +98,27 @@ async def test_clusters(node: MemoryNode, http: httpx.AsyncClient) -> None:
     assert value(found, "orchestray_recovery_held_back", cluster="orders", reason="filter") == 1
 
 
-async def test_the_outcome_of_each_loss_includes_what_holds_a_failover_back(http: httpx.AsyncClient) -> None:
+async def test_the_loss_outcome_metric_accounts_for_a_blocked_failover(http: httpx.AsyncClient) -> None:
     found = await scrape(http)
     for lost, outcome in ((M, "needs-human"), (R1, "writes-continue")):
         labels = {"cluster": "orders", "kind": "server", "lost": str(lost), "outcome": outcome}
         assert value(found, "orchestray_loss_outcome", **labels) == 1
 
 
-async def test_problems_are_there_while_they_last(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_a_problem_is_exported_only_while_it_lasts(node: MemoryNode, http: httpx.AsyncClient) -> None:
     dead = {"last_check_outcome": CheckOutcome.REFUSED, "last_check_error": "refused"}
     broken = replica(R1, M, last_io_errno=2003, last_io_error="error connecting to master")
     broken = replace(broken, receiver_state=type(broken.receiver_state).OTHER)
-    node.show([master(M, replicas=(R1,), suggested_cluster_alias="orders", **dead), broken])
+    node.set_instances([master(M, replicas=(R1,), suggested_cluster_alias="orders", **dead), broken])
     found = await scrape(http)
     assert value(found, "orchestray_problems", cluster="orders", code="DeadMaster") == 1
     assert value(found, "orchestray_cluster_writable", cluster="orders") == 0
     assert value(found, "orchestray_servers", outcome="refused") == 1
-    node.show(fleet())
+    node.set_instances(fleet())
     assert value(await scrape(http), "orchestray_problems", cluster="orders", code="DeadMaster") is None
 
 
-async def test_recoveries(node: MemoryNode, http: httpx.AsyncClient) -> None:
+async def test_recoveries_are_counted_with_their_durations(node: MemoryNode, http: httpx.AsyncClient) -> None:
     before = await scrape(http)
     assert value(before, "orchestrator_recoveries_total", type="DeadMaster", result="success") == 0
     node.measured.totals.recovery("DeadMaster", "success", 0.17, {"open": 0.02, "repoint": 0.03})
@@ -126,8 +130,8 @@ async def test_recoveries(node: MemoryNode, http: httpx.AsyncClient) -> None:
     assert value(found, "orchestray_recoveries_unacknowledged", type="DeadMaster", result="success") == 1
 
 
-async def test_election(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    node.acts = replace(node.acts, term=7, lease_seconds=2.5)
+async def test_leadership_and_raft_state_are_exported(node: MemoryNode, http: httpx.AsyncClient) -> None:
+    node.leader_info = replace(node.leader_info, term=7, lease_seconds=2.5)
     node.raft = MemberStatus(
         bind="a:1",
         advertise="a:1",
@@ -161,7 +165,7 @@ async def test_requests_are_counted_by_route(node: MemoryNode, http: httpx.Async
     assert value(found, "orchestray_api_request_duration_seconds_count") == 4
 
 
-async def test_it_can_be_switched_off(tmp_path: Path) -> None:
+async def test_metrics_can_be_disabled(tmp_path: Path) -> None:
     async with memory_node(tmp_path, PrometheusEnabled=False) as node, client_of(node) as http:
         assert (await http.get("/metrics")).status_code == 404
 
@@ -169,7 +173,7 @@ async def test_it_can_be_switched_off(tmp_path: Path) -> None:
 BASIC = {"AuthenticationMethod": "basic", "HTTPAuthUser": "u", "HTTPAuthPassword": "p"}
 
 
-async def test_who_may_scrape(tmp_path: Path) -> None:
+async def test_metrics_need_a_password_by_default_but_health_checks_do_not(tmp_path: Path) -> None:
     async with (
         memory_node(tmp_path, **BASIC, URLPrefix="/db") as node,
         client_of(node, peer="10.0.0.9") as http,
@@ -204,18 +208,18 @@ async def test_health_checks_have_the_texts_of_orchestrator(
     ]  # fmt: skip
 
 
-def _many(clusters: int, replicas: int) -> list[object]:
+def _large_fleet(clusters: int, replicas: int) -> list[object]:
     found = []
     for number in range(clusters):
-        top = InstanceKey(f"m{number:04}", 3306)
-        below = [InstanceKey(f"m{number:04}-r{each}", 3306) for each in range(replicas)]
-        found.append(master(top, replicas=below))
-        found += [replica(key, top) for key in below]
+        master_key = InstanceKey(f"m{number:04}", 3306)
+        replica_keys = [InstanceKey(f"m{number:04}-r{index}", 3306) for index in range(replicas)]
+        found.append(master(master_key, replicas=replica_keys))
+        found += [replica(key, master_key) for key in replica_keys]
     return found
 
 
 async def test_the_number_of_series_is_bounded(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    node.topology = derive(_many(CLUSTERS_MAX + 20, 2), [], TreePolicy(), NOW)  # type: ignore[arg-type]
+    node.topology = derive(_large_fleet(CLUSTERS_MAX + 20, 2), [], TreePolicy(), NOW)  # type: ignore[arg-type]
     assert len(node.topology.instances) > REPLICAS_MAX
     found = await scrape(http)
     clusters = {dict(labels)["cluster"] for name, labels in found if name == "orchestray_cluster_writable"}
@@ -225,7 +229,7 @@ async def test_the_number_of_series_is_bounded(node: MemoryNode, http: httpx.Asy
 
 
 async def test_a_scrape_of_two_thousand_servers_is_cheap(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    node.topology = derive(_many(200, 9), [], TreePolicy(), NOW)  # type: ignore[arg-type]
+    node.topology = derive(_large_fleet(200, 9), [], TreePolicy(), NOW)  # type: ignore[arg-type]
     await scrape(http)
     took = []
     for _ in range(5):

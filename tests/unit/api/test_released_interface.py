@@ -1,7 +1,7 @@
-"""What programs were written against in a released version is still there.
+"""The interface of each released version is still supported.
 
-``tests/data/released/COMMIT/interface.json`` holds its routes with their parameters, the fields of its
-replies with their types, the client's commands and the keys of the configuration.
+``tests/data/released/COMMIT/interface.json`` lists a release's routes and parameters, reply fields and their
+types, client commands and configuration keys.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def _type(schema: Any) -> str:
     return str(schema.get("type", "const" if "const" in schema else "any"))
 
 
-async def test_routes_take_their_parameters_and_replies_have_their_fields(
+async def test_released_routes_parameters_and_reply_fields_still_exist(
     http: httpx.AsyncClient, released: Any
 ) -> None:
     document = (await http.get("/api/openapi.json")).json()
@@ -61,9 +61,9 @@ async def test_routes_take_their_parameters_and_replies_have_their_fields(
     assert changed == {}
 
 
-def test_the_client_has_its_commands(released: Any) -> None:
+def test_released_client_commands_still_exist(released: Any) -> None:
     assert set(released["commands"]) - {"help", "which-api", "api"} - set(COMMANDS) == set()
 
 
-def test_the_configuration_has_its_keys(released: Any) -> None:
+def test_released_configuration_keys_still_exist(released: Any) -> None:
     assert set(released["keys"]) - {field.name for field in dataclasses.fields(Settings)} == set()

@@ -1,4 +1,4 @@
-"""Replies that are kept, and compressed when a client wants that."""
+"""Tests cached reply bodies, which are compressed on demand."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ from api.replies import Body
 
 
 @pytest.mark.parametrize(("length", "in_thread"), [(10, False), (200_000, True)])
-async def test_a_reply_is_compressed_once_and_a_long_one_holds_up_no_other(
+async def test_a_reply_is_compressed_once_and_in_a_thread_if_it_is_long(
     monkeypatch: pytest.MonkeyPatch, length: int, in_thread: bool
 ) -> None:
     compress, threads = gzip.compress, []
 
-    def noted(*arguments: Any, **named: Any) -> bytes:
+    def recording_compress(*arguments: Any, **named: Any) -> bytes:
         threads.append(threading.current_thread())
         return compress(*arguments, **named)
 
-    monkeypatch.setattr(gzip, "compress", noted)
+    monkeypatch.setattr(gzip, "compress", recording_compress)
     body = Body("x" * length)
     first, second = await asyncio.gather(body.gzipped(), body.gzipped())
     assert first is second

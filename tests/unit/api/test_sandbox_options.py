@@ -1,4 +1,4 @@
-"""What the options of a sandbox ask for."""
+"""Tests how command-line options map to a sandbox topology."""
 
 from __future__ import annotations
 
@@ -24,7 +24,9 @@ _DEFAULT = TopologySpec(replicas=3, semi_sync="lossless")
         ("--sandbox --replicas 0", "mysql", TopologySpec(replicas=0)),
     ],
 )
-def test_serve(words: str, kind: str, spec: TopologySpec) -> None:
+def test_serve_options_select_the_sandbox_kind_and_topology(
+    words: str, kind: str, spec: TopologySpec
+) -> None:
     arguments = serve._parse(words.split())
     assert (arguments.sandbox, sandbox_spec(arguments)) == (kind, spec)
 
@@ -41,12 +43,12 @@ def test_serve(words: str, kind: str, spec: TopologySpec) -> None:
         ),
     ],
 )
-def test_sandbox_up(words: str, kind: str, spec: TopologySpec) -> None:
+def test_sandbox_up_options_select_the_kind_and_topology(words: str, kind: str, spec: TopologySpec) -> None:
     arguments = sandbox._parser().parse_args(words.split())
     assert (arguments.kind, sandbox_spec(arguments)) == (kind, spec)
 
 
-def test_the_image_of_docker() -> None:
+def test_the_docker_image_has_a_default_that_can_be_overridden() -> None:
     assert sandbox_image(serve._parse(["--sandbox", "docker"])) == "mysql:8.4"
     assert sandbox_image(serve._parse(["--sandbox", "docker", "--image", "mine:1"])) == "mine:1"
 
@@ -59,6 +61,8 @@ def test_the_image_of_docker() -> None:
         ("--image mine:1 --sandbox mariadb", "--image: only valid with --sandbox docker"),
     ],
 )
-def test_what_does_not_go_together(words: str, complaint: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_sandbox_options_are_usage_errors(
+    words: str, complaint: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert serve.run(words.split()) == 2
     assert complaint in capsys.readouterr().err

@@ -1,4 +1,4 @@
-"""``serve`` only supervises: what happens to Ray does not happen to it, and it stays small beside it."""
+"""``serve`` only supervises, so it must stay small and be unaffected by failures of Ray."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import sys
 HEAVY = ("ray", "sqlalchemy", "alembic", "fastapi", "pydantic", "uvicorn")
 
 
-def test_what_serve_imports() -> None:
+def test_serve_imports_no_heavy_packages() -> None:
     command = [sys.executable, "-c", "import sys; import api.cli.serve; print('\\n'.join(sys.modules))"]
     done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)
     packages = {name.partition(".")[0] for name in done.stdout.split()}

@@ -1,4 +1,4 @@
-"""Instances and analyses in the JSON of the API, and instances back from it."""
+"""Tests the conversion of instances and analyses to the API's JSON, and of instances back from it."""
 
 from __future__ import annotations
 
@@ -142,7 +142,7 @@ NOT_ON_THE_WIRE = {
     "registered_replicas",
     "source_host",
 }
-"""Facts without a field in the JSON, or that are not read back."""
+"""These fields are either absent from the JSON or not read back from it."""
 
 
 OBJECTS = {
@@ -156,31 +156,31 @@ def read(**fields: Any) -> Instance:
     return instance_from_wire({"Key": WIRE_A, **fields})
 
 
-def filled() -> Instance:
-    """An instance of which every field differs from its default."""
+def fully_populated_instance() -> Instance:
+    """Return an instance in which every field differs from its default."""
     values: dict[str, Any] = {}
-    for number, each in enumerate(dataclasses.fields(Instance), start=1):
-        default = each.default
-        if each.name.endswith("_state") and isinstance(default, ThreadState):
-            values[each.name] = ThreadState.OTHER
-        elif each.name.endswith("coordinates"):
-            values[each.name] = BinlogCoordinates(f"log.{number:06}", number, each.name.startswith("relay"))
-        elif each.name in ("key", "master_key", "replication_group_primary_key"):
-            values[each.name] = InstanceKey(f"host{number}", number)
-        elif each.name in OBJECTS:
-            values[each.name] = OBJECTS[each.name]
-        elif each.name in ("also_known_as", "replicas", "replication_group_members"):
-            values[each.name] = (A, B)
-        elif each.name == "problems":
-            values[each.name] = ("errant_gtid",)
+    for number, field in enumerate(dataclasses.fields(Instance), start=1):
+        default = field.default
+        if field.name.endswith("_state") and isinstance(default, ThreadState):
+            values[field.name] = ThreadState.OTHER
+        elif field.name.endswith("coordinates"):
+            values[field.name] = BinlogCoordinates(f"log.{number:06}", number, field.name.startswith("relay"))
+        elif field.name in ("key", "master_key", "replication_group_primary_key"):
+            values[field.name] = InstanceKey(f"host{number}", number)
+        elif field.name in OBJECTS:
+            values[field.name] = OBJECTS[field.name]
+        elif field.name in ("also_known_as", "replicas", "replication_group_members"):
+            values[field.name] = (A, B)
+        elif field.name == "problems":
+            values[field.name] = ("errant_gtid",)
         elif isinstance(default, CheckOutcome):
-            values[each.name] = CheckOutcome.REFUSED
-        elif isinstance(default, bool) or each.name == "replication_get_source_public_key":
-            values[each.name] = not default
+            values[field.name] = CheckOutcome.REFUSED
+        elif isinstance(default, bool) or field.name == "replication_get_source_public_key":
+            values[field.name] = not default
         elif isinstance(default, str):
-            values[each.name] = f'text {number} of "é"'
+            values[field.name] = f'text {number} of "é"'
         else:
-            values[each.name] = number
+            values[field.name] = number
     return Instance(**values)
 
 
@@ -191,7 +191,7 @@ def test_an_instance_has_all_fields_of_orchestrator_in_order_then_ours() -> None
     assert list(instance_to_wire(Instance(key=A))) == INSTANCE_FIELDS.split()
 
 
-def test_an_instance_of_which_nothing_is_known() -> None:
+def test_an_empty_instance_is_written_with_orchestrators_defaults() -> None:
     wire = instance_to_wire(Instance(key=A))
     assert wire["Key"] == WIRE_A
     assert wire["MasterKey"] == {"Hostname": "", "Port": 0}
@@ -205,12 +205,12 @@ def test_an_instance_of_which_nothing_is_known() -> None:
     assert (wire["Version"], wire["PromotionRule"], wire["LastIOError"]) == ("Unknown", "neutral", "")
 
 
-def test_all_channels_are_shown_and_the_tls_settings_of_the_one() -> None:
+def test_all_channels_and_the_main_channels_tls_settings_are_written() -> None:
     tls = ChannelTls(ca_file="/ca.pem", private_key="/key.pem", verify_server_certificate=True)
     channels = (Channel(name="east", master_key=B), Channel(name="west", master_key=A, sql_delay_seconds=9))
     wire = instance_to_wire(Instance(key=A, master_key=A, channels=channels, replication_tls=tls))
     shown = wire["ReplicationChannels"]
-    assert [(one["ChannelName"], one["SQLDelay"]) for one in shown] == [("east", 0), ("west", 9)]
+    assert [(channel["ChannelName"], channel["SQLDelay"]) for channel in shown] == [("east", 0), ("west", 9)]
     assert shown[1]["MasterKey"] == WIRE_A
     assert (wire["ReplicationSSLCAFile"], wire["ReplicationSSLKey"]) == ("/ca.pem", "/key.pem")
     assert wire["ReplicationSSLVerifyServerCert"] == {"Bool": True, "Valid": True}
@@ -225,7 +225,9 @@ def test_all_channels_are_shown_and_the_tls_settings_of_the_one() -> None:
         (ThreadState.OTHER, 2, False),
     ],
 )
-def test_states_of_threads(state: ThreadState, number: int, is_running: bool) -> None:
+def test_a_thread_state_is_written_as_a_number_and_as_flags(
+    state: ThreadState, number: int, is_running: bool
+) -> None:
     wire = instance_to_wire(Instance(key=A, receiver_state=state))
     assert wire["ReplicationIOThreadState"] == number
     assert wire["ReplicationIOThreadRuning"] is wire["Slave_IO_Running"] is is_running
@@ -234,7 +236,7 @@ def test_states_of_threads(state: ThreadState, number: int, is_running: bool) ->
     assert wire["ReplicationSQLThreadRuning"] is wire["Slave_SQL_Running"] is is_running
 
 
-def test_twins_are_equal_and_derived_flags_follow() -> None:
+def test_legacy_and_modern_fields_agree_and_derived_flags_are_set() -> None:
     wire = instance_to_wire(
         Instance(
             key=A,
@@ -273,7 +275,7 @@ def test_an_error_text_that_is_not_quoted_is_taken_as_it_is(text: str) -> None:
     assert unquote(text) == text
 
 
-def test_json_is_compact_and_escapes_what_html_could_read() -> None:
+def test_json_is_compact_and_escapes_html_characters() -> None:
     assert dumps({"b": "<a href='x'>&é\u2028", "a": [1, None, True]}) == (
         '{"b":"\\u003ca href=\'x\'\\u003e\\u0026é\\u2028","a":[1,null,true]}'
     )
@@ -285,15 +287,15 @@ def test_json_is_compact_and_escapes_what_html_could_read() -> None:
 
 
 def test_every_field_that_is_written_is_read_back() -> None:
-    instance = filled()
+    instance = fully_populated_instance()
     back = instance_from_wire(json.loads(dumps(instance_to_wire(instance))))
-    names = {each.name for each in dataclasses.fields(Instance)} - NOT_ON_THE_WIRE
+    names = {field.name for field in dataclasses.fields(Instance)} - NOT_ON_THE_WIRE
     assert {name: getattr(back, name) for name in names} == {name: getattr(instance, name) for name in names}
     default = Instance(key=A)
     assert all(getattr(back, name) == getattr(default, name) for name in NOT_ON_THE_WIRE)
 
 
-def test_what_is_missing_or_null_has_its_default() -> None:
+def test_missing_or_null_fields_get_their_defaults() -> None:
     assert read() == Instance(key=A)
     assert read(Version=None, MasterKey=None, Replicas=None, SecondsBehindMaster=None) == Instance(key=A)
     assert read(NoSuchField=1) == Instance(key=A)
@@ -309,19 +311,19 @@ def test_what_is_missing_or_null_has_its_default() -> None:
         ("ReplicationSQLThreadRuning", "Slave_SQL_Running", "applier_state"),
     ],
 )
-def test_the_historic_name_counts_where_the_modern_one_is_absent(
+def test_the_legacy_field_is_read_only_if_the_modern_field_is_absent(
     modern: str, historic: str, attribute: str
 ) -> None:
     values: dict[str, tuple[Any, Any]] = {
         "replication_lag_seconds": ({"Int64": 5, "Valid": True}, {"Int64": 9, "Valid": True}),
         "replicas": ([WIRE_A], [WIRE_B]),
     }
-    one, other = values.get(attribute, (True, False))
-    assert getattr(read(**{historic: one}), attribute) == getattr(read(**{modern: one}), attribute)
-    assert getattr(read(**{historic: other, modern: one}), attribute) == getattr(
-        read(**{modern: one}), attribute
+    value, other = values.get(attribute, (True, False))
+    assert getattr(read(**{historic: value}), attribute) == getattr(read(**{modern: value}), attribute)
+    assert getattr(read(**{historic: other, modern: value}), attribute) == getattr(
+        read(**{modern: value}), attribute
     )
-    assert getattr(read(**{modern: one}), attribute) != getattr(read(**{modern: other}), attribute)
+    assert getattr(read(**{modern: value}), attribute) != getattr(read(**{modern: other}), attribute)
 
 
 @pytest.mark.parametrize(
@@ -336,16 +338,16 @@ def test_the_historic_name_counts_where_the_modern_one_is_absent(
         ({"ReplicationIOThreadState": 1}, ThreadState.RUNNING),
         ({"ReplicationIOThreadRuning": False, "ReplicationIOThreadState": 2}, ThreadState.OTHER),
         ({"ReplicationIOThreadRuning": False, "ReplicationIOThreadState": -1}, ThreadState.NO_THREAD),
-        # They contradict each other: orchestrator uses the flag.
+        # If flag and state contradict each other, orchestrator uses the flag.
         ({"ReplicationIOThreadRuning": False, "ReplicationIOThreadState": 1}, ThreadState.STOPPED),
         ({"ReplicationIOThreadRuning": True, "ReplicationIOThreadState": 0}, ThreadState.RUNNING),
     ],
 )
-def test_the_state_of_a_thread_from_flag_and_number(fields: dict[str, Any], state: ThreadState) -> None:
+def test_a_thread_state_is_read_from_its_flag_and_number(fields: dict[str, Any], state: ThreadState) -> None:
     assert read(**fields).receiver_state is state
 
 
-def test_partial_success_follows_the_check_where_it_is_absent() -> None:
+def test_partial_success_defaults_to_is_last_check_valid() -> None:
     assert read(IsLastCheckValid=True).last_check_partial_success
     assert not read(IsLastCheckValid=False).last_check_partial_success
     assert not read().last_check_partial_success
@@ -353,19 +355,19 @@ def test_partial_success_follows_the_check_where_it_is_absent() -> None:
     assert not read(IsLastCheckValid=True, LastCheckPartialSuccess=False).last_check_partial_success
 
 
-def test_lag_follows_seconds_behind_where_it_is_absent() -> None:
+def test_replication_lag_defaults_to_seconds_behind_master() -> None:
     behind = {"Int64": 30, "Valid": True}
     assert read(SecondsBehindMaster=behind).replication_lag_seconds == 30
     unknown = {"Int64": 0, "Valid": False}
     assert read(SecondsBehindMaster=behind, ReplicationLagSeconds=unknown).replication_lag_seconds is None
 
 
-def test_a_bare_value_is_taken_for_a_nullable_one() -> None:
+def test_a_bare_value_is_accepted_for_a_nullable_field() -> None:
     assert read(SlaveLagSeconds=12).replication_lag_seconds == 12
     assert read(ReplicationGetSourcePublicKey=False).replication_get_source_public_key is False
 
 
-def test_what_a_file_does_not_tell_is_unknown() -> None:
+def test_errno_outcome_and_check_times_are_unknown_after_reading() -> None:
     instance = read(LastIOError='"error connecting to master"', IsLastCheckValid=False)
     assert instance.last_io_errno is None
     assert instance.last_io_error == "error connecting to master"
@@ -435,7 +437,7 @@ def test_wrong_types_are_named_with_instance_field_and_value(fields: dict[str, A
     assert str(error.value) == message
 
 
-def test_what_is_not_an_object_is_no_instance() -> None:
+def test_a_value_that_is_not_an_object_is_rejected() -> None:
     with pytest.raises(WireError, match=r"^instance 0: expected an object, found \[1\]$"):
         instance_from_wire([1], 0)
     with pytest.raises(WireError, match=r"^instance: expected an object, found \"x{59}…$"):
@@ -483,8 +485,8 @@ def test_structure_findings_are_a_list_of_texts() -> None:
     assert json.loads(dumps(wire)) == wire
 
 
-def test_the_end_of_a_downtime_is_a_computed_time() -> None:
-    """A computed time is written without ``T`` and ``Z``, other text unchanged. Both are read back."""
+def test_the_downtime_end_is_written_in_sql_format_and_read_back() -> None:
+    """Computed times are written without ``T`` and ``Z``, and any other text is left unchanged."""
     wire = instance_to_wire(Instance(key=A, downtime_end_timestamp="2026-11-22T20:46:24Z"))
     assert wire["DowntimeEndTimestamp"] == "2026-11-22 20:46:24"
     assert read(DowntimeEndTimestamp="2026-11-22 20:46:24").downtime_end_timestamp == "2026-11-22T20:46:24Z"

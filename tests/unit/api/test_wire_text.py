@@ -1,4 +1,4 @@
-"""Instances as JSON text: the same as the JSON of `instance_to_wire`, whatever is in them."""
+"""The JSON text written for any instance equals the serialized result of `instance_to_wire`."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def instance_text(instance: Instance, now: float | None = None) -> str:
 
 @st.composite
 def values(draw: st.DrawFn, kind: type[Any]) -> Any:
-    """A value of a data class, with some of its fields set."""
+    """Draw an instance of a dataclass with a random subset of its fields set."""
     hints = typing.get_type_hints(kind)
     fields = [field.name for field in dataclasses.fields(kind) if field.name != "key"]
     names = draw(st.lists(st.sampled_from(fields), unique=True))
@@ -89,49 +89,51 @@ _BY_TYPE[tuple[Channel, ...]] = st.lists(values(Channel), max_size=2).map(tuple)
 
 
 @given(values(Instance))
-def test_the_text_is_the_json_of_the_value(instance: Instance) -> None:
+def test_the_written_text_equals_the_serialized_wire_value(instance: Instance) -> None:
     assert instance_text(instance) == dumps(instance_to_wire(instance))
 
 
 @given(st.data())
-def test_what_is_kept_from_the_snapshot_before_is_what_would_be_written_now(data: st.DataObject) -> None:
-    """Whichever field changed, also one that the JSON does not have."""
+def test_cached_text_equals_fresh_text_after_any_field_changes(data: st.DataObject) -> None:
+    """The changed field may also be one that the JSON does not contain."""
     before = data.draw(values(Instance))
     hints = typing.get_type_hints(Instance)
-    name = data.draw(st.sampled_from([one.name for one in dataclasses.fields(Instance) if one.name != "key"]))
+    name = data.draw(
+        st.sampled_from([field.name for field in dataclasses.fields(Instance) if field.name != "key"])
+    )
     after = dataclasses.replace(before, **{name: data.draw(_BY_TYPE[hints[name]])})
     texts = InstanceJsonCache()
     for instance in (before, after, before):
-        assert texts.of(_only(instance))[M] == instance_text(instance, 0.0)
+        assert texts.of(_topology_with(instance))[M] == instance_text(instance, 0.0)
 
 
-def _only(instance: Instance, now: float = 0.0) -> Topology:
+def _topology_with(instance: Instance, now: float = 0.0) -> Topology:
     return Topology(instances={instance.key: instance}, clusters=(), now=now)
 
 
 def test_only_volatile_fields_of_an_unchanged_server_are_written_again(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    made = []
+    serialised = []
     lasting = JsonWriter.lasting
 
     def counting(writer: JsonWriter, instance: Instance) -> list[str]:
-        made.append(instance.key)
+        serialised.append(instance.key)
         return lasting(writer, instance)
 
     monkeypatch.setattr(JsonWriter, "lasting", counting)
     texts = InstanceJsonCache()
     for now in range(3):
-        one = dataclasses.replace(fleet()[0], seen_at=10.0, uptime_seconds=now, read_only=now > 1)
-        said = json.loads(texts.of(_only(one, 10.0 + now))[M])
-        assert (said["SecondsSinceLastSeen"]["Int64"], said["Uptime"]) == (now, now)
-    assert made == [M, M]
+        server = dataclasses.replace(fleet()[0], seen_at=10.0, uptime_seconds=now, read_only=now > 1)
+        wire = json.loads(texts.of(_topology_with(server, 10.0 + now))[M])
+        assert (wire["SecondsSinceLastSeen"]["Int64"], wire["Uptime"]) == (now, now)
+    assert serialised == [M, M]
     texts.of(Topology(instances={}, clusters=(), now=0.0))
-    assert json.loads(texts.of(_only(one))[M])["Uptime"] == 2
-    assert made == [M, M, M]  # what has gone is not kept
+    assert json.loads(texts.of(_topology_with(server))[M])["Uptime"] == 2
+    assert serialised == [M, M, M]  # a server that disappeared was evicted from the cache
 
 
-def test_texts_are_those_of_the_newest_snapshot() -> None:
+def test_the_cache_follows_the_newest_snapshot() -> None:
     old, new = snapshot(fleet()), snapshot([dataclasses.replace(fleet()[0], uptime_seconds=7)])
     texts = InstanceJsonCache()
     assert json.loads(texts.of(old)[M])["Uptime"] == 0
@@ -139,7 +141,7 @@ def test_texts_are_those_of_the_newest_snapshot() -> None:
     assert json.loads(texts.of(new)[M])["Uptime"] == 7
 
 
-def test_what_is_ready_goes_into_the_envelope_as_it_is() -> None:
+def test_preserialized_json_is_embedded_in_the_envelope_unchanged() -> None:
     assert (
         envelope_json("OK", "<x>", JsonText("[1,2]"))
         == '{"Code":"OK","Message":"\\u003cx\\u003e","Details":[1,2]}'

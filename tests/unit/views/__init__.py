@@ -1,1 +1,1 @@
-"""States, sentences and what would happen next, as the page shows them."""
+"""Tests of the states, sentences and forecasts that the web UI shows."""

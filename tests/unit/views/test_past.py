@@ -1,4 +1,4 @@
-"""The lags of the last half hour, when servers stopped, polls by the minute, and the sentence on top."""
+"""Tests the 30-minute lag trend, replication stop times, per-minute poll statistics and the headline."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.unit.api.memory_node import R1, M, replica
 MINUTE = 60.0
 
 
-def test_the_trend_has_the_worst_of_each_minute_and_says_what_is_not_known() -> None:
+def test_the_lag_trend_has_each_minutes_maximum_and_none_if_unknown() -> None:
     past = ReplicationHistory()
     for minute, lag in ((100, 0), (101, 7), (101, 5), (103, 2)):
         past.note([replica(R1, M, replication_lag_seconds=lag)], minute * MINUTE, "")
@@ -27,7 +27,7 @@ def test_the_trend_has_the_worst_of_each_minute_and_says_what_is_not_known() -> 
     assert past.trend([R1], 103 * MINUTE) == []
 
 
-def test_the_trend_does_not_grow() -> None:
+def test_the_lag_trend_keeps_only_30_minutes() -> None:
     past = ReplicationHistory()
     for minute in range(1000):
         past.note([replica(R1, M, replication_lag_seconds=1)], minute * MINUTE, "")
@@ -35,7 +35,7 @@ def test_the_trend_does_not_grow() -> None:
     assert len(past._lags[R1]) == 30
 
 
-def test_a_server_that_was_stopped_before_the_start_has_no_time() -> None:
+def test_a_stop_time_is_recorded_only_if_the_replica_was_seen_running() -> None:
     stopped = replica(R1, M, applier_state=ThreadState.STOPPED)
     past = ReplicationHistory()
     past.note([stopped], 0, "02:00")
@@ -75,7 +75,9 @@ def test_polls_are_counted_by_the_minute() -> None:
          "(!) a and b: no master"),
     ],
 )  # fmt: skip
-def test_the_sentence_on_top(ranks: list[int], text: str, detail: str, title: str) -> None:
+def test_the_headline_summarizes_the_least_healthy_clusters(
+    ranks: list[int], text: str, detail: str, title: str
+) -> None:
     found = build_headline(
         [
             ClusterHealth(f"{alias}:3306", alias, next(state for state in Health if state.rank == rank))

@@ -1,4 +1,4 @@
-"""Why nobody is promoted, in a sentence that a person can use at night."""
+"""Tests the short sentence that tells an operator why no replica was promoted."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from tests.unit.planning.stories import LOSSLESS, acknowledging, master, refusal
 NAMES = ShortNames([InstanceKey(name, 3306) for name in "mab"])
 
 
-def test_who_may_hold_writes() -> None:
+def test_a_refusal_names_the_unreachable_replica_that_may_hold_writes() -> None:
     refused = refusal_of(master(**LOSSLESS), replica("a"), gone=[acknowledging("b")])
     sentence = "b cannot be reached and may hold acknowledged writes"
     assert describe_refusal(replace(refused.cause, text="any wording"), refused.ranking, NAMES) == sentence
 
 
-def test_who_may_not_be_promoted() -> None:
+def test_a_refusal_names_the_replica_with_promotion_rule_must_not() -> None:
     refused = refusal_of(master(), replica("a", promotion_rule="must_not", data_center="there"))
     assert (
         describe_refusal(replace(refused.cause, text="any wording"), refused.ranking, NAMES)
@@ -35,5 +35,5 @@ def test_who_may_not_be_promoted() -> None:
         ("x" * 500 + ": the remedy", "x" * 500 + ": the remedy"),
     ],
 )  # fmt: skip
-def test_others_are_told_with_short_names(reason: str, words: str) -> None:
+def test_other_reasons_are_shown_with_short_server_names(reason: str, words: str) -> None:
     assert shorten_message(reason, NAMES) == words

@@ -1,4 +1,4 @@
-"""The state of clusters, and the sentence that says what is wrong, on servers as they are polled."""
+"""Tests the cluster state and its explanatory sentence, as derived from polled servers."""
 
 from __future__ import annotations
 
@@ -35,18 +35,20 @@ LOST: dict[str, Any] = {
 
 @pytest.fixture
 async def node(tmp_path: Path) -> AsyncIterator[MemoryNode]:
-    async with memory_node(tmp_path, RecoverMasterClusterFilters=["*"]) as made:
-        yield made
+    async with memory_node(tmp_path, RecoverMasterClusterFilters=["*"]) as node:
+        yield node
 
 
-async def line_of(node: MemoryNode, *servers: Instance) -> ClusterLine:
-    node.show(servers)
+async def overview_line(node: MemoryNode, *servers: Instance) -> ClusterLine:
+    node.set_instances(servers)
     (line,) = (await OverviewCache(OutlookCache()).of(node)).lines
     return line
 
 
 def fleet(*, top: dict[str, Any] | None = None, **facts: Any) -> tuple[Instance, ...]:
-    """A master with two replicas; the second one has these ``facts``."""
+    """Return a master with two replicas. ``top`` overrides fields of the master, ``facts`` of the second
+    replica.
+    """
     return master(M, replicas=(R1, R2), **{**SEEN, **(top or {})}), replica(R1, M), replica(R2, M, **facts)
 
 
@@ -87,18 +89,18 @@ def fleet(*, top: dict[str, Any] | None = None, **facts: Any) -> tuple[Instance,
 async def test_the_state_follows_from_the_worst_server(
     node: MemoryNode, facts: dict[str, Any], state: str, sentence: str
 ) -> None:
-    line = await line_of(node, *fleet(**facts))
+    line = await overview_line(node, *fleet(**facts))
     assert (line.state.health.word, line.state.sentence) == (state, sentence)
 
 
-async def test_since_when_it_is_stopped_is_said_if_it_was_seen(node: MemoryNode) -> None:
+async def test_the_sentence_gives_the_time_at_which_replication_was_seen_to_stop(node: MemoryNode) -> None:
     now = time.time()
     node.past.note(fleet(), now, "2026-11-22T02:02:00Z")
     stopped = fleet(
         applier_state=ThreadState.STOPPED, last_sql_errno=1032, last_sql_error="Can't find record"
     )
     node.past.note(stopped, now, "2026-11-22T02:03:00Z")
-    line = await line_of(node, *stopped)
+    line = await overview_line(node, *stopped)
     assert line.state.sentence.startswith("orders-3:3307 stopped replicating at 02:03")
     assert line.state.sentence.endswith(": a row is missing.")
 
@@ -115,29 +117,29 @@ async def test_since_when_it_is_stopped_is_said_if_it_was_seen(node: MemoryNode)
         ),
     ],
 )
-async def test_who_would_take_over_and_what_would_be_lost(
+async def test_the_overview_shows_the_successor_and_the_expected_loss(
     node: MemoryNode, top: dict[str, Any], facts: dict[str, Any], expected: tuple[str, ...]
 ) -> None:
     uuid = "00000001-0000-0000-0000-000000000000"
     held = {"executed_gtid_set": f"{uuid}:1-5"}
-    servers = [replace(one, **held) for one in fleet(top=top, **facts)]
-    line = await line_of(node, *servers)
+    servers = [replace(server, **held) for server in fleet(top=top, **facts)]
+    line = await overview_line(node, *servers)
     found = line.succession
     assert (found.outcome, found.name, found.loss, line.protection.word) == expected
     assert found.seconds is not None
     assert 0.1 < found.seconds < 1
 
 
-async def test_nobody_could_take_over(node: MemoryNode) -> None:
-    banned = [replace(one, promotion_rule="must_not") if one.key != M else one for one in fleet()]
-    line = await line_of(node, *banned)
+async def test_the_state_is_no_successor_if_no_replica_may_be_promoted(node: MemoryNode) -> None:
+    banned = [replace(server, promotion_rule="must_not") if server.key != M else server for server in fleet()]
+    line = await overview_line(node, *banned)
     assert (line.state.health.word, line.succession.outcome) == ("No successor", "none")
 
 
-async def test_a_dead_master_until_its_recovery_is_acknowledged(node: MemoryNode) -> None:
-    """Nobody was promoted; then one was; then somebody has read it."""
+async def test_the_state_follows_a_master_failure_through_to_its_acknowledgement(node: MemoryNode) -> None:
+    """The first recovery is refused, the second promotes a replica, and then an operator acknowledges it."""
     dead = (master(M, replicas=(R1, R2), **DEAD), replica(R1, M, **LOST), replica(R2, M, **LOST))
-    line = await line_of(node, *dead)
+    line = await overview_line(node, *dead)
     assert (line.state.health.word, line.state.health.tone, line.state.health.rank) == (
         "Recovering",
         "run",
@@ -145,7 +147,7 @@ async def test_a_dead_master_until_its_recovery_is_acknowledged(node: MemoryNode
     )
     assert line.state.sentence.endswith("Recovery is starting.")
     node.global_recoveries_enabled = False
-    line = await line_of(node, *dead)
+    line = await overview_line(node, *dead)
     assert (line.state.health.word, line.state.health.tone, line.state.health.rank) == (
         "No master",
         "down",
@@ -164,15 +166,15 @@ async def test_a_dead_master_until_its_recovery_is_acknowledged(node: MemoryNode
     now = utc_now()
     store = node.store.recoveries
     await store.begin(Recovery(uid="1:a", analysis_entry=entry, recovery_start_timestamp=now, term=0))
-    line = await line_of(node, *dead)
+    line = await overview_line(node, *dead)
     assert (line.state.health.word, line.state.recovery_uid) == ("Recovering", "1:a")
 
     why = "refused (rule 3): orders-3 may hold acknowledged writes; at least 1 transaction; force it"
     outcome = RecoveryOutcome(is_successful=False, all_errors=(why,))
     await store.resolve("1:a", outcome, at=now, term=0, block_seconds=0)
-    line = await line_of(node, *dead)
+    line = await overview_line(node, *dead)
     assert line.state.sentence == f"No replica was promoted: {why}."
-    line = await line_of(node, *(replace(one, promotion_rule="must_not") for one in dead))
+    line = await overview_line(node, *(replace(server, promotion_rule="must_not") for server in dead))
     assert (
         line.state.sentence
         == "No replica was promoted: orders-2 may not be promoted: promotion rule must_not."
@@ -181,38 +183,38 @@ async def test_a_dead_master_until_its_recovery_is_acknowledged(node: MemoryNode
     await store.begin(Recovery(uid="2:b", analysis_entry=entry, recovery_start_timestamp=now, term=0))
     outcome = RecoveryOutcome(is_successful=True, successor_key=R1)
     await store.resolve("2:b", outcome, at=now, term=0, block_seconds=60)
-    well = (master(M, replicas=(R1, R2), **SEEN), replica(R1, M), replica(R2, M))
-    line = await line_of(node, *well)
+    healthy = (master(M, replicas=(R1, R2), **SEEN), replica(R1, M), replica(R2, M))
+    line = await overview_line(node, *healthy)
     assert (line.state.health.word, line.state.recovery_uid) == ("Recovered", "2:b")
     assert line.state.sentence.endswith("orders-2 took over. Not acknowledged yet.")
     await store.acknowledge(RecoveryFilter(), owner="me", comment="read", at=now)
-    assert (await line_of(node, *well)).state.health.word == "No failover"
+    assert (await overview_line(node, *healthy)).state.health.word == "No failover"
     node.global_recoveries_enabled = True
-    assert (await line_of(node, *well)).state.health.word == "Healthy"
+    assert (await overview_line(node, *healthy)).state.health.word == "Healthy"
 
 
-async def test_a_group_chooses_by_itself_while_it_has_a_majority(node: MemoryNode) -> None:
+async def test_a_replication_group_elects_its_successor_only_with_a_majority(node: MemoryNode) -> None:
     def member(key: InstanceKey, role: str, **facts: Any) -> Instance:
         usual = {"replication_group_name": "g", "replication_group_member_state": "ONLINE", **SEEN, **facts}
         return master(key, replication_group_member_role=role, replication_group_primary_key=M, **usual)
 
-    line = await line_of(node, member(M, "PRIMARY"), member(R1, "SECONDARY"), member(R2, "SECONDARY"))
+    line = await overview_line(node, member(M, "PRIMARY"), member(R1, "SECONDARY"), member(R2, "SECONDARY"))
     assert (line.state.health.word, line.protection.word) == ("Healthy", "Group")
     assert (line.succession.outcome, line.succession.name) == ("safe", "Elected by the group")
     silent = member(R2, "SECONDARY", last_check_outcome=CheckOutcome.SILENT)
-    line = await line_of(node, member(M, "PRIMARY"), member(R1, "SECONDARY"), silent)
+    line = await overview_line(node, member(M, "PRIMARY"), member(R1, "SECONDARY"), silent)
     assert (line.state.health.word, line.succession.reason) == (
         "No successor",
         "the group would have no majority",
     )
 
 
-async def test_an_old_master_that_was_left_behind_is_shown_with_its_cluster(node: MemoryNode) -> None:
+async def test_a_deposed_master_is_shown_with_its_former_cluster(node: MemoryNode) -> None:
     identity = ClusterIdentity(id="c", master_key=R1, deposed=frozenset({M}))
     servers = (master(M, **DEAD), master(R1, replicas=(R2,)), replica(R2, R1))
     node.topology = derive(servers, [identity], TreePolicy(), NOW)
     (line,) = (await OverviewCache(OutlookCache()).of(node)).lines
-    assert (line.state.health.word, [one.key for one in line.servers]) == ("Healthy", [M, R1, R2])
+    assert (line.state.health.word, [server.key for server in line.servers]) == ("Healthy", [M, R1, R2])
     assert (line.statuses[M].tone, line.statuses[M].brief) == (
         "left",
         "Old master, fenced if it returns",
@@ -233,10 +235,10 @@ async def test_an_old_master_that_was_left_behind_is_shown_with_its_cluster(node
         ),
     ],
 )
-async def test_the_headline_does_not_call_it_well(
+async def test_the_headline_reports_a_cluster_that_is_not_healthy(
     node: MemoryNode, top: dict[str, Any], facts: dict[str, Any], state: str, headline: str
 ) -> None:
-    line = await line_of(node, *fleet(top=top, **facts))
+    line = await overview_line(node, *fleet(top=top, **facts))
     found = build_headline([ClusterHealth(line.cluster.name, "orders", line.state.health)])
     assert (line.state.health.word, found.text) == (state, headline)
     assert not found.title.startswith("All")

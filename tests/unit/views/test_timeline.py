@@ -1,4 +1,4 @@
-"""A recovery in time: from its record, from a journal that goes on, and with what hooks printed."""
+"""Tests the timeline of a recovery, built from its record or its unfinished journal, with hook output."""
 
 from __future__ import annotations
 
@@ -42,11 +42,11 @@ RECOVERY = Recovery(
 ENDED = "2026-03-14T01:41:08Z"
 
 
-def said(*lines: str) -> list[RecoveryStep]:
+def audit_steps(*lines: str) -> list[RecoveryStep]:
     return [RecoveryStep(recovery_uid="1:a", audit_at=ENDED, message=line) for line in lines]
 
 
-def decided() -> tuple[RecordedDecision, tuple[StepRun, ...]]:
+def recorded_decision() -> tuple[RecordedDecision, tuple[StepRun, ...]]:
     frozen = FrozenCluster(cluster_id="c", failed=FAILED, reachable=REPLICAS, unreachable=())
     policy = PromotionPolicy()
     plan = plan_promotion(frozen, policy, first_step=100)
@@ -68,10 +68,10 @@ def decided() -> tuple[RecordedDecision, tuple[StepRun, ...]]:
     return recorded, runs
 
 
-def test_a_recovery_that_has_ended() -> None:
-    decision, runs = decided()
+def test_a_finished_recovery_shows_steps_evidence_hooks_and_the_new_topology() -> None:
+    decision, runs = recorded_decision()
     ended = replace(RECOVERY, recovery_end_timestamp=ENDED, is_successful=True, successor_key=key("a"))
-    lines = said(
+    lines = audit_steps(
         "DeadMaster: m:3306 refuses connections [+0.001 s]",
         "candidate a:3306 may be promoted: holds everything [+0.015 s]",
         "FenceProcesses 1 of 2 ended in 0.051 s: exit code 0; output: vip [+0.090 s]\nwithdrawn",
@@ -82,20 +82,20 @@ def test_a_recovery_that_has_ended() -> None:
     )
     assert (found.state, found.sentence, found.lost) == ("done", "m died. a took over.", "None")
     assert [step.phase for step in found.steps][:3] == ["Freeze", "Freeze", "Rank"]
-    opened = next(step for step in found.steps if step.phase == "Open")
+    made_writable = next(step for step in found.steps if step.phase == "Open")
     attached = next(step for step in found.steps if step.phase == "Re-point")
-    assert found.no_writes_ms == attached.end_ms > opened.end_ms, "commits wait for the first replica"
-    assert [(one.after_ms, one.text) for one in found.evidence] == [(1, "m:3306 refuses connections")]
+    assert found.no_writes_ms == attached.end_ms > made_writable.end_ms, "commits wait for the first replica"
+    assert [(item.after_ms, item.text) for item in found.evidence] == [(1, "m:3306 refuses connections")]
     assert [(hook.exit_code, hook.took_ms, hook.output) for hook in found.hooks] == [
         (0, 51, "vip\nwithdrawn"), (None, 1000, "killed after 1 s; "),
     ]  # fmt: skip
-    assert [(one.name, one.source_key, one.note) for one in found.after] == [
+    assert [(server.name, server.source_key, server.note) for server in found.after] == [
         ("a", NO_KEY, "master"), ("b", key("a"), ""), ("m", NO_KEY, "deposed"),
     ]  # fmt: skip
     assert not any("(rule" in step.text for step in found.steps)
 
 
-def test_a_recovery_that_runs_shows_how_far_its_journal_is() -> None:
+def test_a_running_recovery_shows_the_progress_from_its_journal() -> None:
     steps = plan_freeze("c", FAILED, REPLICAS).steps
     entry = JournalEntry(
         recovery_uid="1:a", term=41, step_no=1, kind=PLAN_KIND, phase=JournalPhase.INTENT, at=ENDED,
@@ -107,8 +107,8 @@ def test_a_recovery_that_runs_shows_how_far_its_journal_is() -> None:
     assert [step.state for step in found.steps] == ["now", "next"]
 
 
-def test_a_refused_one_says_what_a_person_can_do() -> None:
-    decision, runs = decided()
+def test_a_refused_recovery_lists_the_operators_options() -> None:
+    decision, runs = recorded_decision()
     silent = replace(decision.frozen, reachable=REPLICAS[1:], unreachable=REPLICAS[:1])
     refused = replace(decision, frozen=silent, candidate=NO_KEY, refusal="x", ranking=decision.ranking[1:])
     cause = Cause(RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES, "a:3306 may hold acknowledged writes")
@@ -124,8 +124,8 @@ def test_a_refused_one_says_what_a_person_can_do() -> None:
     ]  # fmt: skip
 
 
-def test_a_forced_failover_is_never_shown_as_lossless_and_its_outage_starts_at_the_last_contact() -> None:
-    decision, runs = decided()
+def test_a_forced_failover_shows_unknown_loss_and_an_outage_since_the_last_contact() -> None:
+    decision, runs = recorded_decision()
     ended = replace(RECOVERY, recovery_end_timestamp=ENDED, is_successful=True, successor_key=key("a"))
     forced = replace(decision, policy=replace(decision.policy, forced=True))
     contact = JournalEntry(
@@ -144,5 +144,7 @@ def test_no_warning_of_hanging_writes_if_the_candidates_own_replica_acknowledges
     with_own = replace(
         alone, below=(replace(acknowledging("b"), master_key=key("a"), receiver_state=ThreadState.RUNNING),)
     )
-    warnings = [plan_promotion(one, PromotionPolicy(), first_step=1).warning for one in (alone, with_own)]
-    assert [bool(one) for one in warnings] == [True, False]
+    warnings = [
+        plan_promotion(frozen, PromotionPolicy(), first_step=1).warning for frozen in (alone, with_own)
+    ]
+    assert [bool(warning) for warning in warnings] == [True, False]

@@ -1,4 +1,4 @@
-"""How numbers, times and names are written."""
+"""Tests the formatting of numbers, times and server names."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def test_a_duration_has_one_unit(seconds: float, text: str) -> None:
     assert format_duration(seconds) == text
 
 
-def test_numbers_lists_and_times() -> None:
+def test_counts_lists_and_times_of_day_are_formatted_for_reading() -> None:
     assert (pluralize(1, "server"), pluralize(2310, "transaction")) == ("1 server", "2,310 transactions")
     assert [join_words(list("abcde"[:count])) for count in range(5)] == [
         "", "a", "a and b", "a, b and c", "a, b, c and 1 more",
@@ -29,7 +29,7 @@ def test_numbers_lists_and_times() -> None:
     )
 
 
-def test_names_are_as_short_as_they_can_be_without_doubt() -> None:
+def test_server_names_are_shortened_as_far_as_they_stay_unique() -> None:
     keys = [
         InstanceKey(host, port)
         for host, port in (
