@@ -1,6 +1,6 @@
-"""The tables of all keys in docs/configuration.md, written from the code's table.
+"""Generates the key tables in docs/configuration.md from the key definitions in the code.
 
-``python -m tests.unit.config.docs_table`` writes them again.
+Run ``python -m tests.unit.config.docs_table`` to regenerate them.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ END = "<!-- end of all keys -->"
 
 
 def tables() -> str:
-    """A section with a table for each group, in Markdown."""
+    """Return a Markdown section with a table for each group of keys."""
     groups = groupby(KEYS.values(), key=lambda key: key.group)
     return "\n\n".join(f"### {group}\n\n{_table(keys)}" for group, keys in groups)
 
@@ -56,7 +56,7 @@ def _meaning(key: Key) -> str:
 
 
 def page_with(new_tables: str) -> str:
-    """The page with these tables in place of those that it has."""
+    """Return the text of the page with its key tables replaced by the given ones."""
     head, _, rest = PAGE.read_text(encoding="utf-8").partition(BEGIN)
     _, _, tail = rest.partition(END)
     return f"{head}{BEGIN}\n\n{new_tables}\n\n{END}{tail}"

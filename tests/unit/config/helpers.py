@@ -1,4 +1,4 @@
-"""Small tools of the configuration tests."""
+"""Helpers for the configuration tests."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from services.config import ConfigurationError, LoadedConfiguration, from_mappin
 
 
 def write(path: Path, content: object) -> Path:
-    """Write text as it is, bytes as they are, anything else as JSON."""
+    """Write text or bytes unchanged, and any other value as JSON."""
     if isinstance(content, bytes):
         path.write_bytes(content)
     else:
@@ -21,7 +21,7 @@ def write(path: Path, content: object) -> Path:
 
 
 def problems_of(content: object, directory: Path, *, strict: bool = False) -> list[str]:
-    """The problems that reading a file with this content gives, without the file's name in front."""
+    """Load a file with this content and return the errors, without the file name prefix."""
     path = write(directory / "o.conf.json", content)
     with pytest.raises(ConfigurationError) as caught:
         load([path], strict=strict)
@@ -31,7 +31,7 @@ def problems_of(content: object, directory: Path, *, strict: bool = False) -> li
 
 
 def problem_with(mapping: Mapping[str, object], env: Mapping[str, str] | None = None) -> str:
-    """The one problem that these settings have, without its origin."""
+    """Return the only error that these settings cause, without its origin prefix."""
     with pytest.raises(ConfigurationError) as caught:
         from_mapping(mapping, "x", env=env or {})
     (problem,) = caught.value.problems
@@ -39,8 +39,10 @@ def problem_with(mapping: Mapping[str, object], env: Mapping[str, str] | None = 
     return problem.removeprefix("x: ")
 
 
-def doubt_about(mapping: Mapping[str, object]) -> str:
-    """The one warning that these settings bring, without its origin. Strictly read it is an error."""
+def warning_for(mapping: Mapping[str, object]) -> str:
+    """Return the only warning for these settings, without its origin, and check that strict mode rejects
+    them.
+    """
     (warning,) = from_mapping(mapping, "x", env={}).warnings
     with pytest.raises(ConfigurationError):
         from_mapping(mapping, "x", strict=True, env={})
@@ -48,5 +50,5 @@ def doubt_about(mapping: Mapping[str, object]) -> str:
 
 
 def loaded(**values: object) -> LoadedConfiguration:
-    """Settings from these values, which must be sound."""
+    """Load a configuration from the given values, which must be valid."""
     return from_mapping(values, "x", env={})

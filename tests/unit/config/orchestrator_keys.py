@@ -1,8 +1,8 @@
-"""The keys of orchestrator, transcribed: name, type, default.
+"""Lists the name, type and default of each configuration key of orchestrator.
 
-Types as its documentation writes them: ``[]regex`` is a list of patterns, ``map`` an object of strings.
-``RaftAdvertise`` and ``ReasonableLockedSemiSyncMasterSeconds`` have no default of their own; the value
-here is what they are before they take over that of another key.
+Types are written as in its documentation: ``[]regex`` is a list of patterns, ``map`` an object of strings.
+``RaftAdvertise`` and ``ReasonableLockedSemiSyncMasterSeconds`` take their default from another key; the value
+listed here is the one they have before that happens.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Listen addresses."""
+"""Tests the parsing of listen addresses."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.unit.config.helpers import loaded, problem_with
         ("[fe80::1%eth0]:1", "fe80::1%eth0", 1),
     ],
 )
-def test_a_listen_address(text: str, host: str, port: int) -> None:
+def test_a_listen_address_is_split_into_host_and_port(text: str, host: str, port: int) -> None:
     assert parse_listen_address(text) == (host, port)
     assert loaded(ListenAddress=text).settings.listen_endpoint == (host, port)
 
@@ -41,10 +41,10 @@ def test_a_listen_address(text: str, host: str, port: int) -> None:
         ("http://h:3000", "has an IPv6 address without brackets"),
     ],
 )
-def test_what_is_no_listen_address(text: str, what: str) -> None:
+def test_an_invalid_listen_address_is_rejected(text: str, what: str) -> None:
     with pytest.raises(ValueError, match=what):
         parse_listen_address(text)
-    if text:  # an empty one is treated as not given
+    if text:  # an empty address is treated as unset
         assert what in problem_with({"ListenAddress": text})
         assert what in problem_with({"AgentsServerPort": text})
 

@@ -1,4 +1,4 @@
-"""Values that hold for single clusters."""
+"""Tests per-cluster overrides of settings (``ClusterSettings``)."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def settings(by_cluster: object) -> Settings:
     return from_mapping({**BASE, "ClusterSettings": by_cluster}).settings
 
 
-def test_the_most_exact_filter_decides_key_by_key() -> None:
+def test_the_most_specific_filter_wins_for_each_key() -> None:
     given = settings(
         {
             "shop": {"PostFailoverProcesses": ["shop"]},
@@ -33,7 +33,7 @@ def test_the_most_exact_filter_decides_key_by_key() -> None:
     assert pickle.loads(pickle.dumps(given)) == given
 
 
-def test_without_any_the_settings_are_the_same_object() -> None:
+def test_a_cluster_without_overrides_gets_the_global_settings_object() -> None:
     plain = settings({})
     assert settings_for(plain, "db1:3306", "shop") is plain
     other = settings({"shop": {"HookTimeoutSeconds": 7}})
@@ -51,18 +51,18 @@ def test_without_any_the_settings_are_the_same_object() -> None:
         ({"(": {}}, "is not a valid regular expression"),
     ],
 )
-def test_what_is_refused_names_the_cluster_and_the_key(by_cluster: object, why: str) -> None:
+def test_an_invalid_override_is_rejected_with_the_reason(by_cluster: object, why: str) -> None:
     with pytest.raises(ConfigurationError) as refused:
         settings(by_cluster)
     assert why in str(refused.value)
     assert "ClusterSettings" in str(refused.value)
 
 
-def test_only_keys_that_have_an_effect_are_accepted() -> None:
+def test_per_cluster_keys_have_an_effect_and_need_no_restart() -> None:
     assert [name for name in BY_CLUSTER if KEYS[name].never or KEYS[name].restart] == []
 
 
-def test_a_deposed_master_is_reported_where_its_cluster_has_it_so() -> None:
+def test_a_deposed_master_is_reported_only_in_clusters_with_a_rejoin_policy() -> None:
     settings = from_mapping({"ClusterSettings": {"shop": {"RejoinPolicy": "auto"}}}).settings
     reports = analysis_policy(settings).reports_deposed
     assert (reports("db1:3306", "shop"), reports("db7:3306", "other")) == (True, False)

@@ -1,4 +1,4 @@
-"""From the keys of discovery and classification to what probes and the inventory do."""
+"""Tests how the discovery and classification keys map to the policies of the probes and the inventory."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def policies(**keys: object) -> tuple[WatchPolicy, InventoryPolicy]:
 
 
 @pytest.mark.parametrize(("key", "field"), QUERIES.items())
-def test_a_query_gives_its_field_and_no_other(key: str, field: str) -> None:
+def test_a_detection_query_sets_only_its_own_field(key: str, field: str) -> None:
     watch, inventory = policies(**{key: "SELECT 1"})
     assert watch.queries.non_lag_queries == {field: "SELECT 1"}
     assert inventory.classification.queried == {field}
@@ -45,7 +45,7 @@ def test_the_lag_is_queried_at_each_poll(key: str) -> None:
     assert inventory.classification.queried == frozenset()
 
 
-def test_patterns_and_aliases() -> None:
+def test_location_patterns_and_cluster_aliases_reach_the_inventory_policy() -> None:
     _, inventory = policies(
         DataCenterPattern="^(a)", RegionPattern="^(b)", PhysicalEnvironmentPattern="^(c)",
         ClusterNameToAlias={"^db1": "one"},
@@ -55,7 +55,7 @@ def test_patterns_and_aliases() -> None:
     assert inventory.tree.aliases_by_name == (("^db1", "one"),)
 
 
-def test_names() -> None:
+def test_hostname_resolve_keys_reach_both_policies() -> None:
     watch, inventory = policies(
         HostnameResolveMethod="cname", MySQLHostnameResolveMethod="@@report_host",
         RejectHostnameResolvePattern="^bad", ExpiryHostnameResolvesMinutes=5,
@@ -65,7 +65,7 @@ def test_names() -> None:
     assert policies()[0].names == NamePolicy(method="default", own_method="@@hostname")
 
 
-def test_who_is_left_out() -> None:
+def test_discovery_filters_ignore_matching_hosts_and_users() -> None:
     watch, inventory = policies(
         DiscoveryIgnoreHostnameFilters=["^a"],
         DiscoveryIgnoreReplicaHostnameFilters=["10.0.0.1"],
@@ -82,7 +82,7 @@ def test_who_is_left_out() -> None:
     assert not inventory.logs_ignored_users
 
 
-def test_how_replicas_are_found_and_dead_servers_dialled() -> None:
+def test_credentials_query_and_dead_server_backoff_reach_the_watch_policy() -> None:
     watch, _ = policies(
         ReplicationCredentialsQuery="SELECT 'u', 'p'",
         DeadInstancePollSecondsMultiplyFactor=1.5,

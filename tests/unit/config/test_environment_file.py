@@ -1,4 +1,4 @@
-"""Secrets in a file of variables, which a reload reads again."""
+"""Tests secrets in an ``EnvironmentFile``, which is read again on reload."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from services.config.environment_file import read_environment
 from tests.unit.config.helpers import write
 
 
-def test_the_lines_are_those_of_systemd(tmp_path: Path) -> None:
+def test_the_file_is_parsed_with_systemd_syntax(tmp_path: Path) -> None:
     lines = (
         "# note", "; note", "", "no assignment", "A=one", "B = two words \r", 'C="d\\"q\\x$y"', "D='a\\b\"'",
         "E=back\\\\slash ", "F=", "export G=7", "A=last", "H=a'b#c",
@@ -45,7 +45,7 @@ def test_a_rotated_password_is_read_at_a_reload(tmp_path: Path) -> None:
     assert reload(first, env={"HTTP": "h"}).settings.MySQLTopologyPassword.reveal() == "two"
 
 
-def test_a_file_that_cannot_be_read_is_the_only_complaint(tmp_path: Path) -> None:
+def test_an_unreadable_or_malformed_file_is_reported_without_its_secrets(tmp_path: Path) -> None:
     file = write(tmp_path / "f", {"EnvironmentFile": "/none/such", "MySQLTopologyPassword": "${PASSWORD}"})
     with pytest.raises(ConfigurationError) as caught:
         load([file], env={})

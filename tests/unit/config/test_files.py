@@ -1,4 +1,4 @@
-"""Files: where they are searched, how they are merged, and the errors of bad ones."""
+"""Tests how configuration files are located and merged, and the errors for invalid files."""
 
 from __future__ import annotations
 
@@ -45,13 +45,15 @@ from tests.unit.config.helpers import problems_of, write
         ("[" * 100_000, "is nested too deeply; the configuration is one flat JSON object"),
     ],
 )
-def test_a_file_that_is_not_json_says_where_and_what(content: object, problem: str, tmp_path: Path) -> None:
+def test_invalid_json_is_reported_with_position_and_cause(
+    content: object, problem: str, tmp_path: Path
+) -> None:
     assert problems_of(content, tmp_path) == [problem]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("newline", ["\n", "\r\n"])
-def test_a_file_as_editors_save_it(encoding: str, newline: str, tmp_path: Path) -> None:
+def test_common_encodings_and_line_endings_are_accepted(encoding: str, newline: str, tmp_path: Path) -> None:
     text = newline.join(["{", ' "WebMessage": "Gr\u00fc\u00dfe",', '\t"Debug" : true', "}", ""])
     loaded = load([write(tmp_path / "f", text.encode(encoding))])
     assert (loaded.settings.WebMessage, loaded.settings.Debug) == ("Gr\u00fc\u00dfe", True)
@@ -59,7 +61,7 @@ def test_a_file_as_editors_save_it(encoding: str, newline: str, tmp_path: Path) 
 
 
 @pytest.mark.parametrize(
-    ("content", "doubt"),
+    ("content", "warning"),
     [
         (
             '{"Debug": true}\n{"Debug": false}',
@@ -69,18 +71,18 @@ def test_a_file_as_editors_save_it(encoding: str, newline: str, tmp_path: Path) 
         (b'{"Debug": true,\n"WebMessage": "\xfc"}', "line 2: is not UTF-8; save the file as UTF-8"),
     ],
 )
-def test_what_orchestrator_overlooks_in_a_file_is_a_warning(
-    content: object, doubt: str, tmp_path: Path
+def test_a_file_defect_that_orchestrator_tolerates_is_a_warning(
+    content: object, warning: str, tmp_path: Path
 ) -> None:
     path = write(tmp_path / "f", content)
     loaded = load([path])
     assert loaded.settings.Debug
-    assert loaded.warnings == (f"{path}: {doubt}",)
+    assert loaded.warnings == (f"{path}: {warning}",)
     with pytest.raises(ConfigurationError):
         load([path], strict=True)
 
 
-def test_a_number_of_any_length_is_only_out_of_range(tmp_path: Path) -> None:
+def test_a_huge_number_is_reported_as_out_of_range(tmp_path: Path) -> None:
     (problem,) = problems_of('{"InstancePollSeconds": ' + "9" * 5_000_000 + "}", tmp_path)
     assert problem.startswith("InstancePollSeconds: 999")
     assert "out of range" in problem
@@ -89,16 +91,16 @@ def test_a_number_of_any_length_is_only_out_of_range(tmp_path: Path) -> None:
 
 
 def test_all_problems_of_all_files_are_reported_together(tmp_path: Path) -> None:
-    one = write(tmp_path / "one", {"Debug": 1, "ReadOnly": True, "InstancePolSeconds": 3})
-    two = write(tmp_path / "two", '{"Debug": true,}')
-    three = write(tmp_path / "three", {"DefaultInstancePort": -1})
+    first = write(tmp_path / "one", {"Debug": 1, "ReadOnly": True, "InstancePolSeconds": 3})
+    second = write(tmp_path / "two", '{"Debug": true,}')
+    third = write(tmp_path / "three", {"DefaultInstancePort": -1})
     with pytest.raises(ConfigurationError) as caught:
-        load([one, two, three])
+        load([first, second, third])
     assert str(caught.value).split("\n") == [
-        f"{one}: Debug: 1 is a number; use true or false, without quotes",
-        f"{two}: line 1, column 15: trailing comma before the closing bracket; remove it",
-        f"{three}: DefaultInstancePort: -1 is out of range; use a whole number from 1 to 65535",
-        f"{one}: InstancePolSeconds: is not a known key; did you mean InstancePollSeconds?",
+        f"{first}: Debug: 1 is a number; use true or false, without quotes",
+        f"{second}: line 1, column 15: trailing comma before the closing bracket; remove it",
+        f"{third}: DefaultInstancePort: -1 is out of range; use a whole number from 1 to 65535",
+        f"{first}: InstancePolSeconds: is not a known key; did you mean InstancePollSeconds?",
     ]
 
 
@@ -116,14 +118,14 @@ def test_a_directory_is_an_error(tmp_path: Path) -> None:
         load([tmp_path])
 
 
-def test_a_path_that_cannot_exist_is_an_error() -> None:
+def test_a_path_with_a_null_byte_is_an_error() -> None:
     with pytest.raises(ConfigurationError, match="cannot be read: embedded null byte"):
         load([Path("/tmp/a\0b")])
 
 
 def test_an_unreadable_file_is_an_error(tmp_path: Path) -> None:
     path = tmp_path / "f"
-    path.symlink_to(path)  # an error for root too
+    path.symlink_to(path)  # a symlink loop is unreadable even for root
     with pytest.raises(
         ConfigurationError, match="cannot be read: Too many levels of symbolic links; make it"
     ):
@@ -145,7 +147,7 @@ def test_a_huge_file_is_refused(tmp_path: Path) -> None:
 
 
 def test_later_files_override_keys_replace_lists_and_merge_maps(tmp_path: Path) -> None:
-    one = write(
+    first = write(
         tmp_path / "one",
         {
             "InstancePollSeconds": 2,
@@ -154,26 +156,26 @@ def test_later_files_override_keys_replace_lists_and_merge_maps(tmp_path: Path) 
             "ClusterNameToAlias": {"x": "1", "y": "1"},
         },
     )
-    two = write(
+    second = write(
         tmp_path / "two",
         {"instancepollseconds": 3, "PowerAuthUsers": ["c"], "ClusterNameToAlias": {"y": "2", "z": "2"}},
     )
-    loaded = load([one, two])
+    loaded = load([first, second])
     assert loaded.settings.InstancePollSeconds == 3
     assert loaded.settings.Debug is True
     assert loaded.settings.PowerAuthUsers == ("c",)
     assert dict(loaded.settings.ClusterNameToAlias) == {"x": "1", "y": "2", "z": "2"}
-    assert loaded.sources == (one, two)
-    assert load([two, one]).settings.PowerAuthUsers == ("a", "b")
+    assert loaded.sources == (first, second)
+    assert load([second, first]).settings.PowerAuthUsers == ("a", "b")
 
 
-def test_without_files_the_defaults_hold() -> None:
+def test_without_files_the_defaults_apply() -> None:
     loaded = load([])
     assert loaded.sources == ()
     assert loaded.settings.InstancePollSeconds == Settings().InstancePollSeconds
 
 
-def test_the_default_locations() -> None:
+def test_the_default_locations_match_orchestrator() -> None:
     assert [str(path) for path in loading.DEFAULT_LOCATIONS] == [
         "/etc/orchestrator.conf.json",
         "conf/orchestrator.conf.json",

@@ -1,4 +1,4 @@
-"""Files that orchestrator runs with are accepted; what is doubtful is a warning that names the key."""
+"""Configuration files that work with orchestrator are accepted, with a warning for each dubious key."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ FILES = ROOT / "tests" / "data" / "orchestrator"
 
 
 @pytest.fixture(autouse=True)
-def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def in_tmp_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
 _RAFT = {"RaftEnabled": True, "RaftDataDir": "/r", "RaftSecret": "s" * 16}
 
 
-def read(name: str) -> LoadedConfiguration:
+def load_sample(name: str) -> LoadedConfiguration:
     return load([FILES / f"{name}.conf.json"], env={})
 
 
@@ -75,25 +75,25 @@ def read(name: str) -> LoadedConfiguration:
         ),
     ],
 )
-def test_a_file_is_accepted(name: str, warnings: list[str]) -> None:
+def test_a_sample_file_is_accepted_with_the_expected_warnings(name: str, warnings: list[str]) -> None:
     file = FILES / f"{name}.conf.json"
-    assert list(read(name).warnings) == [f"{file}: {warning}" for warning in warnings]
+    assert list(load_sample(name).warnings) == [f"{file}: {warning}" for warning in warnings]
 
 
 def test_an_empty_backend_is_mysql() -> None:
-    assert not read("empty-backend").settings.uses_sqlite
+    assert not load_sample("empty-backend").settings.uses_sqlite
 
 
-def test_a_pattern_that_tells_no_data_center_is_passed_over() -> None:
-    loaded = read("invalid-datacenter-pattern")
+def test_an_invalid_data_center_pattern_is_ignored_with_a_warning() -> None:
+    loaded = load_sample("invalid-datacenter-pattern")
     assert loaded.settings.DataCenterPattern == ""
     (warning,) = loaded.warnings
     assert ': DataCenterPattern: "dc\\\\d[.]([^.]+" is not a valid regular expression (' in warning
 
 
-def test_a_credentials_file_that_is_missing_is_the_only_complaint() -> None:
+def test_a_missing_credentials_file_causes_a_single_error() -> None:
     with pytest.raises(ConfigurationError) as caught:
-        read("missing-credentials-file")
+        load_sample("missing-credentials-file")
     (problem,) = caught.value.problems
     assert "MySQLOrchestratorCredentialsConfigFile: " in problem
     assert "none-such.cnf: cannot be read" in problem
@@ -107,7 +107,7 @@ def test_a_credentials_file_is_read_as_mysql_reads_it(name: str, password: str) 
     assert settings.MySQLTopologyPassword.reveal() == password
 
 
-def test_a_file_is_good_for_analysis_away_from_its_server() -> None:
+def test_loading_for_offline_analysis_does_not_need_the_credentials_file() -> None:
     file = FILES / "analyze-away-from-the-server.conf.json"
     assert load_values(file).warnings == ()
     with pytest.raises(ConfigurationError, match=r"orchestrator-topology\.cnf: cannot be read"):
@@ -115,31 +115,31 @@ def test_a_file_is_good_for_analysis_away_from_its_server() -> None:
 
 
 class TestRaftWithoutASecret:
-    def test_it_is_derived_from_the_account_on_the_servers(self) -> None:
-        first = read("raft-three-nodes")
+    def test_the_secret_is_derived_from_the_topology_account(self) -> None:
+        first = load_sample("raft-three-nodes")
         (warning,) = first.warnings
         assert "RaftSecret: is empty, as is MySQLTopologyPassword" in warning
         raft = {"RaftEnabled": True, "RaftDataDir": "/r", "RaftBind": "10.0.0.1"}
-        one, same, other = (
+        derived, same, other = (
             from_mapping({**raft, "MySQLTopologyUser": "orc", "MySQLTopologyPassword": password}, "x")
             for password in ("s3cret", "s3cret", "another")
         )
-        assert len(one.settings.RaftSecret.reveal()) == 64
-        assert one.settings.RaftSecret == same.settings.RaftSecret != other.settings.RaftSecret
-        assert "derived from MySQLTopologyUser and MySQLTopologyPassword" in one.warnings[0]
-        assert "s3cret" not in repr(one)
-        assert one.settings.RaftSecret.reveal() not in repr(one)
+        assert len(derived.settings.RaftSecret.reveal()) == 64
+        assert derived.settings.RaftSecret == same.settings.RaftSecret != other.settings.RaftSecret
+        assert "derived from MySQLTopologyUser and MySQLTopologyPassword" in derived.warnings[0]
+        assert "s3cret" not in repr(derived)
+        assert derived.settings.RaftSecret.reveal() not in repr(derived)
 
-    def test_not_on_the_loopback_nor_with_one_of_its_own(self) -> None:
+    def test_no_secret_is_derived_on_loopback_or_if_one_is_configured(self) -> None:
         raft = {"RaftEnabled": True, "RaftDataDir": "/r"}
         assert not from_mapping(raft).settings.RaftSecret
-        assert raft_config(read("raft-three-nodes").settings).is_protected
+        assert raft_config(load_sample("raft-three-nodes").settings).is_protected
         own = {**raft, "RaftBind": "10.0.0.1", "RaftSecret": "s" * 16}
         assert from_mapping(own).settings.RaftSecret.reveal() == "s" * 16
 
 
-def test_the_member_is_the_one_with_the_same_address() -> None:
-    settings = read("raft-number-and-name").settings
+def test_the_node_finds_its_raft_entry_by_resolved_address() -> None:
+    settings = load_sample("raft-number-and-name").settings
     assert own_raft_address(settings) in raft_members(settings)
     assert str(own_raft_address(settings)) == "localhost:10008"
 
@@ -153,7 +153,7 @@ def test_the_member_is_the_one_with_the_same_address() -> None:
         ({"RaftBind": "0.0.0.0", "RaftAdvertise": "orc-2.ns.svc"}, "orc-2.ns.svc:10008"),
     ],
 )
-def test_the_member_is_the_one_with_the_same_name(
+def test_the_node_finds_its_raft_entry_by_host_name(
     monkeypatch: pytest.MonkeyPatch, own: dict[str, str], entry: str
 ) -> None:
     monkeypatch.setattr(raft_defaults, "_own_name", lambda: "orc-1")
@@ -163,22 +163,22 @@ def test_the_member_is_the_one_with_the_same_name(
 
 
 @pytest.mark.parametrize("operator", ["percona", "bitpoke"])
-def test_files_that_operators_write_are_accepted(operator: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Rebuilt from the sources of Percona's and bitpoke's Kubernetes operators."""
-    monkeypatch.chdir(FILES)  # for the file of credentials
-    settings = read(f"{operator}-operator").settings
+def test_files_from_kubernetes_operators_are_accepted(operator: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The files were reconstructed from the sources of Percona's and bitpoke's operators."""
+    monkeypatch.chdir(FILES)  # the credentials file has a relative path
+    settings = load_sample(f"{operator}-operator").settings
     assert own_raft_address(settings) in raft_members(settings)
     assert raft_config(settings).is_protected
     assert settings.MySQLTopologyUser == "orchestrator"
 
 
-def test_a_name_that_may_be_another_member_is_refused() -> None:
+def test_an_ambiguous_raft_advertise_name_is_refused() -> None:
     nodes = ["orc.fra.example.invalid", "orc.ams.example.invalid"]
     with pytest.raises(ConfigurationError, match="does not list this node"):
         from_mapping({**_RAFT, "RaftNodes": nodes, "RaftAdvertise": "orc"})
 
 
-def test_a_listener_that_other_members_cannot_reach_is_warned_of() -> None:
+def test_a_loopback_listen_address_in_a_raft_cluster_causes_a_warning() -> None:
     raft = {"RaftEnabled": True, "RaftDataDir": "/r", "RaftBind": "10.0.0.1", "RaftSecret": "s" * 16}
     alone = {**raft, "ListenAddress": "127.0.0.1:3000", "RaftNodes": ["10.0.0.1", "10.0.0.2", "10.0.0.3"]}
     (warning,) = from_mapping(alone, "x").warnings

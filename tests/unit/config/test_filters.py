@@ -1,4 +1,4 @@
-"""Which clusters and hosts a filter speaks of."""
+"""Tests which clusters and hosts a filter matches."""
 
 from __future__ import annotations
 
@@ -31,16 +31,16 @@ NAME, ALIAS = "db1.example.com:3306", "shop"
         ("", False),
     ],
 )
-def test_a_cluster_filter(entry: str, matches: bool) -> None:
+def test_a_cluster_filter_matches_by_name_alias_or_pattern(entry: str, matches: bool) -> None:
     assert cluster_matches([entry], NAME, ALIAS) is matches
     assert cluster_matches(["nothing", entry], NAME, ALIAS) is matches
 
 
-def test_no_filter_matches_no_cluster() -> None:
+def test_an_empty_filter_list_matches_no_cluster() -> None:
     assert not cluster_matches([], NAME, ALIAS)
 
 
-def test_a_cluster_without_alias() -> None:
+def test_a_missing_alias_is_matched_only_by_an_explicit_pattern() -> None:
     assert not cluster_matches(["alias=shop", "shop", ""], NAME, "")
     assert cluster_matches(["alias~=^$"], NAME, "")
 
@@ -61,11 +61,13 @@ def test_a_cluster_without_alias() -> None:
         ("", "db1", 3306, False),
     ],
 )
-def test_a_host_filter(entry: str, host: str, port: int, matches: bool) -> None:
+def test_an_endpoint_filter_matches_by_pattern_or_exact_ip_address(
+    entry: str, host: str, port: int, matches: bool
+) -> None:
     assert endpoint_matches([entry], InstanceKey(host, port)) is matches
 
 
-def test_a_filter_on_the_host_alone() -> None:
+def test_a_hostname_filter_matches_the_host_without_the_port() -> None:
     assert hostname_matches(["^db1$"], "db1")
     assert not hostname_matches([":3306"], "db1")
     assert hostname_matches(["10.0.0.1"], "10.0.0.1")
@@ -86,7 +88,7 @@ def test_a_filter_on_the_host_alone() -> None:
         ({NAME: 1, "shop": 3, "alias=shop": 2}, 3),
     ],
 )
-def test_the_hold_down_of_a_cluster_is_that_of_its_most_exact_filter(
+def test_the_most_specific_filter_sets_the_hold_down_of_a_cluster(
     by_cluster: dict[str, int], milliseconds: int
 ) -> None:
     assert hold_down_milliseconds(100, by_cluster, NAME, ALIAS) == milliseconds

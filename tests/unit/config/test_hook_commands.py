@@ -1,4 +1,4 @@
-"""Hook commands that cannot work are warned of, by key and command."""
+"""A hook command that cannot work causes a warning that names the key and the command."""
 
 from __future__ import annotations
 
@@ -19,7 +19,9 @@ from tests.unit.config.helpers import loaded
     ],
 )
 @pytest.mark.parametrize("key", HOOK_KEYS)
-def test_one_that_cannot_work(key: str, command: str, complaint: str) -> None:
+def test_an_empty_command_or_unknown_placeholder_causes_a_warning(
+    key: str, command: str, complaint: str
+) -> None:
     assert loaded(**{key: ["true", command]}).warnings == (f"x: {key}: entry 2, {complaint}",)
 
 
@@ -31,9 +33,9 @@ def test_one_that_cannot_work(key: str, command: str, complaint: str) -> None:
         "awk '{print $1}' file",
     ],
 )
-def test_one_that_may_work(command: str) -> None:
+def test_known_placeholders_and_shell_braces_cause_no_warning(command: str) -> None:
     assert loaded(PreFailoverProcesses=[command]).warnings == ()
 
 
-def test_every_key_is_an_event() -> None:
+def test_hook_keys_match_the_hook_kinds() -> None:
     assert tuple(kind.value for kind in HookKind) == HOOK_KEYS

@@ -1,15 +1,15 @@
-"""The command line client imports the configuration: it must stay light."""
+"""The configuration package must be cheap to import, because the command line client imports it."""
 
 from __future__ import annotations
 
 import subprocess
 import sys
 
-LIGHT = "import sys; import services.config; print('\\n'.join(sys.modules))"
+LIST_MODULES = "import sys; import services.config; print('\\n'.join(sys.modules))"
 
 
 def test_importing_the_configuration_imports_only_the_standard_library() -> None:
-    command = [sys.executable, "-c", LIGHT]
+    command = [sys.executable, "-c", LIST_MODULES]
     run = subprocess.run(command, capture_output=True, text=True, timeout=30, check=True)
     packages = {name.partition(".")[0] for name in run.stdout.split()}
     known = set(sys.stdlib_module_names) | {"services", "__main__"}

@@ -1,4 +1,4 @@
-"""All keys of orchestrator exist, typed, with its defaults; and each one is really read."""
+"""Every key of orchestrator exists with the same type and default, and its value is validated."""
 
 from __future__ import annotations
 
@@ -120,7 +120,7 @@ def _as_json(value: object) -> object:
     return dict(value) if isinstance(value, FrozenMap) else value
 
 
-def test_the_table_has_the_201_keys_of_orchestrator_and_ours() -> None:
+def test_the_key_table_has_orchestrators_201_keys_and_orchestrays_own() -> None:
     names = [name for name, _, _ in ORCHESTRATOR_KEYS]
     assert len(names) == len(set(names)) == 201
     assert set(KEYS) == set(names) | set(OWN_DEFAULTS)
@@ -137,7 +137,7 @@ def test_a_key_of_orchestrator_has_its_type_and_default(name: str, kind: str, de
 
 
 @pytest.mark.parametrize(("name", "default"), OWN_DEFAULTS.items())
-def test_a_key_of_ours_has_its_default_and_a_meaning(name: str, default: object) -> None:
+def test_a_key_of_orchestray_has_its_default_and_a_description(name: str, default: object) -> None:
     (key,) = (key for key in OWN_KEYS if key.name == name)
     assert getattr(Settings(), name) == key.default == default
     assert key.meaning
@@ -167,7 +167,7 @@ def test_settings_cannot_be_changed() -> None:
         settings.ClusterNameToAlias["a"] = "c"  # type: ignore[index]
 
 
-def test_settings_travel_to_other_processes_unchanged() -> None:
+def test_settings_survive_pickling() -> None:
     settings = from_mapping(
         {
             "ClusterNameToAlias": {"a": "b"},
@@ -181,7 +181,7 @@ def test_settings_travel_to_other_processes_unchanged() -> None:
     assert copy.MySQLTopologyPassword.reveal() == "secret"
 
 
-def test_repr_shows_what_differs_from_the_defaults() -> None:
+def test_repr_shows_only_non_default_values() -> None:
     assert repr(Settings()) == "Settings()"
     assert (
         repr(Settings(InstancePollSeconds=1, ReadOnly=True))

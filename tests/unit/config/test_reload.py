@@ -1,4 +1,4 @@
-"""Reloading, the settings without a file, and what a change asks for."""
+"""Tests reloading, the demo settings, and which changed keys need a restart."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.unit.config.helpers import write
 
 
 def test_a_key_removed_from_the_file_returns_to_its_default(tmp_path: Path) -> None:
-    """Known gap 10.2 of orchestrator: there it keeps its old value."""
+    """In orchestrator, such a key keeps its old value."""
     path = write(tmp_path / "f", {"InstancePollSeconds": 2, "Debug": True, "ClusterNameToAlias": {"a": "b"}})
     before = load([path])
     write(path, {"Debug": True, "ReadOnly": True})
@@ -40,23 +40,23 @@ def test_a_key_removed_from_the_file_returns_to_its_default(tmp_path: Path) -> N
 
 
 def test_a_reload_is_all_or_nothing(tmp_path: Path) -> None:
-    one = write(tmp_path / "one", {"Debug": False})
-    two = write(tmp_path / "two", {"InstancePollSeconds": 2})
-    before = load([one, two])
+    first = write(tmp_path / "one", {"Debug": False})
+    second = write(tmp_path / "two", {"InstancePollSeconds": 2})
+    before = load([first, second])
     kept = dataclasses.replace(before.settings)
-    write(one, {"Debug": True})
-    write(two, {"InstancePollSeconds": -2})
+    write(first, {"Debug": True})
+    write(second, {"InstancePollSeconds": -2})
     with pytest.raises(ConfigurationError, match="InstancePollSeconds: -2 is out of range"):
         reload(before)
     assert before.settings == kept
-    two.unlink()
+    second.unlink()
     with pytest.raises(ConfigurationError, match="cannot be read"):
         reload(before)
-    write(two, {})
+    write(second, {})
     assert reload(before).settings.Debug
 
 
-def test_an_extra_file_overrides_and_stays(tmp_path: Path) -> None:
+def test_an_extra_file_overrides_values_and_is_kept_for_later_reloads(tmp_path: Path) -> None:
     main = write(tmp_path / "main", {"InstancePollSeconds": 2, "Debug": True})
     extra = write(tmp_path / "extra", {"InstancePollSeconds": 3})
     once = reload(load([main]), extra)
@@ -72,7 +72,9 @@ def test_a_missing_extra_file_is_an_error(tmp_path: Path) -> None:
         reload(before, tmp_path / "none")
 
 
-def test_the_same_files_are_read_from_any_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_reload_reads_the_same_files_after_a_change_of_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     write(tmp_path / "f", {"Debug": True})
     before = load([Path("f")])
@@ -81,7 +83,7 @@ def test_the_same_files_are_read_from_any_directory(tmp_path: Path, monkeypatch:
     assert reload(before).settings.Debug
 
 
-def test_strictness_outlives_a_reload(tmp_path: Path) -> None:
+def test_strict_mode_also_applies_to_a_reload(tmp_path: Path) -> None:
     path = write(tmp_path / "f", {})
     before = load([path], strict=True)
     write(path, {"AuditPageSize": 3})
@@ -89,7 +91,7 @@ def test_strictness_outlives_a_reload(tmp_path: Path) -> None:
         reload(before)
 
 
-def test_warnings_are_those_of_the_last_reading(tmp_path: Path) -> None:
+def test_a_reload_clears_warnings_that_no_longer_apply(tmp_path: Path) -> None:
     path = write(tmp_path / "f", {"AuditPageSize": 3})
     before = load([path])
     assert len(before.warnings) == 1
@@ -97,7 +99,7 @@ def test_warnings_are_those_of_the_last_reading(tmp_path: Path) -> None:
     assert reload(before).warnings == ()
 
 
-def test_without_a_file_the_demo_settings_hold_and_reload(tmp_path: Path) -> None:
+def test_demo_settings_need_no_file_and_survive_a_reload(tmp_path: Path) -> None:
     demo = settings_for_demo(tmp_path / "o.db", "127.0.0.1:3100", {"InstancePollSeconds": 1})
     assert demo.settings.BackendDB == "sqlite"
     assert demo.settings.SQLite3DataFile == str(tmp_path / "o.db")
@@ -115,16 +117,16 @@ def test_the_demo_listens_on_loopback(tmp_path: Path) -> None:
     assert settings_for_demo(tmp_path / "o.db").settings.listen_endpoint == ("127.0.0.1", 3000)
 
 
-def test_overrides_are_checked_as_files_are(tmp_path: Path) -> None:
+def test_demo_overrides_are_validated_like_files(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError, match=r"^overrides: InstancePollSeconds: -1 is out of range"):
         settings_for_demo(tmp_path / "o.db", "127.0.0.1:3000", {"InstancePollSeconds": -1})
     with pytest.raises(ConfigurationError, match=r"^demo: ListenAddress: "):
         settings_for_demo(tmp_path / "o.db", "3000")
 
 
-def test_nothing_changed() -> None:
-    one, other = from_mapping({"Debug": True}).settings, from_mapping({"debug": True}).settings
-    assert changed_keys(one, other) == ()
+def test_equal_settings_have_no_changed_keys() -> None:
+    first, second = from_mapping({"Debug": True}).settings, from_mapping({"debug": True}).settings
+    assert changed_keys(first, second) == ()
 
 
 def test_a_changed_secret_is_a_change() -> None:
@@ -161,11 +163,11 @@ def test_a_changed_secret_is_a_change() -> None:
         "ProbeActorsMax",
     ],
 )
-def test_keys_that_ask_for_a_restart(name: str) -> None:
+def test_changing_a_startup_key_needs_a_restart(name: str) -> None:
     assert needs_restart(["Debug", name]) == (name,)
 
 
-def test_keys_that_take_effect_at_once() -> None:
+def test_changing_a_reloadable_key_needs_no_restart() -> None:
     keys = (
         "InstancePollSeconds",
         "RecoverMasterClusterFilters",

@@ -1,4 +1,4 @@
-"""What must hold between keys, and what one key takes from another."""
+"""Tests constraints between keys, and values that are derived from other keys."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ VIOLATIONS: tuple[tuple[dict[str, object], str], ...] = (
         'HTTPAuthUser: is empty, but AuthenticationMethod is "multi"; set a user name',
     ),
 )
-SOUND: tuple[dict[str, object], ...] = (
+VALID: tuple[dict[str, object], ...] = (
     {"ReplicationLagQuery": "select 1", "SlaveLagQuery": "select 1"},
     {"FailMasterPromotionIfSQLThreadNotUpToDate": True},
     {"FailMasterPromotionOnLagMinutes": 3, "ReplicationLagQuery": "select 1"},
@@ -112,15 +112,15 @@ def test_a_violated_rule_refuses_the_configuration(values: dict[str, object], pr
     assert problem_with(values) == problem
 
 
-@pytest.mark.parametrize("values", SOUND)
-def test_a_kept_rule_does_not(values: dict[str, object]) -> None:
+@pytest.mark.parametrize("values", VALID)
+def test_a_valid_combination_of_keys_loads_without_warnings(values: dict[str, object]) -> None:
     assert loaded(**values).warnings == ()
 
 
 @pytest.mark.parametrize(
     "url", ["http://h:3000", "https://h.example.com:443", "http://[::1]:3000", "HTTP://10.0.0.1:80", ""]
 )
-def test_an_advertised_address(url: str) -> None:
+def test_a_valid_advertised_address_is_accepted(url: str) -> None:
     assert loaded(HTTPAdvertise=url).settings.HTTPAdvertise == url
 
 
@@ -140,20 +140,20 @@ def test_an_advertised_address_has_scheme_host_and_port_and_nothing_else(url: st
     assert problem_with({"HTTPAdvertise": url}).startswith(f'HTTPAdvertise: "{url}" {problem}')
 
 
-def test_no_rule_speaks_of_a_key_that_is_wrong_in_itself(tmp_path: Path) -> None:
+def test_a_key_with_an_invalid_value_causes_no_further_rule_violations(tmp_path: Path) -> None:
     assert problem_with({"BackendDB": "sqlite", "SQLite3DataFile": 3}).startswith("SQLite3DataFile: 3 is")
 
 
-def test_a_rule_names_the_files_that_set_its_keys(tmp_path: Path) -> None:
-    one = write(tmp_path / "one", {"LeaseRenewMilliseconds": 50})
-    two = write(tmp_path / "two", {"LeaseMilliseconds": 100, "ReadOnly": True})
-    three = write(tmp_path / "three", {"LeaseRenewMilliseconds": 51})
+def test_a_violation_names_the_files_that_set_the_keys(tmp_path: Path) -> None:
+    first = write(tmp_path / "one", {"LeaseRenewMilliseconds": 50})
+    second = write(tmp_path / "two", {"LeaseMilliseconds": 100, "ReadOnly": True})
+    third = write(tmp_path / "three", {"LeaseRenewMilliseconds": 51})
     with pytest.raises(ConfigurationError) as caught:
-        load([one, two, three])
-    assert str(caught.value).startswith(f"{two} and {three}: LeaseMilliseconds: 100 is less than twice")
+        load([first, second, third])
+    assert str(caught.value).startswith(f"{second} and {third}: LeaseMilliseconds: 100 is less than twice")
 
 
-def test_a_dead_server_is_polled_at_least_as_seldom_as_a_live_one() -> None:
+def test_the_longest_dead_server_poll_interval_is_at_least_the_normal_interval() -> None:
     longer = loaded(InstancePollSeconds=301)
     assert (longer.settings.DeadInstancePollSecondsMax, longer.warnings) == (301, ())
     shorter = loaded(InstancePollSeconds=50, DeadInstancePollSecondsMax=40)
@@ -164,7 +164,7 @@ def test_a_dead_server_is_polled_at_least_as_seldom_as_a_live_one() -> None:
     )
 
 
-def test_the_audit_is_shown_unless_a_file_says_no() -> None:
+def test_auditing_to_the_backend_is_on_by_default() -> None:
     assert loaded().settings.AuditToBackendDB
     assert not loaded(AuditToBackendDB=False).settings.AuditToBackendDB
 
@@ -185,7 +185,7 @@ def test_the_key_prefix_gets_exactly_one_trailing_slash(written: str, meant: str
     assert loaded().settings.KVClusterMasterPrefix == "mysql/master/"
 
 
-def test_raft_advertises_where_it_binds_unless_told() -> None:
+def test_raft_advertise_defaults_to_raft_bind() -> None:
     assert loaded().settings.RaftAdvertise == "127.0.0.1:10008"
     assert loaded(RaftBind="10.0.0.1").settings.RaftAdvertise == "10.0.0.1"
     assert loaded(RaftBind="10.0.0.1", RaftAdvertise="h:1").settings.RaftAdvertise == "h:1"
@@ -210,7 +210,7 @@ def test_minutes_of_the_recovery_block_count_only_if_the_seconds_are_0() -> None
     )
 
 
-def test_the_time_of_a_locked_master_is_the_reasonable_lag_unless_told() -> None:
+def test_the_locked_master_threshold_defaults_to_the_reasonable_lag() -> None:
     assert loaded().settings.ReasonableLockedSemiSyncMasterSeconds == 10
     assert loaded(ReasonableReplicationLagSeconds=7).settings.ReasonableLockedSemiSyncMasterSeconds == 7
     assert loaded(ReasonableLockedSemiSyncMasterSeconds=3).settings.ReasonableLockedSemiSyncMasterSeconds == 3
@@ -223,7 +223,7 @@ def test_the_consul_batch_is_clamped(written: int, meant: int) -> None:
     assert bool(result.warnings) == (written != meant)
 
 
-def test_synonyms_fill_in_the_key_that_replaced_them() -> None:
+def test_a_deprecated_synonym_sets_the_key_that_replaced_it() -> None:
     settings = loaded(SlaveLagQuery="select 1", PostponeSlaveRecoveryOnLagMinutes=4).settings
     assert settings.ReplicationLagQuery == "select 1"
     assert settings.PostponeReplicaRecoveryOnLagMinutes == 4
@@ -267,14 +267,14 @@ def test_automatic_pseudo_gtid_overrides_four_keys() -> None:
         {"GraphiteAddr": "h:2003"},
     ],
 )
-def test_what_is_not_supported_says_so(values: dict[str, object]) -> None:
+def test_enabling_an_unsupported_feature_causes_a_warning(values: dict[str, object]) -> None:
     (name,) = values
     assert loaded(**values).warnings[0] == (
         f"x: {name}: has no effect: orchestray does not support this; remove it"
     )
 
 
-def test_basic_authentication_without_a_user_is_remarked() -> None:
+def test_basic_authentication_without_a_user_causes_a_warning() -> None:
     assert loaded(AuthenticationMethod="basic").warnings == (
         'x: AuthenticationMethod: is "basic", but HTTPAuthUser is empty; set a user name',
     )
@@ -307,13 +307,11 @@ def test_basic_authentication_without_a_user_is_remarked() -> None:
         ),
     ],
 )
-def test_a_setting_about_promotion_that_cannot_do_what_it_says_is_remarked(
-    values: dict[str, object], warning: str
-) -> None:
+def test_an_ineffective_promotion_setting_causes_a_warning(values: dict[str, object], warning: str) -> None:
     assert loaded(**values).warnings == (f"x: {warning}",)
 
 
-def test_settings_about_promotion_that_do_what_they_say_are_not_remarked() -> None:
+def test_effective_promotion_settings_cause_no_warning() -> None:
     assert not loaded(
         PreventCrossDataCenterMasterFailover=True,
         DetectDataCenterQuery="select 'x'",
@@ -324,13 +322,13 @@ def test_settings_about_promotion_that_do_what_they_say_are_not_remarked() -> No
     ).warnings
 
 
-def test_an_even_number_of_raft_members_is_warned_of() -> None:
+def test_an_even_number_of_raft_members_causes_a_warning() -> None:
     nodes = ["127.0.0.1", "127.0.0.1:2"]
     (warning,) = loaded(**_RAFT, RaftNodes=nodes, RaftSecret="s" * 16).warnings
     assert "RaftNodes: lists 2 members, which tolerate no more failures than 1 would" in warning
 
 
-def test_members_that_cannot_pass_changes_on_are_warned_of() -> None:
+def test_several_raft_members_without_a_secret_cause_a_warning() -> None:
     nodes = ["127.0.0.1", "127.0.0.1:2", "127.0.0.1:3"]
     (warning,) = loaded(**_RAFT, RaftNodes=nodes).warnings
     assert "RaftSecret: is empty, so followers refuse changes" in warning

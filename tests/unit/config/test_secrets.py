@@ -1,4 +1,4 @@
-"""Secrets: where they may come from, and that nothing shows them."""
+"""Tests the sources of secrets, and that no message or repr reveals them."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 
 from services.config import KEYS, ConfigurationError, Secret, from_mapping, load, reload
-from tests.unit.config.helpers import doubt_about, loaded, problem_with, write
+from tests.unit.config.helpers import loaded, problem_with, warning_for, write
 
 SECRETS = [name for name, key in KEYS.items() if key.is_secret]
 HIDDEN = "tops3cret"
 
 
-def test_a_secret_shows_itself_only_when_asked() -> None:
+def test_a_secret_is_visible_only_through_reveal() -> None:
     secret = Secret(HIDDEN)
     assert secret.reveal() == HIDDEN
     for text in (repr(secret), str(secret), f"{secret}", "%s" % secret, repr([secret]), f"{secret!r:>20}"):  # noqa: UP031
@@ -32,7 +32,7 @@ def test_a_secret_shows_itself_only_when_asked() -> None:
     assert len({secret, Secret(HIDDEN)}) == 1
 
 
-def test_no_text_of_a_configuration_shows_a_secret() -> None:
+def test_repr_and_str_of_a_configuration_mask_secrets() -> None:
     configuration = from_mapping(dict.fromkeys(SECRETS, HIDDEN))
     assert all(getattr(configuration.settings, name).reveal() == HIDDEN for name in SECRETS)
     for text in (repr(configuration), str(configuration), repr(configuration.settings)):
@@ -59,9 +59,7 @@ def test_no_error_shows_a_secret(name: str, wrong: object) -> None:
         f'{{"HTTPAdvertise": "http://me:{HIDDEN}@h:3000"}}',
     ],
 )
-def test_no_error_of_a_file_shows_a_secret_not_even_in_what_it_was_raised_from(
-    content: str, tmp_path: Path
-) -> None:
+def test_file_errors_and_their_chained_exceptions_show_no_secret(content: str, tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError) as caught:
         load([write(tmp_path / "f", content)])
     error: BaseException | None = caught.value
@@ -72,7 +70,7 @@ def test_no_error_of_a_file_shows_a_secret_not_even_in_what_it_was_raised_from(
 
 
 @pytest.mark.parametrize("name", SECRETS)
-def test_a_variable_of_the_environment_may_hold_any_secret(name: str) -> None:
+def test_every_secret_can_come_from_an_environment_variable(name: str) -> None:
     settings = from_mapping({name: "${ORC_SECRET}"}, env={"ORC_SECRET": HIDDEN}).settings
     assert getattr(settings, name).reveal() == HIDDEN
 
@@ -86,7 +84,7 @@ def test_an_unset_variable_is_an_error(name: str) -> None:
 
 def test_an_unset_variable_for_a_backend_that_is_not_used_is_a_warning() -> None:
     sqlite = {"BackendDB": "sqlite", "SQLite3DataFile": "/o.db"}
-    assert doubt_about({**sqlite, "MySQLOrchestratorPassword": "${NONE}"}) == (
+    assert warning_for({**sqlite, "MySQLOrchestratorPassword": "${NONE}"}) == (
         'MySQLOrchestratorPassword: the environment variable "NONE" is not set, and SQLite does not need '
         "it; remove the key"
     )
@@ -98,17 +96,17 @@ def test_an_empty_variable_is_an_empty_secret() -> None:
 
 
 @pytest.mark.parametrize("text", ["a${X}", "${X}b", "$X", "${}", "${X", "$${X}"])
-def test_only_the_whole_form_is_a_variable(text: str) -> None:
+def test_a_variable_is_expanded_only_if_it_is_the_whole_value(text: str) -> None:
     configuration = from_mapping({"HTTPAuthPassword": text}, env={"X": "no"})
     assert configuration.settings.HTTPAuthPassword.reveal() == text
 
 
-def test_what_a_variable_holds_is_not_expanded_again() -> None:
+def test_variables_are_not_expanded_recursively() -> None:
     configuration = from_mapping({"HTTPAuthPassword": "${X}"}, env={"X": "${Y}", "Y": "no"})
     assert configuration.settings.HTTPAuthPassword.reveal() == "${Y}"
 
 
-def test_other_keys_are_not_expanded() -> None:
+def test_variables_are_not_expanded_in_non_secret_keys() -> None:
     assert from_mapping({"WebMessage": "${X}"}, env={"X": "no"}).settings.WebMessage == "${X}"
 
 
@@ -147,7 +145,9 @@ def test_a_credentials_file_overrides_user_and_password(which: str, tmp_path: Pa
         ("password = ä\u2028b", "ä\u2028b"),
     ],
 )
-def test_the_value_in_a_credentials_file(line: str, password: str, tmp_path: Path) -> None:
+def test_a_password_in_a_credentials_file_is_parsed_with_option_file_syntax(
+    line: str, password: str, tmp_path: Path
+) -> None:
     path = write(
         tmp_path / "cnf",
         f"[ Client ] # ours\n; note\nport = 1\nskip-name\n{line}\n[mysql]\npassword=no\n".encode(),
@@ -171,7 +171,7 @@ def test_included_credentials_files_are_followed_and_a_missing_password_is_a_war
     assert not any("has no password" in warning for warning in complete.warnings)
 
 
-def test_a_variable_in_a_credentials_file(tmp_path: Path) -> None:
+def test_a_variable_in_a_credentials_file_is_expanded_and_must_be_set(tmp_path: Path) -> None:
     path = write(tmp_path / "cnf", "[client]\npassword = ${ORC}\n")
     mapping = {"MySQLTopologyCredentialsConfigFile": str(path)}
     settings = from_mapping(mapping, env={"ORC": HIDDEN}).settings

@@ -1,4 +1,4 @@
-"""What single values may be, and the text of a refusal."""
+"""Tests the validation of single values, and the resulting errors and warnings."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from services.config import hostname_matches
-from tests.unit.config.helpers import doubt_about, loaded, problem_with
+from tests.unit.config.helpers import loaded, problem_with, warning_for
 
 
 @pytest.mark.parametrize(
@@ -95,12 +95,14 @@ from tests.unit.config.helpers import doubt_about, loaded, problem_with
         ),
     ],
 )
-def test_an_impossible_value_is_named_with_key_value_and_mend(name: str, value: object, problem: str) -> None:
+def test_the_error_for_an_invalid_value_names_key_value_and_fix(
+    name: str, value: object, problem: str
+) -> None:
     assert problem_with({name: value}) == problem
 
 
-PASSED_OVER = "ignored for now"
-DOUBTFUL: tuple[tuple[str, object, object, str], ...] = (
+IGNORED = "ignored for now"
+TOLERATED: tuple[tuple[str, object, object, str], ...] = (
     (
         "InstancePollSeconds",
         0,
@@ -126,7 +128,7 @@ DOUBTFUL: tuple[tuple[str, object, object, str], ...] = (
         "10000000000 is out of range; use a whole number from 0 to 2147483647; using 2147483647 for now",
     ),
     ("ReadOnly", None, False, "is null, which is treated as not given; remove it or give a value"),
-    ("PowerAuthUsers", ["joe", None], ("joe",), f"entry 2: is null; remove it; {PASSED_OVER}"),
+    ("PowerAuthUsers", ["joe", None], ("joe",), f"entry 2: is null; remove it; {IGNORED}"),
     (
         "MySQLHostnameResolveMethod",
         "SELECT @@report_host",
@@ -151,16 +153,16 @@ DOUBTFUL: tuple[tuple[str, object, object, str], ...] = (
         ["db1:3306", "db1:0"],
         ("db1:3306",),
         'entry 2: "db1:0" is not a server address; write "host:port", with a port within 1..65535; '
-        + PASSED_OVER,
+        + IGNORED,
     ),
 )
 
 
-@pytest.mark.parametrize(("name", "value", "taken", "doubt"), DOUBTFUL)
-def test_what_orchestrator_runs_with_is_a_warning_and_says_what_counts(
-    name: str, value: object, taken: object, doubt: str
+@pytest.mark.parametrize(("name", "value", "taken", "warning"), TOLERATED)
+def test_a_bad_value_that_orchestrator_tolerates_is_replaced_with_a_warning(
+    name: str, value: object, taken: object, warning: str
 ) -> None:
-    assert doubt_about({name: value}) == f"{name}: {doubt}"
+    assert warning_for({name: value}) == f"{name}: {warning}"
     assert getattr(loaded(**{name: value}).settings, name) == taken
 
 
@@ -174,10 +176,10 @@ def test_empty_lists_and_maps_may_be_null_as_dump_config_prints_them() -> None:
     assert (result.settings.PowerAuthUsers, dict(result.settings.ClusterNameToAlias)) == ((), {})
 
 
-def test_a_store_in_memory_is_a_file(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_in_memory_sqlite_store_is_replaced_by_a_file(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_STATE_HOME", "/state")
     memory = {"BackendDB": "sqlite", "SQLite3DataFile": ":memory:"}
-    assert doubt_about(memory) == (
+    assert warning_for(memory) == (
         'SQLite3DataFile: ":memory:" is lost when the process exits; use the path of a file; using '
         '"/state/orchestray/in-memory.db" for now'
     )
@@ -185,7 +187,7 @@ def test_a_store_in_memory_is_a_file(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("name", ["", "x" * 33, "a'b", "ä", "a\n"])
-def test_the_setup_name_fits_a_lock_name(name: str) -> None:
+def test_the_setup_name_must_be_valid_in_a_lock_name(name: str) -> None:
     assert "is not valid in a lock name" in problem_with({"SetupName": name})
     assert loaded(SetupName="x" * 32).settings.SetupName == "x" * 32
 
@@ -205,26 +207,26 @@ def test_the_setup_name_fits_a_lock_name(name: str) -> None:
         "RecoverIntermediateMasterClusterFilters",
     ],
 )
-def test_an_invalid_pattern_in_a_filter_list_is_passed_over(name: str) -> None:
-    doubt = doubt_about({name: ["(open", "fine"]})
-    assert doubt.startswith(f'{name}: entry 1: "(open" is not a valid regular expression (')
-    assert doubt.endswith(f"correct it; {PASSED_OVER}")
+def test_an_invalid_pattern_in_a_filter_list_is_ignored(name: str) -> None:
+    warning = warning_for({name: ["(open", "fine"]})
+    assert warning.startswith(f'{name}: entry 1: "(open" is not a valid regular expression (')
+    assert warning.endswith(f"correct it; {IGNORED}")
     assert getattr(loaded(**{name: ["(open", "fine"]}).settings, name) == ("fine",)
 
 
 @pytest.mark.parametrize("name", ["DataCenterPattern", "RegionPattern", "PhysicalEnvironmentPattern"])
-def test_a_place_pattern_that_tells_nothing_is_passed_over(name: str) -> None:
-    assert "is not a valid regular expression" in doubt_about({name: "(open"})
-    assert "has no capture group" in doubt_about({name: "dc[0-9]"})
+def test_a_location_pattern_is_ignored_if_invalid_or_without_a_capture_group(name: str) -> None:
+    assert "is not a valid regular expression" in warning_for({name: "(open"})
+    assert "has no capture group" in warning_for({name: "dc[0-9]"})
     assert getattr(loaded(**{name: "dc[0-9]"}).settings, name) == ""
     assert getattr(loaded(**{name: "(dc[0-9])"}).settings, name) == "(dc[0-9])"
     assert getattr(loaded(**{name: ""}).settings, name) == ""
 
 
-def test_other_patterns_that_are_invalid_are_passed_over() -> None:
-    assert "is not a valid regular expression" in doubt_about({"RejectHostnameResolvePattern": "(open"})
+def test_other_invalid_patterns_are_ignored_except_in_orchestrays_own_keys() -> None:
+    assert "is not a valid regular expression" in warning_for({"RejectHostnameResolvePattern": "(open"})
     aliases = {"(open": "x", "fine": "y"}
-    assert "is not a valid regular expression" in doubt_about({"ClusterNameToAlias": aliases})
+    assert "is not a valid regular expression" in warning_for({"ClusterNameToAlias": aliases})
     assert dict(loaded(ClusterNameToAlias=aliases).settings.ClusterNameToAlias) == {"fine": "y"}
     assert '"(open" is not a valid' in problem_with({"FailureHoldDownMillisecondsByCluster": {"(open": 1}})
 
@@ -239,20 +241,20 @@ def test_other_patterns_that_are_invalid_are_passed_over() -> None:
         ("(?i)^DB", "db", "x"),
     ],
 )
-def test_a_pattern_of_go_means_the_same(pattern: str, matches: str, does_not: str) -> None:
+def test_patterns_in_go_syntax_keep_their_meaning(pattern: str, matches: str, does_not: str) -> None:
     read = loaded(PromotionIgnoreHostnameFilters=[pattern])
     assert read.warnings == ()
     assert hostname_matches(read.settings.PromotionIgnoreHostnameFilters, matches)
     assert not hostname_matches(read.settings.PromotionIgnoreHostnameFilters, does_not)
 
 
-def test_an_empty_entry_of_a_filter_list_is_passed_over() -> None:
-    assert "would match every host" in doubt_about({"DiscoveryIgnoreHostnameFilters": [""]})
+def test_an_empty_entry_of_a_filter_list_causes_a_warning() -> None:
+    assert "would match every host" in warning_for({"DiscoveryIgnoreHostnameFilters": [""]})
     for entry in ("", "alias=", "alias~="):
-        assert "matches no cluster" in doubt_about({"RecoverMasterClusterFilters": [entry]})
+        assert "matches no cluster" in warning_for({"RecoverMasterClusterFilters": [entry]})
 
 
-def test_words_are_taken_in_any_case_and_kept_in_one_spelling() -> None:
+def test_option_values_are_case_insensitive_and_normalized() -> None:
     settings = loaded(
         AuthenticationMethod="BASIC",
         HTTPAuthUser="u",
@@ -272,26 +274,26 @@ def test_words_are_taken_in_any_case_and_kept_in_one_spelling() -> None:
     ("written", "meant"),
     [("", "mysql"), ("mysql", "mysql"), ("MySQL", "mysql"), ("sqlite3", "sqlite"), ("SQLite", "sqlite")],
 )
-def test_the_backend_has_one_spelling(written: str, meant: str) -> None:
+def test_the_backend_name_is_normalized(written: str, meant: str) -> None:
     settings = loaded(BackendDB=written, SQLite3DataFile="/tmp/x.db").settings
     assert settings.BackendDB == meant
     assert settings.uses_sqlite == (meant == "sqlite")
 
 
-def test_whole_numbers_serve_as_numbers_and_lists_become_tuples() -> None:
+def test_integers_are_converted_to_floats_and_lists_to_tuples() -> None:
     settings = loaded(DeadInstancePollSecondsMultiplyFactor=2, PowerAuthUsers=["a", "b"]).settings
     assert settings.DeadInstancePollSecondsMultiplyFactor == 2.0
     assert isinstance(settings.DeadInstancePollSecondsMultiplyFactor, float)
     assert settings.PowerAuthUsers == ("a", "b")
 
 
-def test_numbers_that_may_be_negative() -> None:
+def test_signed_keys_accept_negative_numbers_within_their_range() -> None:
     settings = loaded(
         GraphitePollSeconds=-1, MySQLTopologyMaxAllowedPacket=-1, SeedAcceptableBytesDiff=-(2**63)
     ).settings
     assert settings.GraphitePollSeconds == -1
     assert settings.SeedAcceptableBytesDiff == -(2**63)
-    assert "from -1 to" in doubt_about({"MySQLTopologyMaxAllowedPacket": -2})
+    assert "from -1 to" in warning_for({"MySQLTopologyMaxAllowedPacket": -2})
 
 
 def test_relative_paths_become_absolute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -302,13 +304,15 @@ def test_relative_paths_become_absolute(tmp_path: Path, monkeypatch: pytest.Monk
     assert settings.SSLCertFile == ""
 
 
-def test_a_long_value_is_cut_in_the_error() -> None:
+def test_a_long_value_is_truncated_in_the_error() -> None:
     problem = problem_with({"ReadOnly": "x" * 100_000})
     assert len(problem) < 200
     assert "…" in problem
 
 
-def test_the_node_directory(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_node_directory_defaults_to_the_sqlite_path_or_the_state_home(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     file = {"BackendDB": "sqlite", "SQLite3DataFile": "/data/o.db", "ListenAddress": "h:3100"}
     assert loaded(**file).settings.node_directory() == Path("/data/o.db.node-3100")
     assert loaded(**file, NodeDirectory="/n").settings.node_directory() == Path("/n")
