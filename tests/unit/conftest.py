@@ -12,7 +12,7 @@ def mysqld():
 
 @pytest.fixture(scope="session")
 def mariadbd(mysqld):
-    """As ``mysqld``."""
+    """Fail like the ``mysqld`` fixture, because unit tests may not start a server."""
 
 
 _SLOW = (
@@ -22,7 +22,7 @@ _SLOW = (
     "leadership/raft/test_*.py",
     "leadership/replicated_store/test_*.py", "planning/test_properties.py", "test_advised_commands.py",
 )  # fmt: skip
-"""Files that start applications or wait on real time; ``--quick`` leaves them out."""
+"""These files start applications or wait in real time, so ``--quick`` skips them."""
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -1,4 +1,4 @@
-"""Tests that pages of the documentation name, in a list behind their tables, for each claim."""
+"""Helpers that find the tests which a documentation page cites for each of its claims."""
 
 from __future__ import annotations
 
@@ -7,23 +7,23 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
-__all__ = ["cited_tests", "missing_tests", "page"]
+__all__ = ["cited_tests", "missing_tests", "read_page"]
 
 _CLAIM = re.compile(r"^\* \*\*(.+?)\*\*")
 _TEST = re.compile(r"`(tests/[\w/]+\.py)::(\w+)`")
 
 
-def page(name: str) -> str:
+def read_page(name: str) -> str:
     return (ROOT / "docs" / f"{name}.md").read_text(encoding="utf-8")
 
 
 def cited_tests(text: str) -> dict[str, list[str]]:
-    """The tests of each claim, below the page's heading "Tests"."""
+    """Return the tests that each claim cites under the page's "Tests" heading."""
     found: dict[str, list[str]] = {}
     claim = ""
     for line in text.partition("\n## Tests\n")[2].splitlines():
-        if begins := _CLAIM.match(line):
-            claim = begins[1]
+        if match := _CLAIM.match(line):
+            claim = match[1]
             assert claim not in found, f"{claim} is listed twice"
             found[claim] = []
         for file, name in _TEST.findall(line):
@@ -32,7 +32,7 @@ def cited_tests(text: str) -> dict[str, list[str]]:
 
 
 def missing_tests(text: str) -> list[str]:
-    """Those that the page names, anywhere, and that do not exist."""
+    """Return the tests that are cited anywhere in the page but do not exist."""
     return [f"{file}::{name}" for file, name in _TEST.findall(text) if not _exists(ROOT / file, name)]
 
 

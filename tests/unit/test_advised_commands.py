@@ -1,4 +1,4 @@
-"""Every client command in a message, on the page or in the documentation is accepted by the real parser."""
+"""Every client command in a message, the web UI or the documentation is accepted by the real parser."""
 
 from __future__ import annotations
 
@@ -50,8 +50,8 @@ def _texts() -> Iterator[str]:
         yield from _markdown_lines(file.read_text(encoding="utf-8"))
 
 
-def fault_of(line: str) -> str:
-    """A command that is named without any option need not have those that it requires."""
+def parse_error(line: str) -> str:
+    """Return why the command line is invalid, or "". A command without any options may omit required ones."""
     words = ["-c", *shlex.split(line)]
     try:
         options = parse(words, {})
@@ -66,22 +66,22 @@ def fault_of(line: str) -> str:
     return ""
 
 
-def test_advised_client_commands_parse() -> None:
+def test_suggested_client_commands_parse() -> None:
     found = {command for text in _texts() for command in _COMMAND.findall(text)}
     assert len(found) > 60
-    assert {command: fault for command in found if (fault := fault_of(command))} == {}
+    assert {command: error for command in found if (error := parse_error(command))} == {}
 
 
-def test_advised_subcommands_exist() -> None:
+def test_suggested_subcommands_exist() -> None:
     named = {name for text in _texts() for name in re.findall(r"`orchestray ([a-z][a-z-]+)[ `]", text)}
     assert named - {"help"} <= set(SUBCOMMANDS)
 
 
 def test_the_example_of_each_command_parses() -> None:
     examples = (example(command).removeprefix("orchestray -c ") for command in COMMANDS.values())
-    assert [line for line in examples if fault_of(line)] == []
+    assert [line for line in examples if parse_error(line)] == []
 
 
 @pytest.mark.parametrize("line", ["begin-downtime -i db1 -R why", "recover -i db1 --accept-loss", "nothing"])
-def test_a_wrong_command_is_noticed(line: str) -> None:
-    assert fault_of(line)
+def test_the_check_detects_an_invalid_command(line: str) -> None:
+    assert parse_error(line)

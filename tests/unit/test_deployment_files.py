@@ -1,4 +1,4 @@
-"""The files that are installed elsewhere: systemd units, the image, the compose file. Nothing is started."""
+"""Checks the systemd units, the image, the compose file and the Kubernetes manifests without running them."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ from tests.support.paths import ROOT
 from tests.unit.api.app_client import client_of, memory_node
 
 SECRETS = {"ORCHESTRAY_RAFT_SECRET": "sixteen-characters", "ORCHESTRAY_PASSWORD": "x"}
-NAMES = [file.name for file in sorted(UNITS.glob("*.service"))]
+UNIT_NAMES = [file.name for file in sorted(UNITS.glob("*.service"))]
 
 
-@pytest.mark.parametrize("name", NAMES)
-def test_systemd_finds_nothing_wrong(name: str, tmp_path: Path) -> None:
-    """Of what stands in it; programs and users are those of this machine."""
+@pytest.mark.parametrize("name", UNIT_NAMES)
+def test_systemd_analyze_accepts_the_unit(name: str, tmp_path: Path) -> None:
+    """Only the unit's syntax is checked, so its programs and users are replaced by local ones."""
     program = shutil.which("systemd-analyze")
     if program is None:
         pytest.skip("systemd-analyze is not here")
@@ -39,7 +39,7 @@ def test_systemd_finds_nothing_wrong(name: str, tmp_path: Path) -> None:
     assert (done.returncode, done.stderr) == (0, "")
 
 
-def test_a_mistake_in_a_unit_would_be_seen(tmp_path: Path) -> None:
+def test_systemd_analyze_reports_an_invalid_unit(tmp_path: Path) -> None:
     program = shutil.which("systemd-analyze")
     if program is None:
         pytest.skip("systemd-analyze is not here")
@@ -49,7 +49,7 @@ def test_a_mistake_in_a_unit_would_be_seen(tmp_path: Path) -> None:
     assert "kill mode" in done.stderr
 
 
-def test_head_and_worker_are_supervised_and_speak_with_a_token() -> None:
+def test_ray_head_and_worker_are_supervised_and_use_token_authentication() -> None:
     environment = environment_of(UNITS / "ray.env", {})
     assert environment["RAY_AUTH_MODE"] == "token"
     assert environment["RAY_gcs_storage"] == "rocksdb"
@@ -63,10 +63,10 @@ def test_head_and_worker_are_supervised_and_speak_with_a_token() -> None:
         assert not [word for word in words if "$" in word]
 
 
-def test_a_head_starts_no_server_for_ray_clients_and_its_dashboard_last(
+def test_the_ray_head_has_no_client_server_and_runs_its_dashboard_at_low_priority(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """By the hook in ray.env, found as Ray does; it relies on what Ray has under these names."""
+    """The hook in ray.env is loaded the way Ray loads it. It depends on the Ray internals patched here."""
     from ray._common.utils import load_class
     from ray._private import services
     from ray._private.parameter import RayParams
@@ -94,8 +94,8 @@ def test_a_head_starts_no_server_for_ray_clients_and_its_dashboard_last(
         started.wait(10)
 
 
-def _compose() -> list[str]:
-    """The client that can check a compose file, without an engine."""
+def _compose_command() -> list[str]:
+    """Return the command of a compose client, which can validate a file without a Docker engine."""
     docker = shutil.which("docker")
     if (
         docker
@@ -111,7 +111,7 @@ def _compose() -> list[str]:
 @pytest.mark.long
 def test_the_compose_file_is_valid() -> None:
     done = subprocess.run(
-        [*_compose(), "-f", str(ROOT / "compose.yaml"), "config", "--services"],
+        [*_compose_command(), "-f", str(ROOT / "compose.yaml"), "config", "--services"],
         env={**os.environ, **SECRETS}, capture_output=True, text=True, timeout=60, check=False,
     )  # fmt: skip
     assert done.returncode == 0, done.stderr
@@ -119,10 +119,10 @@ def test_the_compose_file_is_valid() -> None:
 
 
 @pytest.mark.long
-def test_the_compose_file_wants_the_secrets() -> None:
+def test_the_compose_file_requires_the_secrets() -> None:
     bare = {name: value for name, value in os.environ.items() if name not in SECRETS}
     done = subprocess.run(
-        [*_compose(), "-f", str(ROOT / "compose.yaml"), "config"],
+        [*_compose_command(), "-f", str(ROOT / "compose.yaml"), "config"],
         env=bare, capture_output=True, text=True, timeout=60, check=False,
     )  # fmt: skip
     assert done.returncode != 0
@@ -130,7 +130,9 @@ def test_the_compose_file_wants_the_secrets() -> None:
 
 
 @pytest.mark.parametrize("member", ["orc-1", "orc-2", "orc-3"])
-def test_the_configurations_of_the_three_are_valid(member: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_configuration_of_each_compose_node_is_valid(
+    member: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     for name, value in SECRETS.items():
         monkeypatch.setenv(name, value)
     folder = ROOT / "deploy" / "docker"
@@ -140,7 +142,7 @@ def test_the_configurations_of_the_three_are_valid(member: str, monkeypatch: pyt
     assert member in loaded.settings.RaftNodes
 
 
-def test_what_the_image_is_made_of_is_there() -> None:
+def test_files_copied_into_the_image_exist_and_match_dockerignore() -> None:
     text = (ROOT / "Dockerfile").read_text()
     copied = [words[1] for line in text.splitlines() if (words := line.split())[:1] == ["COPY"]]
     sources = {source for source in copied if not source.startswith("--")}
@@ -163,11 +165,17 @@ def test_kubernetes_accepts_the_manifests() -> None:
 
 
 @pytest.mark.parametrize("pod", ["orchestray-0", "orchestray-2"])
-def test_all_pods_have_one_configuration(pod: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_the_shared_config_map_gives_each_pod_its_own_raft_address(
+    pod: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     for name, value in SECRETS.items():
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(socket, "gethostname", lambda: pod)
-    (text,) = [one["data"]["orchestray.conf.json"] for one in _manifests() if one["kind"] == "ConfigMap"]
+    (text,) = [
+        manifest["data"]["orchestray.conf.json"]
+        for manifest in _manifests()
+        if manifest["kind"] == "ConfigMap"
+    ]
     file = tmp_path / "orchestray.conf.json"
     file.write_text(text)
     loaded = load([file], strict=True)
@@ -177,7 +185,7 @@ def test_all_pods_have_one_configuration(pod: str, monkeypatch: pytest.MonkeyPat
 
 @pytest.mark.parametrize("method", ["", "basic", "multi", "proxy", "token"])
 async def test_the_shipped_probes_need_no_password_and_no_prefix(method: str, tmp_path: Path) -> None:
-    (pods,) = [one["spec"]["template"] for one in _manifests() if one["kind"] == "StatefulSet"]
+    (pods,) = [manifest["spec"]["template"] for manifest in _manifests() if manifest["kind"] == "StatefulSet"]
     (container,) = pods["spec"]["containers"]
     paths = [container[f"{kind}Probe"]["httpGet"]["path"] for kind in ("startup", "readiness", "liveness")]
     for page in ("api.md", "proxies.md"):

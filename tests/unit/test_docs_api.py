@@ -1,4 +1,4 @@
-"""docs/api.md: the counts of routes are those of the table of routes."""
+"""The route counts in docs/api.md match the route table."""
 
 from __future__ import annotations
 
@@ -8,6 +8,6 @@ from tests.support.paths import ROOT
 PAGE = ROOT / "docs" / "api.md"
 
 
-def test_the_page_has_the_counts_of_the_table() -> None:
+def test_documented_route_counts_match_the_route_table() -> None:
     # python -m tests.support.outside.orchestrator_routes prints them
     assert "\n".join(counts()) in PAGE.read_text(encoding="utf-8")

@@ -1,4 +1,4 @@
-"""Links between the pages of the documentation lead somewhere, to the section that they name."""
+"""Links between documentation pages point to files and sections that exist."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ LINK = re.compile(r"\]\((?!https?:)([^)#\s]*)(?:#([^)\s]+))?\)")
 
 
 def _anchors(page: Path) -> set[str]:
-    """Of its headings, as GitHub makes them."""
+    """Return the anchors that GitHub generates for the page's headings."""
     text = re.sub(r"^```.*?^```", "", page.read_text(encoding="utf-8"), flags=re.MULTILINE | re.DOTALL)
     headings = re.findall(r"^#+ (.+)$", text, re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", heading.lower()).strip().replace(" ", "-") for heading in headings}
 
 
-def test_every_link_leads_somewhere() -> None:
+def test_every_link_points_to_an_existing_file_and_section() -> None:
     found, broken = 0, []
     for page in PAGES:
         for file, anchor in LINK.findall(page.read_text(encoding="utf-8")):

@@ -1,4 +1,4 @@
-"""Messages that the documentation quotes, to be searched there, are those of the code."""
+"""Messages quoted in the documentation match the code, so that users can search for them."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ SECTIONS = (
     ("monitoring", "Warnings of `/api/health`"),
     ("api", "Which node to ask"),
 )
-"""Their tables begin with a message. ``…`` stands for what differs."""
+"""Each table row in these sections begins with a message, in which ``…`` marks the variable parts."""
 
 
-def _texts() -> Iterator[str]:
-    """All texts of the program, with NUL where a value is filled in."""
+def _string_literals() -> Iterator[str]:
+    """Yield every string literal of the product, with NUL in place of interpolated values."""
     for folder in ("actors", "api", "services"):
         for file in (ROOT / folder).rglob("*.py"):
             for node in ast.walk(ast.parse(file.read_text(encoding="utf-8"))):
@@ -28,7 +28,7 @@ def _texts() -> Iterator[str]:
                     yield "".join(map(str, parts))
 
 
-def _quoted() -> Iterator[str]:
+def _quoted_messages() -> Iterator[str]:
     for page, heading in SECTIONS:
         text = (ROOT / "docs" / f"{page}.md").read_text(encoding="utf-8")
         section = text.split(f"\n## {heading}\n")[1].split("\n## ")[0]
@@ -39,9 +39,9 @@ def _quoted() -> Iterator[str]:
         yield from re.findall(r"`([^`]+)`", cell)  # parts of events to watch for
 
 
-def test_quoted_messages_are_those_of_the_code() -> None:
-    texts = "\n".join(_texts())
-    quoted = list(_quoted())
+def test_quoted_messages_exist_in_the_code() -> None:
+    texts = "\n".join(_string_literals())
+    quoted = list(_quoted_messages())
     assert len(quoted) > 15
     parts = {part.strip() for message in quoted for part in message.split("…") if part.strip()}
     assert {part for part in parts if part not in texts} == set()

@@ -1,4 +1,4 @@
-"""Files of the repository that the documentation names exist."""
+"""Every repository path that the documentation mentions exists."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from tests.support.paths import ROOT
 PAGES = (*ROOT.glob("*.md"), *sorted(ROOT.glob("docs/**/*.md")))
 FOLDERS = "actors|api|deploy|docs|scripts|services|tests"
 PATH = re.compile(rf"(?<![\w/.:-])(?:\./)?((?:{FOLDERS})/[\w/.*-]*\w)")
-"""Not in an address or a longer path, such as /api/health."""
+"""Matches a repository path, unless it is part of a URL or a longer path such as /api/health."""
 
 
 def test_every_path_exists() -> None:
-    found, dead = 0, []
+    found, missing = 0, []
     for page in PAGES:
         for path in PATH.findall(page.read_text(encoding="utf-8")):
             found += 1
             if not any(ROOT.glob(path)):
-                dead.append(f"{page.relative_to(ROOT)}: {path}")
+                missing.append(f"{page.relative_to(ROOT)}: {path}")
     assert found > 40
-    assert dead == []
+    assert missing == []

@@ -1,23 +1,23 @@
-"""docs/promises.md: each promise is shown by tests that exist."""
+"""Each promise in docs/promises.md is covered by tests that exist."""
 
 from __future__ import annotations
 
 import re
 
 from tests.support.paths import ROOT
-from tests.unit.docs_tests import cited_tests, missing_tests, page
+from tests.unit.docs_tests import cited_tests, missing_tests, read_page
 
-PAGE = page("promises")
+PAGE = read_page("promises")
 TESTS = (ROOT / "tests" / "promises.md").read_text(encoding="utf-8")
 
 
-def test_each_promise_names_its_tests() -> None:
+def test_each_promise_cites_at_least_one_test() -> None:
     rows = re.findall(r"^\| ([A-Z]|\d+) \| ", PAGE, re.MULTILINE)
-    behind = cited_tests(TESTS)
-    assert rows == list(behind)
+    cited = cited_tests(TESTS)
+    assert rows == list(cited)
     assert len(rows) > 20
-    assert all(behind.values())
+    assert all(cited.values())
 
 
-def test_the_tests_that_are_named_exist() -> None:
+def test_all_cited_tests_exist() -> None:
     assert missing_tests(TESTS) == []

@@ -1,4 +1,4 @@
-"""What `scripts/venv` says on a machine that cannot run orchestray."""
+"""Tests the errors of `scripts/venv` on a machine that cannot run orchestray."""
 
 import os
 import shutil
@@ -10,7 +10,7 @@ from tests.support.paths import ROOT
 
 
 @pytest.mark.parametrize(
-    ("program", "body", "told"),
+    ("program", "body", "message"),
     [
         ("uname", "echo Darwin", "on macOS use a Linux container"),
         (
@@ -20,7 +20,7 @@ from tests.support.paths import ROOT
         ),
     ],
 )
-def test_it_stops_at_once_and_names_the_fix(tmp_path, program, body, told):
+def test_an_unsupported_os_or_python_fails_early_and_names_the_fix(tmp_path, program, body, message):
     (tmp_path / "scripts").mkdir()
     script = shutil.copy(ROOT / "scripts" / "venv", tmp_path / "scripts")
     for tool in {"uname", "dirname"} - {program}:
@@ -29,5 +29,5 @@ def test_it_stops_at_once_and_names_the_fix(tmp_path, program, body, told):
     (tmp_path / program).chmod(0o755)
     environment = {**os.environ, "PATH": str(tmp_path), "PYTHON": ""}
     done = subprocess.run([script], env=environment, capture_output=True, text=True, timeout=30, check=False)
-    assert done.returncode == 1 and told in done.stderr
+    assert done.returncode == 1 and message in done.stderr
     assert not (tmp_path / ".venv").exists()

@@ -1,4 +1,4 @@
-"""The cluster to which ``rejoin`` returns a server."""
+"""Tests how ``rejoin`` finds the former cluster of a lost server."""
 
 from __future__ import annotations
 

@@ -4,7 +4,7 @@ import sys
 from services.host import ports
 
 
-def test_a_port_that_another_process_was_given_is_not_handed_out(monkeypatch):
+def test_a_port_reserved_by_another_process_is_not_handed_out(monkeypatch):
     program = "from services.host.ports import free_port; print(free_port(), flush=True); input()"
     with subprocess.Popen(
         [sys.executable, "-c", program], stdin=subprocess.PIPE, stdout=subprocess.PIPE

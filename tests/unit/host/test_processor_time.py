@@ -1,4 +1,4 @@
-"""Distinguishes processes that hang from those that wait for a processor, with real processes."""
+"""Tests with real processes that a hung process is distinguished from one that is waiting for a CPU."""
 
 from __future__ import annotations
 
@@ -18,47 +18,47 @@ from tests.support.mysql.servers import wait_until, wait_until_async
 
 
 @contextmanager
-def process(code: str, *, processor: int | None = None) -> Iterator[int]:
-    """It has begun with ``code`` when this is entered."""
+def process(code: str, *, cpu: int | None = None) -> Iterator[int]:
+    """Start a Python process and yield its PID as soon as it is about to run ``code``."""
     child = subprocess.Popen(
         [sys.executable, "-c", f"import time\nprint(flush=True)\n{code}"], stdout=subprocess.PIPE
     )
     try:
         assert child.stdout is not None
         child.stdout.readline()
-        if processor is not None:
-            os.sched_setaffinity(child.pid, {processor})
+        if cpu is not None:
+            os.sched_setaffinity(child.pid, {cpu})
         yield child.pid
     finally:
         child.kill()
         child.communicate()
 
 
-LOOP = "while True: pass"
+BUSY_LOOP = "while True: pass"
 
 
-async def test_one_that_neither_runs_nor_wants_to_hangs() -> None:
+async def test_a_sleeping_process_counts_as_hung() -> None:
     with process("time.sleep(60)") as pid:
         await wait_until_async(
             lambda: is_process_hung(pid), 20
-        )  # on a busy machine we may have to wait ourselves
+        )  # on a busy machine, this may take several attempts
 
 
-async def test_one_that_is_at_work_does_not_hang() -> None:
-    with process(LOOP) as pid:
+async def test_a_busy_process_is_not_hung() -> None:
+    with process(BUSY_LOOP) as pid:
         assert not await is_process_hung(pid)
 
 
-async def test_one_that_has_no_processor_does_not_hang() -> None:
-    """Beside others on one processor it runs for a small part of the time, and waits for the rest."""
-    one = min(os.sched_getaffinity(0))
-    with process(LOOP, processor=one), process(LOOP, processor=one), process(LOOP, processor=one) as pid:
+async def test_a_process_starved_of_cpu_is_not_hung() -> None:
+    """The process shares one CPU with two others at the lowest priority, so it mostly waits."""
+    cpu = min(os.sched_getaffinity(0))
+    with process(BUSY_LOOP, cpu=cpu), process(BUSY_LOOP, cpu=cpu), process(BUSY_LOOP, cpu=cpu) as pid:
         os.setpriority(os.PRIO_PROCESS, pid, 19)
         assert not await is_process_hung(pid)
 
 
-async def test_one_that_is_stopped_hangs_whatever_it_did_and_is_found_at_once() -> None:
-    with process(LOOP) as pid:
+async def test_a_stopped_process_is_reported_as_hung_immediately() -> None:
+    with process(BUSY_LOOP) as pid:
         os.kill(pid, signal.SIGSTOP)
         wait_until(lambda: processor_time._is_stopped(pid))
         began = time.monotonic()
@@ -66,15 +66,15 @@ async def test_one_that_is_stopped_hangs_whatever_it_did_and_is_found_at_once() 
         assert time.monotonic() - began < 0.1
 
 
-@pytest.mark.parametrize(("wanted", "seconds"), [(0.5, 0.2), (1, 0.2), (4, 0.8), (1000, 2.0)])
-def test_patience_lasts_longer_where_processors_are_scarce(
-    wanted: float, seconds: float, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("threads", "seconds"), [(0.5, 0.2), (1, 0.2), (4, 0.8), (1000, 2.0)])
+def test_the_deadline_is_extended_under_cpu_contention(
+    threads: float, seconds: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """``wanted``: so many threads for each processor; down to a tenth."""
+    """``threads`` is the number of runnable threads per CPU. The deadline is extended at most tenfold."""
     now = 0.0
     monkeypatch.setattr(processor_time.time, "monotonic", lambda: now)
-    monkeypatch.setattr(processor_time, "_contention", lambda: max(1.0, wanted))
-    patience = LoadAwareDeadline(0.2)
-    while not patience.is_over:
+    monkeypatch.setattr(processor_time, "_contention", lambda: max(1.0, threads))
+    deadline = LoadAwareDeadline(0.2)
+    while not deadline.is_over:
         now += 0.01
     assert now == pytest.approx(seconds, abs=0.02)

@@ -6,7 +6,7 @@ from services.host.timeouts import wait_for
 
 
 @pytest.mark.parametrize("turns", range(4))
-async def test_a_cancellation_is_kept_however_it_meets_the_result(turns):
+async def test_a_cancellation_that_races_with_the_result_is_not_swallowed(turns):
     result = asyncio.get_running_loop().create_future()
 
     async def loop():
@@ -30,7 +30,7 @@ async def test_late_work_is_cancelled_before_the_timeout_is_raised():
     assert work.cancelled()
 
 
-async def test_results_and_errors_pass():
+async def test_results_and_exceptions_are_propagated():
     async def fail():
         raise KeyError
 

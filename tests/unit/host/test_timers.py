@@ -1,4 +1,4 @@
-"""Timers that share a wake-up."""
+"""Tests timers that share one wake-up of the event loop."""
 
 import asyncio
 
@@ -8,7 +8,7 @@ from services.host.timers import call_later, share_timers
 
 
 @pytest.mark.parametrize("is_shared", [False, True])
-async def test_timers_are_never_early_and_survive_their_neighbours(is_shared):
+async def test_a_timer_is_never_early_and_fires_although_others_fail_or_are_cancelled(is_shared):
     loop, errors = asyncio.get_running_loop(), []
     loop.set_exception_handler(lambda _, context: errors.append(type(context["exception"])))
     share_timers(is_shared)

@@ -1,4 +1,4 @@
-"""The warnings of `check` and health about unverified TLS and missing authentication."""
+"""Tests the warnings of `check` and the health endpoint about unverified TLS and missing authentication."""
 
 from dataclasses import replace
 

@@ -13,7 +13,9 @@ def test_a_certificate_is_reported_14_days_before_it_expires(tmp_path, days, is_
     authority.days = days
     settings = Settings(SSLCertFile=str(authority.files("n1").certificate), SSLCAFile=str(authority.file))
     assert expiry_times(settings)["SSLCertFile"] == pytest.approx(time.time() + days * 86_400, abs=60)
-    assert [one.partition(":")[0] for one in expiring_certificates(settings)] == ["SSLCertFile"] * is_reported
+    assert [warning.partition(":")[0] for warning in expiring_certificates(settings)] == [
+        "SSLCertFile"
+    ] * is_reported
 
     authority.days = 90
     authority.files("n1")

@@ -1,4 +1,4 @@
-"""Health names the grants that the enabled features will need."""
+"""Health warnings name the grants that the enabled features will need."""
 
 from dataclasses import replace
 
@@ -14,7 +14,7 @@ HOOK = {**REBUILD, "RebuildProcesses": ["copy"]}
 EVENTS = {"MoveScheduledEvents": True}
 
 
-def advised(version, granted, *, has_account=True, **keys):
+def suggested_grants(version, granted, *, has_account=True, **keys):
     missing = missing_feature_privileges(version, [{"Grants": f"GRANT {granted} ON *.* TO `orc`@`%`"}])
     facts = {
         "version": version,
@@ -48,10 +48,10 @@ def advised(version, granted, *, has_account=True, **keys):
     ],
 )
 def test_only_the_grants_of_enabled_features_are_named(version, granted, keys, expected):
-    assert advised(version, granted, **keys) == expected
+    assert suggested_grants(version, granted, **keys) == expected
 
 
-def test_rejoins_need_to_read_the_replication_account():
+def test_automatic_rejoin_needs_a_grant_to_read_the_replication_account():
     expected = ["SELECT ON mysql.slave_master_info"]
-    assert advised("8.4.0", "PROCESS", has_account=False, RejoinPolicy="auto") == expected
-    assert advised("8.4.0", "PROCESS", has_account=False, RejoinPolicy="report") == []
+    assert suggested_grants("8.4.0", "PROCESS", has_account=False, RejoinPolicy="auto") == expected
+    assert suggested_grants("8.4.0", "PROCESS", has_account=False, RejoinPolicy="report") == []

@@ -1,4 +1,4 @@
-"""A failure from its detection to its acknowledgement, as webhooks get it from the store."""
+"""Tests the webhook events for an incident, from the failure's detection to its acknowledgement."""
 
 from __future__ import annotations
 
@@ -43,26 +43,26 @@ ENTRY = AnalysisEntry(
 
 
 @pytest.fixture
-async def received() -> AsyncIterator[tuple[str, list[Any]]]:
-    got: list[Any] = []
+async def webhook() -> AsyncIterator[tuple[str, list[Any]]]:
+    events: list[Any] = []
 
-    async def answer(request: web.Request) -> web.Response:
-        got.append(json.loads(await request.read()))
+    async def handle(request: web.Request) -> web.Response:
+        events.append(json.loads(await request.read()))
         return web.Response()
 
     application = web.Application()
-    application.router.add_post("/", answer)
+    application.router.add_post("/", handle)
     runner = web.AppRunner(application)
     await runner.setup()
     await web.TCPSite(runner, "127.0.0.1", 0).start()
-    yield f"http://127.0.0.1:{runner.addresses[0][1]}/", got
+    yield f"http://127.0.0.1:{runner.addresses[0][1]}/", events
     await runner.cleanup()
 
 
-async def test_each_stage_is_sent_once_by_the_acting_node(
-    tmp_path: Path, received: tuple[str, list[Any]]
+async def test_each_stage_of_an_incident_is_sent_once_by_the_leader(
+    tmp_path: Path, webhook: tuple[str, list[Any]]
 ) -> None:
-    address, got = received
+    address, events = webhook
     store, acts = await Store.open(tmp_path / "store.sqlite3"), False
     reporter = IncidentReporter(
         store,
@@ -72,20 +72,20 @@ async def test_each_stage_is_sent_once_by_the_acting_node(
         node="node-1",
     )
 
-    async def after(number: int) -> list[str]:
+    async def types_after(number: int) -> list[str]:
         await reporter.step()
         await reporter.step()
-        await wait_until_async(lambda: len(got) >= number)
-        return [one["type"] for one in got]
+        await wait_until_async(lambda: len(events) >= number)
+        return [event["type"] for event in events]
 
     detection = FailureDetection(
         analysis_entry=ENTRY, is_actionable=True, recovery_start_timestamp=utc_now(),
         processing_node_hostname="node-1", processing_node_token="t",
     )  # fmt: skip
     await store.detections.add(detection, active_seconds=60.0)
-    assert await after(0) == [], "another node acts, and sends"
+    assert await types_after(0) == [], "only the leader sends"
     acts = True
-    assert await after(1) == ["failure.detected"]
+    assert await types_after(1) == ["failure.detected"]
     again = replace(detection, is_actionable=False)
     await store.detections.add(again, active_seconds=60.0)
     recovery = Recovery(
@@ -95,23 +95,23 @@ async def test_each_stage_is_sent_once_by_the_acting_node(
     await store.recoveries.begin(recovery)
     outcome = RecoveryOutcome(is_successful=True, successor_key=B)
     await store.recoveries.resolve("17:ab", outcome, at=utc_now(), term=1, block_seconds=0)
-    assert (await after(2))[1:] == ["failure.recovered"]
+    assert (await types_after(2))[1:] == ["failure.recovered"]
     await store.recoveries.acknowledge(RecoveryFilter(uid="17:ab"), owner="ann", comment="seen", at=utc_now())
-    assert (await after(3))[2:] == ["failure.acknowledged"]
+    assert (await types_after(3))[2:] == ["failure.acknowledged"]
     await asyncio.sleep(0.05)
     await reporter.stop()
-    assert len(got) == 3
-    assert {one["data"]["key"] for one in got} == {"orchestray/c1/a:3306"}
-    assert got[1]["data"]["successor"] == "b:3306"
-    assert got[1]["data"]["recovery"] == "17:ab"
-    assert got[2]["data"]["acknowledged_by"] == "ann"
+    assert len(events) == 3
+    assert {event["data"]["key"] for event in events} == {"orchestray/c1/a:3306"}
+    assert events[1]["data"]["successor"] == "b:3306"
+    assert events[1]["data"]["recovery"] == "17:ab"
+    assert events[2]["data"]["acknowledged_by"] == "ann"
     await store.close()
 
 
-async def test_a_recovery_that_ends_before_its_detection_is_stored_is_sent_after_it(
-    tmp_path: Path, received: tuple[str, list[Any]], monkeypatch: pytest.MonkeyPatch
+async def test_a_detection_is_sent_before_its_recovery_even_if_stored_later(
+    tmp_path: Path, webhook: tuple[str, list[Any]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    address, got = received
+    address, events = webhook
     store, may_store = await Store.open(tmp_path / "store.sqlite3"), asyncio.Event()
     add = store.detections.add
 
@@ -139,16 +139,16 @@ async def test_a_recovery_that_ends_before_its_detection_is_stored_is_sent_after
     may_store.set()
     await wait_until_async(lambda: not detections.unstored)
     await reporter.step()
-    await wait_until_async(lambda: len(got) == 2)
+    await wait_until_async(lambda: len(events) == 2)
     await reporter.stop()
     await store.close()
-    assert [one["type"] for one in got] == ["failure.detected", "failure.recovered"]
+    assert [event["type"] for event in events] == ["failure.detected", "failure.recovered"]
 
 
-async def test_what_is_older_than_a_minute_is_not_sent(
-    tmp_path: Path, received: tuple[str, list[Any]]
+async def test_a_detection_older_than_a_minute_is_not_sent(
+    tmp_path: Path, webhook: tuple[str, list[Any]]
 ) -> None:
-    address, got = received
+    address, events = webhook
     store = await Store.open(tmp_path / "store.sqlite3")
     old = FailureDetection(
         analysis_entry=ENTRY, is_actionable=True, recovery_start_timestamp=add_seconds(utc_now(), -90),
@@ -160,14 +160,14 @@ async def test_what_is_older_than_a_minute_is_not_sent(
     await reporter.step()
     await asyncio.sleep(0.05)
     await reporter.stop()
-    assert got == []
+    assert events == []
     await store.close()
 
 
 async def test_an_unprotected_master_opens_an_alert_and_restored_protection_closes_it(
-    tmp_path: Path, received: tuple[str, list[Any]]
+    tmp_path: Path, webhook: tuple[str, list[Any]]
 ) -> None:
-    address, got = received
+    address, events = webhook
     store = await Store.open(tmp_path / "store.sqlite3")
     policy = WebhookPolicy(addresses={"WebhookURL": address})
     reporter = IncidentReporter(store, lambda: policy, pytest.fail, acts=lambda: True, node="n")
@@ -180,20 +180,20 @@ async def test_an_unprotected_master_opens_an_alert_and_restored_protection_clos
         outcome = RecoveryOutcome(is_successful=True)
         await store.recoveries.resolve(operation.uid, outcome, at=utc_now(), term=1, block_seconds=0)
     await reporter.step()
-    await wait_until_async(lambda: len(got) >= 2)
+    await wait_until_async(lambda: len(events) >= 2)
     await reporter.stop()
     await store.close()
-    assert [one["type"] for one in got] == ["failure.detected", "failure.acknowledged"]
-    assert {(one["data"]["failure"], one["data"]["key"]) for one in got} == {
+    assert [event["type"] for event in events] == ["failure.detected", "failure.acknowledged"]
+    assert {(event["data"]["failure"], event["data"]["key"]) for event in events} == {
         ("UnprotectedMaster", "orchestray/c1/a:3306")
     }
 
 
 async def test_a_failure_that_ends_by_itself_is_closed_and_opened_again_when_it_returns(
-    tmp_path: Path, received: tuple[str, list[Any]], monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, webhook: tuple[str, list[Any]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("services.node.incidents._FOLLOW_SECONDS", 0)
-    (address, got), store, is_dead = received, await Store.open(tmp_path / "store.sqlite3"), True
+    (address, events), store, is_dead = webhook, await Store.open(tmp_path / "store.sqlite3"), True
 
     async def view_of(_key: InstanceKey) -> ClusterView:
         finding = SimpleNamespace(analyzed_instance_key=A, actionable=True)
@@ -205,10 +205,10 @@ async def test_a_failure_that_ends_by_itself_is_closed_and_opened_again_when_it_
     async def types_after(number: int) -> list[str]:
         async def arrived() -> bool:
             await reporter.step()
-            return len(got) >= number
+            return len(events) >= number
 
         await wait_until_async(arrived)
-        return [one["type"] for one in got]
+        return [event["type"] for event in events]
 
     detection = FailureDetection(
         analysis_entry=ENTRY, is_actionable=True, recovery_start_timestamp=add_seconds(utc_now(), -5),
@@ -226,4 +226,4 @@ async def test_a_failure_that_ends_by_itself_is_closed_and_opened_again_when_it_
     assert (await types_after(3))[2:] == ["failure.detected"]
     await reporter.stop()
     await store.close()
-    assert len({one["data"]["key"] for one in got}) == 1
+    assert len({event["data"]["key"] for event in events}) == 1

@@ -1,4 +1,4 @@
-"""Copies of the log and the audit, in a file and in syslog."""
+"""Tests the forwarding of events and audit entries to a file and to syslog."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ async def store(tmp_path):
     await opened.close()
 
 
-def copies(store, tmp_path, **keys) -> LogForwarder:
+def make_forwarder(store, tmp_path, **keys) -> LogForwarder:
     settings = from_mapping(keys).settings
     return LogForwarder(store.audit, lambda: settings, tmp_path / "position", lambda _: "orders")
 
 
 async def test_each_audit_entry_reaches_the_file_once_despite_restarts_and_errors(store, tmp_path) -> None:
     file = tmp_path / "logs" / "audit.log"
-    first = copies(store, tmp_path, AuditLogFile=str(file))
+    first = make_forwarder(store, tmp_path, AuditLogFile=str(file))
     await store.audit.add(ENTRY)
     await first.copy_audit()
     assert first.problems == (f"AuditLogFile: {file}: No such file or directory; make it writable",)
@@ -41,22 +41,22 @@ async def test_each_audit_entry_reaches_the_file_once_despite_restarts_and_error
     await first.copy_audit()
     assert (file.read_text(), first.problems) == (f"{LINE}\n", ())
     await store.audit.add(ENTRY)
-    await copies(store, tmp_path, AuditLogFile=str(file)).copy_audit()
+    await make_forwarder(store, tmp_path, AuditLogFile=str(file)).copy_audit()
     assert file.read_text().splitlines() == [LINE, LINE]
 
 
 async def test_events_and_the_audit_reach_syslog(store, tmp_path, monkeypatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(log_copies, "SYSLOG", "log")
-    both = copies(store, tmp_path, EnableSyslog=True, AuditToSyslog=True)
-    both.event("recovery", "lost")
-    assert "start a syslog daemon" in both.problems[0]
+    forwarder = make_forwarder(store, tmp_path, EnableSyslog=True, AuditToSyslog=True)
+    forwarder.event("recovery", "lost")
+    assert "start a syslog daemon" in forwarder.problems[0]
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as daemon:
         daemon.bind("log")
         daemon.settimeout(5)
-        both.event("recovery", "db2 is the master")
+        forwarder.event("recovery", "db2 is the master")
         await store.audit.add(ENTRY)
-        await both.copy_audit()
+        await forwarder.copy_audit()
         assert daemon.recv(999) == b"<30>orchestray: recovery: db2 is the master"
         assert daemon.recv(999).decode() == f"<30>orchestray: {LINE}"
-    assert both.problems == ()
+    assert forwarder.problems == ()

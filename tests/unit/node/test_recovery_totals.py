@@ -1,4 +1,4 @@
-"""Recoveries are counted from the store, once each, with the time that their steps took."""
+"""Each recovery in the store is counted once, with the duration of its steps."""
 
 from __future__ import annotations
 
@@ -83,33 +83,33 @@ def test_steps_of_one_kind_are_one_stage() -> None:
     assert stage_durations(STEPS) == {"open": pytest.approx(0.02), "repoint": pytest.approx(0.1)}
 
 
-async def test_each_is_counted_once_when_it_has_ended(store: Store) -> None:
+async def test_a_recovery_is_counted_once_after_it_ends(store: Store) -> None:
     await _begin(store, "old", "c0")
     await _end(store, "old", at=add_seconds(utc_now(), -60))
     totals = Totals()
-    counting = RecoveryTotals(store, totals)
+    counter = RecoveryTotals(store, totals)
     await _begin(store, "1", "c1")
     await _begin(store, "2", "c2")
-    await counting.update()
-    assert totals.recoveries == {}, "one had ended before, and two run"
+    await counter.update()
+    assert totals.recoveries == {}, "one ended before counting began, two are running"
     await _end(store, "2", success=False)
-    await counting.update()
+    await counter.update()
     await _end(store, "1")
-    await counting.update()
-    await counting.update()
+    await counter.update()
+    await counter.update()
     assert totals.recoveries == {("DeadMaster", "success"): 1, ("DeadMaster", "failed"): 1}
     assert totals.recovery_seconds.sum == pytest.approx(0.4)
     assert totals.stages == {"open": 2, "repoint": 2}
     assert totals.stage_seconds["repoint"] == pytest.approx(0.2)
 
 
-async def test_those_that_nobody_acknowledged(store: Store) -> None:
+async def test_a_recovery_counts_as_unacknowledged_until_acknowledged(store: Store) -> None:
     totals = Totals()
-    counting = RecoveryTotals(store, totals)
+    counter = RecoveryTotals(store, totals)
     await _begin(store, "1", "c1")
     await _end(store, "1")
-    await counting.update()
+    await counter.update()
     assert totals.unacknowledged == {("DeadMaster", "success"): 1}
     await store.recoveries.acknowledge(RecoveryFilter(uid="1"), owner="me", comment="seen", at=utc_now())
-    await counting.update()
+    await counter.update()
     assert totals.unacknowledged == {}

@@ -1,4 +1,4 @@
-"""Health warns of servers that refuse the login."""
+"""Health warnings name the servers that refuse the login."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from services.node.health_warnings import collect_warnings
 SETTINGS = from_mapping({"MySQLTopologyUser": "orc", "MySQLTopologyPassword": "s3cret"}).settings
 
 
-def warnings(*outcomes: CheckOutcome) -> str:
+def login_warning(*outcomes: CheckOutcome) -> str:
     inventory = Inventory(InventoryPolicy())
     for number, outcome in enumerate(outcomes):
         key = InstanceKey(f"db{number}", 3306)
@@ -23,16 +23,16 @@ def warnings(*outcomes: CheckOutcome) -> str:
     return " ".join(text for text in collect_warnings(inventory, SETTINGS, 1.0) if "refuse the login" in text)
 
 
-def test_logins_that_are_refused_everywhere() -> None:
-    said = warnings(*[CheckOutcome.DENIED] * 4, CheckOutcome.REFUSED)
-    assert said.startswith(
+def test_the_warning_says_if_all_reachable_servers_refuse_the_login() -> None:
+    warning = login_warning(*[CheckOutcome.DENIED] * 4, CheckOutcome.REFUSED)
+    assert warning.startswith(
         "all reachable servers refuse the login as 'orc' (db0:3306, db1:3306, db2:3306, …)"
     )
-    assert "EnvironmentFile" in said
-    assert "s3cret" not in said
+    assert "EnvironmentFile" in warning
+    assert "s3cret" not in warning
 
 
-def test_logins_that_are_refused_by_some() -> None:
-    said = warnings(CheckOutcome.OK, CheckOutcome.DENIED)
-    assert said.startswith("1 of the 2 reachable servers refuse the login as 'orc' (db1:3306)")
-    assert not warnings(CheckOutcome.OK, CheckOutcome.REFUSED, CheckOutcome.REJECTED)
+def test_the_warning_counts_only_servers_that_deny_access() -> None:
+    warning = login_warning(CheckOutcome.OK, CheckOutcome.DENIED)
+    assert warning.startswith("1 of the 2 reachable servers refuse the login as 'orc' (db1:3306)")
+    assert not login_warning(CheckOutcome.OK, CheckOutcome.REFUSED, CheckOutcome.REJECTED)

@@ -1,4 +1,4 @@
-"""Configurations with which a node does not start, though each key alone is valid."""
+"""Tests configurations that keep a node from starting, although each key is valid by itself."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def settings(folder: Path, name: str) -> Settings:
     ).settings
 
 
-async def test_all_files_are_named_at_once(tmp_path: Path) -> None:
+async def test_one_error_names_all_data_files_that_belong_to_another_raft_member(tmp_path: Path) -> None:
     async with alone(tmp_path) as member:
         former = member.name
     log = tmp_path / "0" / "raft.db"
@@ -39,7 +39,7 @@ async def test_all_files_are_named_at_once(tmp_path: Path) -> None:
     assert f"{tmp_path}/0/store.db (SQLite3DataFile) of {former}" in problem
 
 
-def test_a_new_member_has_none(tmp_path: Path) -> None:
+def test_a_new_member_without_data_files_passes_the_check(tmp_path: Path) -> None:
     check_settings(settings(tmp_path, "127.0.0.1:10008"))
 
 
@@ -51,7 +51,9 @@ def test_a_new_member_has_none(tmp_path: Path) -> None:
         ("UseSSL", True),
     ],
 )
-def test_what_is_not_supported_is_refused_by_name(tmp_path: Path, key: str, value: object) -> None:
+def test_an_unusable_security_setting_is_refused_with_its_key(
+    tmp_path: Path, key: str, value: object
+) -> None:
     given = from_mapping({"BackendDB": "sqlite", "SQLite3DataFile": str(tmp_path / "store.db"), key: value})
     with pytest.raises(ConfigurationError) as caught:
         check_settings(given.settings)

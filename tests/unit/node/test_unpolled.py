@@ -31,11 +31,11 @@ def inventory_of(*keys: InstanceKey) -> Inventory:
     return inventory
 
 
-def codes(inventory: Inventory, now: float) -> dict[InstanceKey, str]:
-    return {one.analyzed_instance_key: one.analysis.value for one in inventory.analysis(now)}
+def analysis_codes(inventory: Inventory, now: float) -> dict[InstanceKey, str]:
+    return {finding.analyzed_instance_key: finding.analysis.value for finding in inventory.analysis(now)}
 
 
-def said(inventory: Inventory, now: float) -> str:
+def unpolled_warning(inventory: Inventory, now: float) -> str:
     return " ".join(unpolled_servers(inventory, SETTINGS, now))
 
 
@@ -43,9 +43,9 @@ def test_a_discovered_server_is_not_analysed_before_its_probe_reports() -> None:
     inventory = inventory_of(MASTER, REPLICA)
     inventory.observe_on_request([ok(Instance(key=MASTER)), ok(STOPPED)], now=1.0, utc=UTC)
     assert inventory.instances[MASTER].last_check_outcome is CheckOutcome.OK
-    assert not codes(inventory, 600.0), "however late its probe begins"
+    assert not analysis_codes(inventory, 600.0), "however late its probe begins"
     inventory.observe([ok(Instance(key=MASTER))], now=601.0, utc=UTC)
-    assert codes(inventory, 601.0) == {MASTER: "MasterSingleReplicaNotReplicating"}
+    assert analysis_codes(inventory, 601.0) == {MASTER: "MasterSingleReplicaNotReplicating"}
 
 
 def test_missing_polls_are_not_a_problem_of_the_server() -> None:
@@ -58,48 +58,50 @@ def test_missing_polls_are_not_a_problem_of_the_server() -> None:
         last_io_errno=0,
     )
     inventory.observe([ok(Instance(key=MASTER)), ok(running)], now=1.0, utc=UTC)
-    assert not codes(inventory, 3600.0)
+    assert not analysis_codes(inventory, 3600.0)
 
 
-def test_a_server_without_reports_for_three_intervals_is_named_until_one_arrives() -> None:
+def test_a_server_unpolled_for_three_intervals_causes_a_warning_until_polled() -> None:
     inventory = inventory_of(MASTER, REPLICA)
-    assert not said(inventory, 3 * POLL)
-    assert "db1:3306, db2:3306" in said(inventory, 3 * POLL + 2), "never polled since it is known"
+    assert not unpolled_warning(inventory, 3 * POLL)
+    assert "db1:3306, db2:3306" in unpolled_warning(inventory, 3 * POLL + 2), "never polled since it is known"
     inventory.observe([ok(Instance(key=MASTER)), ok(STOPPED)], now=20.0, utc=UTC)
-    assert not said(inventory, 20.0 + 3 * POLL)
+    assert not unpolled_warning(inventory, 20.0 + 3 * POLL)
     inventory.observe([ok(STOPPED)], now=30.0, utc=UTC)
-    assert "db1:3306" in said(inventory, 37.0)
-    assert "db2:3306" not in said(inventory, 37.0)
+    assert "db1:3306" in unpolled_warning(inventory, 37.0)
+    assert "db2:3306" not in unpolled_warning(inventory, 37.0)
     inventory.observe([ok(Instance(key=MASTER))], now=38.0, utc=UTC)
-    assert not said(inventory, 38.0)
+    assert not unpolled_warning(inventory, 38.0)
 
 
 def test_a_dead_server_is_polled_less_often_without_a_warning() -> None:
     inventory = inventory_of(MASTER)
     inventory.observe([failed(MASTER)], now=1.0, utc=UTC)
-    assert not said(inventory, 60.0)
-    assert "db1:3306" in said(inventory, 120.0)
+    assert not unpolled_warning(inventory, 60.0)
+    assert "db1:3306" in unpolled_warning(inventory, 120.0)
 
 
 def test_a_warning_names_only_the_first_of_many_servers() -> None:
     inventory = inventory_of(*(InstanceKey(f"db{number:04}", 3306) for number in range(2000)))
-    assert "db0004:3306 and 1995 more" in said(inventory, 60.0)
-    assert len(said(inventory, 60.0)) < 300
+    assert "db0004:3306 and 1995 more" in unpolled_warning(inventory, 60.0)
+    assert len(unpolled_warning(inventory, 60.0)) < 300
 
 
 def test_a_failing_query_is_reported_once_and_not_for_each_server() -> None:
     inventory = inventory_of(MASTER, REPLICA)
     complaint = "DetectDataCenterQuery fails: (1146) no such table"
 
-    def told(*keys: InstanceKey, error: str) -> list[str]:
+    def query_messages(*keys: InstanceKey, error: str) -> list[str]:
         seen = [
             Observation(key=key, outcome=CheckOutcome.OK, error=error, instance=Instance(key=key))
             for key in keys
         ]
         return [note for _, note in inventory.observe(seen, now=1.0, utc=UTC).messages if "Query" in note]
 
-    assert told(MASTER, REPLICA, error=complaint) == [f"{MASTER}: {complaint}"]
-    assert told(MASTER, REPLICA, error=complaint) == []
-    assert told(MASTER, error="") == told(MASTER, error=complaint) == [], "the other has it all the while"
-    assert told(MASTER, REPLICA, error="") == []
-    assert told(REPLICA, error=complaint) == [f"{REPLICA}: {complaint}"]
+    assert query_messages(MASTER, REPLICA, error=complaint) == [f"{MASTER}: {complaint}"]
+    assert query_messages(MASTER, REPLICA, error=complaint) == []
+    assert query_messages(MASTER, error="") == query_messages(MASTER, error=complaint) == [], (
+        "still fails on the replica"
+    )
+    assert query_messages(MASTER, REPLICA, error="") == []
+    assert query_messages(REPLICA, error=complaint) == [f"{REPLICA}: {complaint}"]

@@ -1,4 +1,4 @@
-"""Durations as people write them."""
+"""Tests the parsing of durations such as ``10m``."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from services.registrations.durations import InvalidDurationError, parse_duratio
         ("5m\n", 300),
     ],
 )  # fmt: skip
-def test_a_duration(text: str, seconds: int) -> None:
+def test_a_duration_is_converted_to_seconds(text: str, seconds: int) -> None:
     assert parse_duration_seconds(text) == seconds
 
 
 @pytest.mark.parametrize(
     "text", ["", "10", "m", "10 m", "10M", "-5m", "1.5h", "1h30m", "10y", "٣m", "9" * 500 + "s", "99999w"]
 )
-def test_what_is_none(text: str) -> None:
+def test_an_invalid_duration_is_rejected(text: str) -> None:
     with pytest.raises(InvalidDurationError, match="Invalid duration"):
         parse_duration_seconds(text)

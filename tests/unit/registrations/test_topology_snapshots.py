@@ -1,4 +1,4 @@
-"""Keeping the clusters' trees in the audit from time to time."""
+"""Tests the periodic snapshots of cluster topologies in the audit log."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from tests.unit.api.memory_node import ALONE, M, fleet, settings, snapshot
 HOUR = 3600.0
 
 
-async def test_every_so_many_hours_all_clusters_are_kept() -> None:
+async def test_all_clusters_are_snapshotted_at_the_configured_interval() -> None:
     kept: list[SnapshotCluster] = []
 
-    async def register(one: SnapshotCluster) -> None:
-        kept.append(one)
+    async def register(request: SnapshotCluster) -> None:
+        kept.append(request)
 
-    regular, topology = PeriodicSnapshots(100.0), snapshot(fleet())
+    periodic, topology = PeriodicSnapshots(100.0), snapshot(fleet())
     for now, hours, expected in (
         (100.0 + 9 * HOUR, 0, 0),
         (99.0 + 2 * HOUR, 2, 0),
@@ -23,7 +23,7 @@ async def test_every_so_many_hours_all_clusters_are_kept() -> None:
         (100.0 + 4 * HOUR, 2, 4),
     ):
         given = settings(SnapshotTopologiesIntervalHours=hours)
-        await regular.take_if_due(topology, given, now, register)
+        await periodic.take_if_due(topology, given, now, register)
         assert len(kept) == expected, (now, hours)
-    assert {one.key for one in kept} == {M, ALONE}
+    assert {request.key for request in kept} == {M, ALONE}
     assert str(M) in kept[0].text

@@ -1,4 +1,4 @@
-"""Which ``mysqld`` is taken. Programs that only say a version stand in for servers nobody starts here."""
+"""Tests which ``mysqld`` is chosen. Scripts that only print a version stand in for the servers."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _MARIADB = "mysqld  Ver 10.11.11-MariaDB-0+deb12u1 for debian-linux-gnu on x86_6
 
 @pytest.fixture(autouse=True)
 def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A machine without any server and without the installer: ``bin`` is on PATH, ``cache`` is the cache."""
+    """Simulate a machine with no server and no installer. ``bin`` is on PATH and ``cache`` is the cache."""
     (tmp_path / "bin").mkdir()
     monkeypatch.setenv("PATH", str(tmp_path / "bin"))
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
@@ -43,7 +43,7 @@ def _unpacked(machine: Path) -> Path:
     return machine / "cache" / "orchestray" / "mysql" / "mysqld"
 
 
-def test_the_machines_own_mysql_comes_first(machine: Path) -> None:
+def test_mysqld_on_the_path_is_preferred_to_the_cached_copy(machine: Path) -> None:
     own = _server(machine / "bin" / "mysqld", _MYSQL)
     _server(_unpacked(machine), _MYSQL)
     found = find_mysqld()
@@ -51,25 +51,25 @@ def test_the_machines_own_mysql_comes_first(machine: Path) -> None:
 
 
 @pytest.mark.parametrize("other", [_MARIADB, _OLD_MYSQL, "something else"])
-def test_what_is_not_a_recent_mysql_is_passed_over(machine: Path, other: str) -> None:
+def test_a_mysqld_that_is_not_a_recent_mysql_is_skipped(machine: Path, other: str) -> None:
     _server(machine / "bin" / "mysqld", other)
     unpacked = _server(_unpacked(machine), _MYSQL)
     assert find_mysqld().path == unpacked
 
 
-def test_an_unpacked_server_is_told_where_its_files_are(machine: Path) -> None:
+def test_an_unpacked_server_gets_its_basedir_and_plugin_dir(machine: Path) -> None:
     unpacked = _server(_unpacked(machine), _MYSQL)
     usr = unpacked.parent / "root" / "usr"
     _server(usr / "sbin" / "mysqld", _MYSQL)
     link = machine / "bin" / "mysqld"
-    link.symlink_to(unpacked)  # put on PATH by somebody
+    link.symlink_to(unpacked)  # as if a user had linked it into PATH
     found = find_mysqld()
     assert found.path == link
     assert found.settings["basedir"] == str(usr)
     assert found.settings["plugin-dir"] == str(usr / "lib" / "mysql" / "plugin")
 
 
-def test_it_is_fetched_if_there_is_none(machine: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_installer_runs_if_no_mysqld_is_found(machine: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     ready = _server(machine / "ready", _MYSQL)
     body = f'/bin/mkdir -p "$1" && /bin/cp {ready} "$1/mysqld"'
     monkeypatch.setattr(binaries, "_INSTALLER", _program(machine / "install-mysql", body))
@@ -80,7 +80,7 @@ def test_it_is_fetched_if_there_is_none(machine: Path, monkeypatch: pytest.Monke
     ("wanted", "version", "packages"),
     [("", "9.6.0", "mysql-server=9 mysql-client=9"), ("5.7", "5.7.20", "mysql=5.7.20")],
 )
-def test_conda_forge_has_other_versions_and_serves_other_distributions(
+def test_conda_forge_is_used_for_a_specific_version_or_without_the_installer(
     machine: Path, wanted: str, version: str, packages: str
 ) -> None:
     _server(machine / "bin" / "mysqld", _OLD_MYSQL)
@@ -104,7 +104,9 @@ def test_an_installed_server_of_the_wanted_version_is_used(machine: Path) -> Non
         find_mysqld("../8")
 
 
-def test_the_error_names_every_place_and_the_mend(machine: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_error_names_every_location_tried_and_the_fix(
+    machine: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     own = _server(machine / "bin" / "mysqld", _MARIADB)
     broken = _program(_unpacked(machine), "echo 'no such library' >&2; exit 127")
     installer = _program(machine / "install-mysql", "echo 'the mirror is gone' >&2; exit 1")
@@ -118,7 +120,7 @@ def test_the_error_names_every_place_and_the_mend(machine: Path, monkeypatch: py
     assert "install a mysqld and put it on PATH" in text
 
 
-def test_without_installer_it_says_so(machine: Path) -> None:
+def test_without_mysqld_or_installer_the_error_asks_to_install_mysqld(machine: Path) -> None:
     with pytest.raises(BinaryNotFoundError, match=r"none found on PATH.*install a mysqld"):
         find_mysqld()
 
@@ -149,7 +151,7 @@ def test_mariadb_is_found_with_its_system_tables(machine: Path, name: str, prefi
         (_MARIADB, "lacks its system tables"),
     ],
 )
-def test_why_a_mariadb_is_refused(machine: Path, version: str, why: str) -> None:
+def test_an_unusable_mariadbd_is_refused_with_the_reason(machine: Path, version: str, why: str) -> None:
     own = _server(machine / "bin" / "mariadbd", version)
     with pytest.raises(BinaryNotFoundError, match=why) as caught:
         find_mariadbd()
