@@ -1,4 +1,4 @@
-"""A whole node, with a replica that hangs before or during a failover."""
+"""Failovers by a real node, with a replica that hangs before or during the failover."""
 
 from __future__ import annotations
 
@@ -11,8 +11,10 @@ from tests.support.nodes.node import key_of, settings_of
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 
 
-def test_a_hung_replica_of_an_idle_master_is_released_across_a_node_restart(make_node, make_each_topology):
-    """Its dump thread stays on the master, as after the loss of its host."""
+def test_a_hung_replica_of_an_idle_master_stops_blocking_failover_even_after_a_node_restart(
+    make_node, make_each_topology
+):
+    """The replica's dump thread stays on the master, as it would after the loss of the replica's host."""
     topology = make_each_topology()
     node = make_node(
         settings_of(topology.accounts.orchestray, topology.master, AbsentReplicaSeconds=2)
@@ -26,7 +28,7 @@ def test_a_hung_replica_of_an_idle_master_is_released_across_a_node_restart(make
     topology.master.kill()
     node.start()
     node.wait_said(f"promoted .* lost: {hung.key}", 60)
-    (promoted,) = (one for one in others if one.variable("read_only") == "0")
+    (promoted,) = (replica for replica in others if replica.variable("read_only") == "0")
     promoted.execute("CREATE DATABASE committed")
 
 

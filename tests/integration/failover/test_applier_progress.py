@@ -1,4 +1,4 @@
-"""Working, idle and blocked appliers on real servers, while no position moves."""
+"""Telling a working applier from an idle or blocked one on real servers, while no position changes."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.support.mysql.servers import wait_until
 
 pytestmark = pytest.mark.long
 
-PATIENCE = 0.4
+NO_PROGRESS_SECONDS = 0.4
 SERVERS = [
     ("mysqld", "performance-schema", "ON"),
     ("mysqld", "performance-schema", "OFF"),
@@ -45,7 +45,7 @@ async def is_stuck(topology: MySQLTopology) -> bool:
     (replica,) = topology.replicas
     session = await FencedSession.open(replica.key, login_of(topology), FakeMandate())
     try:
-        progress, until = Progress(session, PATIENCE), time.monotonic() + 4 * PATIENCE
+        progress, until = Progress(session, NO_PROGRESS_SECONDS), time.monotonic() + 4 * NO_PROGRESS_SECONDS
         while time.monotonic() < until:
             if await progress.has_ended("unchanged"):
                 return True
@@ -76,7 +76,7 @@ async def test_a_blocked_applier_makes_no_progress(topology: MySQLTopology, lock
         assert await is_stuck(topology)
 
 
-async def test_a_long_transaction_is_progress(topology: MySQLTopology) -> None:
+async def test_a_long_transaction_counts_as_progress(topology: MySQLTopology) -> None:
     topology.master.execute(
         "SET SESSION binlog_format = STATEMENT",
         f"DELETE FROM app.t WHERE id > SLEEP(IF(@@port = {topology.master.port}, 0, 0.06))",
@@ -84,7 +84,7 @@ async def test_a_long_transaction_is_progress(topology: MySQLTopology) -> None:
     assert not await is_stuck(topology)
 
 
-async def test_a_long_alter_is_progress(topology: MySQLTopology) -> None:
+async def test_a_long_alter_table_counts_as_progress(topology: MySQLTopology) -> None:
     (replica,) = topology.replicas
     topology.master.execute("DELETE FROM app.t")
     wait_until(lambda: not World.rows(replica))

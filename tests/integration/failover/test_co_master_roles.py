@@ -1,4 +1,4 @@
-"""Of two co-masters the writable one is the master, whichever was recorded before."""
+"""The writable one of two co-masters is treated as the master, whichever was recorded before."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import MakeTopology
-from tests.integration.repairs.test_intermediate import recovered, source_names
+from tests.integration.repairs.test_intermediate import source_names, wait_for_recoveries
 from tests.support.changes.moving import Moves
 from tests.support.nodes.live_node import live_node
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.long
 
 
 @pytest.mark.parametrize("dies", ["later", "at once", "while the node is down"])
-async def test_roles_swapped_by_hand_are_followed(
+async def test_failover_follows_co_master_roles_that_were_swapped_manually(
     make_each_topology: MakeTopology, tmp_path: Path, dies: str
 ) -> None:
     topology = make_each_topology(replicas=2, semi_sync=None)
@@ -34,13 +34,13 @@ async def test_roles_swapped_by_hand_are_followed(
             await node.until(lambda: node.views()[0].cluster.master_key == active.key)
         if dies != "while the node is down":
             active.kill()
-            await recovered(node)
+            await wait_for_recoveries(node)
         else:
             node._store_sync.save(node.inventory.instances.values())
     if active.is_running:
         active.kill()
         async with live_node(topology, tmp_path) as node:
-            await recovered(node)
+            await wait_for_recoveries(node)
     assert node.promoted_to == [passive.key], node.said
     assert moves.world.writable() == [passive]
     assert source_names(moves, "b") == ["m"]

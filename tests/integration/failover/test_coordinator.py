@@ -1,4 +1,7 @@
-"""When a recovery begins, that a cluster has one at a time, what is remembered of it (rules 3, 6, 7, 12)."""
+"""The coordinator: when a recovery begins, that a cluster has one at a time, and what is recorded.
+
+The rule numbers are those of docs/recovery.md.
+"""
 
 from __future__ import annotations
 
@@ -43,8 +46,8 @@ def shared(mysqld: Mysqld) -> Iterator[Shared]:
     shared.stop()
 
 
-class Node:
-    """A coordinator on a store of its own on the common file, and the view that Topology would give it."""
+class CoordinatorNode:
+    """A coordinator with its own connection to a shared store, and the views that Topology would give it."""
 
     def __init__(self, world: World, order: Order, store: Store, mandate: FakeMandate) -> None:
         self.world = world
@@ -60,34 +63,37 @@ class Node:
     async def view(self) -> ClusterView:
         return await actionable_view(self.order)
 
-    async def view_of_living(self) -> ClusterView:
+    async def view_with_master_up(self) -> ClusterView:
         return await view_of(self.order.seen, self.order.failed, self.order.login)
 
     async def recover(self, view: ClusterView | None = None) -> InstanceKey:
         view = view or await self.view()
-        finding = next(one for one in view.findings if one.analyzed_instance_key == self.order.failed)
+        finding = next(entry for entry in view.findings if entry.analyzed_instance_key == self.order.failed)
         return await asyncio.wait_for(self.coordinator.recover_now(view, finding), 60)
 
     def hold_before(self, kind: StepKind, phase: JournalPhase) -> tuple[asyncio.Event, asyncio.Event]:
-        """Hold the recovery before it journals this: (it has come there, it may go on)."""
-        come, go = asyncio.Event(), asyncio.Event()
+        """Pause the recovery before it journals this step and phase.
+
+        Return two events: the first is set when the recovery gets there, and setting the second resumes it.
+        """
+        reached, proceed = asyncio.Event(), asyncio.Event()
         write = self.store.journal.write
 
-        async def held(*entries: JournalEntry) -> None:
-            if not go.is_set() and any((e.kind, e.phase) == (kind.value, phase) for e in entries):
-                come.set()
-                await asyncio.wait_for(go.wait(), 30)
+        async def write_after_pause(*entries: JournalEntry) -> None:
+            if not proceed.is_set() and any((e.kind, e.phase) == (kind.value, phase) for e in entries):
+                reached.set()
+                await asyncio.wait_for(proceed.wait(), 30)
             await write(*entries)
 
-        self.store.journal.write = held  # type: ignore[method-assign]
-        return come, go
+        self.store.journal.write = write_after_pause  # type: ignore[method-assign]
+        return reached, proceed
 
     async def recoveries(self) -> tuple[Recovery, ...]:
         return await self.store.recoveries.page(RecoveryFilter(), now=utc_now())
 
-    async def said(self) -> list[str]:
+    async def step_messages(self) -> list[str]:
         found = await self.recoveries()
-        return [step.message for one in found for step in await self.store.journal.steps(one.uid)]
+        return [step.message for recovery in found for step in await self.store.journal.steps(recovery.uid)]
 
 
 @pytest.fixture
@@ -100,46 +106,48 @@ async def world(shared: Shared) -> World:
 
 
 @pytest.fixture
-async def nodes(world: World, tmp_path: Path) -> AsyncIterator[list[Node]]:
-    """Two, of one setup, on one file; the cluster has its identity."""
+async def nodes(world: World, tmp_path: Path) -> AsyncIterator[list[CoordinatorNode]]:
+    """Yield two nodes of one setup that share a store file, in which the cluster is already recorded."""
     order = Order(
         database=tmp_path / "orchestray.db",
         login=login_of(world.topology),
         failed=world.master.key,
         seen=tuple(world.seen.values()),
     )
-    made = []
+    created = []
     for _ in range(2):
         store = await Store.open(order.database)
-        made.append(Node(world, order, store, FakeMandate(term=1)))
-    await made[0].store.clusters.create(ClusterRecord(id=CLUSTER, master_key=order.failed))
-    for node in made:
+        created.append(CoordinatorNode(world, order, store, FakeMandate(term=1)))
+    await created[0].store.clusters.create(ClusterRecord(id=CLUSTER, master_key=order.failed))
+    for node in created:
         await node.coordinator.synchronise()
-    yield made
-    for node in made:
+    yield created
+    for node in created:
         await node.coordinator.stop()
         await node.store.close()
 
 
-async def test_a_recovery_is_remembered_with_its_reasons(world: World, nodes: list[Node]) -> None:
+async def test_a_recovery_is_recorded_with_the_reasons_for_its_choice(
+    world: World, nodes: list[CoordinatorNode]
+) -> None:
     node = nodes[0]
     world.master.kill()
-    resolve, said_before = node.store.recoveries.resolve, list[str]()
+    resolve, steps_before = node.store.recoveries.resolve, list[str]()
 
-    async def resolve_and_note(*given: Any, **named: Any) -> Recovery:
-        said_before.extend(await node.said())
+    async def record_steps_and_resolve(*given: Any, **named: Any) -> Recovery:
+        steps_before.extend(await node.step_messages())
         return await resolve(*given, **named)
 
-    node.store.recoveries.resolve = resolve_and_note  # type: ignore[method-assign]
+    node.store.recoveries.resolve = record_steps_and_resolve  # type: ignore[method-assign]
     promoted = await node.recover()
-    assert said_before == await node.said(), "who sees that it has ended finds all its steps"
+    assert steps_before == await node.step_messages(), "all steps are stored before the end is"
     assert world.writable() == [world.server(promoted)]
     (recovery,) = await node.recoveries()
     assert recovery.is_successful
     assert recovery.successor_key == promoted
     assert set(recovery.participating_instance_keys) == {server.key for server in world.replicas}
     assert recovery.blocked_until
-    said = await node.said()
+    said = await node.step_messages()
     for server in world.replicas:
         assert any(f"candidate {server.key} may be promoted: " in line for line in said)
     assert any(line.startswith(f"promoted {promoted} in place of") for line in said)
@@ -151,49 +159,54 @@ async def test_a_recovery_is_remembered_with_its_reasons(world: World, nodes: li
     assert node.events.said[0].startswith("recovery: DeadMaster of")
 
 
-# What is prepared while the death is not certain yet
+# Connections that are opened while the master is only suspected to be dead
 
 
-def holders(world: World) -> list[int | None]:
-    """The sessions that hold the setup's lock on each replica."""
+def lock_holders(world: World) -> list[int | None]:
+    """Return the ID of the connection that holds the setup's lock on each replica."""
     asked = "SELECT IS_USED_LOCK('orchestray:test') AS holder"
     return [server.query(asked)[0]["holder"] for server in world.replicas]
 
 
 @pytest.mark.long
-async def test_sessions_are_open_before_the_death_is_certain(world: World, nodes: list[Node]) -> None:
-    """The recovery takes those that were opened when the master was only in doubt."""
+async def test_a_recovery_reuses_connections_opened_while_the_master_was_suspect(
+    world: World, nodes: list[CoordinatorNode]
+) -> None:
     node = nodes[0]
     world.master.kill()
     view = await node.view()
     node.coordinator.consider(replace(view, findings=()))
-    opened = await wait_until_async(lambda: all(holders(world)) and holders(world))
-    come, go = node.hold_before(StepKind.STOP_RECEIVER, JournalPhase.INTENT)
+    opened = await wait_until_async(lambda: all(lock_holders(world)) and lock_holders(world))
+    reached, proceed = node.hold_before(StepKind.STOP_RECEIVER, JournalPhase.INTENT)
     recovering = asyncio.ensure_future(node.recover(view))
-    await asyncio.wait_for(come.wait(), 30)
-    assert holders(world) == opened
-    go.set()
+    await asyncio.wait_for(reached.wait(), 30)
+    assert lock_holders(world) == opened
+    proceed.set()
     promoted = await recovering
     assert world.writable() == [world.server(promoted)]
 
 
 @pytest.mark.long
-async def test_sessions_that_no_recovery_needs_are_closed(world: World, nodes: list[Node]) -> None:
+async def test_prepared_connections_are_closed_if_no_recovery_follows(
+    world: World, nodes: list[CoordinatorNode]
+) -> None:
     node = nodes[0]
     world.master.kill()
     in_doubt = replace(await node.view(), findings=())
     node.coordinator.consider(in_doubt)
-    await wait_until_async(lambda: all(holders(world)))
-    await wait_until_async(lambda: not any(holders(world)))
+    await wait_until_async(lambda: all(lock_holders(world)))
+    await wait_until_async(lambda: not any(lock_holders(world)))
     assert await node.recoveries() == ()
     assert world.writable() == []
 
 
-# What is told of failures that nobody acts upon
+# Reporting failures that are not actionable
 
 
-async def test_a_failure_that_nobody_acts_upon_is_told_when_it_lasts(world: World, nodes: list[Node]) -> None:
-    """Not in its first moments: one code follows another then."""
+async def test_a_non_actionable_failure_is_reported_once_after_it_has_lasted_a_second(
+    world: World, nodes: list[CoordinatorNode]
+) -> None:
+    """It is not reported at once, because the analysis code changes quickly in the first moments."""
     node = nodes[0]
     world.master.kill()
     view = await node.view()
@@ -201,44 +214,46 @@ async def test_a_failure_that_nobody_acts_upon_is_told_when_it_lasts(world: Worl
     unreachable = replace(view, findings=(finding,))
     began = time.monotonic()
 
-    async def told() -> tuple[FailureDetection, ...]:
+    async def detections() -> tuple[FailureDetection, ...]:
         node.coordinator.consider(unreachable)
         return await node.store.detections.page(now=utc_now())
 
-    (detection,) = await wait_until_async(told)
+    (detection,) = await wait_until_async(detections)
     assert time.monotonic() - began > 1.0
     assert (detection.analysis_entry.analysis, detection.is_actionable) == ("UnreachableMaster", False)
     assert await node.recoveries() == ()
     node.coordinator.consider(replace(view, findings=()))
-    assert len(await told()) == 1, "the same failure, a moment later, is not told again"
+    assert len(await detections()) == 1, "the same failure is not reported again"
 
 
-# Rule 7
+# One recovery per cluster at a time (rule 7)
 
 
-async def test_rule_7_of_two_that_begin_at_once_one_recovers(world: World, nodes: list[Node]) -> None:
+async def test_a_second_node_cannot_begin_a_recovery_while_one_is_running(
+    world: World, nodes: list[CoordinatorNode]
+) -> None:
     world.master.kill()
     view = await nodes[0].view()
-    come, go = nodes[0].hold_before(StepKind.OPEN, JournalPhase.INTENT)
+    reached, proceed = nodes[0].hold_before(StepKind.OPEN, JournalPhase.INTENT)
     first = asyncio.ensure_future(nodes[0].recover(view))
-    await asyncio.wait_for(come.wait(), 20)
+    await asyncio.wait_for(reached.wait(), 20)
     before = world.state()
     with pytest.raises(ChangeRefusedError, match=f"cluster {world.master.key} has a running recovery"):
         await nodes[1].recover(view)
     assert world.state() == before
-    assert await asyncio.to_thread(_other_process, nodes[0].order) == "ClusterBusyError"
-    go.set()
+    assert await asyncio.to_thread(_begin_recovery_in_another_process, nodes[0].order) == "ClusterBusyError"
+    proceed.set()
     promoted = await first
     assert world.writable() == [world.server(promoted)]
-    assert [one.is_successful for one in await nodes[0].recoveries()] == [True]
+    assert [recovery.is_successful for recovery in await nodes[0].recoveries()] == [True]
 
 
-async def _resolved(node: Node) -> bool:
+async def _resume_and_check_all_resolved(node: CoordinatorNode) -> bool:
     await node.coordinator.resume_open()
     return not await node.store.journal.open_recoveries()
 
 
-def _other_process(order: Order) -> str:
+def _begin_recovery_in_another_process(order: Order) -> str:
     program = f"""
 import asyncio
 from services.store.store import Store
@@ -276,8 +291,8 @@ asyncio.run(main())
     return done.stdout.strip()
 
 
-async def test_rule_7_who_asks_while_a_recovery_runs_is_given_its_result(
-    world: World, nodes: list[Node]
+async def test_a_request_during_a_running_recovery_gets_the_result_of_that_recovery(
+    world: World, nodes: list[CoordinatorNode]
 ) -> None:
     world.master.kill()
     view = await nodes[0].view()
@@ -286,7 +301,9 @@ async def test_rule_7_who_asks_while_a_recovery_runs_is_given_its_result(
     assert len(await nodes[0].recoveries()) == 1
 
 
-async def test_rule_7_a_promotion_blocks_what_would_follow_by_itself(world: World, nodes: list[Node]) -> None:
+async def test_a_promotion_blocks_the_next_automatic_recovery(
+    world: World, nodes: list[CoordinatorNode]
+) -> None:
     world.master.kill()
     view = await nodes[0].view()
     await nodes[0].recover(view)
@@ -299,34 +316,34 @@ async def test_rule_7_a_promotion_blocks_what_would_follow_by_itself(world: Worl
 
 
 @pytest.mark.long
-async def test_rule_7_what_ended_while_it_was_being_looked_for_is_not_undone(
-    world: World, nodes: list[Node]
+async def test_a_finished_recovery_is_not_undone_from_a_stale_list_of_open_recoveries(
+    world: World, nodes: list[CoordinatorNode]
 ) -> None:
-    """The list of open recoveries is read while one runs, and acted upon when that one has succeeded.
+    """The list of open recoveries is read while one runs, and is acted upon after it has succeeded.
 
-    To undo it then would open the old master again, which had come back and was fenced.
+    Undoing it then would make the old master writable again, although it came back and was fenced.
     """
     node = nodes[0]
     world.master.kill()
-    at_dial, dial = node.hold_before(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT)
-    at_opening, opening = node.hold_before(StepKind.OPEN, JournalPhase.INTENT)
+    at_recheck, resume_recheck = node.hold_before(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT)
+    at_promotion, resume_promotion = node.hold_before(StepKind.OPEN, JournalPhase.INTENT)
     recovering = asyncio.ensure_future(node.recover())
-    await asyncio.wait_for(at_dial.wait(), 20)
+    await asyncio.wait_for(at_recheck.wait(), 20)
     await asyncio.to_thread(world.master.start)
-    dial.set()
-    await asyncio.wait_for(at_opening.wait(), 20)
+    resume_recheck.set()
+    await asyncio.wait_for(at_promotion.wait(), 20)
     stale = await node.store.journal.open_recoveries()
     assert stale
-    opening.set()
+    resume_promotion.set()
     promoted = world.server(await recovering)
     assert world.writable() == [promoted]
     read, answers = node.store.unfinished, [stale]
 
-    async def late(now: str) -> Any:
+    async def stale_unfinished(now: str) -> Any:
         left = await read(now)
         return replace(left, recoveries=answers.pop()) if answers else left
 
-    node.store.unfinished = late  # type: ignore[method-assign]
+    node.store.unfinished = stale_unfinished  # type: ignore[method-assign]
     (recovery,) = await node.recoveries()
     before = world.state()
     await node.coordinator.resume_open()
@@ -337,57 +354,60 @@ async def test_rule_7_what_ended_while_it_was_being_looked_for_is_not_undone(
     assert await node.recoveries() == (recovery,)
 
 
-# Rule 6
+# Terms and the expected master (rule 6)
 
 
-async def test_rule_6_a_newer_term_in_the_store_cancels(world: World, nodes: list[Node]) -> None:
-    """Another node is elected while this one is about to open the candidate, and believes in its term."""
+async def test_a_newer_term_in_the_store_cancels_the_recovery(
+    world: World, nodes: list[CoordinatorNode]
+) -> None:
+    """Another node is elected just before the candidate is made writable. The old leader has not noticed."""
     node, other = nodes
     world.master.kill()
     first = LeaseElection(node.store.database, "this", holds_node_lock=True)
     await first.step()
-    come, go = node.hold_before(StepKind.OPEN, JournalPhase.INTENT)
+    reached, proceed = node.hold_before(StepKind.OPEN, JournalPhase.INTENT)
     recovering = asyncio.ensure_future(node.recover())
-    await asyncio.wait_for(come.wait(), 20)
+    await asyncio.wait_for(reached.wait(), 20)
     second = LeaseElection(other.store.database, "this", holds_node_lock=True)
     await second.step()
     leadership = second.leadership()
     assert leadership is not None
     assert leadership.term == 2
-    go.set()
+    proceed.set()
     with pytest.raises(ChangeRefusedError, match="term 1 is over"):
         await recovering
     assert world.writable() == []
     other.mandate.term = 2
     other.coordinator.elected()
-    await wait_until_async(lambda: _resolved(other), 30)
+    await wait_until_async(lambda: _resume_and_check_all_resolved(other), 30)
     assert world.writable() == []
     promoted = await other.recover()
     assert world.writable() == [world.server(promoted)]
 
 
 @pytest.mark.long
-async def test_rule_6_a_cluster_that_was_given_another_master_meanwhile_keeps_no_recovery_open(
-    world: World, nodes: list[Node]
+async def test_a_recovery_completes_if_the_recorded_master_changed_after_the_promotion(
+    world: World, nodes: list[CoordinatorNode]
 ) -> None:
-    """The store learns of it between the opening and the deposal; what is open by then stands."""
+    """The record changes before the old master is deposed. The server that is already writable wins."""
     node = nodes[0]
     world.master.kill()
-    come, go = node.hold_before(StepKind.DEPOSE, JournalPhase.INTENT)
+    reached, proceed = node.hold_before(StepKind.DEPOSE, JournalPhase.INTENT)
     recovering = asyncio.ensure_future(node.recover())
-    await asyncio.wait_for(come.wait(), 20)
+    await asyncio.wait_for(reached.wait(), 20)
     other = InstanceKey("elsewhere", 3306)
     assert await node.store.clusters.change_master(
         CLUSTER, expected=world.master.key, master=other, at=utc_now()
     )
-    go.set()
+    proceed.set()
     promoted = await recovering
     assert world.writable() == [world.server(promoted)]
     assert await node.store.journal.open_recoveries() == ()
     (record,) = await node.store.clusters.load()
     assert record.master_key == promoted
     assert any(
-        f"has master {other}, not {world.master.key} as expected" in line for line in await node.said()
+        f"has master {other}, not {world.master.key} as expected" in line
+        for line in await node.step_messages()
     )
 
 
@@ -396,13 +416,13 @@ async def test_rule_6_a_cluster_that_was_given_another_master_meanwhile_keeps_no
 
 @pytest.mark.parametrize("outcome", CheckOutcome)
 @pytest.mark.long
-async def test_a_new_term_waits_before_it_promotes_if_any_server_neither_answers_nor_refuses(
-    world: World, nodes: list[Node], outcome: CheckOutcome
+async def test_a_new_term_delays_promotion_if_a_server_neither_responds_nor_refuses(
+    world: World, nodes: list[CoordinatorNode], outcome: CheckOutcome
 ) -> None:
-    """A statement of an earlier, paused Leader may still be on its way there."""
-    coordinator, view = nodes[0].coordinator, await nodes[0].view_of_living()
-    one, *others = view.instances
-    view = replace(view, instances=(*others, replace(one, last_check_outcome=outcome)))
+    """A statement from an earlier, paused leader may still be on its way to that server."""
+    coordinator, view = nodes[0].coordinator, await nodes[0].view_with_master_up()
+    first, *others = view.instances
+    view = replace(view, instances=(*others, replace(first, last_check_outcome=outcome)))
     coordinator.elected()
     began = time.monotonic()
     await coordinator.runner.settle(view)
@@ -413,23 +433,27 @@ async def test_a_new_term_waits_before_it_promotes_if_any_server_neither_answers
 
 
 @pytest.mark.long
-async def test_a_term_that_begins_before_an_earlier_one_has_run_out_waits_longer(nodes: list[Node]) -> None:
-    """A Leader that was killed and started again: what it had sent is carried out until its deadline."""
-    coordinator, view = nodes[0].coordinator, await nodes[0].view_of_living()
-    one, *others = view.instances
+async def test_a_new_term_waits_longer_if_the_previous_term_has_not_expired(
+    nodes: list[CoordinatorNode],
+) -> None:
+    """If a leader is killed and restarted, the statements it sent can still run until their deadline."""
+    coordinator, view = nodes[0].coordinator, await nodes[0].view_with_master_up()
+    first, *others = view.instances
     coordinator.elected(earlier_for=1.8)
     began = time.monotonic()
     await coordinator.runner.settle(view)
     assert time.monotonic() - began < 0.6
-    hung = replace(one, last_check_outcome=CheckOutcome.STALLED)
+    hung = replace(first, last_check_outcome=CheckOutcome.STALLED)
     await coordinator.runner.settle(replace(view, instances=(*others, hung)))
     assert time.monotonic() - began > 1.7
 
 
-# Rule 3, and what becomes of a refusal
+# Refused failovers (rule 3)
 
 
-async def test_rule_3_a_refusal_is_remembered_and_blocks_nothing(world: World, nodes: list[Node]) -> None:
+async def test_a_refused_failover_is_recorded_and_does_not_block_the_next_attempt(
+    world: World, nodes: list[CoordinatorNode]
+) -> None:
     node = nodes[0]
     gone, other = world.replicas
     world.master.kill()
@@ -443,7 +467,7 @@ async def test_rule_3_a_refusal_is_remembered_and_blocks_nothing(world: World, n
     assert recovery.successor_key == NO_KEY
     assert recovery.blocked_until == ""
     assert any("rule 3" in error for error in recovery.all_errors)
-    assert any("no server is promoted: refused (rule 3)" in line for line in await node.said())
+    assert any("no server is promoted: refused (rule 3)" in line for line in await node.step_messages())
     gone.start()
     wait_until(lambda: state_of(gone)["receives"])
     promoted = await node.recover()
@@ -451,7 +475,9 @@ async def test_rule_3_a_refusal_is_remembered_and_blocks_nothing(world: World, n
 
 
 @pytest.mark.long
-async def test_rule_3_a_refusal_stands_until_something_changes(world: World, nodes: list[Node]) -> None:
+async def test_a_refused_failover_is_not_retried_until_the_cluster_changes(
+    world: World, nodes: list[CoordinatorNode]
+) -> None:
     node = nodes[0]
     gone, _ = world.replicas
     world.master.kill()
@@ -473,8 +499,8 @@ async def test_rule_3_a_refusal_stands_until_something_changes(world: World, nod
 
 
 @pytest.mark.long
-async def test_rule_3_without_semi_sync_a_hung_replica_is_waited_for_once(
-    world: World, nodes: list[Node], monkeypatch: pytest.MonkeyPatch
+async def test_without_lossless_semi_sync_a_hung_replica_is_tried_only_once_before_promotion(
+    world: World, nodes: list[CoordinatorNode], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = nodes[0]
     hangs, _ = world.replicas
@@ -483,25 +509,27 @@ async def test_rule_3_without_semi_sync_a_hung_replica_is_waited_for_once(
     world.master.kill()
     view = await node.view()
     hangs.pause()
-    dialled: list[tuple[InstanceKey, bool]] = []
+    attempts: list[tuple[InstanceKey, bool]] = []
     connect_to = Connection.open
 
-    async def counted(key: InstanceKey, login: Any, *, timeout: float) -> Connection:
-        dialled.append((key, world.replicas[1].variable("read_only") == "0"))
+    async def record_and_connect(key: InstanceKey, login: Any, *, timeout: float) -> Connection:
+        attempts.append((key, world.replicas[1].variable("read_only") == "0"))
         return await connect_to(key, login, timeout=timeout)
 
-    monkeypatch.setattr(Connection, "open", counted)
+    monkeypatch.setattr(Connection, "open", record_and_connect)
     promoted = await node.recover(view)
     hangs.resume()
     assert promoted == world.replicas[1].key
-    assert [key for key, opened in dialled if not opened].count(hangs.key) == 1
+    assert [key for key, opened in attempts if not opened].count(hangs.key) == 1
     (recovery,) = await node.recoveries()
     assert recovery.lost_replicas == (hangs.key,)
-    assert any(f"{hangs.key} is lost: " in line and "sent nothing" in line for line in await node.said())
+    assert any(
+        f"{hangs.key} is lost: " in line and "sent nothing" in line for line in await node.step_messages()
+    )
 
 
-async def test_recoveries_that_are_switched_off_are_not_begun_by_themselves(
-    world: World, nodes: list[Node]
+async def test_no_automatic_recovery_begins_while_recoveries_are_disabled(
+    world: World, nodes: list[CoordinatorNode]
 ) -> None:
     node = nodes[0]
     await node.store.registrations.disable_recoveries()
@@ -516,18 +544,20 @@ async def test_recoveries_that_are_switched_off_are_not_begun_by_themselves(
     assert len(world.writable()) == 1
 
 
-async def test_a_living_master_is_not_recovered(world: World, nodes: list[Node]) -> None:
-    """The view says that it refuses; the replicas receive from it."""
+async def test_a_master_that_is_up_is_not_recovered(world: World, nodes: list[CoordinatorNode]) -> None:
+    """The view says that the master refuses connections, but its replicas still receive from it."""
     node = nodes[0]
     view = await view_of(node.order.seen, node.order.failed, node.order.login)
-    (finding,) = (one for one in view.findings if one.analyzed_instance_key == node.order.failed)
+    (finding,) = (entry for entry in view.findings if entry.analyzed_instance_key == node.order.failed)
     assert not finding.actionable
     with pytest.raises(ChangeRefusedError, match="is not actionable"):
         await node.coordinator.recover_now(view, finding)
     assert world.writable() == [world.master]
 
 
-async def test_who_does_not_lead_recovers_nothing(world: World, nodes: list[Node]) -> None:
+async def test_a_node_that_is_not_the_leader_recovers_nothing(
+    world: World, nodes: list[CoordinatorNode]
+) -> None:
     node = nodes[0]
     world.master.kill()
     view = await node.view()
@@ -539,13 +569,13 @@ async def test_who_does_not_lead_recovers_nothing(world: World, nodes: list[Node
     assert await node.recoveries() == ()
 
 
-# Rule 12
+# Fencing the old master (rule 12)
 
 
-async def test_rule_12_a_deposed_master_is_fenced_at_first_contact_and_the_loss_is_told(
-    world: World, nodes: list[Node]
+async def test_a_deposed_master_is_fenced_at_first_contact_and_the_loss_is_reported(
+    world: World, nodes: list[CoordinatorNode]
 ) -> None:
-    """It comes back by itself with a transaction that nobody else has."""
+    """The old master comes back with a transaction that no other server has."""
     node = nodes[0]
     login = login_of(world.topology)
     world.master.kill()
@@ -561,23 +591,25 @@ async def test_rule_12_a_deposed_master_is_fenced_at_first_contact_and_the_loss_
     with pytest.raises(Exception, match=r"Lost connection|gone away|closed"), client.cursor() as cursor:
         cursor.execute("SELECT 1")
     client.close()
-    assert said in await node.said(), "the audit of its recovery"
+    assert said in await node.step_messages(), "it is in the recovery's audit"
     again = await fence_deposed(await world.poll(world.master), login, node.mandate, node.store)
-    assert again == "", "told once"
+    assert again == "", "it is reported only once"
     world.master.execute("SET GLOBAL read_only = 0")
     third = await fence_deposed(await world.poll(world.master), login, node.mandate, node.store)
     assert "was writable: made read-only again" in third
     assert world.writable() == [promoted]
 
 
-async def test_rule_12_a_server_that_is_not_deposed_is_left_alone(world: World, nodes: list[Node]) -> None:
+async def test_a_server_that_is_not_deposed_is_not_fenced(world: World, nodes: list[CoordinatorNode]) -> None:
     seen = await world.poll(world.master)
     assert await fence_deposed(seen, login_of(world.topology), nodes[0].mandate, nodes[0].store) == ""
     assert world.writable() == [world.master]
 
 
-async def test_a_promoted_server_that_dies_next_is_recovered_too(world: World, nodes: list[Node]) -> None:
-    """Two failovers in a row: the second is as protected as the first."""
+async def test_a_promoted_server_that_dies_next_is_recovered_too(
+    world: World, nodes: list[CoordinatorNode]
+) -> None:
+    """The second of two consecutive failovers is as well protected as the first."""
     node = nodes[0]
     world.master.kill()
     promoted = world.server(await node.recover())

@@ -1,4 +1,4 @@
-"""A failover of MariaDB servers from the analysis to the audit, through the coordinator, on a real store."""
+"""MariaDB failovers through the coordinator, from the analysis to the audit, with a real store."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from tests.support.mysql.servers import connect, wait_until
 
 
 class Writer(threading.Thread):
-    """Inserts one row after another; ``acknowledged`` are those whose commit came back."""
+    """A client that inserts rows until it fails. ``acknowledged`` lists the rows whose commit returned."""
 
     def __init__(self, world: World) -> None:
         super().__init__(daemon=True)
@@ -48,7 +48,7 @@ class Writer(threading.Thread):
 
 
 @dataclass
-class Node:
+class CoordinatorNode:
     world: World
     store: Store
     coordinator: Coordinator
@@ -57,12 +57,12 @@ class Node:
 
     async def recover(self) -> InstanceKey:
         view = await actionable_view(self.order)
-        finding = next(one for one in view.findings if one.analyzed_instance_key == self.order.failed)
+        finding = next(entry for entry in view.findings if entry.analyzed_instance_key == self.order.failed)
         return await asyncio.wait_for(self.coordinator.recover_now(view, finding), 60)
 
 
 @pytest.fixture
-async def node(make_mariadb_topology: MakeTopology, tmp_path: Path) -> AsyncIterator[Node]:
+async def node(make_mariadb_topology: MakeTopology, tmp_path: Path) -> AsyncIterator[CoordinatorNode]:
     world = World(make_mariadb_topology())
     world.create_table()
     await world.look()
@@ -78,12 +78,12 @@ async def node(make_mariadb_topology: MakeTopology, tmp_path: Path) -> AsyncIter
     )
     await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=order.failed))
     await coordinator.synchronise()
-    yield Node(world, store, coordinator, mandate, order)
+    yield CoordinatorNode(world, store, coordinator, mandate, order)
     await coordinator.stop()
     await store.close()
 
 
-async def test_a_killed_master_is_replaced_and_nothing_acknowledged_is_missing(node: Node) -> None:
+async def test_a_killed_master_is_replaced_without_losing_acknowledged_writes(node: CoordinatorNode) -> None:
     world = node.world
     writer = Writer(world)
     writer.start()
@@ -106,12 +106,14 @@ async def test_a_killed_master_is_replaced_and_nothing_acknowledged_is_missing(n
     assert recovery.lost_replicas == ()
 
 
-async def test_rule_12_a_deposed_master_is_fenced_at_first_contact_and_the_loss_is_told(node: Node) -> None:
+async def test_a_deposed_master_is_fenced_at_first_contact_and_the_loss_is_reported(
+    node: CoordinatorNode,
+) -> None:
     world, login = node.world, login_of(node.world.topology)
     world.master.kill()
     promoted = world.server(await node.recover())
     (deposed,) = await node.store.clusters.deposed_masters()
-    assert MariadbGtidSet.parse(deposed.executed_gtid_set), "its states, for what is told of the loss"
+    assert MariadbGtidSet.parse(deposed.executed_gtid_set), "needed to report the loss"
     world.master.start()
     world.master.execute("SET GLOBAL rpl_semi_sync_master_enabled = 0", "INSERT INTO app.t VALUES (99)")
     client = connect(world.master, world.topology.accounts.application)
@@ -123,7 +125,7 @@ async def test_rule_12_a_deposed_master_is_fenced_at_first_contact_and_the_loss_
         cursor.execute("SELECT 1")
     client.close()
     again = await fence_deposed(await world.poll(world.master), login, node.mandate, node.store)
-    assert again == "", "told once"
+    assert again == "", "it is reported only once"
     world.master.execute("SET GLOBAL read_only = 0")
     third = await fence_deposed(await world.poll(world.master), login, node.mandate, node.store)
     assert "was writable: made read-only again" in third

@@ -1,6 +1,6 @@
-"""Transactions that only the binary logs of the dead master have, and what the new master has of them.
+"""Recovering transactions that exist only in the binary logs of the dead master.
 
-Asynchronous replication; the hook is that of ``deploy/hooks``, as docs/hooks.md has it.
+Replication is asynchronous. The hook is the one in ``deploy/hooks``, used as docs/hooks.md describes.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def _mysql(request: pytest.FixtureRequest) -> Mysqld:
 
 
 def _mariadb(_request: pytest.FixtureRequest) -> Mysqld:
-    """The one that was unpacked with its client programs."""
+    """Return the MariaDB that was unpacked together with its client programs."""
     path = cache_directory() / "mariadb-10.5" / "bin" / "mariadbd"
     if not path.exists():
         pytest.skip("there is no MariaDB with mariadb-binlog: scripts/install-mariadb 10.5")
@@ -48,8 +48,8 @@ def _mariadb(_request: pytest.FixtureRequest) -> Mysqld:
 
 
 @dataclass
-class Scene:
-    """A master with rows that its replicas lack, and what is needed to read them from its files."""
+class BinlogScenario:
+    """A dead master with rows that its replicas lack, and the programs that read its binary logs."""
 
     world: World
     folder: Path
@@ -86,22 +86,28 @@ class Scene:
             await store.close()
 
     async def recover(self, *pre_failover: str) -> MySQLServer:
-        """Returns the promoted server."""
+        """Run a recovery with these pre-failover hooks, and return the promoted server."""
         async with self.coordinator(*pre_failover) as coordinator:
             view = await actionable_view(self.order)
-            finding = next(one for one in view.findings if one.analyzed_instance_key == self.order.failed)
+            finding = next(
+                entry for entry in view.findings if entry.analyzed_instance_key == self.order.failed
+            )
             try:
                 promoted = await asyncio.wait_for(coordinator.recover_now(view, finding), 90)
             finally:
                 found = await self.store.recoveries.page(RecoveryFilter(), now=utc_now())
-                steps = [step.message for one in found for step in await self.store.journal.steps(one.uid)]
+                steps = [
+                    step.message
+                    for recovery in found
+                    for step in await self.store.journal.steps(recovery.uid)
+                ]
                 print("\n".join(steps))
         return self.world.server(promoted)
 
 
 @pytest.fixture(params=[_mysql, _mariadb], ids=["mysql", "mariadb"])
-def scene(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Scene]:
-    """Rows 1 to 3 are everywhere, 4 and 5 on the second replica too, 6 to 9 on the master alone."""
+def scenario(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[BinlogScenario]:
+    """Rows 1 to 3 are on all servers, 4 and 5 on the master and the second replica, 6 to 9 on the master."""
     program: Mysqld = request.param(request)
     programs = client_programs(program, tmp_path)
     stage = Stage(program)
@@ -113,7 +119,7 @@ def scene(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Scene]:
         )
         world.write(1, 2, 3)
         first, second = world.replicas
-        wait_until(lambda: all(world.rows(one) == {1, 2, 3} for one in world.replicas))
+        wait_until(lambda: all(world.rows(replica) == {1, 2, 3} for replica in world.replicas))
         first.execute("STOP REPLICA IO_THREAD")
         world.write(4, 5)
         wait_until(lambda: world.rows(second) == {1, 2, 3, 4, 5})
@@ -130,15 +136,17 @@ def scene(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Scene]:
         world.master.kill()
         for replica in world.replicas:
             replica.execute("START REPLICA IO_THREAD")
-        yield Scene(world, tmp_path, programs)
+        yield BinlogScenario(world, tmp_path, programs)
     finally:
         stage.clear()
 
 
 @pytest.mark.long
-async def test_what_only_the_dead_master_had_is_on_the_new_one(scene: Scene) -> None:
-    world = scene.world
-    promoted = await scene.recover(scene.hook(str(world.master.data_directory)))
+async def test_transactions_only_in_the_dead_masters_binlogs_reach_the_new_master(
+    scenario: BinlogScenario,
+) -> None:
+    world = scenario.world
+    promoted = await scenario.recover(scenario.hook(str(world.master.data_directory)))
     assert world.rows(promoted) == set(range(1, 10))
     assert promoted.query("SELECT x FROM app.u") == [{"x": "ü\n'"}]
     assert world.writable() == [promoted]
@@ -149,30 +157,32 @@ async def test_what_only_the_dead_master_had_is_on_the_new_one(scene: Scene) -> 
 
 
 @pytest.mark.long
-async def test_a_transaction_that_was_not_written_whole_was_never_acknowledged(scene: Scene) -> None:
-    world = scene.world
+async def test_a_truncated_last_transaction_is_skipped(scenario: BinlogScenario) -> None:
+    world = scenario.world
     newest = max(world.master.data_directory.glob("binlog.0*"))
     with newest.open("r+b") as file:
         file.truncate(newest.stat().st_size - 5)
-    promoted = await scene.recover(scene.hook(str(world.master.data_directory)))
+    promoted = await scenario.recover(scenario.hook(str(world.master.data_directory)))
     assert world.rows(promoted) == set(range(1, 9))
 
 
 @pytest.mark.long
-async def test_logs_that_cannot_be_read_end_the_recovery_or_are_passed_over(scene: Scene) -> None:
-    world, nowhere = scene.world, "/no/such/directory"
+async def test_unreadable_binlogs_abort_the_recovery_unless_the_hook_may_skip_them(
+    scenario: BinlogScenario,
+) -> None:
+    world, nowhere = scenario.world, "/no/such/directory"
     before = world.state()
     with pytest.raises(ChangeRefusedError, match="PreFailoverProcesses 1 of 1: exit code 1"):
-        await scene.recover(scene.hook(nowhere))
+        await scenario.recover(scenario.hook(nowhere))
     assert world.state() == before
-    promoted = await scene.recover(scene.hook(nowhere, "--if-readable"))
+    promoted = await scenario.recover(scenario.hook(nowhere, "--if-readable"))
     assert world.rows(promoted) == {1, 2, 3, 4, 5}
 
 
 @pytest.mark.skipif(bool(ssh_hosts.why_none()), reason=ssh_hosts.why_none())
 @pytest.mark.long
-async def test_the_files_come_from_another_host_by_ssh(scene: Scene) -> None:
-    folder, port, address = scene.folder, free_port(), "127.0.0.5"
+async def test_binlogs_are_fetched_from_another_host_over_ssh(scenario: BinlogScenario) -> None:
+    folder, port, address = scenario.folder, free_port(), "127.0.0.5"
     key = ssh_hosts.make_key(folder)
     ssh = folder / "with-key"
     ssh.write_text(
@@ -180,7 +190,9 @@ async def test_the_files_come_from_another_host_by_ssh(scene: Scene) -> None:
         f'-o UserKnownHostsFile={folder}/known "$@"\n'
     )
     ssh.chmod(0o755)
-    scene.programs["SSH"] = str(ssh)
+    scenario.programs["SSH"] = str(ssh)
     with ssh_hosts.host(folder / "host", address, port, key):
-        promoted = await scene.recover(scene.hook(f"root@{address}:{scene.world.master.data_directory}"))
-    assert scene.world.rows(promoted) == set(range(1, 10))
+        promoted = await scenario.recover(
+            scenario.hook(f"root@{address}:{scenario.world.master.data_directory}")
+        )
+    assert scenario.world.rows(promoted) == set(range(1, 10))

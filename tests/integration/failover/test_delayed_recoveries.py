@@ -1,4 +1,4 @@
-"""What delays or prevents a recovery, and what ends that."""
+"""Hold-downs, blocks and refusals: what delays or prevents a recovery, and when that ends."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from services.store.clusters import ClusterRecord
 from services.store.errors import ClusterBusyError
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
-from tests.integration.failover.test_coordinator import Node
+from tests.integration.failover.test_coordinator import CoordinatorNode
 from tests.support.changes.leader_process import CLUSTER, Order, _observed
 from tests.support.changes.recovery_world import FakeMandate, Shared, World, follows, login_of, state_of
 from tests.support.mysql.servers import wait_until, wait_until_async
@@ -53,19 +53,19 @@ async def world(shared: Shared) -> World:
     return world
 
 
-class Holding(Node):
-    """A coordinator whose settings change, and that is shown what is there when it asks for another look."""
+class ConfigurableNode(CoordinatorNode):
+    """A coordinator whose settings can be changed, and which gets a fresh view when it asks for a poll."""
 
     def __init__(self, world: World, order: Order, store: Store) -> None:
         super().__init__(world, order, store, FakeMandate(term=1))
         self.configure()
         node = ("host", "token")
         self.coordinator = Coordinator(store, lambda: self.settings, lambda: self.mandate, self.events, node)
-        self.looks: list[float] = []
+        self.poll_times: list[float] = []
         self.began: float | None = None
         self.events.poll_again = self._poll_again  # type: ignore[method-assign]
         self.events.event = self._event  # type: ignore[method-assign]
-        self._looking: set[asyncio.Task[None]] = set()
+        self._poll_tasks: set[asyncio.Task[None]] = set()
 
     def configure(self, **settings: Any) -> None:
         account = {
@@ -83,16 +83,16 @@ class Holding(Node):
 
     def _poll_again(self, key: InstanceKey) -> None:
         assert key == self.order.failed
-        task = asyncio.ensure_future(self._look())
-        self._looking.add(task)
-        task.add_done_callback(self._looking.discard)
+        task = asyncio.ensure_future(self._poll())
+        self._poll_tasks.add(task)
+        task.add_done_callback(self._poll_tasks.discard)
 
-    async def _look(self) -> None:
-        self.coordinator.consider(await self.as_it_is())
-        self.looks.append(time.monotonic())
+    async def _poll(self) -> None:
+        self.coordinator.consider(await self.fresh_view())
+        self.poll_times.append(time.monotonic())
 
-    async def as_it_is(self) -> ClusterView:
-        """The cluster with every server polled now, the master too."""
+    async def fresh_view(self) -> ClusterView:
+        """Poll every server, including the master, and return the resulting view of the cluster."""
         began, instances = time.monotonic(), []
         for known in self.order.seen:
             seen = await _observed(known, self.order.login)
@@ -105,12 +105,12 @@ class Holding(Node):
         findings = analyze(topology, AnalysisPolicy())
         return ClusterView(cluster=cluster, instances=topology.instances_of(cluster), findings=findings)
 
-    async def ended(self) -> None:
+    async def wait_until_idle(self) -> None:
         await wait_until_async(lambda: not self.coordinator.busy_clusters, 30)
 
 
 @pytest.fixture
-async def node(world: World, tmp_path: Path) -> AsyncIterator[Holding]:
+async def node(world: World, tmp_path: Path) -> AsyncIterator[ConfigurableNode]:
     order = Order(
         database=tmp_path / "orchestray.db",
         login=login_of(world.topology),
@@ -119,7 +119,7 @@ async def node(world: World, tmp_path: Path) -> AsyncIterator[Holding]:
     )
     store = await Store.open(order.database)
     await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=order.failed))
-    node = Holding(world, order, store)
+    node = ConfigurableNode(world, order, store)
     await node.coordinator.synchronise()
     yield node
     await node.coordinator.stop()
@@ -129,17 +129,19 @@ async def node(world: World, tmp_path: Path) -> AsyncIterator[Holding]:
 # Hold-down
 
 
-async def test_without_a_hold_down_the_recovery_begins_at_once(world: World, node: Holding) -> None:
+async def test_without_a_hold_down_the_recovery_begins_at_once(world: World, node: ConfigurableNode) -> None:
     world.master.kill()
     node.coordinator.consider(await node.view())
     assert node.coordinator.busy_clusters
-    await node.ended()
+    await node.wait_until_idle()
     assert len(world.writable()) == 1
-    assert not node.looks
+    assert not node.poll_times
 
 
-async def test_what_lasts_is_acted_upon_as_soon_as_its_time_has_passed(world: World, node: Holding) -> None:
-    """Nobody reminds the Leader of it: it looks again by itself, and acts on what it sees then."""
+async def test_a_lasting_failure_is_recovered_as_soon_as_the_hold_down_ends(
+    world: World, node: ConfigurableNode
+) -> None:
+    """Nothing prompts the leader: it requests a poll itself, and acts on the result."""
     node.configure(FailureHoldDownMilliseconds=1500)
     world.master.kill()
     view = await node.view()
@@ -148,14 +150,14 @@ async def test_what_lasts_is_acted_upon_as_soon_as_its_time_has_passed(world: Wo
     assert not node.coordinator.busy_clusters
     began = await wait_until_async(lambda: node.began, 20)
     assert began - seen >= 1.5
-    last_look = max(look for look in node.looks if look - seen >= 1.5)
-    assert last_look - seen < 2.3, "not at a reminder of each second"
-    await node.ended()
+    last_poll = max(polled_at for polled_at in node.poll_times if polled_at - seen >= 1.5)
+    assert last_poll - seen < 2.3, "it does not wait for the once-a-second check"
+    await node.wait_until_idle()
     assert len(world.writable()) == 1
 
 
 async def test_a_master_that_is_back_within_the_hold_down_is_not_failed_over(
-    world: World, node: Holding
+    world: World, node: ConfigurableNode
 ) -> None:
     node.configure(FailureHoldDownMilliseconds=5000)
     before = world.state()
@@ -163,10 +165,10 @@ async def test_a_master_that_is_back_within_the_hold_down_is_not_failed_over(
     seen = time.monotonic()
     node.coordinator.consider(await node.view())
     await asyncio.to_thread(world.master.start)
-    assert time.monotonic() - seen < 4, "the test is about one that is back in time"
+    assert time.monotonic() - seen < 4, "the master must be back within the hold-down"
     wait_until(lambda: all(follows(server, world.master) for server in world.replicas), 70)
     await wait_until_async(lambda: time.monotonic() - seen > 5.5, 20)
-    # Now another failure: that it was down once does not shorten the wait.
+    # The earlier outage does not shorten the hold-down of a second failure.
     world.master.kill()
     again = time.monotonic()
     node.coordinator.consider(await node.view())
@@ -179,12 +181,14 @@ async def test_a_master_that_is_back_within_the_hold_down_is_not_failed_over(
     assert world.state() == before
 
 
-async def test_a_failure_that_is_doubted_meanwhile_begins_anew(world: World, node: Holding) -> None:
-    """DeadMaster, then a replica that still replicates (UnreachableMaster), then DeadMaster again."""
+async def test_the_hold_down_restarts_if_the_failure_was_in_doubt_in_between(
+    world: World, node: ConfigurableNode
+) -> None:
+    """The analysis goes from DeadMaster to UnreachableMaster (a replica still replicates) and back."""
     node.configure(FailureHoldDownMilliseconds=1500)
     world.master.kill()
     dead = await node.view()
-    (finding,) = (one for one in dead.findings if one.analyzed_instance_key == node.order.failed)
+    (finding,) = (entry for entry in dead.findings if entry.analyzed_instance_key == node.order.failed)
     doubted = replace(dead, findings=(replace(finding, analysis="UnreachableMaster", actionable=False),))
     node.coordinator.consider(dead)
     until = time.monotonic() + 1.0
@@ -194,11 +198,11 @@ async def test_a_failure_that_is_doubted_meanwhile_begins_anew(world: World, nod
     node.coordinator.consider(dead)
     began = await wait_until_async(lambda: node.began, 20)
     assert began - again >= 1.5
-    await node.ended()
+    await node.wait_until_idle()
 
 
 async def test_evidence_from_before_the_end_of_the_hold_down_is_not_acted_upon(
-    world: World, node: Holding
+    world: World, node: ConfigurableNode
 ) -> None:
     node.configure(FailureHoldDownMilliseconds=300)
     node.events.poll_again = lambda key: None  # type: ignore[method-assign]
@@ -211,17 +215,19 @@ async def test_evidence_from_before_the_end_of_the_hold_down_is_not_acted_upon(
     assert not node.coordinator.busy_clusters
     node.coordinator.consider(await node.view())
     assert node.coordinator.busy_clusters
-    await node.ended()
+    await node.wait_until_idle()
 
 
 # Blocks
 
 
-async def test_a_block_is_listed_and_ends_when_it_is_acknowledged(world: World, node: Holding) -> None:
-    """As in orchestrator: the cluster was recovered, and the failed server was promoted."""
+async def test_a_block_is_listed_and_ends_when_it_is_acknowledged(
+    world: World, node: ConfigurableNode
+) -> None:
+    """As in orchestrator, the block applies: the cluster was just recovered, and its new master fails."""
     world.master.kill()
     node.coordinator.consider(await node.view())
-    await node.ended()
+    await node.wait_until_idle()
     (promoted,) = world.writable()
     (third,) = (server for server in world.replicas if server is not promoted)
     wait_until(lambda: follows(third, promoted))
@@ -231,7 +237,7 @@ async def test_a_block_is_listed_and_ends_when_it_is_acknowledged(world: World, 
     promoted.kill()
     view = await node.view()
     node.coordinator.consider(view)
-    await node.ended()
+    await node.wait_until_idle()
     assert world.writable() == []
     (first,) = await node.recoveries()
     (blocked,) = await node.store.recoveries.blocked(utc_now())
@@ -243,20 +249,20 @@ async def test_a_block_is_listed_and_ends_when_it_is_acknowledged(world: World, 
     assert await node.store.recoveries.blocked(utc_now()) == ()
     node.coordinator.consider(view)
     assert node.coordinator.busy_clusters, "at once, whatever the pause after the blocked attempt"
-    await node.ended()
+    await node.wait_until_idle()
     assert world.writable() == [third]
 
 
-async def test_a_block_that_ends_is_not_outlasted_by_the_pause_between_attempts(
-    world: World, node: Holding
+async def test_a_recovery_is_retried_when_its_block_ends_despite_the_backoff(
+    world: World, node: ConfigurableNode
 ) -> None:
     node.configure(RecoveryPeriodBlockSeconds=4)
     world.master.kill()
     view = await node.view()
     node.coordinator.consider(view)
-    await node.ended()
+    await node.wait_until_idle()
     (first,) = await node.recoveries()
-    assert first.blocked_until == add_seconds(first.recovery_end_timestamp, 4), "from its end"
+    assert first.blocked_until == add_seconds(first.recovery_end_timestamp, 4), "counted from its end"
     tries = 0
 
     async def tried_again() -> bool:
@@ -264,7 +270,7 @@ async def test_a_block_that_ends_is_not_outlasted_by_the_pause_between_attempts(
         node.coordinator.consider(view)
         if node.coordinator.busy_clusters:
             tries += 1
-            await node.ended()
+            await node.wait_until_idle()
         return len(await node.recoveries()) == 2
 
     await wait_until_async(tried_again, 20)
@@ -272,12 +278,14 @@ async def test_a_block_that_ends_is_not_outlasted_by_the_pause_between_attempts(
     assert tries <= 5, "after 1, 2, 4 … s, and when the block ends"
 
 
-async def test_acknowledging_does_not_free_a_cluster_whose_recovery_runs(world: World, node: Holding) -> None:
+async def test_acknowledging_does_not_unlock_a_cluster_with_a_running_recovery(
+    world: World, node: ConfigurableNode
+) -> None:
     world.master.kill()
     view = await node.view()
-    come, go = node.hold_before(StepKind.OPEN, JournalPhase.INTENT)
+    reached, proceed = node.hold_before(StepKind.OPEN, JournalPhase.INTENT)
     node.coordinator.consider(view)
-    await asyncio.wait_for(come.wait(), 20)
+    await asyncio.wait_for(reached.wait(), 20)
     everything = RecoveryFilter()
     assert await node.store.recoveries.acknowledge(everything, owner="t", comment="t", at=utc_now()) == 0
     node.coordinator.acknowledged()
@@ -286,23 +294,23 @@ async def test_acknowledging_does_not_free_a_cluster_whose_recovery_runs(world: 
         another = replace(running, id=0, uid="2:another")
         with pytest.raises(ClusterBusyError, match="has a running recovery"):
             await node.store.recoveries.begin(another, automatic=automatic)
-    go.set()
-    await node.ended()
+    proceed.set()
+    await node.wait_until_idle()
     assert len(world.writable()) == 1
-    assert [one.is_successful for one in await node.recoveries()] == [True]
+    assert [recovery.is_successful for recovery in await node.recoveries()] == [True]
 
 
-# Refusals, and what changes them
+# Refusals, and configuration changes that end them
 
 
-async def test_a_changed_filter_is_in_force_at_once(world: World, node: Holding) -> None:
-    """PromotionIgnoreHostnameFilters of both replicas, then of one: the refusal is not waited out."""
+async def test_a_changed_promotion_filter_takes_effect_at_once(world: World, node: ConfigurableNode) -> None:
+    """The filter matches both replicas, then only one. The retry does not wait for the backoff."""
     first, second = world.replicas
     node.configure(PromotionIgnoreHostnameFilters=[f":{first.port}$", f":{second.port}$"])
     world.master.kill()
     view = await node.view()
     node.coordinator.consider(view)
-    await node.ended()
+    await node.wait_until_idle()
     (refused,) = await node.recoveries()
     assert "matches PromotionIgnoreHostnameFilters" in " ".join(refused.all_errors)
     node.coordinator.consider(view)
@@ -310,16 +318,16 @@ async def test_a_changed_filter_is_in_force_at_once(world: World, node: Holding)
     node.configure(PromotionIgnoreHostnameFilters=[f":{first.port}$"])
     node.coordinator.consider(view)
     assert node.coordinator.busy_clusters
-    await node.ended()
+    await node.wait_until_idle()
     assert world.writable() == [second]
 
 
-async def test_a_server_in_another_data_centre_is_not_promoted_and_the_key_is_named(
-    world: World, node: Holding
+async def test_a_cross_data_center_promotion_is_refused_and_the_setting_is_named(
+    world: World, node: ConfigurableNode
 ) -> None:
     near, far = world.replicas
     places = {world.master.key: "east", near.key: "east", far.key: "west"}
-    seen = tuple(replace(one, data_center=places[one.key]) for one in node.order.seen)
+    seen = tuple(replace(instance, data_center=places[instance.key]) for instance in node.order.seen)
     node.order = replace(node.order, seen=seen)
     node.configure(
         PreventCrossDataCenterMasterFailover=True, PromotionIgnoreHostnameFilters=[f":{near.port}$"]
@@ -333,12 +341,14 @@ async def test_a_server_in_another_data_centre_is_not_promoted_and_the_key_is_na
     assert await node.recover() == near.key
 
 
-# What is registered afterwards
+# Downtimes and records after a recovery
 
 
-async def test_the_lost_are_downtimed_and_the_promoted_is_not_any_more(world: World, node: Holding) -> None:
+async def test_lost_servers_are_downtimed_and_the_promoted_servers_downtime_ends(
+    world: World, node: ConfigurableNode
+) -> None:
     promoted, lost = world.replicas
-    await _downtime(node, promoted.key)
+    await _begin_downtime(node, promoted.key)
     world.master.kill()
     lost.kill()
     view = await node.view()
@@ -350,7 +360,9 @@ async def test_the_lost_are_downtimed_and_the_promoted_is_not_any_more(world: Wo
         assert downtime.ends_at == add_seconds(downtime.begins_at, 365 * 86400)
 
 
-async def test_the_lost_are_downtimed_as_long_as_configured(world: World, node: Holding) -> None:
+async def test_lost_servers_are_downtimed_for_the_configured_time(
+    world: World, node: ConfigurableNode
+) -> None:
     node.configure(MasterFailoverLostInstancesDowntimeMinutes=10)
     world.master.kill()
     await node.recover()
@@ -358,19 +370,19 @@ async def test_the_lost_are_downtimed_as_long_as_configured(world: World, node: 
     assert downtime.ends_at == add_seconds(downtime.begins_at, 600)
 
 
-async def _downtime(node: Holding, key: InstanceKey) -> None:
+async def _begin_downtime(node: ConfigurableNode, key: InstanceKey) -> None:
     now = utc_now()
     ends_at = add_seconds(now, 600)
     downtime = Downtime(key=key, owner="dba", reason="upgrade", begins_at=now, ends_at=ends_at)
     await node.store.registrations.begin_downtime(downtime)
 
 
-async def _downtimes(node: Holding) -> dict[InstanceKey, Downtime]:
-    return {one.key: one for one in await node.store.registrations.downtimes(utc_now())}
+async def _downtimes(node: ConfigurableNode) -> dict[InstanceKey, Downtime]:
+    return {downtime.key: downtime for downtime in await node.store.registrations.downtimes(utc_now())}
 
 
-async def test_a_promotion_that_is_not_applied_moves_the_cluster_and_says_so(
-    world: World, node: Holding
+async def test_an_unapplied_promotion_records_the_new_master_and_reports_it_as_read_only(
+    world: World, node: ConfigurableNode
 ) -> None:
     node.configure(ApplyMySQLPromotionAfterMasterFailover=False)
     world.master.kill()
@@ -384,5 +396,5 @@ async def test_a_promotion_that_is_not_applied_moves_the_cluster_and_says_so(
     (recovery,) = await node.recoveries()
     assert recovery.is_successful
     assert recovery.blocked_until
-    said = await node.said()
+    said = await node.step_messages()
     assert any(line.startswith(f"promoted {promoted} ") and "left it read-only [+" in line for line in said)

@@ -12,8 +12,11 @@ from tests.support.mysql.servers import wait_until
 pytestmark = [pytest.mark.long, pytest.mark.timeout(200)]
 
 
-def watch(cluster, folder):
-    """The hook runs just before the successor is made writable, and so delays only the re-pointing."""
+def watch_with_replicas_paused_at_fencing(cluster, folder):
+    """Start a node whose fence hook pauses the other replicas.
+
+    The hook runs just before the successor is made writable, so it delays only the re-pointing.
+    """
     pids = " ".join(str(server.pid) for server in cluster.servers[2:])
     cluster.synchronise()
     cluster.watch(**UNMANAGED, FenceProcesses=[f"if mkdir {folder}/once; then kill -STOP {pids}; fi"])
@@ -43,10 +46,10 @@ def kill_master_and_successor(cluster, rows):
 
 
 @pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
-def test_the_lagging_replica_replaces_it(request, flavour, tmp_path):
+def test_a_lagging_replica_replaces_the_dead_successor(request, flavour, tmp_path):
     with healing(request.getfixturevalue(flavour)) as cluster:
         old, successor, replica = cluster.servers
-        watch(cluster, tmp_path)
+        watch_with_replicas_paused_at_fencing(cluster, tmp_path)
         with lagging(replica):
             rows = commit(old)
             kill_master_and_successor(cluster, rows)
@@ -59,7 +62,7 @@ def test_the_lagging_replica_replaces_it(request, flavour, tmp_path):
 def test_a_large_backlog_on_a_replica_that_was_left_behind_blocks_the_next_failover(mariadbd, tmp_path):
     with healing(mariadbd, 3) as cluster:
         old, _, holder, behind = cluster.servers
-        watch(cluster, tmp_path)
+        watch_with_replicas_paused_at_fencing(cluster, tmp_path)
         with lagging(holder):
             execute(behind, "STOP REPLICA IO_THREAD")
             rows = commit(old, 1500)
@@ -76,10 +79,10 @@ def test_a_large_backlog_on_a_replica_that_was_left_behind_blocks_the_next_failo
         assert cluster.master() is holder
 
 
-def test_the_advice_counts_relay_logs(mariadbd, tmp_path):
+def test_the_advice_names_the_replica_with_the_most_complete_relay_log(mariadbd, tmp_path):
     with healing(mariadbd, 3) as cluster:
         old, successor, holder, behind = cluster.servers
-        watch(cluster, tmp_path)
+        watch_with_replicas_paused_at_fencing(cluster, tmp_path)
         with lagging(holder):
             rows = commit(old)
             cluster.until(lambda: rows_of(behind) == rows)

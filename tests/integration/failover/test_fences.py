@@ -1,4 +1,4 @@
-"""The fences: what a paused Leader, a hung server or a statement that waits cannot do."""
+"""The fences that stop late statements from a paused leader, on a hung server or behind a lock."""
 
 from __future__ import annotations
 
@@ -39,12 +39,12 @@ from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.long
 
-_CLOSED = ("SET GLOBAL super_read_only = 1",)
+_SET_READ_ONLY = ("SET GLOBAL super_read_only = 1",)
 _TABLE = ("CREATE DATABASE IF NOT EXISTS d", "CREATE TABLE IF NOT EXISTS d.t (id INT PRIMARY KEY)")
 
 
-class Countdown(FakeMandate):
-    """A mandate that ends at a moment, as real ones do."""
+class ExpiringMandate(FakeMandate):
+    """A mandate that expires at a fixed time, as real ones do."""
 
     def __init__(self, term: int, seconds: float) -> None:
         super().__init__(term, seconds)
@@ -58,19 +58,19 @@ class Countdown(FakeMandate):
 
 
 @pytest.fixture(scope="module")
-def the_server(mysqld: Mysqld) -> Iterator[StandaloneServer]:
+def shared_server(mysqld: Mysqld) -> Iterator[StandaloneServer]:
     stage = Stage(mysqld)
     yield stage.server()
     stage.clear()
 
 
 @pytest.fixture
-def server(the_server: StandaloneServer) -> Iterator[StandaloneServer]:
-    """Read-only, as a candidate is, with an empty general log that runs."""
-    the_server.execute(*_CLOSED)
-    start_general_log(the_server)
-    yield the_server
-    the_server.resume()
+def server(shared_server: StandaloneServer) -> Iterator[StandaloneServer]:
+    """Yield a server that is read-only, like a candidate, with an empty and enabled general log."""
+    shared_server.execute(*_SET_READ_ONLY)
+    start_general_log(shared_server)
+    yield shared_server
+    shared_server.resume()
 
 
 def _login(server: StandaloneServer) -> Login:
@@ -80,33 +80,33 @@ def _login(server: StandaloneServer) -> Login:
 async def _session(
     server: StandaloneServer, term: int = 7, seconds: float = 30.0, key: InstanceKey | None = None
 ) -> FencedSession:
-    return await FencedSession.open(key or server.key, _login(server), Countdown(term, seconds))
+    return await FencedSession.open(key or server.key, _login(server), ExpiringMandate(term, seconds))
 
 
 @pytest.fixture
-async def opened() -> AsyncIterator[list[FencedSession]]:
-    """Sessions that the end of the test closes."""
+async def open_sessions() -> AsyncIterator[list[FencedSession]]:
+    """Yield a list of sessions that are closed when the test ends."""
     sessions: list[FencedSession] = []
     yield sessions
     for session in sessions:
         await session.close()
 
 
-def _is_closed(server: StandaloneServer) -> bool:
+def _is_read_only(server: StandaloneServer) -> bool:
     return (server.variable("read_only"), server.variable("super_read_only")) == ("1", "1")
 
 
 # Terms
 
 
-async def test_a_newer_term_ends_the_session_of_an_older_one(
-    server: StandaloneServer, opened: list[FencedSession]
+async def test_a_newer_term_kills_the_session_of_an_older_term(
+    server: StandaloneServer, open_sessions: list[FencedSession]
 ) -> None:
     old = await _session(server, term=7)
-    opened.append(old)
+    open_sessions.append(old)
     await old.act("SET GLOBAL max_connections = 70", step="1")
     new = await _session(server, term=8)
-    opened.append(new)
+    open_sessions.append(new)
     with pytest.raises(LostError):
         await old.act("SET GLOBAL max_connections = 71", step="2")
     with pytest.raises(NewerTermError, match="a newer term than 7"):
@@ -116,64 +116,66 @@ async def test_a_newer_term_ends_the_session_of_an_older_one(
     assert not general_log(server, "max_connections = 71")
 
 
-async def test_a_term_may_take_its_own_place_again(
-    server: StandaloneServer, opened: list[FencedSession]
+async def test_a_term_can_replace_its_own_session(
+    server: StandaloneServer, open_sessions: list[FencedSession]
 ) -> None:
-    """A session can be lost for reasons of its own; the term goes on."""
+    """A session can be lost for unrelated reasons while the term continues."""
     first = await _session(server)
-    opened.append(first)
+    open_sessions.append(first)
     second = await _session(server)
-    opened.append(second)
+    open_sessions.append(second)
     await second.act("SET GLOBAL max_connections = 72", step="1")
     assert server.variable("max_connections") == "72"
 
 
-async def test_a_newer_term_ends_what_still_waits_beside_the_session_of_an_older_one(
-    server: StandaloneServer, opened: list[FencedSession]
+async def test_a_newer_term_also_kills_the_waiting_second_session_of_an_older_term(
+    server: StandaloneServer, open_sessions: list[FencedSession]
 ) -> None:
     old = await _session(server, term=7)
-    beside = await old.second_session()
-    opened += [old, beside]
-    waiting = asyncio.ensure_future(beside.act("DO SLEEP(30)", step="1", timeout=20))
+    secondary = await old.second_session()
+    open_sessions += [old, secondary]
+    waiting = asyncio.ensure_future(secondary.act("DO SLEEP(30)", step="1", timeout=20))
     await wait_until_async(lambda: general_log(server, "SLEEP(30)"))
     with pytest.raises(StatementError, match="still waiting on this server"):
         await old.second_session()
     await old.act("SET GLOBAL max_connections = 81", step="2")
-    opened.append(await _session(server, term=8))
+    open_sessions.append(await _session(server, term=8))
     with pytest.raises(LostError):
         await asyncio.wait_for(waiting, 10)
     assert server.variable("max_connections") == "81"
 
 
-async def test_a_session_beside_does_nothing_once_the_other_has_lost_its_lock(
-    server: StandaloneServer, opened: list[FencedSession]
+async def test_a_second_session_cannot_act_after_the_first_has_lost_its_lock(
+    server: StandaloneServer, open_sessions: list[FencedSession]
 ) -> None:
     session = await _session(server)
-    beside = await session.second_session()
-    opened += [session, beside]
-    await beside.act("SET GLOBAL max_connections = 82", step="1")
+    secondary = await session.second_session()
+    open_sessions += [session, secondary]
+    await secondary.act("SET GLOBAL max_connections = 82", step="1")
     await session.read("SELECT RELEASE_ALL_LOCKS() AS released")
     with pytest.raises(MandateOverError, match="guard stopped"):
-        await beside.act("SET GLOBAL max_connections = 83", step="2")
+        await secondary.act("SET GLOBAL max_connections = 83", step="2")
     assert server.variable("max_connections") == "82"
 
 
-async def test_setups_do_not_fence_each_other(server: StandaloneServer, opened: list[FencedSession]) -> None:
+async def test_setups_do_not_fence_each_other(
+    server: StandaloneServer, open_sessions: list[FencedSession]
+) -> None:
     ours = await _session(server, term=7)
-    opened.append(ours)
+    open_sessions.append(ours)
     other = FakeMandate(term=99)
     other.setup = "another"
-    opened.append(await FencedSession.open(server.key, _login(server), other))
+    open_sessions.append(await FencedSession.open(server.key, _login(server), other))
     await ours.act("SET GLOBAL max_connections = 73", step="1")
     assert server.variable("max_connections") == "73"
 
 
-async def test_without_the_lock_nothing_is_done(
-    server: StandaloneServer, opened: list[FencedSession]
+async def test_a_statement_is_not_executed_without_the_lock(
+    server: StandaloneServer, open_sessions: list[FencedSession]
 ) -> None:
-    """Should a term lose its lock and not its session, the guard in front of the statement stops it."""
+    """If a term loses its lock but keeps its session, the guard before the statement stops it."""
     session = await _session(server)
-    opened.append(session)
+    open_sessions.append(session)
     await session.read("SELECT RELEASE_ALL_LOCKS() AS released")
     with pytest.raises(MandateOverError, match="guard stopped"):
         await session.act("SET GLOBAL max_connections = 74", step="1")
@@ -190,11 +192,11 @@ async def test_a_term_that_has_ended_does_not_even_connect(server: StandaloneSer
 
 
 async def test_a_statement_that_arrives_after_the_deadline_is_not_executed(
-    server: StandaloneServer, opened: list[FencedSession]
+    server: StandaloneServer, open_sessions: list[FencedSession]
 ) -> None:
     async with Proxy(server.key) as proxy:
         session = await _session(server, seconds=0.5, key=proxy.key)
-        opened.append(session)
+        open_sessions.append(session)
         await session.act("SET GLOBAL max_connections = 75", step="1")
         proxy.hold()
         acting = asyncio.ensure_future(session.act("SET GLOBAL max_connections = 76", step="2", timeout=5))
@@ -205,24 +207,24 @@ async def test_a_statement_that_arrives_after_the_deadline_is_not_executed(
     assert server.variable("max_connections") == "75"
 
 
-async def test_an_opening_that_arrives_after_the_deadline_opens_nothing(
-    server: StandaloneServer, opened: list[FencedSession]
+async def test_set_writable_has_no_effect_if_it_arrives_after_the_deadline(
+    server: StandaloneServer, open_sessions: list[FencedSession]
 ) -> None:
     async with Proxy(server.key) as proxy:
         session = await _session(server, seconds=0.6, key=proxy.key)
-        opened.append(session)
-        _before_the_opening(session, proxy.hold)
-        opening = asyncio.ensure_future(session.set_writable(step="3", timeout=5))
+        open_sessions.append(session)
+        _before_set_writable(session, proxy.hold)
+        making_writable = asyncio.ensure_future(session.set_writable(step="3", timeout=5))
         await wait_until_async(lambda: session._mandate.remaining_seconds() < -0.1)
         proxy.let_go()
         with pytest.raises(MandateOverError):
-            await opening
-    assert _is_closed(server)
+            await making_writable
+    assert _is_read_only(server)
     assert general_log(server, "DO IF("), "it did arrive"
 
 
-def _before_the_opening(session: FencedSession, hook: Callable[[], None]) -> None:
-    """Run ``hook`` after the last check and before the opening statement is sent."""
+def _before_set_writable(session: FencedSession, hook: Callable[[], None]) -> None:
+    """Run ``hook`` after the last check, just before the statement that clears read_only is sent."""
     query = session._connection.query
 
     async def hooked(sql: str, *, timeout: float) -> list[list[Row]]:
@@ -233,42 +235,42 @@ def _before_the_opening(session: FencedSession, hook: Callable[[], None]) -> Non
     session._connection.query = hooked  # type: ignore[method-assign]
 
 
-async def test_an_opening_that_waited_on_the_server_until_after_its_deadline_opens_nothing(
-    server: StandaloneServer, opened: list[FencedSession]
+async def test_set_writable_has_no_effect_if_it_waits_on_the_server_past_its_deadline(
+    server: StandaloneServer, open_sessions: list[FencedSession]
 ) -> None:
-    """The statement carries the deadline itself: run without its guard and too late, it changes nothing."""
+    """The statement contains the deadline, so it changes nothing if it runs late, even without its guard."""
     session = await _session(server, seconds=0.5)
-    opened.append(session)
+    open_sessions.append(session)
     await session.set_writable(step="3")
-    assert not _is_closed(server)
+    assert not _is_read_only(server)
     (statement,) = (entry.text for entry in general_log(server, "SET GLOBAL read_only = IF"))
-    server.execute(*_CLOSED)
+    server.execute(*_SET_READ_ONLY)
     await wait_until_async(lambda: session._mandate.remaining_seconds() < 0)
     server.execute("SET SESSION time_zone = '+00:00'", statement)
-    assert _is_closed(server)
+    assert _is_read_only(server)
 
 
 @pytest.mark.parametrize(
     "lock",
     ["FLUSH TABLES WITH READ LOCK", "LOCK INSTANCE FOR BACKUP", "START TRANSACTION WITH CONSISTENT SNAPSHOT"],
 )
-async def test_no_lock_of_others_holds_an_opening_up(
-    server: StandaloneServer, opened: list[FencedSession], lock: str
+async def test_locks_of_other_clients_do_not_delay_set_writable(
+    server: StandaloneServer, open_sessions: list[FencedSession], lock: str
 ) -> None:
     session = await _session(server)
-    opened.append(session)
+    open_sessions.append(session)
     with server.root() as other, other.cursor() as cursor:
         cursor.execute(lock)
         await session.set_writable(step="3", timeout=1.0)
     assert server.variable("read_only") == server.variable("super_read_only") == "0"
 
 
-async def test_a_closing_that_waits_behind_a_lock_gives_up_in_time(
-    server: StandaloneServer, opened: list[FencedSession]
+async def test_set_read_only_behind_a_table_lock_times_out_promptly(
+    server: StandaloneServer, open_sessions: list[FencedSession]
 ) -> None:
-    """The server's answer names the lock, within the statement's own time-out, and nothing happens later."""
+    """The server reports a lock wait timeout before the client's timeout, and nothing happens later."""
     session = await _session(server)
-    opened.append(session)
+    open_sessions.append(session)
     await session.set_writable(step="3")
     server.execute(*_TABLE)
     with server.root() as other, other.cursor() as cursor:
@@ -280,14 +282,14 @@ async def test_a_closing_that_waits_behind_a_lock_gives_up_in_time(
         assert time.monotonic() - began < 1.5
     assert server.variable("super_read_only") == "0"
     await session.set_read_only(step="5")
-    assert _is_closed(server)
+    assert _is_read_only(server)
 
 
-async def test_a_statement_behind_a_metadata_lock_gives_up_in_time(
-    server: StandaloneServer, opened: list[FencedSession]
+async def test_a_statement_behind_a_metadata_lock_times_out(
+    server: StandaloneServer, open_sessions: list[FencedSession]
 ) -> None:
     session = await _session(server)
-    opened.append(session)
+    open_sessions.append(session)
     await session.set_writable(step="3")
     server.execute(*_TABLE)
     with server.root() as other, other.cursor() as cursor:
@@ -298,19 +300,19 @@ async def test_a_statement_behind_a_metadata_lock_gives_up_in_time(
     assert server.query("SHOW TABLES FROM d LIKE 't'")
 
 
-async def test_a_server_that_hangs_with_the_opening_and_wakes_after_the_deadline_stays_closed(
-    server: StandaloneServer, opened: list[FencedSession]
+async def test_a_server_that_hangs_during_set_writable_past_the_deadline_stays_read_only(
+    server: StandaloneServer, open_sessions: list[FencedSession]
 ) -> None:
     session = await _session(server, seconds=0.8)
-    opened.append(session)
-    _before_the_opening(session, server.pause)
+    open_sessions.append(session)
+    _before_set_writable(session, server.pause)
     with pytest.raises(LostError):
         await session.set_writable(step="3", timeout=0.3)
     await wait_until_async(lambda: session._mandate.remaining_seconds() < 0)
     server.resume()
     wait_until(lambda: general_log(server, "DO IF("), describe="the packet is read after all")
     wait_until(lambda: not _sessions_of(server), describe="and its session ends")
-    assert _is_closed(server)
+    assert _is_read_only(server)
     assert not general_log(server, "SET GLOBAL read_only")
 
 
@@ -321,12 +323,12 @@ def _sessions_of(server: StandaloneServer) -> list[int]:
     return [int(row["id"]) for row in rows]
 
 
-# A paused Leader
+# A paused leader
 
 
 @pytest.mark.parametrize("order", ["act", "freeze"])
-def test_a_leader_that_was_stopped_and_goes_on_does_nothing(server: StandaloneServer, order: str) -> None:
-    """Stopped while it holds an idle session, or between the last check and the sending of the statement."""
+def test_a_paused_leader_changes_nothing_after_it_resumes(server: StandaloneServer, order: str) -> None:
+    """It is paused while its session is idle, or between the last check and sending the statement."""
     given = {"port": server.port, "user": server.user, "password": server.password, "term": 7}
     command = [sys.executable, "-m", "tests.support.changes.paused_leader", json.dumps(given)]
     with subprocess.Popen(
@@ -356,15 +358,17 @@ def test_a_leader_that_was_stopped_and_goes_on_does_nothing(server: StandaloneSe
     assert server.variable("max_connections") != "77"
 
 
-async def test_a_living_session_is_kept_alive(server: StandaloneServer, opened: list[FencedSession]) -> None:
+async def test_an_idle_session_is_kept_alive(
+    server: StandaloneServer, open_sessions: list[FencedSession]
+) -> None:
     session = await _session(server)
-    opened.append(session)
+    open_sessions.append(session)
     await asyncio.sleep(3.2)  # three times its wait_timeout
     await session.act("SET GLOBAL max_connections = 78", step="1")
     assert server.variable("max_connections") == "78"
 
 
-# What a recovery leaves in the log
+# A recovery's statements in the general log
 
 
 _HARMLESS = re.compile(
@@ -374,7 +378,7 @@ _HARMLESS = re.compile(
 )
 
 
-async def test_every_changing_statement_says_which_term_and_step_it_belongs_to(
+async def test_every_changing_statement_is_guarded_and_tagged_with_its_term_and_step(
     make_topology: MakeTopology,
 ) -> None:
     world = World(make_topology(replicas=2))
@@ -399,16 +403,18 @@ async def test_every_changing_statement_says_which_term_and_step_it_belongs_to(
         assert all(re.match(r"/\* orchestray term=7 step=\d+ \*/ ", text) for text in changing), changing
         for place, text in enumerate(texts):
             if text in changing:
-                assert texts[place - 1].startswith("DO IF(SYSDATE(6) < "), "each stands behind its guard"
+                assert texts[place - 1].startswith("DO IF(SYSDATE(6) < "), "its guard precedes it"
         changed += changing
     assert any("SET GLOBAL read_only = IF(SYSDATE(6) < " in text for text in changed)
     assert any("CHANGE REPLICATION SOURCE" in text for text in changed)
 
 
-# A candidate that hangs when it is to be opened
+# A candidate that hangs just before it is made writable
 
 
-async def test_a_candidate_that_hangs_before_its_opening_is_passed_over(make_topology: MakeTopology) -> None:
+async def test_a_candidate_that_hangs_before_it_is_made_writable_is_skipped(
+    make_topology: MakeTopology,
+) -> None:
     world = World(make_topology(replicas=2))
     world.create_table()
     world.write(1)
@@ -429,7 +435,7 @@ async def test_a_candidate_that_hangs_before_its_opening_is_passed_over(make_top
     assert outcome.successor == other.key and world.writable() == [other]
 
 
-async def test_a_pause_of_the_leader_before_the_opening_does_not_interrupt_the_failover(
+async def test_a_leader_pause_before_the_promotion_does_not_interrupt_the_failover(
     make_each_topology: MakeTopology,
 ) -> None:
     world = World(make_each_topology(replicas=1, semi_sync=None))
@@ -458,7 +464,7 @@ async def test_sessions_release_their_locks_even_if_closing_them_is_cancelled(
     assert session.closed
 
 
-async def test_a_candidate_that_dies_at_its_opening_counts_as_gone(
+async def test_a_candidate_that_dies_while_it_is_made_writable_is_not_the_successor(
     make_topology: MakeTopology, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(interrupted_promotion, "_RESUME_PATIENCE_SECONDS", 0.3)
@@ -484,6 +490,6 @@ async def test_a_candidate_that_dies_at_its_opening_counts_as_gone(
 
 
 @pytest.mark.parametrize("name", ["a'b", "a b", "", "a;b", "a\nb", "x" * 256])
-def test_a_host_name_that_is_none_never_reaches_a_statement(name: str) -> None:
+def test_an_invalid_host_name_is_rejected_by_quoting(name: str) -> None:
     with pytest.raises(ValueError, match="is not a host name"):
         quoted_host(name)

@@ -1,4 +1,4 @@
-"""A live node: hold-down, places that a query tells, and a configuration that is read again."""
+"""A real node: the hold-down, locations detected by queries, and reloading the configuration."""
 
 from __future__ import annotations
 
@@ -33,29 +33,31 @@ def watched(mysqld: Mysqld) -> Iterator[Watched]:
         ReplicationLagQuery="SELECT 7.9",
         RestartLeaderAfterSeconds=60,
     ) as watched:
-        watched.node.configure(DetectDataCenterQuery=f"SELECT IF(@@port = {_far(watched).port}, 'b0', 'b1')")
+        watched.node.configure(
+            DetectDataCenterQuery=f"SELECT IF(@@port = {_remote_replica(watched).port}, 'b0', 'b1')"
+        )
         watched.node.api("reload-configuration")
         watched.node.wait_settled(watched.topology.master, watched.topology.replicas)
         yield watched
 
 
-def _far(watched: Watched) -> MySQLServer:
+def _remote_replica(watched: Watched) -> MySQLServer:
     return watched.topology.replicas[0]
 
 
-def _place(watched: Watched, server: Any) -> dict[str, Any]:
-    one = watched.node.instances().get(str(server.key), {})
-    return {name: one.get(name) for name in ("DataCenter", "Region", "PhysicalEnvironment")}
+def _location(watched: Watched, server: Any) -> dict[str, Any]:
+    instance = watched.node.instances().get(str(server.key), {})
+    return {name: instance.get(name) for name in ("DataCenter", "Region", "PhysicalEnvironment")}
 
 
-def test_queries_and_patterns_tell_where_servers_are_and_how_far_they_lag(watched: Watched) -> None:
+def test_queries_and_patterns_determine_server_location_and_lag(watched: Watched) -> None:
     for server in watched.topology.servers:
         wanted = {
-            "DataCenter": "b0" if server is _far(watched) else "b1",
-            "Region": "127",  # the query fails, and the pattern's value stays
+            "DataCenter": "b0" if server is _remote_replica(watched) else "b1",
+            "Region": "127",  # the query fails, so the pattern's value is used
             "PhysicalEnvironment": "",
         }
-        wait_until(lambda server=server, wanted=wanted: _place(watched, server) == wanted, 20, str(wanted))
+        wait_until(lambda server=server, wanted=wanted: _location(watched, server) == wanted, 20, str(wanted))
     replica = watched.topology.replicas[0]
 
     def lag() -> object:
@@ -73,8 +75,8 @@ def test_a_master_that_restarts_within_the_hold_down_stays_the_master(watched: W
     found = "DeadMaster: " + str(topology.master.key)
     wait_until(lambda: found in node.said, 10, lambda: node.said)
     topology.master.start()
-    assert time.monotonic() - killed < HOLD_SECONDS, "the test is about one that is back in time"
-    for server in topology.replicas:  # they try again each minute
+    assert time.monotonic() - killed < HOLD_SECONDS, "the master must be back within the hold-down"
+    for server in topology.replicas:  # they retry only once a minute
         server.execute("STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD")
     node.wait_settled(topology.master, topology.replicas, 60)
     wait_until(lambda: time.monotonic() - killed > HOLD_SECONDS + 2, 20)
@@ -84,19 +86,21 @@ def test_a_master_that_restarts_within_the_hold_down_stays_the_master(watched: W
 
 
 def test_a_master_that_stays_dead_is_failed_over_when_the_hold_down_is_over(watched: Watched) -> None:
-    """And to the replica in its data center."""
+    """The replica in the master's data center is promoted, although the remote one is preferred."""
     node, topology = watched.node, watched.topology
     node.configure(RecoverMasterClusterFilters=["*"])
     node.api("reload-configuration")
-    far = _far(watched)
-    (near,) = (one for one in topology.replicas if one is not far)
+    far = _remote_replica(watched)
+    (near,) = (replica for replica in topology.replicas if replica is not far)
     node.api(f"register-candidate/{far.host}/{far.port}/prefer")
     topology.master.kill()
     killed = time.monotonic()
     wait_until(lambda: near.variable("read_only") == "0", 60, lambda: node.said)
     took = time.monotonic() - killed
     assert HOLD_SECONDS <= took < 2 * HOLD_SECONDS, node.said
-    (recovery,) = wait_until(lambda: [one for one in node.api("audit-recovery") if one["IsSuccessful"]], 20)
+    (recovery,) = wait_until(
+        lambda: [entry for entry in node.api("audit-recovery") if entry["IsSuccessful"]], 20
+    )
     assert key_of(recovery["SuccessorKey"]) == str(near.key)
     said = " ".join(step["Message"] for step in node.api(f"audit-recovery-steps/{recovery['UID']}"))
     assert f"candidate {far.key} may not be promoted: PreventCrossDataCenterMasterFailover" in said

@@ -1,6 +1,7 @@
-"""Hooks around real recoveries: when they run, which facts they receive, what follows from their failure.
+"""Hooks in real recoveries: when they run, which values they receive, and what happens if they fail.
 
-The order is that of orchestrator. Where that leaves a cluster blocked or waits for ever, this does not.
+The order is orchestrator's. Unlike there, a failing or hanging hook neither blocks the cluster nor is waited
+for indefinitely.
 """
 
 from __future__ import annotations
@@ -22,13 +23,13 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from services.store.clusters import ClusterRecord
 from services.store.store import Store
-from tests.integration.failover.test_coordinator import Node
-from tests.integration.failover.test_resumption import Scene
+from tests.integration.failover.test_coordinator import CoordinatorNode
+from tests.integration.failover.test_resumption import LeaderScenario
 from tests.support.changes.leader_process import CLUSTER, Order
 from tests.support.changes.recovery_world import FakeMandate, Shared, World, login_of, state_of
 from tests.support.mysql.servers import wait_until, wait_until_async
 
-_LOOK = """
+_PROBE_SCRIPT = """
 import os, sys
 import pymysql
 host, port, user, password, out, event = sys.argv[1:]
@@ -43,7 +44,7 @@ with open(out, "a") as file:
     known = os.environ["ORC_FAILED_PORT"], os.environ.get("ORC_SUCCESSOR_PORT")
     print(event, *known, read_only, receives, file=file)
 """
-"""What a server is like at the moment of a hook: event, failed, successor, read_only, receiver."""
+"""A hook script that logs its event, the failed and successor ports, read_only and the IO thread state."""
 
 
 @pytest.fixture(scope="module")
@@ -62,10 +63,10 @@ async def world(shared: Shared) -> World:
     return world
 
 
-class Hooked:
-    """A node with hooks that note their event, and whatever they echo, in one file."""
+class HookedNode:
+    """A node whose hooks append their event, and anything else they echo, to one file."""
 
-    def __init__(self, node: Node, folder: Path) -> None:
+    def __init__(self, node: CoordinatorNode, folder: Path) -> None:
         self.node = node
         self.folder = folder
         self.noted = folder / "noted"
@@ -76,27 +77,27 @@ class Hooked:
     def lines(self) -> list[str]:
         return self.noted.read_text().splitlines() if self.noted.exists() else []
 
-    async def until(self, line: str) -> None:
+    async def wait_for_line(self, line: str) -> None:
         describe = f"{line!r} in the notes"
         await wait_until_async(lambda: line in self.lines(), 20, lambda: f"{describe}: {self.lines()}")
 
-    def look(self, server: str, event: str) -> str:
-        """A hook that looks at a server, which must not be changed yet, or must be."""
+    def probe(self, server: str, event: str) -> str:
+        """Return a hook command that logs a server's state, to show whether it has been changed yet."""
         script = self.folder / "look.py"
-        script.write_text(_LOOK)
+        script.write_text(_PROBE_SCRIPT)
         account = self.node.world.topology.accounts.orchestray
         return f"{sys.executable} {script} {server} {account.user} '{account.password}' {self.noted} {event}"
 
-    async def said(self) -> list[str]:
-        return await self.node.said()
+    async def step_messages(self) -> list[str]:
+        return await self.node.step_messages()
 
 
-Make = Callable[..., Hooked]
+MakeHookedNode = Callable[..., HookedNode]
 
 
 @pytest.fixture
-async def hooked(world: World, tmp_path: Path) -> AsyncIterator[Make]:
-    """``hooked(lambda h: {"PreFailoverProcesses": […]})``."""
+async def hooked(world: World, tmp_path: Path) -> AsyncIterator[MakeHookedNode]:
+    """Yield a factory that is called as ``hooked(lambda h: {"PreFailoverProcesses": […]})``."""
     order = Order(
         database=tmp_path / "orchestray.db",
         login=login_of(world.topology),
@@ -105,37 +106,37 @@ async def hooked(world: World, tmp_path: Path) -> AsyncIterator[Make]:
     )
     store = await Store.open(order.database)
     await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=order.failed))
-    made: list[Node] = []
+    created: list[CoordinatorNode] = []
 
-    def make(hooks: Callable[[Hooked], dict[str, Any]]) -> Hooked:
-        hooked = Hooked(None, tmp_path)  # type: ignore[arg-type]
-        hooked.node = Node(world, order, store, FakeMandate(term=1))
+    def make(hooks: Callable[[HookedNode], dict[str, Any]]) -> HookedNode:
+        hooked = HookedNode(None, tmp_path)  # type: ignore[arg-type]
+        hooked.node = CoordinatorNode(world, order, store, FakeMandate(term=1))
         settings = tuple(hooks(hooked).items())
-        hooked.node = Node(world, replace(order, settings=settings), store, FakeMandate(term=1))
+        hooked.node = CoordinatorNode(world, replace(order, settings=settings), store, FakeMandate(term=1))
         hooked.node.coordinator._preconditions.recoveries_enabled = True
-        made.append(hooked.node)
+        created.append(hooked.node)
         return hooked
 
     yield make
-    for node in made:
+    for node in created:
         await node.coordinator.stop()
     await store.close()
 
 
-def all_hooks(h: Hooked) -> dict[str, Any]:
+def all_hooks(h: HookedNode) -> dict[str, Any]:
     return {
         "OnFailureDetectionProcesses": [
             h.note("detection {failureType} {failedHost}:{failedPort} {countSlaves}")
         ],
         "PreFailoverProcesses": [
             h.note("pre {isSuccessful} {successorHost} {failureClusterAlias} {autoMasterRecovery}"),
-            h.look(f"127.0.0.1 {h.node.world.replicas[0].port}", "pre"),
+            h.probe(f"127.0.0.1 {h.node.world.replicas[0].port}", "pre"),
         ],
         "FenceProcesses": [
             h.note("fence {failedHost}:{failedPort} {successorHost}:{successorPort}"),
-            h.look("{successorHost} {successorPort}", "fence"),
+            h.probe("{successorHost} {successorPort}", "fence"),
         ],
-        "PostMasterFailoverProcesses": [h.look("{successorHost} {successorPort}", "post-master")],
+        "PostMasterFailoverProcesses": [h.probe("{successorHost} {successorPort}", "post-master")],
         "PostFailoverProcesses": [
             h.note("post {isSuccessful} {instanceType} {lostReplicas} {successorAlias} {recoveryUID}")
         ],
@@ -143,11 +144,13 @@ def all_hooks(h: Hooked) -> dict[str, Any]:
     }
 
 
-async def test_the_hooks_of_a_failover_and_their_order(world: World, hooked: Make) -> None:
+async def test_failover_hooks_run_in_order_and_receive_their_placeholders(
+    world: World, hooked: MakeHookedNode
+) -> None:
     h = hooked(all_hooks)
     world.master.kill()
     view = await h.node.view()
-    named = tuple(replace(one, instance_alias=f"db{one.key.port}") for one in view.instances)
+    named = tuple(replace(instance, instance_alias=f"db{instance.key.port}") for instance in view.instances)
     h.node.coordinator.consider(replace(view, instances=named))
     await wait_until_async(lambda: sum(line.startswith("post") for line in h.lines()) == 2, 30)
     (recovery,) = await h.node.recoveries()
@@ -155,31 +158,33 @@ async def test_the_hooks_of_a_failover_and_their_order(world: World, hooked: Mak
     assert recovery.successor_alias == f"db{promoted.port}"
     lines = h.lines()
     assert f"detection DeadMaster {failed} 2" in lines
-    lines.remove(f"detection DeadMaster {failed} 2")  # beside the others, whenever it is run
+    lines.remove(f"detection DeadMaster {failed} 2")  # it runs concurrently, so its position varies
     assert lines == [
         f"pre false {{successorHost}} {failed} false",
         f"pre {failed.port} None 1 Connecting",  # nothing is stopped yet
         f"fence {failed} {promoted}",
-        f"fence {failed.port} {promoted.port} 1 No",  # stopped, not open yet
-        f"post-master {failed.port} {promoted.port} 0 None",  # open, and no replica any more
+        f"fence {failed.port} {promoted.port} 1 No",  # stopped, not writable yet
+        f"post-master {failed.port} {promoted.port} 0 None",  # writable, and no longer a replica
         f"post true master db{promoted.port} {recovery.uid}",
     ]
-    await wait_until_async(lambda: _said(h, "PostFailoverProcesses 1 of 1 ended"), 10)
-    said = await h.said()
+    await wait_until_async(lambda: _has_step_message(h, "PostFailoverProcesses 1 of 1 ended"), 10)
+    said = await h.step_messages()
     for key in ("PreFailoverProcesses 1 of 2", "FenceProcesses 2 of 2", "PostMasterFailoverProcesses 1 of 1"):
         assert any(line.startswith(f"{key} started: ") for line in said)
         assert any(line.startswith(f"{key} ended in ") and "exit code 0" in line for line in said)
     audit = await h.node.store.audit.page(instance=failed)
-    assert {entry.type for entry in audit} == {"on-failure-detection", "begin-downtime"}  # it is lost
+    assert {entry.type for entry in audit} == {"on-failure-detection", "begin-downtime"}  # the master is lost
     assert any("OnFailureDetectionProcesses 1 of 1 ended" in entry.message for entry in audit)
 
 
-async def _said(h: Hooked, what: str) -> bool:
-    return any(what in line for line in await h.said())
+async def _has_step_message(h: HookedNode, what: str) -> bool:
+    return any(what in line for line in await h.step_messages())
 
 
-async def test_a_detection_is_told_once_however_often_it_is_retried(world: World, hooked: Make) -> None:
-    """And its hook, which hangs, holds nothing up."""
+async def test_detection_hooks_run_once_even_if_the_recovery_is_retried(
+    world: World, hooked: MakeHookedNode
+) -> None:
+    """A detection hook that hangs does not delay the recovery."""
     h = hooked(
         lambda h: {
             "OnFailureDetectionProcesses": [h.note("detection"), "sleep 300"],
@@ -190,19 +195,21 @@ async def test_a_detection_is_told_once_however_often_it_is_retried(world: World
     world.master.kill()
     view = await h.node.view()
     h.node.coordinator.consider(view)
-    await h.until("pre")
+    await h.wait_for_line("pre")
     await wait_until_async(lambda: not h.node.coordinator.busy_clusters, 20)
     (h.folder / "go").touch()
-    other = Node(world, h.node.order, h.node.store, FakeMandate(term=1))  # as after a restart
+    other = CoordinatorNode(world, h.node.order, h.node.store, FakeMandate(term=1))  # as after a restart
     other.coordinator._preconditions.recoveries_enabled = True
     other.coordinator.consider(view)
-    await h.until("post")
+    await h.wait_for_line("post")
     assert sorted(h.lines()) == ["detection", "post", "pre", "pre"]
     await other.coordinator.stop()
 
 
-async def test_a_pre_failover_hook_that_fails_leaves_everything_as_it_was(world: World, hooked: Make) -> None:
-    """It aborts the recovery. Unlike in orchestrator nothing is blocked: another try follows soon."""
+async def test_a_failing_pre_failover_hook_aborts_the_recovery_without_changes(
+    world: World, hooked: MakeHookedNode
+) -> None:
+    """Unlike in orchestrator, the cluster is not blocked, and the recovery is soon retried."""
     h = hooked(
         lambda h: {
             "PreFailoverProcesses": [f"test -e {h.folder}/go", h.note("pre")],
@@ -222,22 +229,25 @@ async def test_a_pre_failover_hook_that_fails_leaves_everything_as_it_was(world:
     assert not recovery.is_running
     assert not recovery.is_successful
     assert recovery.blocked_until == ""
-    assert {one.kind for one in await h.node.store.journal.entries(recovery.uid)} == {FACTS_KIND}, (
+    assert {entry.kind for entry in await h.node.store.journal.entries(recovery.uid)} == {FACTS_KIND}, (
         "nothing was begun"
     )
     assert any(
-        "PreFailoverProcesses 1 of 2 ended" in line and "exit code 1" in line for line in await h.said()
+        "PreFailoverProcesses 1 of 2 ended" in line and "exit code 1" in line
+        for line in await h.step_messages()
     )
     (h.folder / "go").touch()
     until = time.monotonic() + 1.1  # the pause after a first failure is a second
     await wait_until_async(lambda: time.monotonic() > until)
     h.node.coordinator.consider(await h.node.view())
-    await h.until("post")
+    await h.wait_for_line("post")
     assert h.lines() == ["pre", "fence", "post"]
     assert len(world.writable()) == 1
 
 
-async def test_a_pre_failover_hook_that_hangs_is_ended_and_aborts(world: World, hooked: Make) -> None:
+async def test_a_hanging_pre_failover_hook_is_killed_and_aborts_the_recovery(
+    world: World, hooked: MakeHookedNode
+) -> None:
     h = hooked(
         lambda h: {
             "PreFailoverProcesses": [f"sleep 300 & echo $! >{h.folder}/pid; wait"],
@@ -254,7 +264,9 @@ async def test_a_pre_failover_hook_that_hangs_is_ended_and_aborts(world: World, 
     wait_until(lambda: not child.exists() or child.read_text().rpartition(")")[2].split()[0] in "ZX", 5)
 
 
-async def test_a_master_that_is_back_after_a_long_hook_is_not_replaced(world: World, hooked: Make) -> None:
+async def test_a_master_that_is_back_after_a_long_hook_is_not_replaced(
+    world: World, hooked: MakeHookedNode
+) -> None:
     h = hooked(
         lambda h: {
             "PreFailoverProcesses": [
@@ -265,7 +277,7 @@ async def test_a_master_that_is_back_after_a_long_hook_is_not_replaced(world: Wo
     )
     world.master.kill()
     recovering = asyncio.ensure_future(h.node.recover())
-    await h.until("pre")
+    await h.wait_for_line("pre")
     await asyncio.to_thread(world.master.start)
     (h.folder / "go").touch()
     with pytest.raises(ChangeRefusedError, match="is reachable again"):
@@ -273,8 +285,8 @@ async def test_a_master_that_is_back_after_a_long_hook_is_not_replaced(world: Wo
     assert world.writable() == [world.master]
 
 
-def waiting(h: Hooked) -> dict[str, Any]:
-    """A hook that works for as long as the test wants."""
+def waiting_hooks(h: HookedNode) -> dict[str, Any]:
+    """Return hook settings in which the pre-failover hook waits until the test creates the file ``go``."""
     return {
         "PreFailoverProcesses": [h.note("pre"), f"until test -e {h.folder}/go; do sleep 0.02; done"],
         "PostFailoverProcesses": [h.note("post")],
@@ -283,27 +295,27 @@ def waiting(h: Hooked) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("preferred", [0, 1])
-async def test_the_server_that_a_long_hook_registers_is_promoted(
-    preferred: int, world: World, hooked: Make
+async def test_a_candidate_registered_during_a_long_hook_is_promoted(
+    preferred: int, world: World, hooked: MakeHookedNode
 ) -> None:
-    h = hooked(waiting)
+    h = hooked(waiting_hooks)
     world.master.kill()
     recovering = asyncio.ensure_future(h.node.recover())
-    await h.until("pre")
+    await h.wait_for_line("pre")
     h.node.events.registered[world.replicas[preferred].key] = "prefer"
     (h.folder / "go").touch()
     assert await recovering == world.replicas[preferred].key
 
 
-async def test_a_recovery_is_cancelled_while_its_hook_runs(world: World, hooked: Make) -> None:
-    """It does not begin again by itself, and still does on request."""
-    h = hooked(waiting)
+async def test_a_recovery_can_be_cancelled_while_its_hook_runs(world: World, hooked: MakeHookedNode) -> None:
+    """It does not restart automatically, but it can still be requested."""
+    h = hooked(waiting_hooks)
     coordinator = h.node.coordinator
     world.master.kill()
     view = await h.node.view()
     before = world.state()
     coordinator.consider(view)
-    await h.until("pre")
+    await h.wait_for_line("pre")
     (recovery,) = await h.node.recoveries()
     assert not await coordinator.cancel("1:another", "ann")
     assert await coordinator.cancel(recovery.uid, "ann")
@@ -322,13 +334,15 @@ async def test_a_recovery_is_cancelled_while_its_hook_runs(world: World, hooked:
     assert "unsuccessful" not in h.lines()
 
 
-async def test_what_forbids_the_recovery_after_a_long_hook_ends_it(world: World, hooked: Make) -> None:
-    h = hooked(waiting)
+async def test_disabling_recoveries_during_a_long_hook_aborts_the_recovery(
+    world: World, hooked: MakeHookedNode
+) -> None:
+    h = hooked(waiting_hooks)
     world.master.kill()
     view = await h.node.view()
     before = world.state()
     h.node.coordinator.consider(view)
-    await h.until("pre")
+    await h.wait_for_line("pre")
     await h.node.store.registrations.disable_recoveries()
     await h.node.coordinator.synchronise()
     (h.folder / "go").touch()
@@ -338,7 +352,9 @@ async def test_what_forbids_the_recovery_after_a_long_hook_ends_it(world: World,
     assert "recoveries are globally disabled" in recovery.all_errors[0]
 
 
-async def test_a_required_fence_that_fails_undoes_the_recovery(world: World, hooked: Make) -> None:
+async def test_a_failing_required_fence_hook_rolls_the_recovery_back(
+    world: World, hooked: MakeHookedNode
+) -> None:
     h = hooked(
         lambda h: {
             "FenceProcesses": [
@@ -355,16 +371,18 @@ async def test_a_required_fence_that_fails_undoes_the_recovery(world: World, hoo
     before = world.state()
     with pytest.raises(ChangeRefusedError, match="FenceProcesses 2 of 3: exit code 7"):
         await h.node.recover(view)
-    await h.until("unsuccessful false {successorHost}")
+    await h.wait_for_line("unsuccessful false {successorHost}")
     assert h.lines() == ["fence 127.0.0.1", "unsuccessful false {successorHost}"]
     assert world.state() == before
     assert world.writable() == []
     (recovery,) = await h.node.recoveries()
     assert recovery.blocked_until == ""
-    assert any("exit code 7; output: no power" in line for line in await h.said())
+    assert any("exit code 7; output: no power" in line for line in await h.step_messages())
 
 
-async def test_a_fence_of_best_effort_that_fails_is_noted(world: World, hooked: Make) -> None:
+async def test_a_failing_optional_fence_hook_is_recorded_and_the_failover_continues(
+    world: World, hooked: MakeHookedNode
+) -> None:
     h = hooked(
         lambda h: {
             "FenceProcesses": ["exit 7", h.note("second")],
@@ -374,7 +392,7 @@ async def test_a_fence_of_best_effort_that_fails_is_noted(world: World, hooked: 
     )
     world.master.kill()
     promoted = await h.node.recover()
-    await h.until("post")
+    await h.wait_for_line("post")
     assert h.lines() == ["second", "post"]
     assert world.writable() == [world.server(promoted)]
     (recovery,) = await h.node.recoveries()
@@ -382,16 +400,16 @@ async def test_a_fence_of_best_effort_that_fails_is_noted(world: World, hooked: 
     assert recovery.all_errors == (f"{world.master.key} was not fenced: FenceProcesses 1 of 2: exit code 7",)
 
 
-async def test_a_master_that_came_back_during_the_fencing_is_read_only_before_the_candidate_opens(
-    world: World, hooked: Make
+async def test_a_master_that_returns_during_the_fence_hook_is_set_read_only(
+    world: World, hooked: MakeHookedNode
 ) -> None:
-    """Rule 12: the fence said that it had worked, and had not."""
+    """The fence hook reports success, but the old master is running."""
     h = hooked(
         lambda h: {"FenceProcesses": [h.note("fence"), f"until test -e {h.folder}/go; do sleep 0.02; done"]}
     )
     world.master.kill()
     recovering = asyncio.ensure_future(h.node.recover())
-    await h.until("fence")
+    await h.wait_for_line("fence")
     await asyncio.to_thread(world.master.start)
     (h.folder / "go").touch()
     promoted = await recovering
@@ -399,7 +417,9 @@ async def test_a_master_that_came_back_during_the_fencing_is_read_only_before_th
     assert world.master.variable("super_read_only") == "1"
 
 
-async def test_a_refusal_is_an_unsuccessful_failover_and_a_block_is_none(world: World, hooked: Make) -> None:
+async def test_unsuccessful_failover_hooks_run_after_a_refusal_but_not_after_a_block(
+    world: World, hooked: MakeHookedNode
+) -> None:
     h = hooked(
         lambda h: {
             "PostUnsuccessfulFailoverProcesses": [h.note("unsuccessful {failureType} {successorHost}")],
@@ -411,13 +431,13 @@ async def test_a_refusal_is_an_unsuccessful_failover_and_a_block_is_none(world: 
     gone.kill()
     with pytest.raises(ChangeRefusedError, match="rule 3"):
         await h.node.recover()
-    await h.until("unsuccessful DeadMasterAndSomeReplicas {successorHost}")
+    await h.wait_for_line("unsuccessful DeadMasterAndSomeReplicas {successorHost}")
     gone.start()
     wait_until(lambda: state_of(gone)["receives"])
     view = await h.node.view()
     await h.node.recover(view)
     before = h.lines()
-    other = Node(world, h.node.order, h.node.store, FakeMandate(term=1))
+    other = CoordinatorNode(world, h.node.order, h.node.store, FakeMandate(term=1))
     other.coordinator._preconditions.recoveries_enabled = True
     other.coordinator.consider(view)
     await wait_until_async(lambda: any("blocked" in line for line in other.events.said), 20)
@@ -427,25 +447,27 @@ async def test_a_refusal_is_an_unsuccessful_failover_and_a_block_is_none(world: 
 
 
 @pytest.mark.parametrize("required", [True, False])
-async def test_recover_lite_runs_no_hook_but_a_fencing_that_is_required(
-    required: bool, world: World, hooked: Make
+async def test_recover_lite_skips_all_hooks_except_required_fence_hooks(
+    required: bool, world: World, hooked: MakeHookedNode
 ) -> None:
     h = hooked(lambda h: {**all_hooks(h), "FenceProcessesRequired": required})
     world.master.kill()
     view = await h.node.view()
-    finding = next(one for one in view.findings if one.analyzed_instance_key == world.master.key)
+    finding = next(entry for entry in view.findings if entry.analyzed_instance_key == world.master.key)
     promoted = await h.node.coordinator.recover_now(view, finding, skip_hooks=True)
     assert world.writable() == [world.server(promoted)]
     await wait_until_async(lambda: _has_detection(h), 10)
     assert [line.split()[0] for line in h.lines()] == (["fence", "fence"] if required else [])
 
 
-async def _has_detection(h: Hooked) -> bool:
+async def _has_detection(h: HookedNode) -> bool:
     return bool(await h.node.store.detections.page(now="2026-11-23T08:00:00Z"))
 
 
-async def test_hooks_that_follow_are_not_waited_for(world: World, hooked: Make) -> None:
-    """The cluster is free, and the reply given, while they run."""
+async def test_a_recovery_does_not_wait_for_its_post_failover_hooks(
+    world: World, hooked: MakeHookedNode
+) -> None:
+    """The cluster is unlocked and the caller gets its reply while the hooks still run."""
     h = hooked(
         lambda h: {
             "PostMasterFailoverProcesses": [f"until test -e {h.folder}/go; do sleep 0.02; done"],
@@ -459,14 +481,14 @@ async def test_hooks_that_follow_are_not_waited_for(world: World, hooked: Make) 
     assert not recovery.is_running
     assert h.lines() == []
     (h.folder / "go").touch()
-    await h.until(f"post {promoted.port}")
+    await h.wait_for_line(f"post {promoted.port}")
 
 
-# The Leader dies
+# The leader dies
 
 
 @pytest.fixture
-def scene(shared: Shared, tmp_path: Path) -> Scene:
+def scenario(shared: Shared, tmp_path: Path) -> LeaderScenario:
     world = World(shared.topology())
     world.create_table()
     world.write(*range(1, 11))
@@ -479,16 +501,16 @@ def scene(shared: Shared, tmp_path: Path) -> Scene:
         seen=tuple(world.seen.values()),
     )
 
-    async def identify() -> None:
+    async def record_cluster() -> None:
         store = await Store.open(order.database)
         await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=order.failed))
         await store.close()
 
-    asyncio.run(identify())
-    return Scene(world, order, tmp_path)
+    asyncio.run(record_cluster())
+    return LeaderScenario(world, order, tmp_path)
 
 
-def noting(folder: Path) -> tuple[tuple[str, object], ...]:
+def logging_hooks(folder: Path) -> tuple[tuple[str, object], ...]:
     def note(text: str) -> list[str]:
         return [f"echo {text} >>{folder}/noted"]
 
@@ -505,56 +527,68 @@ def noting(folder: Path) -> tuple[tuple[str, object], ...]:
     ("ends_at", "when", "expected"),
     [
         pytest.param(
-            "statement:SET GLOBAL read_only", "after", ["pre", "fence", "post-master", "post"], id="opened"
+            "statement:SET GLOBAL read_only",
+            "after",
+            ["pre", "fence", "post-master", "post"],
+            id="made writable",
         ),
         pytest.param(
             "statement:SET GLOBAL read_only",
             "before",
             ["pre", "fence", "pre", "fence", "post-master", "post", "unsuccessful"],
-            id="fenced, not opened: all of it once more",
+            id="fenced but not writable: all hooks run again",
         ),
         pytest.param("resolve", "after", ["pre", "fence", "post-master", "post"], id="ended, hooks not run"),
     ],
 )
 @pytest.mark.long
-def test_hooks_are_run_by_the_next_term_where_the_leader_died(
-    scene: Scene, ends_at: str, when: str, expected: list[str]
+def test_the_next_term_runs_the_remaining_hooks_after_the_leader_dies(
+    scenario: LeaderScenario, ends_at: str, when: str, expected: list[str]
 ) -> None:
-    settings = noting(scene.folder)
-    code, _ = scene.run(ends_at=ends_at, when=when, settings=settings)
+    settings = logging_hooks(scenario.folder)
+    code, _ = scenario.run(ends_at=ends_at, when=when, settings=settings)
     assert code == -signal.SIGKILL
-    _, report = scene.run(settings=settings, lives_until=scene.folder / "done")
+    _, report = scenario.run(settings=settings, lives_until=scenario.folder / "done")
     assert report["error"] == ""
-    promoted = scene.assert_sound()
-    lines = (scene.folder / "noted").read_text().splitlines()
-    # The hook of the one that was voided runs beside the recovery that follows.
+    promoted = scenario.assert_sound()
+    lines = (scenario.folder / "noted").read_text().splitlines()
+    # The hook of the abandoned recovery runs concurrently with the next recovery.
     assert sorted(line.split()[0] for line in lines) == sorted(expected)
-    recoveries, _, said = scene.store()
+    recoveries, _, said = scenario.store()
     assert f"post-master DeadMaster {promoted.port}" in lines
-    assert any(line == f"post 2 {one.uid}" for line in lines for one in recoveries if one.is_successful)
+    assert any(
+        line == f"post 2 {recovery.uid}"
+        for line in lines
+        for recovery in recoveries
+        if recovery.is_successful
+    )
     assert any("PostFailoverProcesses 2 of 2 ended" in line for line in said)
-    third, _ = scene.run(settings=settings)
+    third, _ = scenario.run(settings=settings)
     assert third == 0
-    assert (scene.folder / "noted").read_text().splitlines() == lines, "once they have run, they have"
+    assert (scenario.folder / "noted").read_text().splitlines() == lines, "hooks are not run again"
 
 
 @pytest.mark.long
-def test_a_leader_that_dies_during_a_long_hook_leaves_nothing_changed(scene: Scene) -> None:
-    """The hook has gone on without it. The next term runs it again, and recovers."""
-    once = scene.folder / "once"
+def test_a_leader_that_dies_during_a_long_hook_leaves_nothing_changed(scenario: LeaderScenario) -> None:
+    """The hook continues without the leader. The next term runs it again and recovers the cluster."""
+    once = scenario.folder / "once"
     dying = (
-        f"test -e {once} || {{ touch {once}; kill -9 $PPID; sleep 0.3; echo alone >>{scene.folder}/noted; }}"
+        f"test -e {once} || {{ touch {once}; kill -9 $PPID; sleep 0.3; "
+        f"echo alone >>{scenario.folder}/noted; }}"
     )
-    hooks = (*noting(scene.folder), ("PreFailoverProcesses", [dying, f"echo pre >>{scene.folder}/noted"]))
-    before = scene.world.state()
-    code, _ = scene.run(settings=hooks)
+    hooks = (
+        *logging_hooks(scenario.folder),
+        ("PreFailoverProcesses", [dying, f"echo pre >>{scenario.folder}/noted"]),
+    )
+    before = scenario.world.state()
+    code, _ = scenario.run(settings=hooks)
     assert code == -signal.SIGKILL
-    assert scene.world.state() == before
-    _, report = scene.run(settings=hooks, lives_until=scene.folder / "done")
+    assert scenario.world.state() == before
+    _, report = scenario.run(settings=hooks, lives_until=scenario.folder / "done")
     assert report["error"] == ""
-    scene.assert_sound()
-    recoveries, _, said = scene.store()
-    assert sorted(one.is_successful for one in recoveries) == [False, True]
+    scenario.assert_sound()
+    recoveries, _, said = scenario.store()
+    assert sorted(recovery.is_successful for recovery in recoveries) == [False, True]
     assert any("it was interrupted before a server was promoted" in line for line in said)
-    lines = [line.split()[0] for line in (scene.folder / "noted").read_text().splitlines()]
+    lines = [line.split()[0] for line in (scenario.folder / "noted").read_text().splitlines()]
     assert lines == ["alone", "pre", "fence", "post-master", "post"]

@@ -1,4 +1,4 @@
-"""Hooks run by the Leader of a live node: what they inherit from a Ray actor, and what they do not."""
+"""Hooks run by the leader of a real node: what they inherit from a Ray actor, and what they must not."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.integration.conftest import MakeNode
 from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import settings_of
 
-_LOOK = (
+_DUMP_PROCESS_STATE = (
     "env >{folder}/env; ls -l /proc/self/fd >{folder}/fds; grep ^Sig /proc/self/status >{folder}/signals; "
     "touch {folder}/looked"
 )
@@ -20,13 +20,18 @@ _LOOK = (
 
 @pytest.mark.long
 @pytest.mark.timeout(240)
-def test_the_hooks_of_a_live_node(make_node: MakeNode, make_topology: MakeTopology, tmp_path: Path) -> None:
+def test_hooks_of_a_real_node_are_logged_and_inherit_no_secrets_files_or_signal_masks(
+    make_node: MakeNode, make_topology: MakeTopology, tmp_path: Path
+) -> None:
     topology = make_topology(replicas=2)
     account = topology.accounts.orchestray
     noted = tmp_path / "noted"
     hooks = {
         "OnFailureDetectionProcesses": [f"echo 'Detected {{failureType}} on {{failureCluster}}' >>{noted}"],
-        "PreFailoverProcesses": [_LOOK.format(folder=tmp_path), f"echo 'pre {{notAPlaceholder}}' >>{noted}"],
+        "PreFailoverProcesses": [
+            _DUMP_PROCESS_STATE.format(folder=tmp_path),
+            f"echo 'pre {{notAPlaceholder}}' >>{noted}",
+        ],
         "PostMasterFailoverProcesses": ["sleep 300"],
         "PostFailoverProcesses": [f'echo "now {{successorHost}}:{{successorPort}}" >>{noted}', "exit 9"],
         "HookTimeoutSeconds": 2,
@@ -40,11 +45,11 @@ def test_the_hooks_of_a_live_node(make_node: MakeNode, make_topology: MakeTopolo
     node.wait_settled(topology.master, topology.replicas, 90)
     topology.master.kill()
 
-    def now() -> str | None:
+    def promotion_line() -> str | None:
         lines = noted.read_text().splitlines() if noted.exists() else []
         return next((line for line in lines if line.startswith("now ")), None)
 
-    promoted = wait_until(now, 60, lambda: node.said).removeprefix("now ")
+    promoted = wait_until(promotion_line, 60, lambda: node.said).removeprefix("now ")
     assert promoted in {str(server.key) for server in topology.replicas}
     detected = f"Detected DeadMaster on {topology.master.key}"
     assert noted.read_text().splitlines() in (

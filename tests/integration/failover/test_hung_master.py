@@ -1,7 +1,7 @@
-"""A hung master (SIGSTOP): receivers that hang in their connect, and a master that wakes up in the middle.
+"""A hung master (SIGSTOP): IO threads that hang while connecting, and a master that resumes mid-failover.
 
-Having issued the STOP is enough for a promotion; its return is awaited
-before that replica is re-pointed. Who finds out that a master hangs is in ``test_witness.py``.
+A promotion only needs the STOP to have been issued. It must have returned before that replica is re-pointed.
+Detecting a hung master is tested in ``tests/integration/silent_master/test_witness.py``.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def shared(mysqld: Mysqld, request: pytest.FixtureRequest) -> Iterator[Shared]:
 
 @pytest.fixture
 async def world(shared: Shared) -> World:
-    """One master and three replicas, lossless, with a row that everybody has."""
+    """Return a master and three replicas with lossless semi-sync, and one row on all of them."""
     world = World(shared.topology())
     world.create_table()
     world.write(1)
@@ -43,28 +43,28 @@ async def world(shared: Shared) -> World:
     return world
 
 
-def hang(world: World) -> None:
-    """SIGSTOP; from now on it is seen to be silent."""
+def hang_master(world: World) -> None:
+    """Pause the master with SIGSTOP, and record it as silent."""
     world.master.pause()
     world.register(world.master, last_check_outcome=CheckOutcome.SILENT)
 
 
 def hang_in_connect(*servers: MySQLServer) -> None:
-    """Restart their receivers, while the master hangs."""
+    """Restart the IO threads of these servers while the master hangs, so that they hang while connecting."""
     for server in servers:
         server.execute("STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD")
-        wait_until(lambda server=server: _receiver(server) == "Connecting")
+        wait_until(lambda server=server: _io_thread_state(server) == "Connecting")
 
 
-def _receiver(server: MySQLServer) -> str:
+def _io_thread_state(server: MySQLServer) -> str:
     return str(server.query("SHOW REPLICA STATUS")[0]["Replica_IO_Running"])
 
 
 class Client:
-    """A session that writes one row and remembers what it was told."""
+    """A client that inserts one row in a thread and records the result."""
 
     def __init__(self, world: World, row: int) -> None:
-        self.said = ""
+        self.result = ""
         self._thread = threading.Thread(target=self._write, args=(world, row), daemon=True)
         self._thread.start()
 
@@ -74,18 +74,18 @@ class Client:
             with connect(world.master, account, timeout_seconds=30) as session, session.cursor() as cursor:
                 cursor.execute(f"INSERT INTO app.t VALUES ({row})")
         except Exception as error:
-            self.said = repr(error)
+            self.result = repr(error)
         else:
-            self.said = "acknowledged"
+            self.result = "acknowledged"
 
     @property
-    def waits(self) -> bool:
+    def is_waiting(self) -> bool:
         return self._thread.is_alive()
 
-    def end(self) -> str:
+    def wait_for_result(self) -> str:
         self._thread.join(10)
-        assert not self.waits
-        return self.said
+        assert not self.is_waiting
+        return self.result
 
 
 def waiting_for_acknowledgement(server: MySQLServer) -> int:
@@ -95,35 +95,35 @@ def waiting_for_acknowledgement(server: MySQLServer) -> int:
     return int(rows[0]["n"])
 
 
-async def test_all_receivers_believe_in_it_and_another_is_promoted(world: World) -> None:
-    hang(world)
+async def test_a_hung_master_is_replaced_while_all_io_threads_still_appear_connected(world: World) -> None:
+    hang_master(world)
     outcome = await world.recover()
     world.master.kill()
     world.assert_sound(outcome, rows=(1,))
 
 
-async def test_rule_3_receivers_that_hang_in_their_connects_are_stopped_and_re_pointed(world: World) -> None:
-    """All of them: none can acknowledge once its STOP is issued, and none is lost."""
-    hang(world)
+async def test_io_threads_that_hang_while_connecting_are_stopped_and_repointed(world: World) -> None:
+    """No replica can acknowledge after its STOP is issued, and no replica is lost."""
+    hang_master(world)
     hang_in_connect(*world.replicas)
     outcome = await world.recover()
     world.master.kill()
     world.assert_sound(outcome, rows=(1,))
-    opening = world.journal.order(StepKind.OPEN, JournalPhase.INTENT)
+    promotion = world.journal.order(StepKind.OPEN, JournalPhase.INTENT)
     assert all(
-        world.journal.order(StepKind.STOP_RECEIVER, phase) < opening
+        world.journal.order(StepKind.STOP_RECEIVER, phase) < promotion
         for phase in (JournalPhase.INTENT, JournalPhase.DONE)
     )
 
 
 @pytest.mark.long
-async def test_an_aborted_recovery_has_all_receivers_running_again(world: World) -> None:
-    """Also those whose STOP has not returned yet."""
-    hang(world)
+async def test_an_aborted_recovery_restarts_all_io_threads(world: World) -> None:
+    """This includes IO threads whose STOP has not returned yet."""
+    hang_master(world)
     hang_in_connect(*world.replicas[:2])
     before = world.state(*world.replicas)
 
-    async def wake_up_with_more() -> None:
+    async def resume_with_extra_transaction() -> None:
         world.master.resume()
         await asyncio.to_thread(
             world.master.execute,
@@ -132,7 +132,7 @@ async def test_an_aborted_recovery_has_all_receivers_running_again(world: World)
             "SET GLOBAL rpl_semi_sync_source_enabled = 1",
         )
 
-    world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, wake_up_with_more)
+    world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, resume_with_extra_transaction)
     outcome = await world.recover()
     assert not outcome.has_successor
     assert "it is reachable again and has 1 extra transaction" in outcome.errors[0]
@@ -142,18 +142,18 @@ async def test_an_aborted_recovery_has_all_receivers_running_again(world: World)
         wait_until(lambda server=server: world.rows(server) == {1, 2})
 
 
-async def test_a_receiver_that_was_told_to_stop_acknowledges_nothing_when_its_master_wakes(
+async def test_a_stopping_io_thread_acknowledges_nothing_when_its_master_resumes(
     world: World,
 ) -> None:
-    """What makes it safe to promote before the STOP has returned."""
+    """This is what makes it safe to promote before the STOP has returned."""
     first, *others = world.replicas
     for server in world.replicas:
         server.execute("STOP REPLICA IO_THREAD")
     client = Client(world, 2)
     wait_until(lambda: waiting_for_acknowledgement(world.master) == 1)
-    hang(world)
+    hang_master(world)
     first.execute("START REPLICA IO_THREAD")
-    wait_until(lambda: _receiver(first) == "Connecting")
+    wait_until(lambda: _io_thread_state(first) == "Connecting")
     had = first.query("SHOW REPLICA STATUS")[0]["Retrieved_Gtid_Set"]
     stop = threading.Thread(target=first.execute, args=("STOP REPLICA IO_THREAD",), daemon=True)
     stop.start()
@@ -164,16 +164,16 @@ async def test_a_receiver_that_was_told_to_stop_acknowledges_nothing_when_its_ma
     channel = first.query("SHOW REPLICA STATUS")[0]
     assert (channel["Replica_IO_Running"], channel["Retrieved_Gtid_Set"]) == ("No", had)
     wait_until(lambda: world.master.status("Rpl_semi_sync_source_clients") == "0")
-    assert client.waits, "nobody acknowledged it"
+    assert client.is_waiting, "no replica acknowledged it"
     others[0].execute("START REPLICA IO_THREAD")
-    assert client.end() == "acknowledged"
+    assert client.wait_for_result() == "acknowledged"
 
 
-# It wakes up in the middle
+# The master resumes during the failover
 
 
-async def test_rule_12_one_that_wakes_before_the_opening_is_fenced_before_it(world: World) -> None:
-    hang(world)
+async def test_a_master_that_resumes_before_the_promotion_is_fenced_first(world: World) -> None:
+    hang_master(world)
 
     async def wake_up() -> None:
         world.master.resume()
@@ -185,15 +185,15 @@ async def test_rule_12_one_that_wakes_before_the_opening_is_fenced_before_it(wor
     assert world.writable() == [promoted]
 
 
-async def test_rule_12_a_commit_that_waits_on_one_that_wakes_is_told_nothing_and_the_recovery_is_undone(
+async def test_a_pending_commit_on_a_resumed_master_is_killed_and_the_recovery_is_undone(
     world: World,
 ) -> None:
-    """The write reached no replica: nobody may be told that it is done, and the master keeps it."""
+    """The write reached no replica, so the client must not get an OK, and the master must keep the write."""
     for server in world.replicas:
         server.execute("STOP REPLICA IO_THREAD")
     client = Client(world, 2)
     wait_until(lambda: waiting_for_acknowledgement(world.master) == 1)
-    hang(world)
+    hang_master(world)
     for server in world.replicas:
         server.execute("START REPLICA IO_THREAD")
 
@@ -203,7 +203,7 @@ async def test_rule_12_a_commit_that_waits_on_one_that_wakes_is_told_nothing_and
     world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, wake_up)
     outcome = await world.recover()
     assert not outcome.has_successor
-    assert "Lost connection" in client.end()
+    assert "Lost connection" in client.wait_for_result()
     assert world.writable() == [world.master]
     assert world.master.variable("rpl_semi_sync_source_enabled") == "1"
     for server in world.replicas:
@@ -211,9 +211,9 @@ async def test_rule_12_a_commit_that_waits_on_one_that_wakes_is_told_nothing_and
         wait_until(lambda server=server: world.rows(server) == {1, 2})
 
 
-async def test_one_that_wakes_after_the_opening_acknowledges_nothing(world: World) -> None:
-    """Its receivers are stopped: what clients still send it waits, until it is fenced."""
-    hang(world)
+async def test_a_master_that_resumes_after_the_promotion_acknowledges_no_writes(world: World) -> None:
+    """Its replicas' IO threads are stopped, so new writes wait until the master is fenced."""
+    hang_master(world)
     clients: list[Client] = []
 
     async def wake_up() -> None:
@@ -225,19 +225,19 @@ async def test_one_that_wakes_after_the_opening_acknowledges_nothing(world: Worl
     outcome = await world.recover()
     assert outcome.has_successor
     promoted = world.server(outcome.successor)
-    assert clients[0].waits
+    assert clients[0].is_waiting
     for server in world.replicas:
         if server is not promoted:
             wait_until(lambda server=server: follows(server, promoted))
     assert 99 not in world.rows(promoted)
     world.master.kill()
-    assert clients[0].end() != "acknowledged"
+    assert clients[0].wait_for_result() != "acknowledged"
 
 
 @pytest.mark.long
-async def test_what_a_dead_leader_left_while_stops_were_under_way_is_put_back(world: World) -> None:
-    """A later term ends the sessions of the earlier one and waits for what they had asked for."""
-    hang(world)
+async def test_the_next_term_rolls_back_io_thread_stops_that_a_dead_leader_left_pending(world: World) -> None:
+    """The later term kills the earlier term's connections and waits for their statements to finish."""
+    hang_master(world)
     hang_in_connect(*world.replicas)
     before = world.state(*world.replicas)
 

@@ -44,12 +44,17 @@ def world(make_world):
     return make_world()
 
 
-def log_end(server):
+def binlog_end_position(server):
     return server.query(dialect(server).binary_log_status)[0]["Position"]
 
 
 def await_received(world, *servers):
-    wait_until(lambda: all(channel(one)["Read_Source_Log_Pos"] == log_end(world.master) for one in servers))
+    wait_until(
+        lambda: all(
+            channel(replica)["Read_Source_Log_Pos"] == binlog_end_position(world.master)
+            for replica in servers
+        )
+    )
 
 
 def write_unacknowledged(world, row):
@@ -63,14 +68,14 @@ async def kill_master(world):
 
 
 def rehearsal(world):
-    replicas = [world.seen[one.key] for one in world.replicas]
+    replicas = [world.seen[replica.key] for replica in world.replicas]
     return rehearse(
         "c", world.seen[world.master.key], replicas, PromotionPolicy(), tuple(world.seen.values())
     )
 
 
 async def test_a_stopped_sql_thread_stays_stopped(world):
-    stopped, other = sorted(world.replicas, key=lambda one: one.key)
+    stopped, other = sorted(world.replicas, key=lambda replica: replica.key)
     world.stop_appliers(stopped)
     world.master.execute("DROP TABLE app.t")
     await_received(world, stopped, other)
@@ -101,15 +106,15 @@ async def test_an_sql_thread_that_waits_for_semi_sync_replicas_is_unblocked(worl
     new.execute("INSERT INTO app.t VALUES (41)", timeout_seconds=5)
 
 
-async def test_a_downtimed_replica_is_passed_over(world):
-    downtimed, other = sorted(world.replicas, key=lambda one: one.key)
+async def test_a_downtimed_replica_is_not_promoted(world):
+    downtimed, other = sorted(world.replicas, key=lambda replica: replica.key)
     world.write(1)
     await kill_master(world)
     world.register(downtimed, is_downtimed=True, promotion_rule="prefer")
     assert world.assert_sound(await world.recover(), rows=(1,)) is other
 
 
-async def test_a_refusal_keeps_the_only_copy_until_its_sql_thread_is_started(world):
+async def test_failover_is_refused_until_the_replica_with_the_only_copy_starts_its_sql_thread(world):
     stopped, _ = world.replicas
     world.only_receives(stopped)
     world.stop_appliers(stopped)
@@ -131,43 +136,43 @@ async def test_a_refusal_does_not_roll_back_a_replica_that_was_dead_all_along(wo
     assert f"{dead.key}: {dead.key}" not in "".join(world.journal.said)
 
 
-async def test_an_unacknowledged_surplus_of_a_delayed_replica_is_discarded(world):
-    late, other = world.replicas
-    stop_acknowledging(late)
-    delay(late)
+async def test_unacknowledged_extra_transactions_on_a_delayed_replica_are_discarded(world):
+    delayed, other = world.replicas
+    stop_acknowledging(delayed)
+    delay(delayed)
     world.write(1)
-    world.only_receives(late)
+    world.only_receives(delayed)
     write_unacknowledged(world, 2)
-    await_received(world, late)
+    await_received(world, delayed)
     await kill_master(world)
     outcome = await world.recover()
     assert (outcome.successor, outcome.failures, outcome.abandoned) == (other.key, {}, "")
-    assert (channel(late)["SQL_Delay"], world.rows(late)) == (3600, set())
-    reconfigure(late, dialect(late).change_options({"DELAY": "0"}))
+    assert (channel(delayed)["SQL_Delay"], world.rows(delayed)) == (3600, set())
+    reconfigure(delayed, dialect(delayed).change_options({"DELAY": "0"}))
     world.assert_sound(outcome, rows=(1,))
 
 
-async def test_an_acknowledged_surplus_is_given_up_only_by_force(world):
-    late, other = world.replicas
-    delay(late)
-    world.only_receives(late)
+async def test_acknowledged_transactions_only_on_a_delayed_replica_are_lost_only_by_force(world):
+    delayed, other = world.replicas
+    delay(delayed)
+    world.only_receives(delayed)
     world.write(1)
     await kill_master(world)
     assert "--accept-loss" in (await world.recover()).refusal.way
     outcome = await world.recover(FORCED)
-    assert (outcome.successor, set(outcome.failures)) == (other.key, {late.key})
+    assert (outcome.successor, set(outcome.failures)) == (other.key, {delayed.key})
     assert outcome.abandoned
     other.execute("INSERT INTO app.t VALUES (2)", timeout_seconds=3)
 
 
 async def test_the_only_replica_is_promoted_on_request_although_it_is_delayed(make_world):
     world = make_world(replicas=1)
-    (late,) = world.replicas
-    delay(late)
+    (delayed,) = world.replicas
+    delay(delayed)
     world.write(1, 2)
     await kill_master(world)
-    assert f"-d {late.key} --accept-loss" in (await world.recover()).refusal.way
-    world.assert_sound(await world.recover(replace(FORCED, designated=late.key)), rows=(1, 2))
+    assert f"-d {delayed.key} --accept-loss" in (await world.recover()).refusal.way
+    world.assert_sound(await world.recover(replace(FORCED, designated=delayed.key)), rows=(1, 2))
 
 
 async def test_a_filtered_replica_is_not_used_to_catch_up(world):
@@ -183,7 +188,7 @@ async def test_a_filtered_replica_is_not_used_to_catch_up(world):
 
 
 @pytest.mark.parametrize("is_seen", [True, False], ids=["predicted", "after the last poll"])
-async def test_a_relay_log_that_the_new_master_has_purged_is_kept(world, is_seen):
+async def test_a_relay_log_is_kept_if_the_new_master_has_purged_its_transactions(world, is_seen):
     slow, fresh = world.replicas
     world.stop_appliers(slow)
     world.write(1, 2)
@@ -295,14 +300,14 @@ async def test_another_replica_acknowledges_if_the_planned_one_dies(make_world):
     world.assert_sound(outcome, rows=(1, 2), lost=[dies])
 
 
-async def test_a_partly_received_transaction_delays_nothing(make_world):
+async def test_a_partly_received_transaction_does_not_delay_the_failover(make_world):
     world = make_world(options={"max-allowed-packet": "64M"})
     world.master.execute("CREATE TABLE app.big (id INT PRIMARY KEY, text LONGBLOB)")
     world.master.execute("INSERT INTO app.t VALUES " + ", ".join(f"({row})" for row in range(400)))
     await_received(world, *world.replicas)
     await world.look()
-    for one in world.replicas:  # only what fits into the socket buffers is sent
-        one.pause()
+    for replica in world.replicas:  # only what fits into the socket buffers is sent
+        replica.pause()
 
     def write_large():
         with suppress(pymysql.MySQLError):
@@ -323,9 +328,9 @@ async def test_a_partly_received_transaction_delays_nothing(make_world):
     )
     world.master.kill()
     await writing
-    for one in world.replicas:
-        one.resume()
-    wait_until(lambda: all(channel(one)["Read_Source_Log_Pos"] > 100_000 for one in world.replicas))
+    for replica in world.replicas:
+        replica.resume()
+    wait_until(lambda: all(channel(replica)["Read_Source_Log_Pos"] > 100_000 for replica in world.replicas))
     began = time.monotonic()
     outcome = await world.recover()
     assert time.monotonic() - began < 15
@@ -355,7 +360,7 @@ async def test_a_promotion_is_announced_while_a_replica_is_slow_to_follow(world)
     wait_until(lambda: follows(slow, chosen))
 
 
-async def test_a_replica_that_hangs_while_it_stops_is_given_up(world):
+async def test_stopping_replication_on_a_hung_replica_times_out(world):
     replica = world.replicas[0]
     env = world.environment()
     env = replace(env, timing=replace(env.timing, stop=1.0))

@@ -1,4 +1,4 @@
-"""On a busy node, polls and views from before a failover arrive after it. They must start nothing."""
+"""Polls and views from before a failover can arrive after it on a busy node. They must start nothing."""
 
 import signal
 import time
@@ -13,9 +13,7 @@ from tests.support.nodes.live_node import live_node
 NO_BLOCK = {"RecoveryPeriodBlockSeconds": 0, "RecoveryPeriodBlockMinutes": 0}
 
 
-async def test_a_view_and_polls_from_before_a_failover_start_no_recovery_and_raise_no_finding(
-    make_cluster, tmp_path
-):
+async def test_stale_views_and_polls_start_no_second_recovery(make_cluster, tmp_path):
     world = make_cluster()
     async with live_node(world.topology, tmp_path, **NO_BLOCK) as node:
         views, polls, consider, observe = [], [], node.coordinator.consider, node.inventory.observe

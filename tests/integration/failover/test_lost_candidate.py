@@ -49,7 +49,7 @@ async def hang_candidate(world, monkeypatch):
     assert world.replicas[1].variable("read_only") == "1"
 
 
-async def test_the_failover_waits_for_the_candidate_and_is_then_repeated(world, monkeypatch):
+async def test_the_failover_waits_for_a_hung_candidate_and_is_then_repeated(world, monkeypatch):
     await kill_master(world)
     before = world.state()
     await hang_candidate(world, monkeypatch)
@@ -80,7 +80,7 @@ async def test_a_forced_failover_promotes_another_replica(world, monkeypatch):
 
 
 @pytest.mark.parametrize("has_only_copy", [False, True])
-async def test_a_candidate_whose_host_is_lost_counts_as_the_master_unless_it_has_the_only_copy(
+async def test_an_unreachable_candidate_counts_as_the_master_unless_it_has_the_only_copy(
     world, monkeypatch, has_only_copy
 ):
     lost, other = world.replicas

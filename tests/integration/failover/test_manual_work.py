@@ -1,4 +1,4 @@
-"""A DBA switches, reloads and tidies up by hand, in ways that leave traces which could mislead the node."""
+"""Manual switchovers, reloads and clean-ups by a DBA, which leave traces that could mislead the node."""
 
 import pytest
 
@@ -77,7 +77,7 @@ def test_a_promotion_that_leaves_a_stopped_channel_is_followed(program, has_cras
         assert rows <= rows_of(cluster.master(others))
 
 
-def test_a_promoted_server_keeps_its_semi_sync_replica_before_the_promotion_is_followed(program):
+def test_a_manually_promoted_server_keeps_its_semi_sync_replica(program):
     with healing(program, 3) as cluster:
         old, new, moved, _ = cluster.servers
         cluster.watch(**QUICK).settled()
@@ -94,7 +94,7 @@ def test_a_promoted_server_keeps_its_semi_sync_replica_before_the_promotion_is_f
         assert moved in cluster.acknowledging() and commit(new) <= rows_of(new)
 
 
-def test_a_master_that_restarts_during_a_pause_is_protected_before_its_replicas_would_retry(program):
+def test_a_master_restarted_with_recoveries_disabled_gets_semi_sync_before_replicas_retry(program):
     with healing(program) as cluster:
         master, *replicas = cluster.servers
         change = "MASTER TO MASTER" if cluster.is_mariadb else "REPLICATION SOURCE TO SOURCE"
@@ -142,7 +142,7 @@ def test_replicas_that_were_reloaded_without_a_restart_can_be_promoted(mariadbd)
         assert rows_of(cluster.master(replicas)) == rows
 
 
-def test_a_deleted_gtid_domain_is_not_lost_data(mariadbd):
+def test_a_deleted_gtid_domain_does_not_count_as_lost_data(mariadbd):
     with healing(mariadbd) as cluster:
         master = cluster.servers[0]
         master.execute("SET gtid_domain_id = 5", "INSERT INTO app.written VALUES (5, 0)")
@@ -181,7 +181,7 @@ def test_the_old_master_rejoins_a_successor_whose_binary_logs_were_reset(mariadb
         cluster.until(lambda: rows <= rows_of(second))
 
 
-def test_enabling_recoveries_through_a_server_that_was_split_off_names_its_cluster(mariadbd):
+def test_enable_recoveries_on_a_detached_server_names_its_former_cluster(mariadbd):
     with healing(mariadbd) as cluster:
         master, replica = cluster.watch().settled(), cluster.servers[1]
         run(cluster, "disable-recoveries", "-i", replica.key, "-r", "upgrade")

@@ -1,4 +1,4 @@
-"""A recovery that is refused for want of a privilege says which, and what to grant."""
+"""A recovery that is refused because of a missing privilege names the privilege and the GRANT to run."""
 
 from __future__ import annotations
 
@@ -17,7 +17,9 @@ def _revoke(topology: MySQLTopology, privilege: str) -> None:
         )
 
 
-async def test_the_audit_names_the_missing_privilege_and_the_mend(make_topology: MakeTopology) -> None:
+async def test_the_audit_names_the_missing_privilege_and_the_grant_that_fixes_it(
+    make_topology: MakeTopology,
+) -> None:
     topology = make_topology(replicas=1)
     _revoke(topology, "SYSTEM_VARIABLES_ADMIN")
     world = World(topology)
@@ -34,7 +36,7 @@ async def test_the_audit_names_the_missing_privilege_and_the_mend(make_topology:
     assert world.writable() == []
 
 
-async def test_with_what_managed_services_give_replicas_are_watched_and_not_touched(
+async def test_with_managed_service_privileges_replicas_are_monitored_but_not_changed(
     make_topology: MakeTopology,
 ) -> None:
     topology = make_topology(replicas=2)

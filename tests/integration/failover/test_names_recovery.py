@@ -1,4 +1,4 @@
-"""A recovery of servers that are known under other names than those by which their replicas know them."""
+"""Recovery of servers that the node knows by other host names than their replicas do."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from tests.support.nodes.node import Watched, key_of, watching
 
 @pytest.fixture
 def renamed(mysqld: Mysqld) -> Iterator[Watched]:
-    """Servers that call themselves localhost; they were found, and replicate, as 127.0.0.1."""
+    """Yield servers that report themselves as localhost, but are discovered and replicate as 127.0.0.1."""
     spec = TopologySpec(replicas=2, options={"report-host": "localhost"})
     settings: dict[str, object] = {"MySQLHostnameResolveMethod": "@@report_host"}
     known_as = {"known_as": lambda key: f"localhost:{key.port}"}
-    with watching(mysqld, spec, **known_as, **settings) as both:  # type: ignore[arg-type]
-        yield both
+    with watching(mysqld, spec, **known_as, **settings) as watched:  # type: ignore[arg-type]
+        yield watched
 
 
 @pytest.mark.long
@@ -30,34 +30,40 @@ def test_a_master_that_its_replicas_know_by_another_name_is_recovered(renamed: W
 
     def settled() -> bool:
         known = node.instances()
-        return set(known) == set(own.values()) and {one["ClusterName"] for one in known.values()} == {master}
+        return set(known) == set(own.values()) and {
+            instance["ClusterName"] for instance in known.values()
+        } == {master}
 
     wait_until(settled, 30, lambda: str(node.instances()))
     topology.master.kill()
 
     def promoted() -> str:
         known = node.instances()
-        tops = [name for name, one in known.items() if not one["ReadOnly"] and one["IsLastCheckValid"]]
-        return tops[0] if len(tops) == 1 and tops[0] != master else ""
+        writable = [
+            name
+            for name, instance in known.items()
+            if not instance["ReadOnly"] and instance["IsLastCheckValid"]
+        ]
+        return writable[0] if len(writable) == 1 and writable[0] != master else ""
 
     successor = wait_until(promoted, 20, lambda: str(node.api("audit-recovery")) + node.said[-3000:])
     (other,) = set(own.values()) - {master, successor}
 
     def follows() -> bool:
-        one = node.instances()[other]
-        return bool(key_of(one["MasterKey"]) == successor and one["ReplicationIOThreadRuning"])
+        instance = node.instances()[other]
+        return bool(key_of(instance["MasterKey"]) == successor and instance["ReplicationIOThreadRuning"])
 
     wait_until(follows, 20, lambda: str(node.instances()))
 
 
 @pytest.fixture
 def plain(mysqld: Mysqld) -> Iterator[Watched]:
-    with watching(mysqld, TopologySpec(replicas=2)) as both:
-        yield both
+    with watching(mysqld, TopologySpec(replicas=2)) as watched:
+        yield watched
 
 
 @pytest.mark.long
-def test_replicas_get_the_name_that_is_registered_and_their_source_stays_one_server(plain: Watched) -> None:
+def test_replicas_use_the_registered_hostname_without_duplicating_their_source(plain: Watched) -> None:
     node, topology = plain.node, plain.topology
     master = topology.master
     node.wait_settled(master, topology.replicas)
@@ -67,9 +73,12 @@ def test_replicas_get_the_name_that_is_registered_and_their_source_stays_one_ser
     )
     master.kill()
     successor = wait_until(
-        lambda: next((one for one in topology.replicas if one.variable("read_only") == "0"), None), 20
+        lambda: next(
+            (replica for replica in topology.replicas if replica.variable("read_only") == "0"), None
+        ),
+        20,
     )
-    (other,) = (one for one in topology.replicas if one is not successor)
+    (other,) = (replica for replica in topology.replicas if replica is not successor)
     node.wait_settled(successor, [other])
     (channel,) = other.query("SHOW REPLICA STATUS")
     assert channel["Source_Host"] == "localhost"

@@ -1,4 +1,4 @@
-"""Why a failure is not recovered, as people see it: in the events and the API of a running node."""
+"""The reasons why a failure is not recovered, as shown in the events and the API of a running node."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from tests.support.nodes.node import Node, key_of, orchestray, settings_of
 
 
 def reasons(node: Node) -> str:
-    """Of all failed masters, as ``/api/replication-analysis`` gives them."""
+    """Return the reasons that ``/api/replication-analysis`` gives for all failed masters."""
     found = node.api("replication-analysis")
-    return "; ".join(reason for one in found if one["IsMaster"] for reason in one["Reasons"])
+    return "; ".join(reason for entry in found if entry["IsMaster"] for reason in entry["Reasons"])
 
 
 @pytest.mark.long
@@ -37,8 +37,8 @@ def test_an_unmatched_filter_and_a_block_are_reported_until_they_are_removed(
     node.api("reload-configuration")
 
     def writable() -> str:
-        living = (server for server in topology.replicas if server.is_running)
-        return next((str(server.key) for server in living if server.variable("read_only") == "0"), "")
+        running = (server for server in topology.replicas if server.is_running)
+        return next((str(server.key) for server in running if server.variable("read_only") == "0"), "")
 
     first = wait_until(writable, 30, lambda: node.said)
     assert node.said.count("is not recovered: " + unmatched) == 1, "once, however long it lasted"

@@ -1,4 +1,7 @@
-"""A node beside another failover tool: it changes nothing, logs what it would do, and follows the other."""
+"""A node that runs beside another failover tool.
+
+It changes nothing, logs what it would do, and follows the other tool's failovers.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ from tests.support.outside.proxysql import ADMIN, WRITERS, ProxySQLStandIn
 
 pytestmark = pytest.mark.timeout(240)
 
-EVERYTHING = {
+ALL_RECOVERIES = {
     "RecoverIntermediateMasterClusterFilters": ["*"],
     "RecoverNonWriteableMaster": True,
     "RecoverLockedSemiSyncMaster": True,
@@ -33,7 +36,7 @@ def any_stage(request) -> Stage:
     return request.getfixturevalue(request.param)
 
 
-def logged(server, user: str) -> set[str]:
+def logged_statements(server, user: str) -> set[str]:
     sql = "SELECT argument FROM mysql.general_log WHERE command_type = 'Query' AND user_host LIKE %s"
     texts = (row["argument"] for row in server.query(sql, (f"{user}[%",)))
     return {text.decode() if isinstance(text, bytes) else text for text in texts}
@@ -46,7 +49,7 @@ def promote_by_hand(topology, new, other) -> None:
 
 
 @pytest.mark.long
-def test_an_observer_changes_nothing_and_follows_a_failover_by_hand(any_stage, make_node, tmp_path) -> None:
+def test_an_observer_changes_nothing_and_follows_a_manual_failover(any_stage, make_node, tmp_path) -> None:
     topology = any_stage.topology(TopologySpec(replicas=2, below_last=1, semi_sync="lossless"))
     master, (new, middle), (leaf,) = topology.master, topology.replicas, topology.below
     account, hooked = topology.accounts.orchestray, tmp_path / "hooked"
@@ -65,7 +68,7 @@ def test_an_observer_changes_nothing_and_follows_a_failover_by_hand(any_stage, m
             "ProxySQLWriterHostgroup": WRITERS,
             "OnFailureDetectionProcesses": [f"touch {hooked}"],
         }
-        node = make_node(settings_of(account, master, ObserveOnly=True, **EVERYTHING, **outside)).start()
+        node = make_node(settings_of(account, master, ObserveOnly=True, **ALL_RECOVERIES, **outside)).start()
         node.wait_instances(topology.servers)
         node.api(f"set-cluster-alias/{master.key}?alias=orders")
         assert "ObserveOnly" in str(node.api("health")["Warnings"])
@@ -88,12 +91,12 @@ def test_an_observer_changes_nothing_and_follows_a_failover_by_hand(any_stage, m
         node.api("reload-configuration")
         node.wait_said("DurabilityPolicy: .*would now", 30)
         stop_acknowledging(middle)
-        sent = logged(middle, account.user)
+        sent = logged_statements(middle, account.user)
         middle.kill()
         node.wait_said(f"DeadIntermediateMaster.* of {middle.key} .*would now", 30)
         middle.start()
         node.wait_settled(master, [new, middle])
-        sent |= logged(master, account.user)
+        sent |= logged_statements(master, account.user)
         master.kill()
         node.wait_said(f"DeadMaster of {master.key} .*would now promote", 30)
 
@@ -105,11 +108,13 @@ def test_an_observer_changes_nothing_and_follows_a_failover_by_hand(any_stage, m
         assert key_of(node.api("master/orders")["Key"]) == str(new.key)
 
         assert ask(f"http://{address}/v1/kv/mysql?recurse")[0] == 404
-        assert [one for one in proxy.statements if not one.startswith("SELECT")] == []
-    sent = sent.union(*(logged(server, account.user) for server in topology.servers))
-    statements = {one for text in sent for one in text.split(";") if one.strip()}
+        assert [statement for statement in proxy.statements if not statement.startswith("SELECT")] == []
+    sent = sent.union(*(logged_statements(server, account.user) for server in topology.servers))
+    statements = {statement for text in sent for statement in text.split(";") if statement.strip()}
     assert len(statements) > 3
-    assert [one for one in statements if not READS.match(one) or "GET_LOCK" in one] == []
+    assert [
+        statement for statement in statements if not READS.match(statement) or "GET_LOCK" in statement
+    ] == []
     assert not hooked.exists()
 
 
@@ -144,9 +149,10 @@ def test_a_master_that_another_tool_replaced_is_fenced_and_never_published(
 
 
 def _store_failover(database, old, new, other) -> None:
-    """Orchestrator's tables after its failover, which a person has acknowledged."""
+    """Create orchestrator's tables as they are after a failover that an operator has acknowledged."""
     now, later = (
-        one.replace("T", " ").removesuffix("Z")[:19] for one in (utc_now(), add_seconds(utc_now(), 9000))
+        timestamp.replace("T", " ").removesuffix("Z")[:19]
+        for timestamp in (utc_now(), add_seconds(utc_now(), 9000))
     )
     with create_engine(f"sqlite:///{database}", poolclass=NullPool).begin() as connection:
         make_tables(connection, (new.host, new.port), (other.host, other.port))

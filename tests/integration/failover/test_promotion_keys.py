@@ -1,4 +1,4 @@
-"""Every promotion key, set globally and per cluster, against failover, takeover, dry run and rehearsal."""
+"""Every promotion setting, global and per cluster, in a failover, takeover, dry run and rehearsal."""
 
 import re
 import time
@@ -28,7 +28,7 @@ BASE = {
 }
 
 
-def as_it_is(_world):
+def unchanged(_world):
     return ExitStack()
 
 
@@ -47,35 +47,37 @@ def with_backlog(world):
 
 
 @dataclass(frozen=True)
-class Row:
+class SettingCase:
     key: str
     value: object
-    arrange: object = as_it_is
+    arrange: object = unchanged
     takeover: str = ""
-    """Why a takeover is refused whatever the key says, because it is stricter."""
+    """The reason why a takeover, which is stricter, is refused regardless of the setting."""
     is_predictable: bool = True
 
 
-ROWS = (
-    Row("PromotionIgnoreHostnameFilters", ["."]),
-    Row("PreventCrossDataCenterMasterFailover", True),
-    Row("PreventCrossRegionMasterFailover", True),
-    Row("FailMasterPromotionOnLagMinutes", 1),
-    Row("CoMasterRecoveryMustPromoteOtherCoMaster", True, with_unfit_co_master, "only its co-master"),
-    Row("FailMasterPromotionIfSQLThreadNotUpToDate", True, with_backlog, "is blocked", is_predictable=False),
+CASES = (
+    SettingCase("PromotionIgnoreHostnameFilters", ["."]),
+    SettingCase("PreventCrossDataCenterMasterFailover", True),
+    SettingCase("PreventCrossRegionMasterFailover", True),
+    SettingCase("FailMasterPromotionOnLagMinutes", 1),
+    SettingCase("CoMasterRecoveryMustPromoteOtherCoMaster", True, with_unfit_co_master, "only its co-master"),
+    SettingCase(
+        "FailMasterPromotionIfSQLThreadNotUpToDate", True, with_backlog, "is blocked", is_predictable=False
+    ),
 )
 APPLY = "ApplyMySQLPromotionAfterMasterFailover"
 
 
-def test_every_promotion_key_is_covered():
+def test_every_promotion_setting_has_a_test_case():
     assert {key for key in BY_CLUSTER if re.search("Promot|Prevent", key)} == {
         APPLY,
-        *(row.key for row in ROWS),
+        *(case.key for case in CASES),
     }
 
 
 def configure(node, key, value, scope):
-    """``scope`` is the name of a cluster, or "" for all."""
+    """Set a key for the cluster named ``scope``, or for all clusters if ``scope`` is empty."""
     given = {"ClusterSettings": {scope: {key: value}}} if scope else {key: value}
     read = settings_for_demo(Path("unused.db"), overrides=BASE | given).settings
     node.settings = replace(node.settings, **{name: getattr(read, name) for name in (key, "ClusterSettings")})
@@ -94,50 +96,51 @@ async def refusal_of(request):
 
 async def recover(node):
     def failures():
-        return [(view, one) for view in node.views() for one in view.findings if one.actionable]
+        return [(view, finding) for view in node.views() for finding in view.findings if finding.actionable]
 
     await node.until(failures)
     return await node.coordinator.recover_now(*failures()[0])
 
 
 @pytest.mark.parametrize(
-    "row", [pytest.param(row, id=row.key, marks=[pytest.mark.long] * bool(row.takeover)) for row in ROWS]
+    "case",
+    [pytest.param(case, id=case.key, marks=[pytest.mark.long] * bool(case.takeover)) for case in CASES],
 )
-async def test_a_key_refuses_every_kind_of_promotion(make_cluster, tmp_path, row):
-    world = make_cluster(replicas=2 if row.takeover else 1)
+async def test_a_promotion_setting_refuses_every_kind_of_promotion(make_cluster, tmp_path, case):
+    world = make_cluster(replicas=2 if case.takeover else 1)
     master, scopes = world.master, ("", str(world.master.key))
-    with row.arrange(world) as arrangement:
+    with case.arrange(world) as arrangement:
         async with operating(world.topology, tmp_path, **BASE) as operate:
             node = operate.node
             await node.until(lambda: all(node.seen(key).region for key in node.keys))
             for scope in scopes:
-                configure(node, row.key, row.value, scope)
+                configure(node, case.key, case.value, scope)
                 for name in TAKEOVERS:
                     for dry_run in (True, False):
-                        assert (row.takeover or row.key) in await refusal_of(
+                        assert (case.takeover or case.key) in await refusal_of(
                             operate(name, master, dry_run=dry_run)
                         )
-                assert (row.key in str(rehearsal(node).decided)) is row.is_predictable
-            configure(node, row.key, row.value, "another-cluster")
-            assert row.takeover or (await operate(TAKEOVERS[0], master, dry_run=True)).plan.steps
+                assert (case.key in str(rehearsal(node).decided)) is case.is_predictable
+            configure(node, case.key, case.value, "another-cluster")
+            assert case.takeover or (await operate(TAKEOVERS[0], master, dry_run=True)).plan.steps
 
             master.kill()
             for scope in scopes:
-                configure(node, row.key, row.value, scope)
-                assert row.key in await refusal_of(recover(node))
-                for dry_run in {row.is_predictable, False}:
-                    assert row.key in await refusal_of(
+                configure(node, case.key, case.value, scope)
+                assert case.key in await refusal_of(recover(node))
+                for dry_run in {case.is_predictable, False}:
+                    assert case.key in await refusal_of(
                         operate("force-master-failover", master, dry_run=dry_run)
                     )
             assert not world.writable()
             arrangement.close()
-            configure(node, row.key, row.value, "another-cluster")
+            configure(node, case.key, case.value, "another-cluster")
             assert [await recover(node)] == [server.key for server in world.writable()]
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("scope", ["", "*"], ids=["global", "per cluster"])
-async def test_only_a_failover_leaves_its_successor_read_only(make_cluster, tmp_path, scope):
+async def test_disabling_apply_promotion_affects_failovers_but_not_takeovers(make_cluster, tmp_path, scope):
     world = make_cluster(replicas=1)
     first, second = world.topology.servers
     async with operating(world.topology, tmp_path, **BASE) as operate:

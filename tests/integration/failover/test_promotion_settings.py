@@ -1,4 +1,4 @@
-"""The configuration's keys about promotion, on real servers."""
+"""The configuration settings that control promotion, on real servers."""
 
 from __future__ import annotations
 
@@ -44,10 +44,10 @@ def world(shared: Shared) -> World:
 
 
 async def recover(world: World, policy: PromotionPolicy | None = None, **changes: Any) -> ChangeResult:
-    """``World.recover`` in an environment with changes."""
+    """Run a recovery like ``World.recover``, with these fields of the environment replaced."""
     env = replace(world.environment(), **changes)
     failed = world.seen[world.master.key]
-    replicas = [one for one in world.seen.values() if one.master_key == failed.key]
+    replicas = [instance for instance in world.seen.values() if instance.master_key == failed.key]
     try:
         work = DeadMasterRecovery(env, "c", failed.key)
         return await asyncio.wait_for(work.run(failed, replicas, policy or PromotionPolicy()), 60)
@@ -60,11 +60,11 @@ def channel(server: MySQLServer) -> dict[str, Any]:
     return row
 
 
-# Rule 1: a long transaction is not a stuck applier
+# A long transaction is not a stuck applier
 
 
-def _one_long_transaction(world: World, rows: int) -> None:
-    """Its applier takes 10 ms for each row, and shows no position before the end."""
+def _write_long_transaction(world: World, rows: int) -> None:
+    """Write a transaction that takes 10 ms per row to apply, and moves no position until it ends."""
     world.stop_appliers()
     world.master.execute(
         "SET SESSION binlog_format = STATEMENT",
@@ -74,8 +74,8 @@ def _one_long_transaction(world: World, rows: int) -> None:
     )
 
 
-async def test_rule_1_one_long_transaction_is_progress(world: World) -> None:
-    _one_long_transaction(world, rows=250)
+async def test_a_long_transaction_counts_as_applier_progress(world: World) -> None:
+    _write_long_transaction(world, rows=250)
     world.timing = replace(world.timing, no_progress=1.0)
     await world.look()
     world.master.kill()
@@ -84,7 +84,7 @@ async def test_rule_1_one_long_transaction_is_progress(world: World) -> None:
     world.assert_sound(outcome, rows=range(1, 251), stopped=world.replicas)
 
 
-async def test_rule_1_an_applier_that_waits_for_a_lock_makes_no_progress(world: World) -> None:
+async def test_failover_is_refused_if_all_appliers_wait_for_a_lock(world: World) -> None:
     world.write(1)
     wait_until(lambda: all(world.rows(server) == {1} for server in world.replicas))
     held = []
@@ -112,9 +112,9 @@ async def test_rule_1_an_applier_that_waits_for_a_lock_makes_no_progress(world: 
 # FailMasterPromotionIfSQLThreadNotUpToDate
 
 
-async def test_an_applier_that_is_not_up_to_date_in_time_fails_the_promotion(world: World) -> None:
-    """It moves all the time: without the key it would be awaited (the test before the last)."""
-    _one_long_transaction(world, rows=250)
+async def test_the_promotion_fails_if_the_applier_does_not_catch_up_in_time(world: World) -> None:
+    """The applier makes steady progress, so without the setting the recovery would wait for it."""
+    _write_long_transaction(world, rows=250)
     world.timing = replace(world.timing, drain_within=0.5)
     await world.look()
     world.master.kill()
@@ -122,13 +122,13 @@ async def test_an_applier_that_is_not_up_to_date_in_time_fails_the_promotion(wor
     outcome = await world.recover()
     assert outcome.refusal is not None
     assert "FailMasterPromotionIfSQLThreadNotUpToDate" in outcome.refusal.reason
-    wait_until(lambda: world.state() == before, describe="all is put back")
+    wait_until(lambda: world.state() == before, describe="everything is rolled back")
 
 
 # ApplyMySQLPromotionAfterMasterFailover
 
 
-async def test_a_promotion_that_is_not_applied_leaves_the_opening_to_others(world: World) -> None:
+async def test_an_unapplied_promotion_leaves_the_successor_read_only(world: World) -> None:
     world.stop_appliers()
     world.write(1, 2)
     await world.look()
@@ -141,28 +141,28 @@ async def test_a_promotion_that_is_not_applied_leaves_the_opening_to_others(worl
     assert promoted.variable("super_read_only") == "1"
     assert channel(promoted)["Source_Port"] == world.master.port, "it keeps its channel"
     assert channel(promoted)["Replica_IO_Running"] == "No"
-    assert world.rows(promoted) == {1, 2}, "rule 1"
+    assert world.rows(promoted) == {1, 2}, "the relay log was applied"
     (other,) = (server for server in world.replicas if server is not promoted)
     other.execute("START REPLICA SQL_THREAD")
     assert follows(other, promoted)
-    assert world.deposed == [(world.master.key, promoted.key)], "rule 12"
+    assert world.deposed == [(world.master.key, promoted.key)], "the old master is deposed"
     assert any("ApplyMySQLPromotionAfterMasterFailover is false" in line for line in world.journal.said)
     promoted.execute("STOP REPLICA", "RESET REPLICA ALL", "SET GLOBAL read_only = 0")
     promoted.execute("INSERT INTO app.t VALUES (3)")
-    wait_until(lambda: world.rows(other) == {1, 2, 3}, describe="what a hook opens is the master")
+    wait_until(lambda: world.rows(other) == {1, 2, 3}, describe="a hook can finish the promotion")
 
 
 class _LeaderDiedError(Exception):
-    """As far as the servers can tell."""
+    """Simulates the leader's death, as far as the servers can tell."""
 
 
 @pytest.mark.parametrize("deposed", [False, True])
-async def test_rule_9_a_promotion_that_is_not_applied_turns_at_the_deposal(
+async def test_an_interrupted_unapplied_promotion_completes_only_if_the_master_was_deposed(
     world: World, deposed: bool
 ) -> None:
-    """The Leader dies around it, and the journal has no more than the intent.
+    """The leader dies while it deposes the master, and the journal has only the intent.
 
-    If it was not carried out all is put back, else the others are re-pointed.
+    If the master was not deposed, everything is rolled back. Otherwise the other replicas are re-pointed.
     """
     await world.look()
     world.master.kill()
@@ -175,7 +175,7 @@ async def test_rule_9_a_promotion_that_is_not_applied_turns_at_the_deposal(
 
     with pytest.raises(_LeaderDiedError):
         await recover(world, NOT_APPLIED, cluster=SimpleNamespace(depose=die))
-    outcome = await _resumed(world)
+    outcome = await _resume_in_later_term(world)
     assert outcome.has_successor is deposed
     if deposed:
         assert not outcome.opened
@@ -186,7 +186,7 @@ async def test_rule_9_a_promotion_that_is_not_applied_turns_at_the_deposal(
     assert world.writable() == []
 
 
-async def _resumed(world: World) -> ChangeResult:
+async def _resume_in_later_term(world: World) -> ChangeResult:
     env = replace(
         world.environment(FakeMandate(term=8)), cluster=MemoryCluster(world.deposed, knows_master=True)
     )
@@ -210,14 +210,14 @@ async def test_a_promoted_server_that_keeps_its_source_is_detached_if_configured
 # DetachLostReplicasAfterMasterFailover
 
 
-async def test_lost_replicas_are_detached_as_far_as_they_can_be_reached(world: World) -> None:
-    """One has lost its semi-sync plugin when it is to follow."""
+async def test_a_reachable_lost_replica_is_detached(world: World) -> None:
+    """The replica is lost because its semi-sync plugin is gone when it is to be re-pointed."""
     promoted, lost = world.replicas
     await world.look()
     world.register(promoted, promotion_rule="prefer")
     world.master.kill()
 
-    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, partial(_lose, lost))
+    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, partial(_uninstall_semi_sync, lost))
     outcome = await recover(world, detach_lost=True)
     assert outcome.successor == promoted.key
     assert set(outcome.failures) == {lost.key}
@@ -230,7 +230,7 @@ async def test_lost_replicas_are_detached_as_far_as_they_can_be_reached(world: W
     assert state_of(lost)["source"] == (f"//{world.master.host}", world.master.port, 1)
 
 
-async def _lose(server: MySQLServer) -> None:
+async def _uninstall_semi_sync(server: MySQLServer) -> None:
     await asyncio.to_thread(
         server.execute,
         "SET GLOBAL super_read_only = 0",
@@ -239,18 +239,18 @@ async def _lose(server: MySQLServer) -> None:
     )
 
 
-async def test_one_that_has_another_name_for_the_master_is_detached_also_by_a_later_term(
+async def test_a_lost_replica_that_uses_a_master_alias_is_detached_also_by_a_later_term(
     world: World,
 ) -> None:
     chosen, lost = world.replicas
-    _point(lost, "localhost")
+    _set_source_host(lost, "localhost")
     wait_until(lambda: follows(lost, world.master))
     await world.look()
     world.register(world.master, also_known_as=(InstanceKey("localhost", world.master.port),))
     world.register(lost, master_key=world.master.key)  # as the inventory resolves it
     world.register(chosen, promotion_rule="prefer")
     world.master.kill()
-    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, partial(_lose, lost))
+    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, partial(_uninstall_semi_sync, lost))
 
     async def run(mandate: FakeMandate, *, resumed: bool) -> None:
         env = replace(world.environment(mandate), detach_lost=True)
@@ -266,16 +266,16 @@ async def test_one_that_has_another_name_for_the_master_is_detached_also_by_a_la
 
     await run(FakeMandate(term=7), resumed=False)
     assert channel(lost)["Source_Host"] == "//localhost"
-    _point(lost, "localhost")
+    _set_source_host(lost, "localhost")
     await run(FakeMandate(term=8), resumed=True)
-    assert channel(lost)["Source_Host"] == "//localhost", "the journal tells under which names it is known"
+    assert channel(lost)["Source_Host"] == "//localhost", "the journal has the master's aliases"
 
 
-def _point(server: MySQLServer, host: str) -> None:
+def _set_source_host(server: MySQLServer, host: str) -> None:
     server.execute("STOP REPLICA", f"CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{host}'", "START REPLICA")
 
 
-async def test_a_lost_replica_that_cannot_be_reached_is_said_not_to_be_detached(world: World) -> None:
+async def test_an_unreachable_lost_replica_is_reported_as_not_detached(world: World) -> None:
     promoted, lost = world.replicas
     await world.look()
     world.register(promoted, promotion_rule="prefer")

@@ -9,7 +9,7 @@ from tests.support.changes.healing import healing
 pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
 
 
-def test_a_forced_failover_makes_the_cluster_writable_long_after_its_master_was_set_read_only(program):
+def test_a_forced_failover_makes_a_long_read_only_cluster_writable(program):
     with healing(program) as cluster:
         master, *replicas = cluster.servers
         cluster.watch().settled()
@@ -25,7 +25,7 @@ def test_a_forced_failover_makes_the_cluster_writable_long_after_its_master_was_
 
 
 @pytest.mark.parametrize("command", ["force-master-failover", "recover"])
-def test_the_reply_says_that_a_cluster_which_was_never_writable_stays_read_only(program, command):
+def test_the_reply_says_that_a_never_writable_cluster_stays_read_only(program, command):
     with healing(program, 1) as cluster:
         master, replica = cluster.servers
         cluster.synchronise()
@@ -48,7 +48,7 @@ def test_set_read_only_keeps_the_policy_from_making_a_restarted_master_writable(
         assert stays_read_only(master)
 
 
-def test_a_restarted_master_is_made_writable_without_waiting_for_the_retry_of_its_replicas(program):
+def test_a_restarted_master_is_made_writable_before_its_replicas_would_retry(program):
     with healing(program) as cluster:
         master, *replicas = cluster.servers
         retry = "CHANGE REPLICATION SOURCE TO SOURCE_CONNECT_RETRY = 600"

@@ -1,7 +1,7 @@
-"""The rules of recovery (docs/recovery.md) on real MySQL servers, each test named after its rule.
+"""The rules of recovery (docs/recovery.md) on real MySQL servers, grouped by rule.
 
-Scenarios that are the same on MariaDB are in ``test_recovery_rules_both.py``, and those that need a store
-are in ``test_coordinator.py``.
+Scenarios that are the same on MariaDB are in ``test_recovery_rules_both.py``, and those that need a store are
+in ``test_coordinator.py``.
 """
 
 from __future__ import annotations
@@ -31,12 +31,12 @@ from tests.support.changes.recovery_world import (
 )
 from tests.support.mysql.servers import connect, general_log, start_general_log, wait_until
 
-_UNINSTALL = (
+_UNINSTALL_SEMI_SYNC_SOURCE = (
     "SET GLOBAL super_read_only = 0",
     "UNINSTALL PLUGIN rpl_semi_sync_source",
     "SET GLOBAL super_read_only = 1",
 )
-"""After this a server cannot be a semi-sync source."""
+"""After these statements, a server cannot be a semi-sync source."""
 
 
 @pytest.fixture(scope="module")
@@ -48,14 +48,14 @@ def shared(mysqld: Mysqld) -> Iterator[Shared]:
 
 @pytest.fixture
 def world(shared: Shared) -> World:
-    """One master and three replicas, lossless, with a table ``app.t`` that everybody has."""
+    """Return a master and three replicas with lossless semi-sync, and a table ``app.t`` on all of them."""
     world = World(shared.topology())
     world.create_table()
     return world
 
 
-def _conflict(server: MySQLServer, row: int) -> None:
-    """A row of its own that the applier will stumble over."""
+def _insert_conflicting_row(server: MySQLServer, row: int) -> None:
+    """Insert a local row that will cause a duplicate key error in the applier."""
     server.execute(
         "SET GLOBAL super_read_only = 0",
         "SET SESSION sql_log_bin = 0",
@@ -64,14 +64,14 @@ def _conflict(server: MySQLServer, row: int) -> None:
     )
 
 
-# Rule 1
+# Relay logs are applied first (rule 1)
 
 
-async def test_rule_1_an_applier_that_cannot_proceed_makes_way_for_another_that_holds_as_much(
+async def test_a_candidate_with_a_failed_applier_is_replaced_by_an_equally_complete_one(
     world: World,
 ) -> None:
     stuck = world.replicas[0]
-    _conflict(stuck, 5)
+    _insert_conflicting_row(stuck, 5)
     world.write(5, 6)
     await world.look()
     world.register(stuck, promotion_rule="must")
@@ -87,9 +87,9 @@ async def test_rule_1_an_applier_that_cannot_proceed_makes_way_for_another_that_
     assert world.writable() == [promoted]
 
 
-async def test_rule_1_nobody_is_promoted_while_the_only_holder_cannot_execute_it(world: World) -> None:
+async def test_failover_is_refused_if_the_only_copy_of_a_transaction_cannot_be_applied(world: World) -> None:
     stuck, *others = world.replicas
-    _conflict(stuck, 5)
+    _insert_conflicting_row(stuck, 5)
     world.only_receives(stuck)
     world.write(5)
     await world.look()
@@ -103,10 +103,10 @@ async def test_rule_1_nobody_is_promoted_while_the_only_holder_cannot_execute_it
 
 
 @pytest.mark.long
-async def test_rule_1_a_relay_log_that_holds_more_than_the_new_source_is_not_thrown_away(
+async def test_repointing_does_not_discard_a_relay_log_that_is_ahead_of_the_new_source(
     world: World,
 ) -> None:
-    """No plan does this; should one, or should somebody interfere, the step itself refuses."""
+    """No plan contains such a step, but the step also refuses, in case of a bug or manual interference."""
     source, holder, _ = world.replicas
     world.only_receives(holder)
     world.stop_appliers(holder)
@@ -124,13 +124,13 @@ async def test_rule_1_a_relay_log_that_holds_more_than_the_new_source_is_not_thr
     wait_until(lambda: world.rows(holder) == {1})
 
 
-# Rule 2
+# The new master gets the most complete data (rule 2)
 
 
-async def test_rule_2_one_with_errant_transactions_is_not_preferred_and_follows(world: World) -> None:
-    errant = min(world.replicas, key=lambda server: server.key)  # which would be the first of equals
-    open_it, close_it = (f"SET GLOBAL super_read_only = {value}" for value in (0, 1))
-    errant.execute(open_it, "CREATE DATABASE its_own", close_it)
+async def test_a_replica_with_errant_transactions_is_repointed_instead_of_promoted(world: World) -> None:
+    errant = min(world.replicas, key=lambda server: server.key)  # it would win a tie
+    make_writable, set_read_only = (f"SET GLOBAL super_read_only = {value}" for value in (0, 1))
+    errant.execute(make_writable, "CREATE DATABASE its_own", set_read_only)
     world.write(1)
     await_received(world)
     await world.look()
@@ -141,11 +141,13 @@ async def test_rule_2_one_with_errant_transactions_is_not_preferred_and_follows(
     world.assert_sound(outcome, rows=(1,))
 
 
-# Rule 3
+# Unreachable replicas (rule 3)
 
 
 @pytest.mark.parametrize("how", ["hangs", "is down"])
-async def test_rule_3_without_lossless_semi_sync_it_is_lost_and_said_to_be(world: World, how: str) -> None:
+async def test_without_lossless_semi_sync_an_unreachable_replica_is_reported_as_lost(
+    world: World, how: str
+) -> None:
     world.master.execute("SET GLOBAL rpl_semi_sync_source_timeout = 1000")
     gone = world.replicas[1]
     world.write(1)
@@ -169,8 +171,8 @@ async def test_rule_3_without_lossless_semi_sync_it_is_lost_and_said_to_be(world
     assert gone not in world.writable()
 
 
-async def test_rule_3_one_that_dies_after_it_was_stopped_is_lost_and_said_to_be(world: World) -> None:
-    """It can acknowledge nothing any more, and what it retrieved was read: the promotion goes on."""
+async def test_a_replica_that_dies_after_its_io_thread_was_stopped_is_reported_as_lost(world: World) -> None:
+    """The promotion continues, because the replica can no longer acknowledge and its GTIDs were read."""
     world.write(1)
     await_received(world)
     await world.look()
@@ -185,29 +187,31 @@ async def test_rule_3_one_that_dies_after_it_was_stopped_is_lost_and_said_to_be(
     world.assert_sound(outcome, rows=(1,), lost=(dies,))
 
 
-# Rule 6
+# Terms and the expected master (rule 6)
 
 
-async def test_rule_6_the_end_of_the_mandate_stops_everything_where_it_is(world: World) -> None:
+async def test_a_recovery_stops_when_its_mandate_expires_and_the_next_term_rolls_it_back(
+    world: World,
+) -> None:
     await world.look()
     world.master.kill()
     before = world.state()
 
-    async def end() -> None:
+    async def expire_mandate() -> None:
         world.mandate.seconds = 0.0
 
-    world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, end)
+    world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, expire_mandate)
     with pytest.raises(MandateOverError):
         await world.recover()
     assert world.writable() == []
     assert StepKind.OPEN.value not in world.journal.kinds()
     outcome = await world.resume(FakeMandate(term=8))
     assert not outcome.has_successor
-    assert world.state() == before, "the next term puts back what this one left"
+    assert world.state() == before, "the next term rolls back the changes"
 
 
 @pytest.mark.parametrize("was_seen_stopped", [False, True])
-async def test_rule_6_a_replica_that_somebody_promoted_by_hand_is_not_given_a_rival(
+async def test_failover_is_refused_if_a_replica_was_promoted_manually(
     world: World, was_seen_stopped: bool
 ) -> None:
     by_hand, other, third = world.replicas
@@ -234,8 +238,8 @@ async def test_rule_6_a_replica_that_somebody_promoted_by_hand_is_not_given_a_ri
     assert state_of(third)["receives"]
 
 
-async def test_rule_6_nor_is_one_that_nobody_follows_yet(world: World) -> None:
-    """It has no channel any more, is writable, and without semi-sync no replica need be reachable."""
+async def test_failover_is_refused_if_a_manually_promoted_replica_has_no_replicas_yet(world: World) -> None:
+    """It is writable and has no channel. Without semi-sync, no replica has to be reachable."""
     world.master.execute("SET GLOBAL rpl_semi_sync_source_enabled = OFF")
     await world.look()
     world.master.kill()
@@ -247,10 +251,10 @@ async def test_rule_6_nor_is_one_that_nobody_follows_yet(world: World) -> None:
     assert world.writable() == [by_hand]
 
 
-# Rule 8
+# The old master is fenced before it is read (rule 8)
 
 
-async def test_rule_8_the_old_master_is_made_read_only_before_anything_is_asked_of_it(world: World) -> None:
+async def test_the_old_master_is_set_read_only_before_its_gtid_set_is_read(world: World) -> None:
     await world.look()
     world.master.kill()
 
@@ -262,37 +266,39 @@ async def test_rule_8_the_old_master_is_made_read_only_before_anything_is_asked_
     outcome = await world.recover()
     assert outcome.has_successor, outcome
     texts = [entry.text for entry in general_log(world.master)]
-    closing = next(place for place, text in enumerate(texts) if "SET GLOBAL super_read_only = 1" in text)
-    asking = next(place for place, text in enumerate(texts) if "gtid_executed" in text)
-    assert closing < asking
+    set_read_only_at = next(
+        place for place, text in enumerate(texts) if "SET GLOBAL super_read_only = 1" in text
+    )
+    gtid_read_at = next(place for place, text in enumerate(texts) if "gtid_executed" in text)
+    assert set_read_only_at < gtid_read_at
     assert world.master.variable("super_read_only") == "1"
 
 
-# Rule 9
+# The order of promotion and re-pointing (rule 9)
 
 
-async def test_rule_9_nobody_is_repointed_before_the_candidate_is_open(world: World) -> None:
+async def test_no_replica_is_repointed_before_the_candidate_is_writable(world: World) -> None:
     await world.look()
     world.master.kill()
     sources: list[object] = []
 
-    async def look_at_sources() -> None:
+    async def record_sources() -> None:
         sources.extend(state["source"] for state in world.state().values())
 
-    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, look_at_sources)
+    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, record_sources)
     outcome = await world.recover()
     assert sources == [(world.master.host, world.master.port, 1)] * 3
-    opened = world.journal.order(StepKind.OPEN, JournalPhase.DONE)
-    assert opened < world.journal.order(StepKind.REPOINT, JournalPhase.INTENT)
+    made_writable = world.journal.order(StepKind.OPEN, JournalPhase.DONE)
+    assert made_writable < world.journal.order(StepKind.REPOINT, JournalPhase.INTENT)
     world.assert_sound(outcome)
 
 
-# Rule 11
+# Semi-sync on the new master (rule 11)
 
 
-async def test_rule_11_a_candidate_that_cannot_run_semi_sync_makes_way_for_another(world: World) -> None:
+async def test_a_candidate_without_the_semi_sync_plugin_is_replaced_by_the_next(world: World) -> None:
     unable = world.replicas[0]
-    unable.execute(*_UNINSTALL)
+    unable.execute(*_UNINSTALL_SEMI_SYNC_SOURCE)
     world.write(1)
     await world.look()
     world.register(unable, promotion_rule="must")
@@ -303,9 +309,9 @@ async def test_rule_11_a_candidate_that_cannot_run_semi_sync_makes_way_for_anoth
     world.assert_sound(outcome, rows=(1,))
 
 
-async def test_rule_11_when_no_candidate_can_run_semi_sync_all_is_put_back(world: World) -> None:
+async def test_the_recovery_is_rolled_back_if_no_candidate_can_run_semi_sync(world: World) -> None:
     for server in world.replicas:
-        server.execute(*_UNINSTALL)
+        server.execute(*_UNINSTALL_SEMI_SYNC_SOURCE)
     await world.look()
     world.master.kill()
     before = world.state()
@@ -317,7 +323,7 @@ async def test_rule_11_when_no_candidate_can_run_semi_sync_all_is_put_back(world
     world.assert_sound(await world.recover(PromotionPolicy(forced=True)))
 
 
-async def test_rule_11_when_the_only_acknowledging_replica_is_promoted_writes_do_not_hang(
+async def test_writes_do_not_hang_after_the_only_semi_sync_replica_is_promoted(
     world: World,
 ) -> None:
     only, *others = world.replicas
@@ -331,13 +337,13 @@ async def test_rule_11_when_the_only_acknowledging_replica_is_promoted_writes_do
     world.master.kill()
     outcome = await world.recover()
     assert outcome.successor == only.key
-    world.assert_sound(outcome, rows=(1,))  # it writes
+    world.assert_sound(outcome, rows=(1,))  # this includes a write
 
 
-# Rule 12
+# The old master is rechecked (rule 12)
 
 
-async def test_rule_12_an_old_master_that_is_back_with_nothing_of_its_own_is_fenced(world: World) -> None:
+async def test_an_old_master_that_returns_without_extra_transactions_is_fenced(world: World) -> None:
     world.write(1)
     await_received(world)
     await world.look()
@@ -361,7 +367,7 @@ async def test_rule_12_an_old_master_that_is_back_with_nothing_of_its_own_is_fen
     client[0].close()
 
 
-async def test_rule_12_an_old_master_that_answers_with_an_error_is_alive(world: World) -> None:
+async def test_an_old_master_that_rejects_the_login_counts_as_alive(world: World) -> None:
     await world.look()
     world.master.kill()
     before = world.state()
@@ -384,10 +390,10 @@ async def test_rule_12_an_old_master_that_answers_with_an_error_is_alive(world: 
     assert world.writable() == [world.master]
 
 
-async def test_rule_12_a_fenced_old_master_is_opened_again_when_nobody_can_be_promoted(world: World) -> None:
-    """It has nothing of its own, so it is fenced; then no candidate can run semi-sync."""
+async def test_a_fenced_old_master_is_made_writable_again_if_no_replica_can_be_promoted(world: World) -> None:
+    """It has no extra transactions, so it is fenced. Then no candidate can run semi-sync."""
     for server in world.replicas:
-        server.execute(*_UNINSTALL)
+        server.execute(*_UNINSTALL_SEMI_SYNC_SOURCE)
     await world.look()
     world.master.kill()
 
@@ -398,8 +404,8 @@ async def test_rule_12_a_fenced_old_master_is_opened_again_when_nobody_can_be_pr
     assert world.writable() == [world.master]
 
 
-async def test_rule_12_a_later_term_opens_a_fenced_old_master_too(world: World) -> None:
-    """The Leader dies between the fence and the opening."""
+async def test_a_later_term_makes_a_fenced_old_master_writable_again(world: World) -> None:
+    """The leader dies after fencing the old master and before making the candidate writable."""
     await world.look()
     world.master.kill()
 
@@ -417,10 +423,10 @@ async def test_rule_12_a_later_term_opens_a_fenced_old_master_too(world: World) 
 
 
 class _LeaderDiedError(Exception):
-    """As far as the servers can tell."""
+    """Simulates the leader's death, as far as the servers can tell."""
 
 
-# Whole trees
+# Topologies with an intermediate master
 
 
 @pytest.fixture(scope="module")
@@ -430,7 +436,7 @@ def tree(mysqld: Mysqld) -> Iterator[Shared]:
     tree.stop()
 
 
-async def test_a_server_below_a_replica_follows_with_it(tree: Shared) -> None:
+async def test_a_repointed_intermediate_master_keeps_its_replica(tree: Shared) -> None:
     world = World(tree.topology())
     world.create_table()
     world.write(1)
@@ -445,7 +451,7 @@ async def test_a_server_below_a_replica_follows_with_it(tree: Shared) -> None:
     wait_until(lambda: world.rows(leaf) == {1, 4711})
 
 
-async def test_a_promoted_intermediate_master_keeps_what_is_below_it(tree: Shared) -> None:
+async def test_a_promoted_intermediate_master_keeps_its_replica(tree: Shared) -> None:
     world = World(tree.topology())
     world.create_table()
     world.write(1)

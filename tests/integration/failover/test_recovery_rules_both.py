@@ -36,7 +36,7 @@ def shared(mysqld: Mysqld) -> Iterator[Shared]:
 
 @pytest.fixture(params=["mysql", "mariadb"])
 def world(request: pytest.FixtureRequest) -> World:
-    """One master and three replicas, lossless, with a table ``app.t``. The MySQL servers are reused."""
+    """Return a master and three lossless semi-sync replicas with ``app.t``. MySQL servers are reused."""
     if request.param == "mysql":
         world = World(request.getfixturevalue("shared").topology())
     else:
@@ -45,16 +45,16 @@ def world(request: pytest.FixtureRequest) -> World:
     return world
 
 
-def _comes_back_with(world: World, row: int) -> None:
-    """The old master restarts and commits a transaction that no replica has."""
+def _master_returns_with_row(world: World, row: int) -> None:
+    """Make the old master restart during the recovery and commit a transaction that no replica has."""
     alone = world.master.flavour.to_dialect("SET GLOBAL rpl_semi_sync_source_enabled = 0")
     comes_back(world, alone, f"INSERT INTO app.t VALUES ({row})")
 
 
-# Rule 1
+# Relay logs are applied first (rule 1)
 
 
-async def test_rule_1_what_exists_only_in_relay_logs_is_executed_before_the_promotion(world: World) -> None:
+async def test_transactions_only_in_relay_logs_are_applied_before_the_promotion(world: World) -> None:
     """On MariaDB, every relay log would be lost if the receivers were stopped first."""
     world.stop_appliers()
     world.write(*range(1, 21))
@@ -65,10 +65,10 @@ async def test_rule_1_what_exists_only_in_relay_logs_is_executed_before_the_prom
     world.assert_sound(outcome, rows=range(1, 21), stopped=world.replicas)
 
 
-# Rule 2
+# The new master gets the most complete data (rule 2)
 
 
-async def test_rule_2_what_only_one_has_that_may_not_be_promoted_goes_to_the_candidate_first(
+async def test_the_candidate_first_catches_up_from_a_replica_that_may_not_be_promoted(
     world: World,
 ) -> None:
     ahead = world.replicas[0]
@@ -85,7 +85,7 @@ async def test_rule_2_what_only_one_has_that_may_not_be_promoted_goes_to_the_can
 
 
 @_LONG_ON_MARIADB
-async def test_rule_2_the_one_that_holds_most_is_promoted(world: World) -> None:
+async def test_the_most_advanced_replica_is_promoted(world: World) -> None:
     ahead = world.replicas[2]
     world.only_receives(ahead)
     world.write(1, 2, 3)
@@ -97,13 +97,11 @@ async def test_rule_2_the_one_that_holds_most_is_promoted(world: World) -> None:
     world.assert_sound(outcome, rows=(1, 2, 3))
 
 
-# Rule 3
+# Unreachable replicas (rule 3)
 
 
 @pytest.mark.parametrize("how", ["hangs", "is down"])
-async def test_rule_3_an_acknowledging_replica_that_is_not_stopped_keeps_everybody_from_being_promoted(
-    world: World, how: str
-) -> None:
+async def test_failover_is_refused_if_a_semi_sync_replica_is_unreachable(world: World, how: str) -> None:
     gone = world.replicas[1]
     world.write(1)
     await world.look()
@@ -124,11 +122,11 @@ async def test_rule_3_an_acknowledging_replica_that_is_not_stopped_keeps_everybo
     assert world.deposed == []
 
 
-# Rule 6
+# Terms (rule 6)
 
 
 @_LONG_ON_MARIADB
-async def test_rule_6_a_newer_term_cancels_before_the_opening(world: World) -> None:
+async def test_a_newer_term_cancels_the_recovery_before_the_candidate_is_writable(world: World) -> None:
     await world.look()
     world.master.kill()
     newer = FakeMandate(term=8)
@@ -150,11 +148,11 @@ async def test_rule_6_a_newer_term_cancels_before_the_opening(world: World) -> N
     assert world.writable() == []
 
 
-# Rule 9
+# Rolling back (rule 9)
 
 
-async def test_rule_9_an_abort_undoes_what_was_done(world: World) -> None:
-    """A cover and a started applier, semi-sync settings and a stopped one: all is as it was before."""
+async def test_an_aborted_recovery_rolls_back_all_its_changes(world: World) -> None:
+    """The catch-up from another replica, the appliers' states and the semi-sync settings are all restored."""
     ahead, chosen, other = world.replicas
     chosen.execute(chosen.flavour.to_dialect("SET GLOBAL rpl_semi_sync_source_timeout = 77777"))
     if not is_mariadb(world):  # MariaDB has no wait count
@@ -169,7 +167,7 @@ async def test_rule_9_an_abort_undoes_what_was_done(world: World) -> None:
     world.master.kill()
     before = world.state()
 
-    _comes_back_with(world, 9)
+    _master_returns_with_row(world, 9)
     outcome = await world.recover()
     assert not outcome.has_successor
     assert StepKind.COVER.value in world.journal.kinds()
@@ -179,10 +177,10 @@ async def test_rule_9_an_abort_undoes_what_was_done(world: World) -> None:
     assert world.writable() == [world.master]
 
 
-# Rule 10
+# Forced failovers (rule 10)
 
 
-async def test_rule_10_the_forced_variant_promotes_with_the_loss_that_was_shown(world: World) -> None:
+async def test_a_forced_failover_accepts_the_loss_that_the_refusal_reported(world: World) -> None:
     ahead = world.replicas[0]
     world.write(1)
     await_received(world)
@@ -198,19 +196,19 @@ async def test_rule_10_the_forced_variant_promotes_with_the_loss_that_was_shown(
     world.assert_sound(outcome, rows=(1,), lost=(ahead,))
 
 
-# Rule 11
+# Semi-sync on the new master (rule 11)
 
 
-async def test_rule_11_semi_sync_is_on_before_the_new_master_is_opened(world: World) -> None:
+async def test_semi_sync_is_enabled_before_the_new_master_is_writable(world: World) -> None:
     await world.look()
     world.master.kill()
     seen: list[dict[str, object]] = []
 
-    async def look_at_candidate() -> None:
+    async def record_candidate_state() -> None:
         plan = next(entry for entry in reversed(world.journal.entries) if entry.kind == "plan")
         seen.append(state_of(world.server(plan.instance)))
 
-    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, look_at_candidate)
+    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, record_candidate_state)
     outcome = await world.recover()
     (state,) = seen
     named = world.master.flavour.to_dialect
@@ -228,17 +226,17 @@ async def test_rule_11_semi_sync_is_on_before_the_new_master_is_opened(world: Wo
     assert promoted.status(named("Rpl_semi_sync_source_status")) == "ON"
 
 
-# Rule 12
+# The old master is rechecked (rule 12)
 
 
 @_LONG_ON_MARIADB
-async def test_rule_12_an_old_master_that_is_back_with_more_is_left_the_master(world: World) -> None:
+async def test_an_old_master_that_returns_with_extra_transactions_stays_the_master(world: World) -> None:
     world.write(1)
     await world.look()
     world.master.kill()
     before = world.state()
 
-    _comes_back_with(world, 2)
+    _master_returns_with_row(world, 2)
     outcome = await world.recover()
     assert not outcome.has_successor
     assert "the master is not dead" in " ".join(outcome.errors)
@@ -251,10 +249,10 @@ async def test_rule_12_an_old_master_that_is_back_with_more_is_left_the_master(w
         wait_until(lambda: all(has_all(server, executed) for server in world.replicas), 15)
 
 
-async def test_rule_12_a_commit_that_waits_for_an_acknowledgement_leaves_it_the_master(
+async def test_an_old_master_with_a_commit_waiting_for_semi_sync_stays_the_master(
     world: World,
 ) -> None:
-    """Its replicas' receivers are stopped, so its first commit hangs, with the lock that the fence needs."""
+    """The IO threads are stopped, so its first commit hangs and holds the lock that fencing needs."""
     await world.look()
     world.master.kill()
     before = world.state()
@@ -262,13 +260,13 @@ async def test_rule_12_a_commit_that_waits_for_an_acknowledgement_leaves_it_the_
 
     async def come_back_and_hang() -> None:
         await asyncio.to_thread(world.master.start)
-        hanging.append(asyncio.ensure_future(asyncio.to_thread(_insert_in_vain, world, 3)))
+        hanging.append(asyncio.ensure_future(asyncio.to_thread(_insert_ignoring_errors, world, 3)))
         await asyncio.to_thread(wait_until, lambda: _waits_for_acknowledgement(world.master))
 
     world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back_and_hang)
     outcome = await world.recover()
     await asyncio.wait_for(hanging[0], 10)
-    assert not outcome.has_successor, "what hung is in its binary log: it has more than the candidate"
+    assert not outcome.has_successor, "the hung commit is in its binary log, so it is ahead of the candidate"
     if not is_mariadb(world):
         assert "it is reachable again and has 1 extra transaction" in " ".join(outcome.errors)
     assert world.state(*world.replicas) == before
@@ -276,12 +274,12 @@ async def test_rule_12_a_commit_that_waits_for_an_acknowledgement_leaves_it_the_
     wait_until(lambda: all(3 in world.rows(server) for server in world.topology.servers), 15)
 
 
-def _insert_in_vain(world: World, row: int) -> None:
+def _insert_ignoring_errors(world: World, row: int) -> None:
     account = world.topology.accounts.application
     try:
         with connect(world.master, account) as session, session.cursor() as cursor:
             cursor.execute(f"INSERT INTO app.t VALUES ({row})")
-    except Exception:  # it is killed
+    except Exception:  # the connection is killed
         return
 
 

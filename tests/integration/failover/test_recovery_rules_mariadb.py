@@ -1,8 +1,8 @@
-"""The rules of recovery on real MariaDB servers, each test named after its rule.
+"""The rules of recovery (docs/recovery.md) on real MariaDB servers, grouped by rule.
 
-What differs: the relay log is thrown away at any START while both threads are stopped, and at every CHANGE
-MASTER; there are states and positions instead of sets; there is no ``super_read_only``.
-Scenarios that are the same on MySQL are in ``test_recovery_rules_both.py``.
+MariaDB discards the relay log at every CHANGE MASTER, and at any START while both threads are stopped. It has
+GTID states and positions instead of GTID sets, and it has no ``super_read_only``. Scenarios that are the same
+on MySQL are in ``test_recovery_rules_both.py``.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from tests.support.mysql.servers import connect, general_log, start_general_log,
 
 @pytest.fixture
 def world(make_mariadb_topology: MakeTopology) -> World:
-    """One master and three replicas, lossless, with a table ``app.t`` that everybody has."""
+    """Return a master and three replicas with lossless semi-sync, and a table ``app.t`` on all of them."""
     world = World(make_mariadb_topology())
     world.create_table()
     return world
@@ -51,62 +51,62 @@ def _await_executed(world: World, *servers: MySQLServer) -> None:
         wait_until(lambda server=server: server.variable("gtid_slave_pos") == state)
 
 
-def _conflict(server: MySQLServer, row: int) -> None:
-    """A row of its own that the applier will stumble over."""
+def _insert_conflicting_row(server: MySQLServer, row: int) -> None:
+    """Insert a local row that will cause a duplicate key error in the applier."""
     server.execute("SET SESSION sql_log_bin = 0", f"INSERT INTO app.t VALUES ({row})")
 
 
-_ALONE = "SET GLOBAL rpl_semi_sync_master_enabled = 0"
+_DISABLE_SEMI_SYNC = "SET GLOBAL rpl_semi_sync_master_enabled = 0"
 
 
-# Rule 1
+# Relay logs are applied first (rule 1)
 
 
-async def test_rule_1_a_replica_found_with_both_threads_stopped_is_never_started_nor_counted_as_safe(
+async def test_failover_is_refused_if_the_only_copy_is_on_a_replica_with_both_threads_stopped(
     world: World,
 ) -> None:
-    """The trap that somebody else has sprung: no START applies what it alone received."""
-    trapped, *others = world.replicas
-    world.only_receives(trapped)
-    world.stop_appliers(trapped)
+    """The replica is not started, because any START would discard the transactions that only it received."""
+    stopped_replica, *others = world.replicas
+    world.only_receives(stopped_replica)
+    world.stop_appliers(stopped_replica)
     world.write(1, 2)
-    await_received(world, trapped)
-    trapped.execute("STOP REPLICA")
+    await_received(world, stopped_replica)
+    stopped_replica.execute("STOP REPLICA")
     await world.look()
     world.master.kill()
-    held, before = _channel(trapped)["Gtid_IO_Pos"], world.state()
+    held, before = _channel(stopped_replica)["Gtid_IO_Pos"], world.state()
     outcome = await world.recover()
     assert outcome.refusal is not None
     assert "starting one would discard its relay log" in outcome.refusal.reason
-    assert world.state() == before, "nobody is promoted, and it is not started"
-    assert _channel(trapped)["Gtid_IO_Pos"] == held
+    assert world.state() == before, "no replica is promoted or started"
+    assert _channel(stopped_replica)["Gtid_IO_Pos"] == held
     assert world.writable() == []
     assert all(world.rows(server) == set() for server in others)
 
 
 @pytest.mark.long
-async def test_rule_1_one_with_both_threads_stopped_and_nothing_that_others_lack_follows(
+async def test_a_fully_stopped_replica_without_unique_transactions_is_repointed(
     world: World,
 ) -> None:
-    trapped, *_ = world.replicas
-    world.stop_appliers(trapped)
+    stopped_replica, *_ = world.replicas
+    world.stop_appliers(stopped_replica)
     world.write(1, 2)
     await_received(world)
-    trapped.execute("STOP REPLICA")
+    stopped_replica.execute("STOP REPLICA")
     await world.look()
-    world.register(trapped, promotion_rule="must")
+    world.register(stopped_replica, promotion_rule="must")
     world.master.kill()
     outcome = await world.recover()
-    assert outcome.successor != trapped.key
-    world.assert_sound(outcome, rows=(1, 2), stopped=[trapped])
+    assert outcome.successor != stopped_replica.key
+    world.assert_sound(outcome, rows=(1, 2), stopped=[stopped_replica])
 
 
 @pytest.mark.long
-async def test_rule_1_an_applier_that_cannot_proceed_makes_way_for_another_that_holds_as_much(
+async def test_a_candidate_with_a_failed_applier_is_replaced_by_an_equally_complete_one(
     world: World,
 ) -> None:
     stuck = world.replicas[0]
-    _conflict(stuck, 5)
+    _insert_conflicting_row(stuck, 5)
     world.write(5, 6)
     await_received(world)
     await world.look()
@@ -121,10 +121,10 @@ async def test_rule_1_an_applier_that_cannot_proceed_makes_way_for_another_that_
 
 
 @pytest.mark.long
-async def test_rule_1_nobody_is_promoted_while_the_only_holder_cannot_execute_it(world: World) -> None:
-    """It is not started again either: that would throw away the only copy."""
+async def test_failover_is_refused_if_the_only_copy_of_a_transaction_cannot_be_applied(world: World) -> None:
+    """The replica is not restarted either, because that would discard the only copy."""
     stuck, *others = world.replicas
-    _conflict(stuck, 5)
+    _insert_conflicting_row(stuck, 5)
     world.only_receives(stuck)
     world.write(5)
     await_received(world, stuck)
@@ -140,13 +140,13 @@ async def test_rule_1_nobody_is_promoted_while_the_only_holder_cannot_execute_it
     assert world.writable() == []
 
 
-async def test_rule_1_a_relay_log_that_holds_more_than_the_new_source_is_not_thrown_away(
+async def test_repointing_does_not_discard_a_relay_log_that_is_ahead_of_the_new_source(
     world: World,
 ) -> None:
-    """No plan does this; should one, or should somebody interfere, the step itself refuses."""
+    """No plan contains such a step, but the step also refuses, in case of a bug or manual interference."""
     source, holder, _ = world.replicas
     world.only_receives(holder)
-    _conflict(holder, 1)
+    _insert_conflicting_row(holder, 1)
     world.write(1)
     await_received(world, holder)
     world.master.kill()
@@ -160,8 +160,8 @@ async def test_rule_1_a_relay_log_that_holds_more_than_the_new_source_is_not_thr
     assert state_of(holder)["source"][:2] == (world.master.host, world.master.port)  # type: ignore[index]
 
 
-async def test_rule_1_what_a_restart_threw_away_keeps_everybody_from_being_promoted(world: World) -> None:
-    """A replica that comes back starts both threads, and so with an empty relay log."""
+async def test_failover_is_refused_if_a_replica_restart_discarded_the_only_copy(world: World) -> None:
+    """A restarted replica starts both threads, and so begins with an empty relay log."""
     ahead, *_ = world.replicas
     world.only_receives(ahead)
     world.stop_appliers(ahead)
@@ -179,12 +179,12 @@ async def test_rule_1_what_a_restart_threw_away_keeps_everybody_from_being_promo
     assert world.writable() == []
 
 
-# Rule 2
+# The new master gets the most complete data (rule 2)
 
 
 @pytest.mark.long
-async def test_rule_2_one_with_errant_transactions_is_not_preferred(world: World) -> None:
-    errant = min(world.replicas, key=lambda server: server.key)  # which would be the first of equals
+async def test_a_replica_with_errant_transactions_is_not_preferred(world: World) -> None:
+    errant = min(world.replicas, key=lambda server: server.key)  # it would win a tie
     errant.execute("SET SESSION gtid_domain_id = 7", "CREATE DATABASE its_own")
     world.write(1)
     _await_executed(world)
@@ -196,11 +196,11 @@ async def test_rule_2_one_with_errant_transactions_is_not_preferred(world: World
     world.assert_sound(outcome, rows=(1,))
 
 
-async def test_rule_2_a_history_that_the_master_did_not_know_is_unknown_and_refused(world: World) -> None:
-    """The master's binary log was reset under its replicas: its numbers begin anew."""
+async def test_failover_is_refused_if_the_replicas_have_another_history_than_the_master(world: World) -> None:
+    """The master's binary log was reset while it had replicas, so its sequence numbers start again."""
     world.write(1, 2, 3)
     _await_executed(world)
-    world.master.execute(_ALONE, "RESET MASTER", "INSERT INTO app.t VALUES (4)")
+    world.master.execute(_DISABLE_SEMI_SYNC, "RESET MASTER", "INSERT INTO app.t VALUES (4)")
     for server in world.replicas:
         server.execute("STOP REPLICA", "START REPLICA")
         wait_until(lambda server=server: _channel(server)["Last_IO_Errno"] == 1236)
@@ -215,7 +215,7 @@ async def test_rule_2_a_history_that_the_master_did_not_know_is_unknown_and_refu
 
 
 @pytest.mark.long
-async def test_rule_2_one_without_log_slave_updates_is_not_promoted_and_follows(world: World) -> None:
+async def test_a_replica_without_log_slave_updates_is_repointed_instead_of_promoted(world: World) -> None:
     silent = min(world.replicas, key=lambda server: server.key)
     silent.options["log-slave-updates"] = "OFF"
     silent.restart()
@@ -231,8 +231,8 @@ async def test_rule_2_one_without_log_slave_updates_is_not_promoted_and_follows(
 
 
 @pytest.mark.long
-async def test_rule_2_one_made_from_a_backup_follows_and_may_be_promoted(world: World) -> None:
-    """Its binary log knows nothing of what came before: only its position tells, in the master's history."""
+async def test_a_replica_restored_from_a_backup_can_be_promoted(world: World) -> None:
+    """Its binary log lacks the earlier transactions. Only its position places it in the master's history."""
     world.write(1, 2)
     _await_executed(world)
     restored = min(world.replicas, key=lambda server: server.key)
@@ -249,11 +249,11 @@ async def test_rule_2_one_made_from_a_backup_follows_and_may_be_promoted(world: 
     world.assert_sound(outcome, rows=(1, 2, 3))
 
 
-# Rule 3
+# Unreachable replicas (rule 3)
 
 
 @pytest.mark.long
-async def test_rule_3_without_lossless_semi_sync_it_is_lost_and_said_to_be(world: World) -> None:
+async def test_without_lossless_semi_sync_an_unreachable_replica_is_reported_as_lost(world: World) -> None:
     world.master.execute("SET GLOBAL rpl_semi_sync_master_timeout = 1000")
     gone = world.replicas[1]
     world.write(1)
@@ -266,13 +266,13 @@ async def test_rule_3_without_lossless_semi_sync_it_is_lost_and_said_to_be(world
     assert any(str(gone.key) in line and "is lost" in line for line in world.journal.said)
 
 
-# Rule 6 and the fences of design, "Acting"
+# Terms and the fences (rule 6)
 
 
-async def test_rule_6_the_servers_own_guard_stops_what_comes_without_the_lock_or_too_late(
+async def test_the_server_side_guard_stops_statements_that_are_late_or_lack_the_lock(
     world: World,
 ) -> None:
-    """MariaDB's DO ignores errors: the guard has other words there."""
+    """MariaDB's DO ignores errors, so the guard uses a different statement there."""
     server, login = world.replicas[0], login_of(world.topology)
     mandate = FakeMandate()
     session = await FencedSession.open(server.key, login, mandate)
@@ -297,7 +297,7 @@ async def test_rule_6_the_servers_own_guard_stops_what_comes_without_the_lock_or
 
 
 @pytest.mark.long
-async def test_rule_6_a_newer_term_ends_the_older_ones_session_and_not_the_other_way_round(
+async def test_a_newer_term_kills_the_session_of_an_older_term_but_not_vice_versa(
     world: World,
 ) -> None:
     server, login = world.replicas[0], login_of(world.topology)
@@ -313,10 +313,10 @@ async def test_rule_6_a_newer_term_ends_the_older_ones_session_and_not_the_other
     await older.close()
 
 
-# Rule 8
+# The old master is fenced before it is read (rule 8)
 
 
-async def test_rule_8_the_old_master_is_made_read_only_and_who_may_write_nevertheless_is_told(
+async def test_the_old_master_is_set_read_only_and_accounts_that_bypass_it_are_reported(
     world: World,
 ) -> None:
     user, application = world.topology.accounts.orchestray.user, world.topology.accounts.application
@@ -342,9 +342,9 @@ async def test_rule_8_the_old_master_is_made_read_only_and_who_may_write_neverth
     assert promoted is not world.master
     assert world.master.variable("read_only") == "1"
     texts = [entry.text for entry in general_log(world.master)]
-    closing = next(place for place, text in enumerate(texts) if "SET GLOBAL read_only = 1" in text)
-    asking = next(place for place, text in enumerate(texts) if "gtid_binlog_state" in text)
-    assert closing < asking
+    set_read_only_at = next(place for place, text in enumerate(texts) if "SET GLOBAL read_only = 1" in text)
+    gtid_read_at = next(place for place, text in enumerate(texts) if "gtid_binlog_state" in text)
+    assert set_read_only_at < gtid_read_at
     with pytest.raises(pymysql.MySQLError):
         client[0].cursor().execute("SELECT 1")
     client[0].close()
@@ -354,7 +354,7 @@ async def test_rule_8_the_old_master_is_made_read_only_and_who_may_write_neverth
 
 
 @pytest.mark.long
-async def test_rule_8_what_cannot_be_listed_is_said_to_be_so(world: World) -> None:
+async def test_the_grant_needed_to_list_accounts_that_bypass_read_only_is_reported(world: World) -> None:
     await world.look()
     world.master.kill()
     comes_back(world)
@@ -363,11 +363,11 @@ async def test_rule_8_what_cannot_be_listed_is_said_to_be_so(world: World) -> No
     assert any("grant SELECT ON mysql.*" in line for line in world.journal.said)
 
 
-# States, and what is shown
+# GTID states, and what the API shows
 
 
 @pytest.mark.long
-async def test_what_is_shown_is_what_the_reference_shows_of_mariadb(world: World) -> None:
+async def test_api_fields_of_mariadb_servers_match_those_of_orchestrator(world: World) -> None:
     await world.look()
     master, replica = (instance_to_wire(world.seen[s.key]) for s in (world.master, world.replicas[0]))
     assert (replica["FlavorName"], replica["UsingMariaDBGTID"], replica["UsingOracleGTID"]) == (
@@ -375,9 +375,14 @@ async def test_what_is_shown_is_what_the_reference_shows_of_mariadb(world: World
         True,
         False,
     )
-    for one in (master, replica):
-        assert (one["GTIDMode"], one["ExecutedGtidSet"], one["GtidPurged"], one["ServerUUID"]) == ("",) * 4
-        assert (one["SupportsOracleGTID"], one["GtidErrant"]) == (False, "")
+    for instance in (master, replica):
+        assert (
+            instance["GTIDMode"],
+            instance["ExecutedGtidSet"],
+            instance["GtidPurged"],
+            instance["ServerUUID"],
+        ) == ("",) * 4
+        assert (instance["SupportsOracleGTID"], instance["GtidErrant"]) == (False, "")
     assert (replica["MasterUUID"], replica["SemiSyncReplicaStatus"]) == ("No", True)
     assert (master["SemiSyncMasterStatus"], master["SemiSyncMasterWaitForReplicaCount"]) == (True, 0)
 
@@ -395,10 +400,10 @@ async def test_what_is_shown_is_what_the_reference_shows_of_mariadb(world: World
     assert analysis_to_wire(finding)["OracleGTIDImmediateTopology"] is False
 
 
-async def test_what_the_states_say_is_what_the_servers_have(world: World) -> None:
+async def test_polled_gtid_states_match_the_masters_binlog_state(world: World) -> None:
     world.write(1, 2, 3)
     _await_executed(world)
-    await_received(world)  # which is told a moment after the applier may have done its work
+    await_received(world)  # the received position may be updated just after the applier has finished
     await world.look()
     state = MariadbGtidSet.parse(world.master.variable("gtid_binlog_state"))
     assert MariadbGtidSet.parse(world.seen[world.master.key].executed) == state
@@ -412,9 +417,9 @@ async def test_what_the_states_say_is_what_the_servers_have(world: World) -> Non
 
 
 @pytest.mark.long
-async def test_a_replica_is_detached_once_it_has_executed_what_it_retrieved(world: World) -> None:
-    replica, torn, _ = world.replicas
-    torn.execute("STOP SLAVE SQL_THREAD")
+async def test_a_replica_is_detached_only_if_its_relay_log_is_applied(world: World) -> None:
+    replica, unapplied, _ = world.replicas
+    unapplied.execute("STOP SLAVE SQL_THREAD")
     world.write(3)
     await_received(world)
     _await_executed(world, replica)
@@ -433,11 +438,11 @@ async def test_a_replica_is_detached_once_it_has_executed_what_it_retrieved(worl
         )
 
     try:
-        failures = await Executor(env).run([step(replica), step(torn)])
+        failures = await Executor(env).run([step(replica), step(unapplied)])
     finally:
         await env.sessions.close()
-    assert {key: "unapplied relay log" in why for key, why in failures.items()} == {torn.key: True}
-    assert (_channel(torn)["Source_Host"], _channel(replica)["Source_Host"]) == (
+    assert {key: "unapplied relay log" in why for key, why in failures.items()} == {unapplied.key: True}
+    assert (_channel(unapplied)["Source_Host"], _channel(replica)["Source_Host"]) == (
         world.master.host,
         f"//{world.master.host}",
     )

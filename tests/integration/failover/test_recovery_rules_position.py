@@ -37,35 +37,38 @@ def stage(mysqld: Mysqld) -> Iterator[Stage]:
 
 @pytest.fixture
 def world(stage: Stage) -> World:
-    """One master and three replicas, lossless, with a table ``app.t`` that everybody has."""
+    """Return a master and three replicas with lossless semi-sync, and a table ``app.t`` on all of them."""
     world = World(stage.topology(TopologySpec(semi_sync="lossless")))
     world.create_table()
     return world
 
 
-def _ends_at(server: MySQLServer) -> tuple[str, int]:
+def _binlog_end(server: MySQLServer) -> tuple[str, int]:
     (row,) = server.query("SHOW BINARY LOG STATUS")
     return str(row["File"]), int(row["Position"])
 
 
 def _await_received(world: World, *servers: MySQLServer) -> None:
-    end = _ends_at(world.master)
+    end = _binlog_end(world.master)
     for server in servers or world.replicas:
-        wait_until(lambda server=server: _read(server) == end, describe=lambda server=server: _read(server))
+        wait_until(
+            lambda server=server: _read_position(server) == end,
+            describe=lambda server=server: _read_position(server),
+        )
 
 
-def _read(server: MySQLServer) -> tuple[str, int]:
+def _read_position(server: MySQLServer) -> tuple[str, int]:
     (row,) = server.query("SHOW REPLICA STATUS")
     return str(row["Source_Log_File"]), int(row["Read_Source_Log_Pos"])
 
 
-def _executed(server: MySQLServer) -> tuple[str, int]:
+def _executed_position(server: MySQLServer) -> tuple[str, int]:
     (row,) = server.query("SHOW REPLICA STATUS")
     return str(row["Relay_Source_Log_File"]), int(row["Exec_Source_Log_Pos"])
 
 
 @pytest.mark.long
-async def test_rule_1_what_is_in_relay_logs_is_executed_by_all_and_then_all_can_follow(world: World) -> None:
+async def test_all_replicas_apply_their_relay_logs_and_are_then_repointed(world: World) -> None:
     world.stop_appliers()
     world.write(*range(1, 21))
     _await_received(world)
@@ -77,7 +80,7 @@ async def test_rule_1_what_is_in_relay_logs_is_executed_by_all_and_then_all_can_
     assert any("cannot be detected" in line for line in world.journal.said)
 
 
-async def test_rule_2_the_most_advanced_is_promoted_its_equals_follow_and_the_others_are_said_to_be_lost(
+async def test_the_most_advanced_replica_is_promoted_and_replicas_behind_it_are_lost(
     world: World,
 ) -> None:
     ahead, equal, behind = world.replicas
@@ -97,7 +100,7 @@ async def test_rule_2_the_most_advanced_is_promoted_its_equals_follow_and_the_ot
     assert world.rows(behind) == {1}
     assert state_of(behind)["receives"] is False, "it does not go on with the deposed master"
 
-    # Whoever takes the recovery up again repeats its steps: nothing is executed twice.
+    # A resumed recovery repeats its steps, which must not apply any transaction twice.
     entries = [entry for entry in world.journal.entries if entry.kind == "plan"]
     steps = decode_steps(json.loads(entries[-1].detail)["steps"])
     env = world.environment()
@@ -110,7 +113,7 @@ async def test_rule_2_the_most_advanced_is_promoted_its_equals_follow_and_the_ot
 
 
 @pytest.mark.long
-async def test_rule_2_nobody_is_promoted_where_the_most_advanced_may_not_be(world: World) -> None:
+async def test_failover_is_refused_if_the_most_advanced_replica_may_not_be_promoted(world: World) -> None:
     ahead = world.replicas[0]
     world.only_receives(ahead)
     world.write(1, 2)
@@ -126,7 +129,7 @@ async def test_rule_2_nobody_is_promoted_where_the_most_advanced_may_not_be(worl
 
 
 @pytest.mark.long
-async def test_rule_1_nobody_is_promoted_while_the_most_advanced_cannot_execute_what_it_has(
+async def test_failover_is_refused_if_the_most_advanced_replica_cannot_apply_its_relay_log(
     world: World,
 ) -> None:
     stuck = world.replicas[0]
@@ -147,8 +150,8 @@ async def test_rule_1_nobody_is_promoted_while_the_most_advanced_cannot_execute_
 
 
 @pytest.mark.long
-async def test_rule_12_an_old_master_that_is_back_is_left_the_master(world: World) -> None:
-    """Without GTID nobody can tell whether it has more."""
+async def test_an_old_master_that_returns_stays_the_master(world: World) -> None:
+    """Without GTID there is no way to tell whether it has extra transactions."""
     world.write(1)
     _await_received(world)
     await world.look()
@@ -167,8 +170,8 @@ async def test_rule_12_an_old_master_that_is_back_is_left_the_master(world: Worl
 
 
 @pytest.mark.long
-async def test_a_candidate_on_which_somebody_writes_meanwhile_is_not_opened(world: World) -> None:
-    """The others would begin at the wrong place of its binary log."""
+async def test_a_candidate_that_another_client_writes_to_is_not_promoted(world: World) -> None:
+    """The other replicas would start at the wrong position in its binary log."""
     world.write(1)
     _await_received(world)
     await world.look()
@@ -177,8 +180,8 @@ async def test_a_candidate_on_which_somebody_writes_meanwhile_is_not_opened(worl
     world.master.kill()
 
     async def write() -> None:
-        open_it, close_it = (f"SET GLOBAL super_read_only = {value}" for value in (0, 1))
-        await asyncio.to_thread(chosen.execute, open_it, "CREATE DATABASE its_own", close_it)
+        make_writable, set_read_only = (f"SET GLOBAL super_read_only = {value}" for value in (0, 1))
+        await asyncio.to_thread(chosen.execute, make_writable, "CREATE DATABASE its_own", set_read_only)
 
     world.journal.at(StepKind.SEMI_SYNC_SOURCE, JournalPhase.INTENT, write)
     outcome = await world.recover()
@@ -189,10 +192,10 @@ async def test_a_candidate_on_which_somebody_writes_meanwhile_is_not_opened(worl
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
-async def test_rule_1_a_transaction_that_the_master_could_not_send_to_its_end_is_not_waited_for(
+async def test_failover_does_not_wait_for_a_partly_received_transaction(
     stage: Stage,
 ) -> None:
-    """A big one, of which each relay log has the beginning when the master dies."""
+    """Each relay log has only the beginning of a large transaction when the master dies."""
     slow = {"sync-relay-log": "1", "max-allowed-packet": "64M"}
     world = World(stage.topology(TopologySpec(replicas=2, options=slow)))
     world.create_table()
@@ -201,13 +204,15 @@ async def test_rule_1_a_transaction_that_the_master_could_not_send_to_its_end_is
     world.write(1)
     _await_received(world)
     await world.look()
-    begins = _ends_at(world.master)
+    begins = _binlog_end(world.master)
     rows = ", ".join(f"({number}, REPEAT('x', 10000))" for number in range(3000))
     world.master.execute(f"INSERT INTO app.big VALUES {rows}")
-    ends = _ends_at(world.master)
-    wait_until(lambda: all(begins < _read(server) for server in world.replicas))
+    ends = _binlog_end(world.master)
+    wait_until(lambda: all(begins < _read_position(server) for server in world.replicas))
     world.master.kill()
-    assert all(begins < _read(server) < ends for server in world.replicas), "it came too late: a faster disk?"
+    assert all(begins < _read_position(server) < ends for server in world.replicas), (
+        "it came too late: a faster disk?"
+    )
     for server in world.replicas:
         world.seen[server.key] = await world.poll(server)
     outcome = await world.recover(patience_seconds=200)  # each applier takes a minute to stop
@@ -217,12 +222,12 @@ async def test_rule_1_a_transaction_that_the_master_could_not_send_to_its_end_is
 
 
 @pytest.mark.long
-async def test_a_replica_is_detached_at_its_place(world: World) -> None:
-    """Removing the two characters, and naming the place that it kept, attaches it again."""
+async def test_a_detached_replica_keeps_its_position(world: World) -> None:
+    """It can be reattached by removing the ``//`` from the source host and giving that position."""
     replica = world.replicas[0]
     world.write(2)
-    end = _ends_at(world.master)
-    wait_until(lambda: _executed(replica) == end)
+    end = _binlog_end(world.master)
+    wait_until(lambda: _executed_position(replica) == end)
     env = world.environment(FakeMandate(term=7))
     source = world.master.key
     step = Step(
@@ -240,7 +245,7 @@ async def test_a_replica_is_detached_at_its_place(world: World) -> None:
         await env.sessions.close()
     (detached,) = replica.query("SHOW REPLICA STATUS")
     assert detached["Source_Host"] == f"//{world.master.host}"
-    assert _executed(replica) == end
+    assert _executed_position(replica) == end
 
 
 @pytest.mark.long

@@ -1,4 +1,4 @@
-"""When a whole node does not recover by itself, the command that it names ends the outage."""
+"""When a real node does not recover automatically, the command that it suggests ends the outage."""
 
 from __future__ import annotations
 
@@ -37,28 +37,28 @@ def run(node, words):
     assert done.returncode == 0, done.stderr + node.said
 
 
-def assert_one_commits(servers):
-    (writable,) = (one for one in servers if one.variable("read_only") == "0")
+def assert_single_writable_server_commits(servers):
+    (writable,) = (server for server in servers if server.variable("read_only") == "0")
     writable.execute("CREATE DATABASE committed")
 
 
-def test_all_io_threads_were_stopped(topology, start_node):
+def test_the_advice_ends_the_outage_if_all_io_threads_were_stopped(topology, start_node):
     node = start_node()
     for replica in topology.replicas:
         replica.execute("STOP REPLICA IO_THREAD")
     topology.master.kill()
     run(node, advice(node, "if it is really down"))
-    assert_one_commits(topology.replicas)
+    assert_single_writable_server_commits(topology.replicas)
 
 
-def test_the_replica_of_an_intermediate_master_is_downtimed(topology, start_node):
+def test_the_advice_ends_the_outage_if_an_orphaned_replica_is_downtimed(topology, start_node):
     node = start_node(RecoverIntermediateMasterClusterFilters=["*"])
     middle, leaf = topology.replicas
     node.api(f"relocate/{leaf.host}/{leaf.port}/{middle.host}/{middle.port}")
     node.api(f"begin-downtime/{leaf.host}/{leaf.port}/dba/upgrade/1h")
     middle.kill()
     run(node, advice(node, "end one of the downtimes"))
-    assert_one_commits([topology.master, leaf])
+    assert_single_writable_server_commits([topology.master, leaf])
     wait_until(lambda: leaf.query("SHOW DATABASES LIKE 'committed'"))
 
 
@@ -68,10 +68,12 @@ def test_a_candidate_that_hangs_before_it_is_made_writable_needs_no_command(topo
     node.api(f"register-candidate/{hung.host}/{hung.port}/prefer")
     topology.master.kill()
     node.wait_said(f"promoted {other.key} in place of", 40)
-    assert_one_commits([other])
+    assert_single_writable_server_commits([other])
 
 
-def test_the_master_is_back_with_purged_transactions(topology, start_node, tmp_path):
+def test_the_advice_ends_the_outage_if_the_master_returns_with_purged_transactions(
+    topology, start_node, tmp_path
+):
     master, waiting = topology.master, tmp_path / "waiting"
     node = start_node(FenceProcesses=[f"touch {waiting}; while [ -e {waiting} ]; do sleep 0.1; done"])
     master.kill()
@@ -89,4 +91,4 @@ def test_the_master_is_back_with_purged_transactions(topology, start_node, tmp_p
     waiting.unlink()
     run(node, advice(node, "could not be fetched"))
     assert master.variable("read_only") == "0"
-    assert_one_commits(topology.servers)
+    assert_single_writable_server_commits(topology.servers)

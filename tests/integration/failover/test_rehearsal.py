@@ -1,4 +1,4 @@
-"""What a rehearsal says is what then happens when the master is killed."""
+"""A rehearsal predicts what happens when the master is killed."""
 
 from __future__ import annotations
 
@@ -25,20 +25,20 @@ from tests.conftest import MakeTopology
 from tests.support.nodes.live_node import CLUSTER, LiveNode, live_node
 
 
-def rehearsed(node: LiveNode) -> Outlook:
+def rehearse_failover(node: LiveNode) -> Outlook:
     topology = node.inventory.topology(time.monotonic())
     (cluster,) = topology.clusters
     supposed = simulate_master_failure(cluster, topology, node.settings)
     return build_outlook(supposed, node.settings, RecoveryBlockers(acting="this one"))
 
 
-def in_short(steps: tuple[Step, ...]) -> list[tuple[Any, ...]]:
-    """Steps of one stage are done side by side: their order says nothing."""
+def step_summaries(steps: tuple[Step, ...]) -> list[tuple[Any, ...]]:
+    """Summarize the steps in sorted order, because the steps of one stage run concurrently."""
     return sorted((step.kind.value, step.instance, step.source, step.semi_sync_replica) for step in steps)
 
 
-async def planned(node: LiveNode) -> tuple[Step, ...]:
-    """The steps that the recovery journalled."""
+async def journalled_steps(node: LiveNode) -> tuple[Step, ...]:
+    """Return the steps that the recovery planned, from its journal."""
     (recovery,) = await node.recoveries()
     entries = await node.store.journal.entries(recovery.uid)
     plans = [entry.detail for entry in entries if entry.kind == PLAN_KIND]
@@ -50,12 +50,12 @@ def _steps_of(plan: str) -> tuple[Step, ...]:
 
 
 @pytest.mark.parametrize("make", ["make_topology", "make_mariadb_topology"])
-async def test_the_rehearsed_steps_are_those_of_the_recovery(
+async def test_the_recovery_runs_the_rehearsed_steps(
     make: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
     topology = request.getfixturevalue(make)(replicas=3)
     async with live_node(topology, tmp_path, RecoveryPeriodBlockSeconds=600) as node:
-        outlook = rehearsed(node)
+        outlook = rehearse_failover(node)
         assert outlook.hindrances == ()
         assert outlook.supposed.rehearsal is not None
         assert outlook.supposed.finding is not None
@@ -67,28 +67,30 @@ async def test_the_rehearsed_steps_are_those_of_the_recovery(
             await asyncio.sleep(0.05)
             (recovery,) = await node.recoveries()
         assert recovery.analysis_entry.analysis == outlook.supposed.finding.analysis
-        assert in_short(await planned(node)) == in_short(outlook.supposed.rehearsal.steps)
+        assert step_summaries(await journalled_steps(node)) == step_summaries(
+            outlook.supposed.rehearsal.steps
+        )
 
         entries = await node.store.journal.entries(recovery.uid)
         explained = read_explanation(entries)
         (decision,) = explained.decisions
-        assert replay(decision)[1] == "", "decided again on the recorded servers"
+        assert replay(decision)[1] == "", "a replay gives the same decision"
         assert decision.candidate == outlook.successor
         done = [run.step.number for run in explained.steps]
-        assert sorted(done) == sorted(step.number for step in await planned(node))
+        assert sorted(done) == sorted(step.number for step in await journalled_steps(node))
         assert all(run.took >= 0 and not run.error for run in explained.steps)
         assert any("unreachable" in text for run in explained.steps for text in run.saw), (
-            "the master was dialled"
+            "the master was rechecked"
         )
 
         await node.until(lambda: node.knows(outlook.successor))
         held = await node.store.recoveries.holding(utc_now())
-        assert [one.uid for one in held] == [recovery.uid], (
+        assert [holding.uid for holding in held] == [recovery.uid], (
             "the next one is blocked, and the overview says so"
         )
 
 
-async def test_a_cluster_is_left_alone_while_it_is_switched_off_and_has_hooks_of_its_own(
+async def test_a_cluster_is_not_recovered_while_disabled_and_then_runs_its_own_hooks(
     make_topology: MakeTopology, tmp_path: Path
 ) -> None:
     topology, ran = make_topology(replicas=2), tmp_path / "ran"
@@ -104,7 +106,7 @@ async def test_a_cluster_is_left_alone_while_it_is_switched_off_and_has_hooks_of
         await node.coordinator.synchronise()
         topology.master.kill()
         await node.until(lambda: node.heard("are disabled by ann (disks)"))
-        await asyncio.sleep(2)  # a healthy node recovers in less
+        await asyncio.sleep(2)  # a recovery would take less
         assert node.promoted_to == []
         assert await node.store.registrations.enable_recoveries(CLUSTER)
         await node.until(lambda: node.promoted_to)

@@ -1,4 +1,4 @@
-"""Recoveries that somebody asks for while another is under way, or of a master that nobody here ever saw."""
+"""Recoveries that are requested while another is running, or of a master that the node has never seen."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from services.sandbox.topology import TopologySpec
 from services.store.clusters import ClusterRecord
 from services.store.errors import StoreFullError
 from services.store.store import Store
-from tests.integration.failover.test_coordinator import Node
+from tests.integration.failover.test_coordinator import CoordinatorNode
 from tests.support.changes.leader_process import CLUSTER, Order
 from tests.support.changes.recovery_world import FakeMandate, Shared, World, login_of
 from tests.support.mysql.servers import wait_until_async
@@ -49,7 +49,7 @@ async def world(shared: Shared) -> World:
 
 
 @pytest.fixture
-async def node(world: World, tmp_path: Path) -> AsyncIterator[Node]:
+async def node(world: World, tmp_path: Path) -> AsyncIterator[CoordinatorNode]:
     order = Order(
         database=tmp_path / "orchestray.db",
         login=login_of(world.topology),
@@ -57,62 +57,64 @@ async def node(world: World, tmp_path: Path) -> AsyncIterator[Node]:
         seen=tuple(world.seen.values()),
         settings=(("InstancePollSeconds", 1),),
     )
-    node = Node(world, order, await Store.open(order.database), FakeMandate(term=1))
+    node = CoordinatorNode(world, order, await Store.open(order.database), FakeMandate(term=1))
     await node.coordinator.synchronise()
     yield node
     await node.coordinator.stop()
     await node.store.close()
 
 
-async def has_identity(node: Node) -> None:
+async def record_cluster(node: CoordinatorNode) -> None:
     await node.store.clusters.create(ClusterRecord(id=CLUSTER, master_key=node.order.failed))
 
 
-# While another is under way
+# While another recovery is running
 
 
-async def test_a_candidate_that_was_asked_for_is_not_dropped(world: World, node: Node) -> None:
-    await has_identity(node)
+async def test_a_request_that_joins_a_recovery_fails_if_another_candidate_is_promoted(
+    world: World, node: CoordinatorNode
+) -> None:
+    await record_cluster(node)
     first, other = (server.key for server in world.replicas)
     world.master.kill()
     view = await node.view()
-    come, go = node.hold_before(StepKind.OPEN, JournalPhase.INTENT)
+    reached, proceed = node.hold_before(StepKind.OPEN, JournalPhase.INTENT)
     node.coordinator.consider(view)
-    await asyncio.wait_for(come.wait(), 20)
-    finding = next(one for one in view.findings if one.analyzed_instance_key == node.order.failed)
+    await asyncio.wait_for(reached.wait(), 20)
+    finding = next(entry for entry in view.findings if entry.analyzed_instance_key == node.order.failed)
     asked = [
         asyncio.ensure_future(node.coordinator.recover_now(view, finding, wanted))
         for wanted in (first, other)
     ]
     await asyncio.sleep(0)
-    go.set()
+    proceed.set()
     ended = await asyncio.gather(*asked, return_exceptions=True)
-    (promoted,) = (one for one in ended if isinstance(one, InstanceKey))
-    (refused,) = (one for one in ended if isinstance(one, ChangeRefusedError))
+    (promoted,) = (result for result in ended if isinstance(result, InstanceKey))
+    (refused,) = (result for result in ended if isinstance(result, ChangeRefusedError))
     assert world.writable() == [world.server(promoted)]
     assert str(refused).startswith(f"{promoted} was promoted, not ")
 
 
-async def force(node: Node, view: ClusterView) -> InstanceKey:
+async def force(node: CoordinatorNode, view: ClusterView) -> InstanceKey:
     request = OperationRequest(name="force-master-failover", key=node.order.failed, force=True)
     assert is_failover(request, view.instance(request.key))
     return (await replace_dead_master(request, view, node.coordinator)).plan.successor
 
 
 async def test_force_does_not_queue_behind_a_recovery_that_waits_for_an_applier(
-    world: World, node: Node
+    world: World, node: CoordinatorNode
 ) -> None:
-    await has_identity(node)
+    await record_cluster(node)
     locked, other = world.replicas
     with world.block_applier(locked):
         world.only_receives(locked)
         world.write(2)
         world.master.kill()
         view = await node.view()
-        come, go = node.hold_before(StepKind.DRAIN, JournalPhase.INTENT)
+        reached, proceed = node.hold_before(StepKind.DRAIN, JournalPhase.INTENT)
         node.coordinator.consider(view)
-        await asyncio.wait_for(come.wait(), 20)
-        go.set()
+        await asyncio.wait_for(reached.wait(), 20)
+        proceed.set()
         assert await asyncio.wait_for(force(node, view), 9) == other.key
     (recovery,) = await node.recoveries()
     assert (recovery.is_successful, recovery.lost_replicas) == (True, (locked.key,))
@@ -120,13 +122,13 @@ async def test_force_does_not_queue_behind_a_recovery_that_waits_for_an_applier(
 
 @pytest.mark.long
 async def test_force_replaces_a_candidate_that_hung_while_it_was_made_writable(
-    world: World, node: Node, monkeypatch: pytest.MonkeyPatch
+    world: World, node: CoordinatorNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await has_identity(node)
+    await record_cluster(node)
     hung, other = world.replicas
     world.master.kill()
     view = await node.view()
-    finding = next(one for one in view.findings if one.analyzed_instance_key == node.order.failed)
+    finding = next(entry for entry in view.findings if entry.analyzed_instance_key == node.order.failed)
     set_writable = FencedSession.set_writable
 
     async def hang_first(session, **options):
@@ -138,21 +140,24 @@ async def test_force_replaces_a_candidate_that_hung_while_it_was_made_writable(
     with pytest.raises(ChangeRefusedError, match="interrupted"):
         await node.coordinator.recover_now(view, finding, hung.key)
     assert await force(node, view) == other.key
-    assert {one.key for one in await node.store.clusters.deposed_masters()} == {world.master.key, hung.key}
+    assert {deposed.key for deposed in await node.store.clusters.deposed_masters()} == {
+        world.master.key,
+        hung.key,
+    }
 
 
-async def test_force_replaces_a_master_that_is_read_only(world: World, node: Node) -> None:
-    await has_identity(node)
+async def test_force_replaces_a_master_that_is_read_only(world: World, node: CoordinatorNode) -> None:
+    await record_cluster(node)
     world.master.execute("SET GLOBAL super_read_only = 1")
-    promoted = world.server(await force(node, await node.view_of_living()))
+    promoted = world.server(await force(node, await node.view_with_master_up()))
     assert (world.writable(), world.rows(promoted)) == ([promoted], {1})
 
 
-async def test_who_joins_what_is_only_put_back_is_not_told_that_it_was_recovered(
-    world: World, node: Node
+async def test_a_request_that_joins_a_rollback_is_told_to_try_again(
+    world: World, node: CoordinatorNode
 ) -> None:
-    """An earlier term has left a recovery in which it had done nothing yet."""
-    await has_identity(node)
+    """An earlier term left an open recovery in which it had not changed anything yet."""
+    await record_cluster(node)
     world.master.kill()
     view = await node.view()
     entry = AnalysisEntry(
@@ -174,10 +179,10 @@ async def test_who_joins_what_is_only_put_back_is_not_told_that_it_was_recovered
     assert world.writable() == [world.server(promoted)]
 
 
-async def test_what_was_never_begun_is_not_said_to_be_interrupted(
-    world: World, node: Node, monkeypatch: pytest.MonkeyPatch
+async def test_a_recovery_that_cannot_be_stored_is_reported_as_not_started(
+    world: World, node: CoordinatorNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await has_identity(node)
+    await record_cluster(node)
     world.master.kill()
     view = await node.view()
 
@@ -190,9 +195,9 @@ async def test_what_was_never_begun_is_not_said_to_be_interrupted(
     assert world.writable() == []
 
 
-async def test_that_writes_will_wait_is_said_with_the_promotion(world: World, node: Node) -> None:
-    """Semi-sync goes on on the new master, and nobody is left to acknowledge."""
-    await has_identity(node)
+async def test_the_promotion_message_warns_if_writes_will_hang(world: World, node: CoordinatorNode) -> None:
+    """Semi-sync is enabled on the new master, and no replica is left to acknowledge."""
+    await record_cluster(node)
     gone, left = world.replicas
     released = Departure(key=gone.key, bound=Position(), is_overdue=True, is_released=True)
     seen = replace(world.seen[world.master.key], departures=(released,))
@@ -207,35 +212,35 @@ async def test_that_writes_will_wait_is_said_with_the_promotion(world: World, no
     assert any(line.startswith("recovery: promoted") and said in line for line in node.events.said)
 
 
-# Of a master that was dead before this node began
+# A master that was already dead when the node started
 
 
-async def unseen(
-    node: Node, changed: Callable[[ClusterView], ClusterView] = lambda view: view
+async def view_without_master_history(
+    node: CoordinatorNode, changed: Callable[[ClusterView], ClusterView] = lambda view: view
 ) -> ClusterView:
-    """The cluster as a node has it that was started after the death: no identity, nothing of the master."""
+    """Return the view of a node started after the master died: no cluster ID, and no data on the master."""
     view = await node.view()
     master = view.instance(node.order.failed)
     assert master is not None
     blank = Instance(
         key=master.key, last_check_outcome=master.last_check_outcome, checked_at=master.checked_at
     )
-    instances = tuple(blank if one.key == master.key else one for one in view.instances)
+    instances = tuple(blank if instance.key == master.key else instance for instance in view.instances)
     return changed(replace(view, instances=instances, cluster=replace(view.cluster, id="")))
 
 
 @pytest.mark.long
-async def test_a_master_that_was_never_seen_is_recovered_once_the_others_were_looked_for(
-    world: World, node: Node
+async def test_a_never_seen_master_is_recovered_after_a_wait_to_discover_its_replicas(
+    world: World, node: CoordinatorNode
 ) -> None:
     world.master.kill()
-    view = await unseen(node)
+    view = await view_without_master_history(node)
 
-    async def founded() -> bool:
+    async def is_identified() -> bool:
         node.coordinator.consider(view)
         return any(line.startswith("identified: ") for line in node.events.said)
 
-    await wait_until_async(founded, 20)
+    await wait_until_async(is_identified, 20)
     assert (
         "was already down at the first poll; waiting 2 s to discover all its replicas" in node.events.said[0]
     )
@@ -250,13 +255,13 @@ async def test_a_master_that_was_never_seen_is_recovered_once_the_others_were_lo
     assert recovery.lost_replicas == ()
 
 
-async def test_one_that_may_have_been_replaced_long_ago_is_recovered_only_if_somebody_asks(
-    world: World, node: Node
+async def test_a_master_that_may_already_have_been_replaced_is_recovered_only_on_request(
+    world: World, node: CoordinatorNode
 ) -> None:
     world.master.kill()
     elsewhere = InstanceKey("elsewhere", 3306)
-    view = await unseen(node, lambda view: replace(view, relatives=(elsewhere,)))
-    ((key, why),) = (one for one in node.coordinator.consider(view) if one[0] == node.order.failed)
+    view = await view_without_master_history(node, lambda view: replace(view, relatives=(elsewhere,)))
+    ((key, why),) = (entry for entry in node.coordinator.consider(view) if entry[0] == node.order.failed)
     assert f"{elsewhere} has its transactions but does not" in why
     assert f"`orchestray -c recover -i {key}`" in why
     assert await node.store.clusters.load() == ()

@@ -19,11 +19,12 @@ def is_recorded_with_semi_sync(node, master=None):
         rows = store.execute(f"SELECT value FROM {SETTINGS.name} WHERE name LIKE 'members:%'").fetchall()
     records = (Membership.from_json(text) for (text,) in rows)
     return any(
-        one.semi_sync[:1] == (True,) and (not master or one.master.port == master.port) for one in records
+        record.semi_sync[:1] == (True,) and (not master or record.master.port == master.port)
+        for record in records
     )
 
 
-def test_the_successor_of_a_master_that_died_during_the_restore_is_lossless(program, tmp_path):
+def test_a_master_that_died_during_a_store_restore_gets_a_successor_with_semi_sync(program, tmp_path):
     with healing(program, 3) as cluster:
         first = cluster.servers[0]
         node = cluster.watch(InstancePollSeconds=1, RejoinPolicy="none").node
@@ -45,7 +46,9 @@ def test_the_successor_of_a_master_that_died_during_the_restore_is_lossless(prog
         )
         assert rows <= rows_of(second)
         cluster.until(
-            lambda: all(cluster.source_of(one) == second.port for one in set(cluster.running) - {second})
+            lambda: all(
+                cluster.source_of(server) == second.port for server in set(cluster.running) - {second}
+            )
         )
         assert commit(second) <= rows_of(second)
 
@@ -56,7 +59,7 @@ def restore_store(cluster, backup):
     offline_command(cluster.node, "restore", backup)
 
 
-def test_a_deposal_in_an_old_store_does_not_fence_the_master_that_the_replicas_follow(program, tmp_path):
+def test_a_stale_deposed_record_does_not_fence_the_current_master(program, tmp_path):
     with healing(program) as cluster:
         first, *replicas = cluster.servers
         node = cluster.watch(InstancePollSeconds=1, RejoinPolicy="auto").node

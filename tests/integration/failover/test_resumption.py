@@ -1,7 +1,7 @@
-"""The Leader dies at any point of a recovery: the next term completes or voids it, and nothing is lost.
+"""If the leader dies at any point of a recovery, the next term completes it or rolls it back.
 
-Every case ends as it must: exactly one server is writable, every reachable replica replicates from it, every
-acknowledged transaction is there, and no recovery is left open.
+In every case, exactly one server ends up writable, every reachable replica replicates from it, no
+acknowledged transaction is lost, and no recovery is left open.
 """
 
 from __future__ import annotations
@@ -35,8 +35,9 @@ from tests.support.paths import ROOT
 
 ROWS = set(range(1, 11))
 _WRITES = 11
-"""Of a recovery without incident: before each of its six stages, the identity, the removed channel,
-the last outcomes, what explains it, the end."""
+"""The number of store writes in a normal recovery: one before each of its six stages, and one each for the
+cluster identity, the removed channel, the last outcomes, the explanation and the end.
+"""
 
 
 @pytest.fixture(scope="module")
@@ -47,8 +48,8 @@ def shared(mysqld: Mysqld) -> Iterator[Shared]:
 
 
 @dataclass
-class Scene:
-    """A master that died with rows that exist in relay logs only, and a store for the processes."""
+class LeaderScenario:
+    """A dead master whose last rows exist only in relay logs, and a store for the leader processes."""
 
     world: World
     order: Order
@@ -68,7 +69,7 @@ class Scene:
         )
 
     def run(self, **changes: Any) -> tuple[int, dict[str, Any]]:
-        """A whole life of a Leader: its exit code, and what it reported."""
+        """Run a leader process until it exits, and return its exit code and report."""
         with self.start(**changes) as process:
             try:
                 out, err = process.communicate(timeout=60)
@@ -81,13 +82,13 @@ class Scene:
         return process.returncode, report
 
     def store(self) -> tuple[tuple[Recovery, ...], tuple[DeposedMaster, ...], list[str]]:
-        """The recoveries, the newest first, the deposed masters, and all that was said."""
+        """Return the recoveries (newest first), the deposed masters, and all step messages."""
 
         async def read() -> tuple[tuple[Recovery, ...], tuple[DeposedMaster, ...], list[str]]:
             store = await Store.open(self.order.database, read_only=True)
             recoveries = await store.recoveries.page(RecoveryFilter(), now=utc_now())
             deposed = await store.clusters.deposed_masters()
-            steps = [step for one in recoveries for step in await store.journal.steps(one.uid)]
+            steps = [step for recovery in recoveries for step in await store.journal.steps(recovery.uid)]
             await store.close()
             return recoveries, deposed, [step.message for step in steps]
 
@@ -97,16 +98,16 @@ class Scene:
         recoveries, deposed, _ = self.store()
         assert all(not recovery.is_running for recovery in recoveries)
         promotions = [recovery for recovery in recoveries if recovery.is_successful]
-        assert len(promotions) == 1, "one recovery promoted, the others were voided"
+        assert len(promotions) == 1, "one recovery promoted, the others were rolled back"
         assert promotions[0].lost_replicas == ()
-        assert all(one.successor_key == NO_KEY for one in recoveries if not one.is_successful)
+        assert all(recovery.successor_key == NO_KEY for recovery in recoveries if not recovery.is_successful)
         promoted = self.world.server(promotions[0].successor_key)
         assert self.world.writable() == [promoted]
         promoted.execute("INSERT INTO app.t VALUES (4711)")  # acknowledged by a replica: semi-sync is on
         rows = {*ROWS, 4711}
         for server in self.world.replicas:
             if server is not promoted:
-                server.execute("START REPLICA SQL_THREAD")  # the scene has stopped it
+                server.execute("START REPLICA SQL_THREAD")  # the fixture stopped it
                 wait_until(lambda server=server: follows(server, promoted), describe=f"{server} follows")
             wait_until(lambda server=server: self.world.rows(server) == rows, 10, f"rows of {server}")
         (old,) = deposed
@@ -116,7 +117,7 @@ class Scene:
 
 
 @pytest.fixture
-def scene(shared: Shared, tmp_path: Path) -> Scene:
+def scenario(shared: Shared, tmp_path: Path) -> LeaderScenario:
     world = World(shared.topology())
     world.create_table()
     world.stop_appliers()
@@ -130,33 +131,35 @@ def scene(shared: Shared, tmp_path: Path) -> Scene:
         seen=tuple(world.seen.values()),
     )
 
-    async def identify() -> None:
+    async def record_cluster() -> None:
         store = await Store.open(order.database)
         await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=order.failed))
         await store.close()
 
-    asyncio.run(identify())
-    return Scene(world, order, tmp_path)
+    asyncio.run(record_cluster())
+    return LeaderScenario(world, order, tmp_path)
 
 
-def _dies_and_is_replaced(scene: Scene, ends_at: str, when: str) -> dict[str, Any]:
-    code, _ = scene.run(ends_at=ends_at, when=when)
+def _kill_leader_and_resume(scenario: LeaderScenario, ends_at: str, when: str) -> dict[str, Any]:
+    code, _ = scenario.run(ends_at=ends_at, when=when)
     assert code == -signal.SIGKILL, f"it never came to {ends_at}"
-    _, report = scene.run()
+    _, report = scenario.run()
     assert report["error"] == ""
     assert report["open_recoveries"] == 0
     assert report["term"] == 2
-    promoted = scene.assert_sound()
+    promoted = scenario.assert_sound()
     assert report["master"] == str(promoted.key)
     return report
 
 
 @pytest.mark.long
-def test_a_leader_that_lives_needs_the_writes_that_these_tests_count(scene: Scene) -> None:
-    code, report = scene.run(ends_at=f"write:{_WRITES + 1}")
+def test_an_uninterrupted_recovery_makes_no_more_writes_than_these_tests_cover(
+    scenario: LeaderScenario,
+) -> None:
+    code, report = scenario.run(ends_at=f"write:{_WRITES + 1}")
     assert (code, report["error"]) == (0, "")
-    scene.assert_sound()
-    _, idle = scene.run()  # a second life finds nothing to do
+    scenario.assert_sound()
+    _, idle = scenario.run()  # a second leader finds nothing to do
     assert idle["master"] == report["master"]
     assert idle["said"] == []
 
@@ -171,29 +174,31 @@ def test_a_leader_that_lives_needs_the_writes_that_these_tests_count(scene: Scen
             "statement:START REPLICA SQL_THREAD", "after", id="while it drains", marks=pytest.mark.long
         ),
         pytest.param(
-            "statement:SET GLOBAL read_only", "before", id="before the opening", marks=pytest.mark.long
+            "statement:SET GLOBAL read_only", "before", id="before writable", marks=pytest.mark.long
         ),
-        pytest.param("statement:SET GLOBAL read_only", "after", id="opened, and nobody knows"),
+        pytest.param("statement:SET GLOBAL read_only", "after", id="writable, not journalled yet"),
         pytest.param("statement:CHANGE REPLICATION SOURCE", "after", id="in a re-pointing"),
     ],
 )
-def test_whatever_the_leader_dies_at_the_next_completes_or_voids_it(
-    scene: Scene, ends_at: str, when: str
+def test_the_next_leader_finishes_a_recovery_interrupted_in_any_stage(
+    scenario: LeaderScenario, ends_at: str, when: str
 ) -> None:
-    _dies_and_is_replaced(scene, ends_at, when)
+    _kill_leader_and_resume(scenario, ends_at, when)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(180)
 @pytest.mark.parametrize("when", ["before", "after"])
 @pytest.mark.parametrize("number", range(1, _WRITES + 1))
-def test_before_and_after_every_write(scene: Scene, number: int, when: str) -> None:
-    if (number, when) == (_WRITES, "after"):  # it had ended: there is nothing to take up
-        code, _ = scene.run(ends_at=f"write:{number}", when=when)
+def test_a_recovery_survives_leader_death_before_and_after_every_store_write(
+    scenario: LeaderScenario, number: int, when: str
+) -> None:
+    if (number, when) == (_WRITES, "after"):  # the recovery had ended, so there is nothing to resume
+        code, _ = scenario.run(ends_at=f"write:{number}", when=when)
         assert code == -signal.SIGKILL
-        scene.assert_sound()
+        scenario.assert_sound()
         return
-    _dies_and_is_replaced(scene, f"write:{number}", when)
+    _kill_leader_and_resume(scenario, f"write:{number}", when)
 
 
 @pytest.mark.long
@@ -211,52 +216,56 @@ def test_before_and_after_every_write(scene: Scene, number: int, when: str) -> N
         "RESET REPLICA ALL",
     ],
 )
-def test_before_and_after_every_kind_of_statement(scene: Scene, statement: str, when: str) -> None:
-    _dies_and_is_replaced(scene, f"statement:{statement}", when)
+def test_a_recovery_survives_leader_death_before_and_after_every_kind_of_statement(
+    scenario: LeaderScenario, statement: str, when: str
+) -> None:
+    _kill_leader_and_resume(scenario, f"statement:{statement}", when)
 
 
 @pytest.mark.long
-def test_a_leader_that_dies_twice_is_survived_too(scene: Scene) -> None:
-    """The second dies while it puts back what the first left; the third finishes."""
-    code, _ = scene.run(ends_at="statement:SET GLOBAL read_only", when="before")
+def test_a_recovery_survives_two_leader_deaths(scenario: LeaderScenario) -> None:
+    """The second leader dies while it rolls back the first one's changes. The third completes the work."""
+    code, _ = scenario.run(ends_at="statement:SET GLOBAL read_only", when="before")
     assert code == -signal.SIGKILL
-    code, _ = scene.run(ends_at="statement:START REPLICA IO_THREAD", when="after")
+    code, _ = scenario.run(ends_at="statement:START REPLICA IO_THREAD", when="after")
     assert code == -signal.SIGKILL
-    _, report = scene.run()
+    _, report = scenario.run()
     assert (report["error"], report["term"]) == ("", 3)
-    scene.assert_sound()
+    scenario.assert_sound()
 
 
 @pytest.mark.long
-def test_what_was_lost_is_still_said_to_be_lost(scene: Scene) -> None:
-    """A replica that could not be reached is not forgotten because the Leader died after the opening."""
-    world = scene.world
+def test_a_lost_replica_is_still_reported_after_the_recovery_is_resumed(scenario: LeaderScenario) -> None:
+    """The leader dies just after it has made the candidate writable."""
+    world = scenario.world
     gone = world.replicas[-1]
-    master = world.seen[scene.order.failed]  # without lossless semi-sync nobody waits for who is gone
-    others = [one for one in scene.order.seen if one is not master]
+    master = world.seen[scenario.order.failed]  # without lossless semi-sync, a dead replica is skipped
+    others = [instance for instance in scenario.order.seen if instance is not master]
     seen = (replace(master, semi_sync_master_timeout_ms=10_000), *others)
     gone.kill()
-    code, _ = scene.run(seen=seen, ends_at="statement:SET GLOBAL read_only", when="after")
+    code, _ = scenario.run(seen=seen, ends_at="statement:SET GLOBAL read_only", when="after")
     assert code == -signal.SIGKILL
-    _, report = scene.run(seen=seen)
+    _, report = scenario.run(seen=seen)
     assert report["error"] == ""
-    (recovery,), _, said = scene.store()
+    (recovery,), _, said = scenario.store()
     assert recovery.lost_replicas == (gone.key,)
     assert any(f"{gone.key} is lost" in line for line in said)
 
 
 @pytest.mark.long
-def test_a_leader_that_was_stopped_finds_another_at_work_and_does_nothing(scene: Scene) -> None:
-    """SIGSTOP between the last check and the opening; the lease runs out, another node completes, SIGCONT."""
-    with scene.start(
+def test_a_paused_leader_changes_nothing_after_another_has_completed_the_recovery(
+    scenario: LeaderScenario,
+) -> None:
+    """It gets SIGSTOP just before it makes the candidate writable, and SIGCONT after its lease expired."""
+    with scenario.start(
         node_id="paused", ends_at="statement:SET GLOBAL read_only", when="before", ending=signal.SIGSTOP
     ) as paused:
         try:
             status = Path(f"/proc/{paused.pid}/status")
-            wait_until(lambda: "T (stopped)" in status.read_text(), 20, "it comes to the opening and stops")
-            _, report = scene.run(node_id="other")
+            wait_until(lambda: "T (stopped)" in status.read_text(), 20, "the leader stops itself")
+            _, report = scenario.run(node_id="other")
             assert (report["error"], report["term"]) == ("", 2)
-            promoted = scene.assert_sound()
+            promoted = scenario.assert_sound()
             paused.send_signal(signal.SIGCONT)
             out, err = paused.communicate(timeout=30)
         finally:
@@ -264,19 +273,19 @@ def test_a_leader_that_was_stopped_finds_another_at_work_and_does_nothing(scene:
     assert paused.returncode in (0, 1), err
     if out:
         assert json.loads(out.splitlines()[-1])["master"] == str(promoted.key)
-    assert scene.world.writable() == [promoted]
-    recoveries, _, _ = scene.store()
-    assert len([one for one in recoveries if one.is_successful]) == 1
-    _journal_is_of_one_term_after_another(scene)
+    assert scenario.world.writable() == [promoted]
+    recoveries, _, _ = scenario.store()
+    assert len([recovery for recovery in recoveries if recovery.is_successful]) == 1
+    _assert_journal_terms_never_decrease(scenario)
 
 
-def _journal_is_of_one_term_after_another(scene: Scene) -> None:
+def _assert_journal_terms_never_decrease(scenario: LeaderScenario) -> None:
     async def terms() -> list[list[int]]:
-        store = await Store.open(scene.order.database, read_only=True)
+        store = await Store.open(scenario.order.database, read_only=True)
         recoveries = await store.recoveries.page(RecoveryFilter(), now=utc_now())
-        found = [await store.journal.entries(one.uid) for one in recoveries]
+        found = [await store.journal.entries(recovery.uid) for recovery in recoveries]
         await store.close()
         return [[entry.term for entry in entries] for entries in found]
 
-    for of_one in asyncio.run(terms()):
-        assert of_one == sorted(of_one), "an earlier term wrote after a later one"
+    for recovery_terms in asyncio.run(terms()):
+        assert recovery_terms == sorted(recovery_terms), "an earlier term wrote after a later one"

@@ -1,4 +1,4 @@
-"""Many clusters fail in the same moment: each is recovered once, and what cannot be is reported once."""
+"""Many clusters fail at the same time. Each is recovered once, or reported once if that is impossible."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _QUIET_SECONDS = 12.0
 def test_masters_that_die_together_are_all_replaced(
     number: int, limit_seconds: float, mariadbd: Mysqld
 ) -> None:
-    """And a cluster that hangs as a whole delays no other."""
+    """A cluster whose servers all hang does not delay the others."""
     with many_clusters(mariadbd, [_TWO_REPLICAS] * (number + 1)) as many:
         *dying, hanging = many.topologies
         for server in hanging.servers:
@@ -40,7 +40,7 @@ def test_masters_that_die_together_are_all_replaced(
         left = list(dying)
 
         def replaced() -> bool:
-            """Looks at one cluster at a time, to leave the processors to the node."""
+            """Check one cluster at a time, to leave CPU time for the node."""
             while left and many.writable([left[-1]])[0]:
                 left.pop()
             return not left
@@ -53,7 +53,7 @@ def test_masters_that_die_together_are_all_replaced(
 
 
 @pytest.mark.long
-def test_of_a_lost_data_centre_all_is_recovered_that_can_be_and_the_rest_reported_once(
+def test_after_a_data_center_loss_each_cluster_is_recovered_or_reported_once(
     mariadbd: Mysqld, tmp_path: Path
 ) -> None:
     noted = tmp_path / "noted"
@@ -79,7 +79,7 @@ def test_of_a_lost_data_centre_all_is_recovered_that_can_be_and_the_rest_reporte
         )
         wait_until(lambda: many.writable([elsewhere])[0], 30, lambda: many.node.said)
         time.sleep(_QUIET_SECONDS)  # attempts are repeated after 1, 2, 4 s, if anything has changed
-        before = _all_that_was_reported(many, noted)
+        before = _reported_lines(many, noted)
         assert set(before.values()) == {1}
         assert set(noted.read_text().splitlines()) == {
             f"OnFailureDetectionProcesses DeadMasterAndSomeReplicas {elsewhere.master.port}",
@@ -90,12 +90,12 @@ def test_of_a_lost_data_centre_all_is_recovered_that_can_be_and_the_rest_reporte
         }
         assert many.ended() == Counter([elsewhere.master.port, in_doubt.master.port])
         time.sleep(_QUIET_SECONDS)
-        assert _all_that_was_reported(many, noted) == before
+        assert _reported_lines(many, noted) == before
         assert many.writable([elsewhere, in_doubt, other]) == [[elsewhere.replicas[1]], [], [other.master]]
 
 
-def _all_that_was_reported(many: ManyClusters, noted: Path) -> Counter[str]:
-    """What the node printed of servers and recoveries, and what hooks noted."""
+def _reported_lines(many: ManyClusters, noted: Path) -> Counter[str]:
+    """Count the node's log lines about servers and recoveries, and the lines that hooks wrote."""
     lines = (line[9:] for line in many.node.said.splitlines())
     kinds = ("check ", "analysis ", "recovery ", "blocked ", "deposed ")
     return Counter(line for line in lines if line.startswith(kinds)) + Counter(noted.read_text().splitlines())

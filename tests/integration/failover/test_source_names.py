@@ -1,4 +1,4 @@
-"""Replicas that know their source by another name than orchestray, on real servers."""
+"""Replicas that know their source by another host name than orchestray does, on real servers."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from tests.support.changes.recovery_world import Shared, World, follows
 from tests.support.mysql.servers import wait_until
 
 NAME = "localhost"
-ELSEWHERE = "127.0.0.77"
-"""Nobody listens there."""
+UNREACHABLE_HOST = "127.0.0.77"
+"""No server listens on this address."""
 
 
 @pytest.fixture(scope="module")
@@ -31,11 +31,11 @@ def shared(mysqld: Mysqld) -> Iterator[Shared]:
 
 @pytest.fixture
 async def world(shared: Shared) -> World:
-    """Its replicas know the master as localhost, here it is 127.0.0.1."""
+    """Return a cluster whose replicas know the master as localhost, while orchestray uses 127.0.0.1."""
     world = World(shared.topology())
     world.create_table()
     for replica in world.replicas:
-        _point(replica, NAME)
+        _set_source_host(replica, NAME)
     wait_until(lambda: all(follows(replica, world.master) for replica in world.replicas))
     await world.look()
     world.register(world.master, also_known_as=(InstanceKey(NAME, world.master.port),))
@@ -45,7 +45,7 @@ async def world(shared: Shared) -> World:
     return world
 
 
-def _point(server: MySQLServer, host: str) -> None:
+def _set_source_host(server: MySQLServer, host: str) -> None:
     server.execute("STOP REPLICA", f"CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{host}'", "START REPLICA")
 
 
@@ -54,9 +54,9 @@ def _channel(server: MySQLServer) -> dict[str, Any]:
     return row
 
 
-async def test_their_master_is_recovered(world: World) -> None:
+async def test_a_master_that_its_replicas_know_by_an_alias_is_recovered(world: World) -> None:
     world.write(1, 2)
-    for replica in world.replicas:  # nothing acknowledges here
+    for replica in world.replicas:  # there is no semi-sync here
         wait_until(lambda replica=replica: world.rows(replica) == {1, 2})
     world.master.kill()
     outcome = await world.recover()
@@ -65,10 +65,10 @@ async def test_their_master_is_recovered(world: World) -> None:
     assert _channel(other)["Source_Host"] == promoted.host
 
 
-async def test_an_abort_gives_back_the_name_that_was_there(world: World) -> None:
+async def test_a_rollback_restores_the_original_source_host_name(world: World) -> None:
     replica, other = world.replicas
     before = world.seen[replica.key]
-    _point(replica, "127.0.0.1")
+    _set_source_host(replica, "127.0.0.1")
     step = Step(number=1, stage=1, kind=StepKind.COVER, instance=replica.key, source=other.key)
     env = world.environment()
     try:
@@ -82,7 +82,7 @@ async def test_an_abort_gives_back_the_name_that_was_there(world: World) -> None
 # register-hostname-unresolve
 
 
-async def test_replicas_are_given_the_name_that_is_registered_for_the_promoted_host(world: World) -> None:
+async def test_replicas_are_repointed_to_the_registered_name_of_the_promoted_host(world: World) -> None:
     for replica in world.replicas:
         world.register(replica, unresolved_hostname=NAME)
     world.master.kill()
@@ -91,16 +91,16 @@ async def test_replicas_are_given_the_name_that_is_registered_for_the_promoted_h
     assert _channel(other)["Source_Host"] == NAME
 
 
-async def test_a_registered_name_that_does_not_lead_there_costs_nobody(world: World) -> None:
-    """They get the name by which the new master is reached, and the audit says how to remove the other."""
+async def test_no_replica_is_lost_if_the_registered_name_is_unreachable(world: World) -> None:
+    """Replicas get the name that orchestray uses, and the audit says how to deregister the other name."""
     for replica in world.replicas:
-        world.register(replica, unresolved_hostname=ELSEWHERE)
+        world.register(replica, unresolved_hostname=UNREACHABLE_HOST)
     world.master.kill()
     promoted = world.assert_sound(await world.recover())
     (other,) = (server for server in world.replicas if server is not promoted)
     assert _channel(other)["Source_Host"] == promoted.host
     assert any(
-        f"the registered name {ELSEWHERE}:{promoted.port} is unreachable" in line
+        f"the registered name {UNREACHABLE_HOST}:{promoted.port} is unreachable" in line
         and f"deregister-hostname-unresolve -i {promoted.key}" in line
         for line in world.journal.said
     )

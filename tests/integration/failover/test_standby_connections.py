@@ -12,7 +12,7 @@ from tests.support.changes.recovery_world import World, follows
 from tests.support.mysql.servers import general_log, start_general_log, wait_until_async
 
 
-class Term:
+class FixedMandate:
     setup, term, holder = "standby", 1, "a"
 
     def remaining_seconds(self):
@@ -29,13 +29,13 @@ async def standing_by(stage):
     server, standby = stage.server(), StandbyConnections()
     login = Login(server.user, server.password)
     await standby.keep([server.key], login)
-    sessions = Sessions(login, Term(), Timing(), standby=standby)
+    sessions = Sessions(login, FixedMandate(), Timing(), standby=standby)
     yield server, standby, sessions
     await sessions.close()
     standby.close()
 
 
-async def test_a_session_takes_the_idle_connection_over(standing_by):
+async def test_a_session_reuses_the_standby_connection(standing_by):
     server, _, sessions = standing_by
     (idle,) = _sessions_of(server)
     assert server.query("SELECT IS_USED_LOCK('orchestray:standby') AS holder") == [{"holder": None}]
@@ -49,7 +49,7 @@ async def test_a_lost_connection_is_replaced(standing_by):
     assert (await sessions.on(server.key)).thread_id != idle
 
 
-async def test_a_silent_connection_says_nothing_about_its_server(standing_by):
+async def test_an_unresponsive_standby_connection_is_replaced_instead_of_failing_the_server(standing_by):
     server, _, sessions = standing_by
     (idle,) = _sessions_of(server)
     server.pause()
@@ -57,19 +57,19 @@ async def test_a_silent_connection_says_nothing_about_its_server(standing_by):
     assert (await sessions.on(server.key, timeout=20)).thread_id != idle
 
 
-async def test_connections_of_another_login_are_closed(standing_by):
+async def test_standby_connections_are_closed_when_the_login_changes(standing_by):
     server, standby, _ = standing_by
     await standby.keep([server.key], Login(server.user, "rotated"))
     await wait_until_async(lambda: not _sessions_of(server))
 
 
-async def test_a_follower_is_read_only_once_before_its_applier_has_made_a_checkpoint(make_topology):
+async def test_a_replica_status_is_read_once_even_if_its_applier_checkpoint_is_behind(make_topology):
     world = World(make_topology(replicas=2))
     for replica in world.replicas:
         replica.execute("SET GLOBAL replica_checkpoint_period = 600000", "STOP REPLICA", "START REPLICA")
     world.create_table()
     world.write(1, 2, 3)
-    await wait_until_async(lambda: all(len(world.rows(one)) == 3 for one in world.replicas))
+    await wait_until_async(lambda: all(len(world.rows(replica)) == 3 for replica in world.replicas))
     await world.look()
     for replica in world.replicas:
         (status,) = replica.query("SHOW REPLICA STATUS")
@@ -77,7 +77,7 @@ async def test_a_follower_is_read_only_once_before_its_applier_has_made_a_checkp
         start_general_log(replica)
     world.master.kill()
     successor = world.server((await world.recover()).successor)
-    (follower,) = (one for one in world.replicas if one is not successor)
+    (follower,) = (replica for replica in world.replicas if replica is not successor)
     assert follows(follower, successor)
     assert len(general_log(follower, "replication_connection_configuration")) == 1
     assert not general_log(follower, "SET GLOBAL rpl_semi_sync_replica_enabled")

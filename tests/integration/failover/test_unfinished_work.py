@@ -1,4 +1,4 @@
-"""A DBA promotes or restores a server only in part, or takes a long time over it."""
+"""A DBA promotes or restores a server only partly, or takes a long time to do it."""
 
 import time
 
@@ -23,12 +23,12 @@ from tests.support.changes.healing import healing
 pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
 
 
-def test_a_replica_that_was_only_made_writable_is_not_passed_over(program):
+def test_no_other_replica_is_promoted_if_one_was_manually_made_writable(program):
     with healing(program) as cluster:
         old, *replicas = cluster.servers
         cluster.watch().settled()
         usual = cluster.rehearsal(old)["SuccessorKey"]["Port"]
-        other, new = sorted(replicas, key=lambda one: one.port != usual)
+        other, new = sorted(replicas, key=lambda replica: replica.port != usual)
         run(cluster, "begin-downtime", "-i", old.key, "-r", "disk")
         old.kill()
         new.execute("SET GLOBAL read_only = 0")  # its IO thread keeps reconnecting
@@ -69,8 +69,8 @@ def test_a_diverged_replica_is_not_promoted_after_start_replica(program):
         run(cluster, "end-downtime", "-i", master.key)
         time.sleep(WATCH_SECONDS)
         commit(master, 20)  # reuses the GTIDs of the rows that the replicas have
-        for one in replicas:
-            one.execute(*map(one.flavour.to_dialect, ("STOP REPLICA", "START REPLICA")))
+        for replica in replicas:
+            replica.execute(*map(replica.flavour.to_dialect, ("STOP REPLICA", "START REPLICA")))
         time.sleep(WATCH_SECONDS)
         assert "was restored or reinstalled" in cluster.findings(master)
         master.kill()
@@ -94,7 +94,7 @@ def test_a_replica_that_was_restored_to_recover_rows_is_not_rebuilt(program):
         assert rows <= rows_of(spare)
 
 
-def test_the_idle_master_of_a_slow_migration_is_not_reopened(program):
+def test_the_idle_old_master_of_a_slow_migration_is_not_made_writable_again(program):
     with healing(program) as cluster:
         old, new, other = cluster.servers
         cluster.watch(OnLastReplicaLost="continue").settled()
@@ -126,13 +126,13 @@ def test_a_promotion_that_a_replica_missed_is_followed_on_request(program):
         cluster.until(lambda: command in cluster.findings(old))
         assert "is a replica" in cluster.client("follow-promotion", "-i", old.key, "-d", absent.key).stderr
         run(cluster, *command.split())
-        run(cluster, "rejoin", "-i", absent.key)  # or it stays below the old master, if that rejoins first
+        run(cluster, "rejoin", "-i", absent.key)  # else it may stay a replica of the old master
         run(cluster, "enable-global-recoveries")
         assert cluster.settled() is new
         cluster.until(lambda: rows <= rows_of(old) & rows_of(absent))
 
 
-def test_taking_back_the_replica_of_a_split_off_server_keeps_the_cluster(program):
+def test_moving_a_replica_back_from_a_detached_server_keeps_the_clusters_master(program):
     with healing(program, 3) as cluster:
         master, _, split, below = cluster.servers
         follow(cluster, below, split)
@@ -169,29 +169,29 @@ def test_a_restored_master_does_not_rejoin_without_its_own_transactions(program,
         cluster.until(lambda: cluster.source_of(old) and rows <= rows_of(old), 90)
 
 
-def test_a_failback_by_hand_that_no_node_saw_is_followed(program):
+def test_a_manual_failback_while_the_node_is_down_is_followed(program):
     with healing(program) as cluster:
         old = cluster.servers[0]
         cluster.watch(RejoinPolicy="none").settled()
         old.kill()
         new = cluster.master()
         cluster.until(lambda: "promoted" in cluster.node.said)
-        others = [one for one in cluster.servers if one is not old]
+        others = [server for server in cluster.servers if server is not old]
         with cluster.node_down():
             old.start()
             new.execute("SET GLOBAL read_only = 1", f"SET GLOBAL rpl_semi_sync_{cluster.source}_enabled = 0")
-            for one in (old, new) if cluster.is_mariadb else ():
-                one.execute("SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")
+            for server in (old, new) if cluster.is_mariadb else ():
+                server.execute("SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")
             old.execute("SET GLOBAL read_only = 0")
-            for one in others:
-                follow(cluster, one, old)
+            for server in others:
+                follow(cluster, server, old)
             commit(old)
         assert cluster.settled() is old
         old.kill()
         assert cluster.master() in others
 
 
-def test_the_address_of_a_deposed_master_is_free_once_its_cluster_is_forgotten(program):
+def test_a_deposed_master_is_no_longer_fenced_after_its_cluster_is_forgotten(program):
     with healing(program) as cluster:
         old = cluster.servers[0]
         cluster.watch().settled()

@@ -18,11 +18,11 @@ from tests.support.mysql.servers import connect, wait_until
 from tests.support.nodes.node import ask
 
 
-def closing_variable(server):
+def write_blocking_variable(server):
     return "tx_read_only" if server.flavour.name == "mariadb" else "offline_mode"
 
 
-def application_writes(world, server, row=4711):
+def application_can_write(world, server, row=4711):
     try:
         with connect(server, world.topology.accounts.application) as connection:
             connection.query(f"INSERT INTO app.t VALUES ({row})")
@@ -31,43 +31,43 @@ def application_writes(world, server, row=4711):
     return True
 
 
-def by_name(world):
+def sorted_replicas(world):
     return sorted(world.replicas, key=lambda server: server.key)
 
 
-def test_every_variable_of_the_table_exists_on_mysql_or_mariadb(mysql_server, mariadb_server):
+def test_every_compared_master_setting_exists_on_mysql_or_mariadb(mysql_server, mariadb_server):
     rows = (row for server in (mysql_server, mariadb_server) for row in server.query("SHOW GLOBAL VARIABLES"))
     assert set(VARIABLE_NAMES) <= {row["Variable_name"] for row in rows}
 
 
 async def test_settings_that_changed_after_the_last_poll_decide_the_ranking(make_cluster):
     world = make_cluster(replicas=3, options={"sync-binlog": "1", "innodb-flush-log-at-trx-commit": "1"})
-    closed, weaker, fit = by_name(world)
+    closed, weaker, fit = sorted_replicas(world)
     await world.look()
     seen = world.seen[world.master.key]
     assert not mismatches(Effect.CLOSED, seen, seen) and not list(drawbacks(world.seen[fit.key], seen))
     assert len(seen.master_settings) < len(MASTER_SETTINGS) / 3
-    closed.execute(f"SET GLOBAL {closing_variable(closed)} = ON")
+    closed.execute(f"SET GLOBAL {write_blocking_variable(closed)} = ON")
     weaker.execute("SET GLOBAL innodb_flush_log_at_trx_commit = 2")
     world.master.kill()
     outcome = await world.recover()
     assert (outcome.successor, outcome.warning, outcome.failures) == (fit.key, "", {})
-    assert application_writes(world, fit)
+    assert application_can_write(world, fit)
 
 
-async def test_a_closed_only_candidate_is_promoted_and_the_named_statement_opens_it(make_cluster):
+async def test_a_sole_candidate_that_rejects_clients_is_promoted_with_the_fix_in_a_warning(make_cluster):
     world = make_cluster(replicas=1, semi_sync=None)
     (replica,) = world.replicas
-    replica.execute(f"SET GLOBAL {closing_variable(replica)} = ON", "SET GLOBAL sql_mode = 'ANSI'")
+    replica.execute(f"SET GLOBAL {write_blocking_variable(replica)} = ON", "SET GLOBAL sql_mode = 'ANSI'")
     await world.look()
     world.master.kill()
     outcome = await world.recover()
-    statement = f"SET GLOBAL {closing_variable(replica)} = OFF"
+    statement = f"SET GLOBAL {write_blocking_variable(replica)} = OFF"
     assert outcome.successor == replica.key and statement in outcome.warning
     assert "sql_mode" in outcome.consequences[0]
-    assert not application_writes(world, replica)
+    assert not application_can_write(world, replica)
     replica.execute(statement)
-    assert application_writes(world, replica)
+    assert application_can_write(world, replica)
 
 
 @pytest.mark.long
@@ -75,7 +75,7 @@ async def test_a_closed_only_candidate_is_promoted_and_the_named_statement_opens
 async def test_the_commits_that_only_an_offline_replica_has_are_kept(make_topology, is_locked_out):
     world = World(make_topology(replicas=2))
     world.create_table()
-    offline, other = by_name(world)
+    offline, other = sorted_replicas(world)
     if not is_locked_out:
         world.master.execute(f"GRANT CONNECTION_ADMIN ON *.* TO {world.topology.accounts.replication.user}")
     world.only_receives(offline)
@@ -90,25 +90,25 @@ async def test_the_commits_that_only_an_offline_replica_has_are_kept(make_topolo
     assert ("SET GLOBAL offline_mode = OFF" in outcome.warning) is is_locked_out
     offline.execute("SET GLOBAL offline_mode = OFF")
     wait_until(lambda: follows(follower, successor))
-    assert application_writes(world, successor) and world.rows(successor) == {1, 2, 3, 4711}
+    assert application_can_write(world, successor) and world.rows(successor) == {1, 2, 3, 4711}
 
 
 @pytest.mark.long
-async def test_a_takeover_sees_a_replica_that_was_just_closed(make_cluster, tmp_path):
+async def test_a_takeover_avoids_a_replica_that_has_just_begun_to_reject_clients(make_cluster, tmp_path):
     world = make_cluster()
-    closed, other = by_name(world)
+    closed, other = sorted_replicas(world)
     async with operating(world.topology, tmp_path) as operate:
-        closed.execute(f"SET GLOBAL {closing_variable(closed)} = ON")
+        closed.execute(f"SET GLOBAL {write_blocking_variable(closed)} = ON")
         before = world.state()
-        with pytest.raises(ChangeRefusedError, match=f"SET GLOBAL {closing_variable(closed)} = OFF"):
+        with pytest.raises(ChangeRefusedError, match=f"SET GLOBAL {write_blocking_variable(closed)} = OFF"):
             await operate("graceful-master-takeover", world.master, closed.key)
         assert world.state() == before
         assert (await operate("graceful-master-takeover-auto", world.master)).plan.successor == other.key
-        assert application_writes(world, other)
+        assert application_can_write(world, other)
 
 
 @pytest.mark.long
-async def test_a_move_below_an_offline_replica_is_refused_until_it_is_online(make_topology, tmp_path):
+async def test_relocating_to_a_source_in_offline_mode_is_refused_until_it_is_online(make_topology, tmp_path):
     topology = make_topology(replicas=2, semi_sync=None)
     offline, other = topology.replicas
     async with operating(topology, tmp_path) as operate:
@@ -127,7 +127,7 @@ async def test_the_settings_of_a_server_are_read_when_it_becomes_writable(make_c
     polled = await PolledServer.connect(replica.key, login_of(world.topology), timeout=5)
     try:
         assert not is_closed(await polled.poll(timeout=5))
-        replica.execute(f"SET GLOBAL {closing_variable(replica)} = ON", "SET GLOBAL read_only = OFF")
+        replica.execute(f"SET GLOBAL {write_blocking_variable(replica)} = ON", "SET GLOBAL read_only = OFF")
         assert is_closed(await polled.poll(timeout=5))
     finally:
         polled.connection.abort()
@@ -135,10 +135,10 @@ async def test_the_settings_of_a_server_are_read_when_it_becomes_writable(make_c
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
-def test_a_failover_to_a_closed_replica_is_not_successful_and_is_reported_until_it_is_opened(program):
+def test_a_successor_that_rejects_clients_fails_the_recovery_and_is_reported_until_fixed(program):
     with healing(program) as cluster:
         master, *replicas = cluster.servers
-        variable = closing_variable(master)
+        variable = write_blocking_variable(master)
         for replica in replicas:
             replica.execute(f"SET GLOBAL {variable} = ON")
         cluster.watch()

@@ -1,6 +1,7 @@
-"""Masters that live and do not work: full disks, locks, used-up connections, a cut to their replicas.
+"""Masters that are up but unusable: full disk, locks, no free connections, or cut off from their replicas.
 
-Each is found by what the servers show, only reported by default, and closed before another takes its place.
+Each failure is detected from the servers' state and is only reported by default. If the master is to be
+replaced, it is set read-only first.
 """
 
 from __future__ import annotations
@@ -44,8 +45,8 @@ def topology(request: pytest.FixtureRequest) -> MySQLTopology:
 
 
 def finding(node: LiveNode, code: str) -> str:
-    """Its description and reasons, once the master has it; "" before."""
-    found = [one for view in node.views() for one in view.findings if one.analysis.value == code]
+    """Return the description and reasons of the finding with this code, or "" if there is none."""
+    found = [entry for view in node.views() for entry in view.findings if entry.analysis.value == code]
     return "; ".join((found[0].description, *found[0].reasons)) if found else ""
 
 
@@ -77,7 +78,7 @@ def has_rows(server: MySQLServer, rows: set[int]) -> bool:
 
 @pytest.mark.usefixtures("needs_disk")
 @pytest.mark.long
-async def test_a_full_disk_is_found_and_only_reported(topology: MySQLTopology, tmp_path: Path) -> None:
+async def test_a_full_disk_is_detected_and_only_reported(topology: MySQLTopology, tmp_path: Path) -> None:
     """The polls hang too, because they read the end of the binary log."""
     with full_disk(topology):
         async with live_node(topology, tmp_path, **QUICK) as node:
@@ -94,10 +95,10 @@ REPLACE_STUCK = {**QUICK, "ReplaceLivingMasterAfterSeconds": {"MasterWithStuckCo
 
 @pytest.mark.long
 @pytest.mark.usefixtures("needs_disk")
-async def test_a_master_with_a_full_disk_is_replaced_on_demand(
+async def test_a_master_with_a_full_disk_is_replaced_if_configured(
     make_topology: MakeTopology, tmp_path: Path
 ) -> None:
-    """MySQL ends when the session that waits for space is ended: it is recovered as a dead master then."""
+    """MySQL exits when the connection that waits for space is killed. It is then a dead master."""
     topology = make_topology(replicas=2, semi_sync=None)
     with full_disk(topology):
         async with live_node(topology, tmp_path, **REPLACE_STUCK) as node:
@@ -107,15 +108,18 @@ async def test_a_master_with_a_full_disk_is_replaced_on_demand(
             assert not topology.master.is_running
             assert writers.written
             assert has_rows(topology.server(promoted), writers.written)
-            assert [one.key for one in World(topology).writable()] == [promoted]
+            assert [server.key for server in World(topology).writable()] == [promoted]
 
 
 @pytest.mark.long
 @pytest.mark.usefixtures("needs_disk")
-async def test_mariadb_numbers_what_it_could_not_write_and_stays_the_master(
+async def test_mariadb_with_a_full_disk_stays_the_master_if_no_replica_can_catch_up(
     make_mariadb_topology: MakeTopology, tmp_path: Path
 ) -> None:
-    """Whether it has more than its replicas cannot be known then: it is opened again, and not tried again."""
+    """MariaDB assigns GTIDs to transactions that it could not write, so it may or may not be ahead.
+
+    It is made writable again, and the failover is not retried.
+    """
     topology = make_mariadb_topology(replicas=2, semi_sync=None)
     with full_disk(topology):
         async with live_node(topology, tmp_path, **REPLACE_STUCK) as node:
@@ -127,13 +131,13 @@ async def test_mariadb_numbers_what_it_could_not_write_and_stays_the_master(
             assert all(follows(server, topology.master) for server in topology.replicas)
 
 
-# The closing
+# Setting the master read-only
 
 
-async def _replace(world: World) -> ChangeResult:
-    """The master, which works, as if one of its failures were to be acted upon."""
+async def _replace_running_master(world: World) -> ChangeResult:
+    """Replace the healthy master, as if it were up but unusable."""
     env, key = world.environment(), world.master.key
-    replicas = [one for one in world.seen.values() if one.master_key == key]
+    replicas = [instance for instance in world.seen.values() if instance.master_key == key]
     try:
         work = DeadMasterRecovery(env, "c", key)
         return await work.run(world.seen[key], replicas, PromotionPolicy(), is_alive=True)
@@ -141,7 +145,7 @@ async def _replace(world: World) -> ChangeResult:
         await env.sessions.close()
 
 
-async def test_a_busy_master_loses_nothing_that_it_acknowledged(topology: MySQLTopology) -> None:
+async def test_replacing_a_busy_master_loses_no_acknowledged_write(topology: MySQLTopology) -> None:
     world = World(topology)
     world.create_table()
     await world.look()
@@ -156,7 +160,7 @@ async def test_a_busy_master_loses_nothing_that_it_acknowledged(topology: MySQLT
     client = threading.Thread(target=write, daemon=True)
     client.start()
     await asyncio.to_thread(wait_until, lambda: len(written) > 50)
-    outcome = await _replace(world)
+    outcome = await _replace_running_master(world)
     client.join(10)
     assert not client.is_alive()
     assert outcome.has_successor, outcome
@@ -166,8 +170,9 @@ async def test_a_busy_master_loses_nothing_that_it_acknowledged(topology: MySQLT
 
 
 @pytest.mark.long
-async def test_a_leader_that_dies_after_the_closing_leaves_nobody_closed(topology: MySQLTopology) -> None:
-    """The next term opens the master again."""
+async def test_the_next_term_makes_the_master_writable_if_the_leader_dies_after_fencing_it(
+    topology: MySQLTopology,
+) -> None:
     world = World(topology)
     await world.look()
 
@@ -179,7 +184,7 @@ async def test_a_leader_that_dies_after_the_closing_leaves_nobody_closed(topolog
 
     world.journal.at(StepKind.STOP_RECEIVER, JournalPhase.INTENT, die)
     with pytest.raises(DiedError):
-        await _replace(world)
+        await _replace_running_master(world)
     assert world.writable() == []
     outcome = await world.resume(FakeMandate(term=8))
     assert not outcome.has_successor
@@ -187,11 +192,11 @@ async def test_a_leader_that_dies_after_the_closing_leaves_nobody_closed(topolog
     assert all(follows(server, world.master) for server in world.replicas)
 
 
-# What looks like it
+# Conditions that resemble a full disk
 
 
-class _Holder:
-    """A session that holds a lock until ``end``, and a client that waits for it."""
+class _LockHolder:
+    """A connection that holds a lock until ``release`` is called, and a client that waits for the lock."""
 
     def __init__(self, topology: MySQLTopology, *statements: str) -> None:
         self._holder = connect(topology.master, topology.accounts.application)
@@ -207,29 +212,31 @@ class _Holder:
         with suppress(pymysql.MySQLError), connect(topology.master, topology.accounts.application) as session:
             session.cursor().execute("CREATE TABLE app.waits (id INT PRIMARY KEY)")
 
-    def end(self) -> None:
+    def release(self) -> None:
         self._root.__exit__(None, None, None)
         self._holder.close()
         self._client.join(10)
 
 
 @pytest.mark.long
-async def test_a_global_read_lock_is_told_apart(topology: MySQLTopology, tmp_path: Path) -> None:
+async def test_a_global_read_lock_is_named_as_the_cause_and_starts_no_failover(
+    topology: MySQLTopology, tmp_path: Path
+) -> None:
     settings = {**QUICK, "ReplaceLivingMasterAfterSeconds": {"MasterWithStuckCommits": 1}}
     async with live_node(topology, tmp_path, **settings) as node:
-        holder = _Holder(topology, "FLUSH TABLES WITH READ LOCK")
+        holder = _LockHolder(topology, "FLUSH TABLES WITH READ LOCK")
         try:
             await node.until(lambda: finding(node, "MasterWithStuckCommits"))
             assert "wait for a global read lock" in finding(node, "MasterWithStuckCommits")
             await asyncio.sleep(2)
             assert node.promoted_to == []
         finally:
-            holder.end()
+            holder.release()
         await node.until(lambda: not finding(node, "MasterWithStuckCommits"))
 
 
 @pytest.mark.long
-async def test_an_idle_master_is_none_and_is_looked_at_rarely(
+async def test_an_idle_master_is_not_reported_as_stuck_and_is_rarely_inspected(
     topology: MySQLTopology, tmp_path: Path
 ) -> None:
     async with live_node(topology, tmp_path, **QUICK) as node:
@@ -237,19 +244,19 @@ async def test_an_idle_master_is_none_and_is_looked_at_rarely(
         await asyncio.sleep(6)
         assert not finding(node, "MasterWithStuckCommits")
         if topology.flavour.name == "mariadb":
-            looks = int(topology.master.status("Com_show_processlist")) - before
-            assert looks <= 3, "after 1, 5 and 13 s"
+            inspections = int(topology.master.status("Com_show_processlist")) - before
+            assert inspections <= 3, "after 1, 5 and 13 s"
 
 
 @pytest.mark.long
-async def test_an_acknowledgement_that_does_not_come_is_told_apart(
+async def test_a_missing_semi_sync_acknowledgement_is_named_as_the_cause(
     make_topology: MakeTopology, tmp_path: Path
 ) -> None:
-    """Replicas that hang keep their connections: the master counts them as semi-sync replicas."""
+    """Hung replicas keep their connections, so the master still counts them as semi-sync replicas."""
     topology = make_topology(replicas=1)
     async with live_node(topology, tmp_path, **QUICK) as node:
         topology.replicas[0].pause()
-        client = threading.Thread(target=_Holder._write, args=(topology,), daemon=True)
+        client = threading.Thread(target=_LockHolder._write, args=(topology,), daemon=True)
         client.start()
         await node.until(lambda: node.seen(topology.master.key).commit_wait)
         wait = node.seen(topology.master.key).commit_wait
@@ -264,10 +271,10 @@ async def test_an_acknowledgement_that_does_not_come_is_told_apart(
 
 
 @pytest.mark.long
-async def test_used_up_connections_are_found_by_the_one_that_the_node_has(
+async def test_exhausted_connections_are_detected_over_the_nodes_existing_connection(
     topology: MySQLTopology, tmp_path: Path
 ) -> None:
-    """MySQL counts whom it refuses. On MariaDB only a replica that is refused shows it."""
+    """MySQL counts refused connections. On MariaDB, only a refused replica reveals the problem."""
     master, account = topology.master, topology.accounts.application
     async with live_node(topology, tmp_path, **QUICK) as node:
         with ExitStack() as clients:
@@ -288,16 +295,16 @@ async def test_used_up_connections_are_found_by_the_one_that_the_node_has(
 
             await node.until(is_found)
             assert "raise max_connections" in finding(node, "MasterWithTooManyConnections")
-            assert node.seen(master.key).is_last_check_valid, "by the connection that it has"
+            assert node.seen(master.key).is_last_check_valid, "over its existing connection"
             assert node.promoted_to == []
         await node.until(lambda: not finding(node, "MasterWithTooManyConnections"))
 
 
 @pytest.mark.long
-async def test_a_master_without_a_free_connection_is_closed_before_it_is_replaced(
+async def test_a_master_without_free_connections_is_set_read_only_and_replaced(
     make_topology: MakeTopology, tmp_path: Path
 ) -> None:
-    """By the one connection that a server keeps for accounts with CONNECTION_ADMIN."""
+    """This uses the extra connection that the server reserves for accounts with CONNECTION_ADMIN."""
     topology = make_topology(replicas=2, semi_sync=None)
     master, account = topology.master, topology.accounts.application
     settings = {**QUICK, "ReplaceLivingMasterAfterSeconds": {"MasterWithTooManyConnections": 1}}
@@ -308,20 +315,20 @@ async def test_a_master_without_a_free_connection_is_closed_before_it_is_replace
 
             def is_replaced() -> bool:
                 with suppress(pymysql.MySQLError):
-                    clients.push(suppress(pymysql.MySQLError))  # they are ended with the master
+                    clients.push(suppress(pymysql.MySQLError))  # the failover kills these connections
                     clients.enter_context(connect(master, account))
                 return bool(node.promoted_to)
 
             await node.until(is_replaced, 30)
-            assert [one.key for one in World(topology).writable()] == node.promoted_to
+            assert [server.key for server in World(topology).writable()] == node.promoted_to
             assert master.variable("super_read_only") == "1"
 
 
-# A network that fails between the master and its replicas
+# A network partition between the master and its replicas
 
 
 @pytest.mark.long
-async def test_a_master_that_only_its_replicas_cannot_reach_is_closed_before_it_is_replaced(
+async def test_a_master_cut_off_from_its_replicas_is_set_read_only_before_it_is_replaced(
     mysqld: Mysqld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if reason := why_none():
@@ -339,10 +346,10 @@ async def test_a_master_that_only_its_replicas_cannot_reach_is_closed_before_it_
                 assert node.promoted_to == []
                 await node.until(lambda: node.promoted_to)
                 (promoted,) = node.promoted_to
-                assert [one.key for one in World(topology).writable()] == [promoted]
-                other = next(one for one in topology.replicas if one.key != promoted)
+                assert [server.key for server in World(topology).writable()] == [promoted]
+                other = next(replica for replica in topology.replicas if replica.key != promoted)
                 wait_until(lambda: follows(other, topology.server(promoted)))
                 await node.until(lambda: not node.coordinator.busy_clusters)
                 (recovery,) = await node.recoveries()
-                steps = "; ".join(one.message for one in await node.store.journal.steps(recovery.uid))
+                steps = "; ".join(step.message for step in await node.store.journal.steps(recovery.uid))
                 assert steps.index(f"{topology.master.key} is read-only") < steps.index("is writable")

@@ -1,4 +1,4 @@
-"""A DBA restores, resets, promotes and restarts servers under a real node."""
+"""The write gate, while a DBA restores, resets, promotes and restarts servers under a real node."""
 
 import time
 
@@ -36,7 +36,7 @@ def test_an_intermediate_master_whose_channel_is_reset_stays_read_only(program):
         assert stays_read_only(middle) and is_writable(master)
 
 
-def test_the_detached_replica_of_a_pair_returns_by_the_command_that_is_named(program):
+def test_the_suggested_command_rejoins_the_detached_replica_of_a_pair(program):
     with healing(program, 1) as cluster:
         master, replica = cluster.servers
         cluster.watch().settled()
@@ -59,9 +59,9 @@ def test_a_standby_stays_read_only_through_a_failover_until_it_is_made_writable(
         assert stays_read_only(master)
         master.kill()
         (recovery,) = cluster.until(
-            lambda: [one for one in cluster.node.api("audit-recovery") if one["IsSuccessful"]]
+            lambda: [entry for entry in cluster.node.api("audit-recovery") if entry["IsSuccessful"]]
         )
-        (successor,) = (one for one in replicas if one.port == recovery["SuccessorKey"]["Port"])
+        (successor,) = (replica for replica in replicas if replica.port == recovery["SuccessorKey"]["Port"])
         assert stays_read_only(successor)
         assert "overrides" not in run(cluster, "set-writeable", "-i", successor.key).stderr
         assert cluster.settled(set(replicas) - {successor}) is successor
@@ -75,13 +75,13 @@ def test_a_successor_that_was_left_writable_in_a_standby_is_set_read_only(progra
         replica.execute("SET GLOBAL read_only = 0")
         cluster.watch(DurabilityPolicy="unmanaged")
         master.kill()
-        cluster.until(lambda: any(one["IsSuccessful"] for one in cluster.node.api("audit-recovery")))
+        cluster.until(lambda: any(entry["IsSuccessful"] for entry in cluster.node.api("audit-recovery")))
         assert stays_read_only(replica)
         run_advice(cluster, finding(cluster, replica, "set-writeable"), "set-writeable")
         assert is_writable(replica)
 
 
-def test_the_old_master_stays_read_only_after_a_promotion_by_hand(program):
+def test_the_old_master_stays_read_only_after_a_manual_promotion(program):
     with healing(program) as cluster:
         master, promoted, other = cluster.servers
         cluster.watch().settled()
@@ -108,8 +108,8 @@ def test_the_old_master_stays_read_only_after_a_promotion_by_hand(program):
 def test_a_master_that_returns_from_a_backup_is_replaced(program, keeps_uuid):
     with healing(program) as cluster:
         master, *replicas = cluster.servers
-        for one in replicas:
-            one.options["sync-relay-log"] = "1"
+        for replica in replicas:
+            replica.options["sync-relay-log"] = "1"
         backed_up(cluster, [master])
         cluster.watch(RecoverNonWriteableMaster=True, RejoinPolicy="none").settled()
         rows = commit(master)
@@ -147,11 +147,11 @@ def test_a_master_is_replaced_as_usual_after_a_restore_of_all_servers(program):
         commit(master)
         cluster.node.api(f"refresh/{master.host}/{master.port}")  # the record holds what a poll has seen
         run(cluster, "begin-downtime", "-i", master.key, "-r", "restore")
-        for one in cluster.servers:
-            one.stop()
-        for one in cluster.servers:
-            restore(one, keeps_uuid=False)
-            one.start()
+        for server in cluster.servers:
+            server.stop()
+        for server in cluster.servers:
+            restore(server, keeps_uuid=False)
+            server.start()
         run(cluster, "end-downtime", "-i", master.key)
         cluster.until(lambda: f"set-writeable -i {master.key}" in cluster.findings(master))
         assert stays_read_only(master) and not any(map(is_writable, replicas))
@@ -164,18 +164,18 @@ def test_a_master_is_replaced_as_usual_after_a_restore_of_all_servers(program):
         cluster.check_data()
 
 
-def test_a_master_is_replaced_as_usual_after_a_switch_by_hand(program):
+def test_a_master_is_replaced_as_usual_after_a_manual_switchover(program):
     with healing(program) as cluster:
         old, new, other = cluster.servers
         cluster.watch().settled()
         cluster.node.api(f"set-cluster-alias/{old.key}?alias=shop")
-        detach(new)  # first, so that it is taken for a cluster of its own
+        detach(new)  # first, so that the node sees it as a separate cluster
         cluster.until(lambda: len(cluster.node.api("clusters")) == 2)
         time.sleep(WATCH_SECONDS)
         old.execute("SET GLOBAL read_only = 1", f"SET GLOBAL rpl_semi_sync_{cluster.source}_enabled = 0")
         new.execute("SET GLOBAL read_only = 0")
-        for one in (old, other):
-            follow(cluster, one, new)
+        for server in (old, other):
+            follow(cluster, server, new)
         assert cluster.settled() is new
         assert cluster.until(lambda: cluster.node.answers("master/shop", 5))["Key"]["Port"] == new.port
         cluster.write()
@@ -196,22 +196,22 @@ def test_a_replica_that_was_split_off_blocks_a_failover_for_a_minute(program):
         commit(cluster.master(others))
 
 
-def test_a_power_cut_waits_for_the_master_that_has_the_unsynced_writes(program):
+def test_after_a_power_cut_failover_waits_for_the_master_that_has_the_unsynced_writes(program):
     with healing(program) as cluster:
         master, *replicas = cluster.servers
         cluster.watch().settled()
         cluster.node.stop()
-        logs = [max(one.data_directory.glob("relay.0*")) for one in replicas]
+        logs = [max(replica.data_directory.glob("relay.0*")) for replica in replicas]
         synced = [file.stat().st_size for file in logs]
-        for one in replicas:
-            one.execute(one.flavour.to_dialect("STOP REPLICA SQL_THREAD"))
+        for replica in replicas:
+            replica.execute(replica.flavour.to_dialect("STOP REPLICA SQL_THREAD"))
         rows = commit(master)
-        for one in cluster.servers:
-            one.kill()
-        for one, file, size in zip(replicas, logs, synced, strict=True):
+        for server in cluster.servers:
+            server.kill()
+        for replica, file, size in zip(replicas, logs, synced, strict=True):
             with file.open("r+b") as log:
                 log.truncate(size)
-            one.start()
+            replica.start()
         cluster.node.start()
         cluster.node.wait_said("relay log", 60)
         assert not any(map(is_writable, replicas))
@@ -221,18 +221,18 @@ def test_a_power_cut_waits_for_the_master_that_has_the_unsynced_writes(program):
 
 
 @pytest.mark.parametrize("pause", ["switch", "downtime"])
-def test_a_rolling_restart_under_a_pause_keeps_writes_and_protection(program, pause):
+def test_a_rolling_restart_with_recoveries_paused_keeps_writes_and_semi_sync(program, pause):
     with healing(program) as cluster:
         master, *replicas = cluster.servers
         cluster.watch().settled()
         cluster.write()
         if pause == "switch":
             run(cluster, "disable-recoveries", "-i", master.key, "-r", "upgrade")
-        for one in cluster.servers if pause == "downtime" else ():
-            run(cluster, "begin-downtime", "-i", one.key, "-r", "upgrade")
-        for one in replicas:
-            one.restart()
-            cluster.until(lambda one=one: one in cluster.acknowledging())
+        for server in cluster.servers if pause == "downtime" else ():
+            run(cluster, "begin-downtime", "-i", server.key, "-r", "upgrade")
+        for replica in replicas:
+            replica.restart()
+            cluster.until(lambda replica=replica: replica in cluster.acknowledging())
         cluster.resume()
         master.restart()
         cluster.until(lambda: cluster.waits(master), 90)

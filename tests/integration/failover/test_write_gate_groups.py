@@ -1,4 +1,4 @@
-"""The asynchronous replica of a group member is never promoted beside its group."""
+"""The write gate with Group Replication and Galera: no server is made writable alongside its group."""
 
 import asyncio
 from contextlib import ExitStack
@@ -19,7 +19,9 @@ ACCOUNT_QUERY = "SELECT 'unused', 'unused'"
 
 
 @pytest.mark.parametrize("kind", ["galera", "single-primary", "multi-primary"])
-async def test_neither_a_takeover_nor_a_failover_promotes_it(kind, request, tmp_path):
+async def test_neither_takeover_nor_failover_promotes_an_async_replica_of_a_group_member(
+    kind, request, tmp_path
+):
     with ExitStack() as endings:
         if kind == "galera":
             program, flavour = request.getfixturevalue("mariadbd"), MARIADB
@@ -47,14 +49,16 @@ async def test_a_member_that_has_left_its_group_is_not_made_writable(mysqld, tmp
             await asyncio.to_thread(topology.master.execute, "STOP GROUP_REPLICATION", timeout_seconds=60)
 
             def reasons():
-                return " ".join(why for view in node.views() for one in view.findings for why in one.reasons)
+                return " ".join(
+                    why for view in node.views() for entry in view.findings for why in entry.reasons
+                )
 
             await node.until(lambda: "has left its group" in reasons(), 40)
             assert "set-writeable" not in reasons() and not await node.recoveries()
             assert topology.master.variable("read_only") == "1"
 
 
-async def test_a_galera_cluster_that_replicates_from_the_master_does_not_block_its_failover(
+async def test_a_galera_cluster_that_replicates_from_the_master_does_not_block_failover(
     mariadbd, make_mariadb_topology, tmp_path
 ):
     topology = make_mariadb_topology(replicas=1, semi_sync=None)

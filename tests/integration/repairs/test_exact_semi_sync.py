@@ -24,7 +24,7 @@ def lossless(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
 
 
 class SemiSync:
-    """Who acknowledges, by the names of either flavour."""
+    """Reads and switches the replicas' semi-sync state, with the variable names of MySQL or MariaDB."""
 
     def __init__(self, topology: MySQLTopology) -> None:
         self.topology = topology
@@ -44,23 +44,25 @@ class SemiSync:
         return int(row["Value"])
 
     def enabled(self) -> list[bool]:
-        """Of each replica that runs."""
+        """Return whether semi-sync is enabled, for each running replica."""
         running = [server for server in self.topology.replicas if server.is_running]
         return [server.variable(self.replica_side) == "1" for server in running]
 
 
-async def _until(node: LiveNode, semi_sync: SemiSync, clients: int, *enabled: bool) -> None:
-    def is_so() -> bool:
+async def _wait_for_semi_sync_state(
+    node: LiveNode, semi_sync: SemiSync, clients: int, *enabled: bool
+) -> None:
+    def matches() -> bool:
         return semi_sync.clients == clients and semi_sync.enabled() == list(enabled)
 
-    await node.until(is_so, 40)
+    await node.until(matches, 40)
 
 
 @pytest.mark.long
 async def test_exactly_as_many_replicas_acknowledge_as_the_master_waits_for(
     lossless: MySQLTopology, tmp_path: Path
 ) -> None:
-    """The one of highest priority; another one while that is away; that one again; never the one of 0."""
+    """The highest-priority running replica acknowledges. A replica with priority 0 never does."""
     master, (never, second, first) = lossless.master, lossless.replicas
     semi_sync = SemiSync(lossless)
     settings = {
@@ -72,39 +74,41 @@ async def test_exactly_as_many_replicas_acknowledge_as_the_master_waits_for(
     }
     assert semi_sync.clients == 3
     async with live_node(lossless, tmp_path, **settings) as node:
-        await _until(node, semi_sync, 1, False, False, True)
+        await _wait_for_semi_sync_state(node, semi_sync, 1, False, False, True)
         master.execute("CREATE DATABASE a")
         first.kill()
         waiting = asyncio.create_task(
             asyncio.to_thread(master.query, "CREATE DATABASE b", timeout_seconds=60)
         )
-        await _until(node, semi_sync, 1, False, True)
-        await waiting  # for ever, without that
+        await _wait_for_semi_sync_state(node, semi_sync, 1, False, True)
+        await waiting  # it would wait forever without the repair
         first.start()
-        await _until(node, semi_sync, 1, False, False, True)
+        await _wait_for_semi_sync_state(node, semi_sync, 1, False, False, True)
         master.execute("CREATE DATABASE c")
         semi_sync.switch(never, on=True)
-        await _until(node, semi_sync, 1, False, False, True)
+        await _wait_for_semi_sync_state(node, semi_sync, 1, False, False, True)
         recoveries = await node.recoveries()
-        assert {one.analysis_entry.analysis for one in recoveries} == {
+        assert {recovery.analysis_entry.analysis for recovery in recoveries} == {
             "MasterWithTooManySemiSyncReplicas",
             "LockedSemiSyncMaster",
         }
-        assert {one.successor_key for one in recoveries if one.is_successful} == {master.key}
+        assert {recovery.successor_key for recovery in recoveries if recovery.is_successful} == {master.key}
         await asyncio.sleep(2.5)
         assert len(await node.recoveries()) == len(recoveries), "nothing is left to be done"
 
 
 @pytest.mark.long
-async def test_a_master_that_waits_for_two(mysqld: object, tmp_path: Path) -> None:
-    """Only MySQL has a number of acknowledgements to wait for."""
+async def test_a_master_that_waits_for_two_gets_the_two_highest_priority_replicas(
+    mysqld: object, tmp_path: Path
+) -> None:
+    """Only MySQL can wait for more than one acknowledgement."""
     with ready_servers(mysqld, TopologySpec(replicas=3, semi_sync="lossless")) as topology:  # type: ignore[arg-type]
         semi_sync = SemiSync(topology)
         topology.master.execute("SET GLOBAL rpl_semi_sync_source_wait_for_replica_count = 2")
         side_by_side(lambda server: semi_sync.switch(server, on=False), topology.replicas[:2])
         wait_until(lambda: semi_sync.clients == 1, 20)
         settings = {"EnforceExactSemiSyncReplicas": True, "ReasonableLockedSemiSyncMasterSeconds": 1}
-        query = f"SELECT IF(@@port = {topology.replicas[2].port}, 1, 2)"  # it is on, and the last choice
+        query = f"SELECT IF(@@port = {topology.replicas[2].port}, 1, 2)"  # enabled, but lowest priority
         async with live_node(topology, tmp_path, DetectSemiSyncEnforcedQuery=query, **settings) as node:
-            await _until(node, semi_sync, 2, True, True, False)
+            await _wait_for_semi_sync_state(node, semi_sync, 2, True, True, False)
             topology.master.execute("CREATE DATABASE a")

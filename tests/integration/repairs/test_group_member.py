@@ -1,4 +1,4 @@
-"""A member of a replication group dies that has replicas outside the group."""
+"""The death of a replication group member that has replicas outside the group."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 from services.sandbox.accounts import Account
 from services.sandbox.binaries import Mysqld
-from tests.integration.repairs.test_intermediate import SETTINGS, recovered
+from tests.integration.repairs.test_intermediate import SETTINGS, wait_for_recoveries
 from tests.support.backends.group_replication import GroupReplication
 from tests.support.mysql.servers import StandaloneServer, wait_until
 from tests.support.nodes.live_node import live_node
@@ -21,8 +21,8 @@ class _Accounts:
 
 
 @dataclass(frozen=True)
-class _Group:
-    """As much of a topology as a node needs of one."""
+class _GroupTopology:
+    """A stand-in for a topology, with only the attributes that ``live_node`` needs."""
 
     servers: tuple[StandaloneServer, ...]
 
@@ -36,7 +36,7 @@ class _Group:
 
 
 @pytest.mark.long
-async def test_its_replicas_go_to_another_member(mysqld: Mysqld, tmp_path: Path) -> None:
+async def test_replicas_of_a_dead_group_member_move_to_another_member(mysqld: Mysqld, tmp_path: Path) -> None:
     group = GroupReplication(mysqld, multi_primary=False)
     replica = StandaloneServer(mysqld, group.folder / "replica", {"log-bin": "binlog"})
     try:
@@ -51,13 +51,13 @@ async def test_its_replicas_go_to_another_member(mysqld: Mysqld, tmp_path: Path)
             "START REPLICA",
             "SET GLOBAL super_read_only = 1",
         )
-        topology = _Group((*group.servers, replica))
+        topology = _GroupTopology((*group.servers, replica))
         async with live_node(topology, tmp_path, **SETTINGS) as node:  # type: ignore[arg-type]
             dead.kill()
-            await recovered(node)
+            await wait_for_recoveries(node)
             (recovery,) = await node.recoveries()
             assert recovery.is_successful, node.said
-            assert recovery.successor_key in {one.key for one in group.servers if one is not dead}
+            assert recovery.successor_key in {member.key for member in group.servers if member is not dead}
             assert recovery.type == "ReplicationGroupMemberRecovery"
         first.execute("CREATE DATABASE arrives")
         wait_until(lambda: replica.query("SHOW DATABASES LIKE 'arrives'"), 20)

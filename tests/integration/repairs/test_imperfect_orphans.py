@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import MakeTopology
-from tests.integration.repairs.test_intermediate import SETTINGS, recovered, source_names
+from tests.integration.repairs.test_intermediate import SETTINGS, source_names, wait_for_recoveries
 from tests.support.changes.moving import Moves
 from tests.support.mysql.servers import wait_until
 from tests.support.nodes.live_node import live_node
@@ -15,7 +15,7 @@ from tests.support.nodes.live_node import live_node
 pytestmark = pytest.mark.long
 
 
-async def test_an_orphan_avoids_a_sibling_with_other_filters(
+async def test_an_orphan_is_not_moved_to_a_sibling_with_different_filters(
     make_each_topology: MakeTopology, tmp_path: Path
 ) -> None:
     topology = make_each_topology(replicas=2, below_last=1, semi_sync=None)
@@ -28,7 +28,7 @@ async def test_an_orphan_avoids_a_sibling_with_other_filters(
     wait_until(lambda: all(map(moves.replicates, "abc")))
     async with live_node(topology, tmp_path, **SETTINGS) as node:
         moves.servers["b"].kill()
-        await recovered(node)
+        await wait_for_recoveries(node)
     assert source_names(moves, "c") == ["m"]
     moves.world.write(1)
     wait_until(lambda: moves.world.rows(moves.servers["c"]) == {1})
@@ -59,7 +59,7 @@ async def test_a_stopped_sql_thread_stays_stopped_and_loses_nothing(
         wait_until(purge)
     async with live_node(topology, tmp_path, **SETTINGS) as node:
         moves.servers["a"].kill()
-        await recovered(node)
+        await wait_for_recoveries(node)
         *_, recovery = await node.recoveries()
         assert recovery.lost_replicas == ((stopped.key,) if is_purged else ()), node.said
     assert (source_names(moves, "b") == ["a"]) is is_purged

@@ -1,4 +1,4 @@
-"""A dead intermediate master on real servers: its replicas replicate again, or are named."""
+"""A dead intermediate master on real servers: its replicas are moved, or are reported as lost."""
 
 from __future__ import annotations
 
@@ -25,16 +25,16 @@ def by_gtid(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
         yield topology
 
 
-async def recovered(node: LiveNode, times: int = 1) -> None:
-    """Until so many recoveries have ended."""
+async def wait_for_recoveries(node: LiveNode, times: int = 1) -> None:
+    """Wait until ``times`` recoveries have ended."""
     ended = 0
 
-    async def look() -> None:
+    async def count_ended() -> None:
         nonlocal ended
-        ended = sum(bool(one.recovery_end_timestamp) for one in await node.recoveries())
+        ended = sum(bool(recovery.recovery_end_timestamp) for recovery in await node.recoveries())
 
     def have_ended() -> bool:
-        node._spawn(look())
+        node._spawn(count_ended())
         return ended >= times
 
     await node.until(have_ended, 40)
@@ -51,7 +51,9 @@ SETTINGS: dict[str, Any] = {
 }
 
 
-async def test_its_replicas_go_to_its_sibling(by_gtid: MySQLTopology, tmp_path: Path) -> None:
+async def test_replicas_of_a_dead_intermediate_master_move_to_its_sibling(
+    by_gtid: MySQLTopology, tmp_path: Path
+) -> None:
     moves = Moves.fresh(by_gtid)
     ran = tmp_path / "hooks"
     hooks = {
@@ -67,7 +69,7 @@ async def test_its_replicas_go_to_its_sibling(by_gtid: MySQLTopology, tmp_path: 
     sibling, dead = moves.servers["a"], moves.servers["b"]
     async with live_node(by_gtid, tmp_path, **SETTINGS, **hooks) as node:
         dead.kill()
-        await recovered(node)
+        await wait_for_recoveries(node)
         (recovery,) = await node.recoveries()
         assert recovery.is_successful, node.said
         assert recovery.successor_key == sibling.key
@@ -81,20 +83,20 @@ async def test_its_replicas_go_to_its_sibling(by_gtid: MySQLTopology, tmp_path: 
             f"PostIntermediateMasterFailoverProcesses {sibling.port}",
             f"PostFailoverProcesses {sibling.port}",
         ]
-        # A master that dies now is replaced: the block is that of intermediate masters.
+        # A master that dies now is still replaced, because the block applies only to intermediate masters.
         by_gtid.master.kill()
         await node.until(lambda: node.promoted_to, 30)
 
 
 @pytest.mark.long
-async def test_without_a_sibling_one_goes_up_and_the_other_follows_it(
+async def test_without_a_sibling_one_orphan_moves_to_the_master_and_becomes_the_others_source(
     by_gtid: MySQLTopology, tmp_path: Path
 ) -> None:
     moves = Moves.fresh(by_gtid)
     async with live_node(by_gtid, tmp_path, **SETTINGS) as node:
         moves.servers["a"].kill()
         moves.servers["b"].kill()
-        await recovered(node)
+        await wait_for_recoveries(node)
         (recovery,) = await node.recoveries()
         assert recovery.is_successful, node.said
         assert sorted(source_names(moves, "c", "d")) in (["c", "m"], ["d", "m"])
@@ -108,8 +110,10 @@ def by_position(mysqld: Mysqld) -> Iterator[MySQLTopology]:
 
 
 @pytest.mark.long
-async def test_without_gtid_on_request(by_position: MySQLTopology, tmp_path: Path) -> None:
-    """They go to its source, whose binary log has a place that is known exactly."""
+async def test_without_gtid_a_requested_recovery_moves_the_orphans_to_the_master(
+    by_position: MySQLTopology, tmp_path: Path
+) -> None:
+    """The matching position in the binary log of the dead server's source is known exactly."""
     moves = Moves.fresh(by_position)
     dead = moves.servers["b"]
     async with live_node(by_position, tmp_path) as node:
@@ -118,14 +122,16 @@ async def test_without_gtid_on_request(by_position: MySQLTopology, tmp_path: Pat
         why = "RecoverIntermediateMasterClusterFilters does not match"
         await node.until(lambda: node.heard(why), 30)
         (view,) = (view for view in node.views() if view.instance(dead.key))
-        finding = next(one for one in view.findings if one.analyzed_instance_key == dead.key)
+        finding = next(entry for entry in view.findings if entry.analyzed_instance_key == dead.key)
         assert await node.coordinator.recover_now(view, finding) == by_position.master.key
         assert source_names(moves, "a", "c", "d") == ["m", "m", "m"]
         moves.assert_sound()
 
 
 @pytest.mark.long
-async def test_without_gtid_those_of_a_busy_one_are_named(by_position: MySQLTopology, tmp_path: Path) -> None:
+async def test_without_gtid_a_lagging_orphan_is_reported_as_lost_and_moved_once_it_catches_up(
+    by_position: MySQLTopology, tmp_path: Path
+) -> None:
     moves = Moves.fresh(by_position)
     dead, behind = moves.servers["b"], moves.servers["d"]
     async with live_node(by_position, tmp_path, **SETTINGS) as node:
@@ -133,28 +139,28 @@ async def test_without_gtid_those_of_a_busy_one_are_named(by_position: MySQLTopo
         moves.world.write(-1, -2)  # assert_sound counts up from 1
         await node.until(lambda: node.seen(dead.key).binlog_coordinates_stale_seconds > 0)
         dead.kill()
-        await recovered(node)
+        await wait_for_recoveries(node)
         (recovery,) = await node.recoveries()
         assert recovery.is_successful, node.said
         assert recovery.lost_replicas == (behind.key,)
         assert not recovery.blocked_until or recovery.blocked_until <= recovery.recovery_end_timestamp
         assert source_names(moves, "c", "d") == ["m", "b"]
         await node.until(lambda: node.heard(f"{behind.key} is lost: "))
-        behind.execute("START REPLICA SQL_THREAD")  # then its place is known too
-        await recovered(node, 2)
+        behind.execute("START REPLICA SQL_THREAD")  # then its position is known too
+        await wait_for_recoveries(node, 2)
         assert source_names(moves, "d") == ["m"]
         moves.assert_sound()
 
 
 @pytest.mark.long
-async def test_one_that_is_interrupted_is_completed(by_gtid: MySQLTopology, tmp_path: Path) -> None:
-    """The store fails when the moves are done, and before that is written."""
+async def test_an_interrupted_repair_is_resumed_and_completed(by_gtid: MySQLTopology, tmp_path: Path) -> None:
+    """The store fails after the replicas are moved, but before that is journalled."""
     moves = Moves.fresh(by_gtid)
     async with live_node(by_gtid, tmp_path, **SETTINGS) as node:
         write, failed = node.store.journal.write, list[JournalEntry]()
 
         async def fail_once(*entries: JournalEntry) -> None:
-            done = [one for one in entries if (one.kind, one.phase) == ("move", JournalPhase.DONE)]
+            done = [entry for entry in entries if (entry.kind, entry.phase) == ("move", JournalPhase.DONE)]
             if done and not failed:
                 failed.extend(done)
                 raise StoreFullError("no room")
@@ -162,10 +168,10 @@ async def test_one_that_is_interrupted_is_completed(by_gtid: MySQLTopology, tmp_
 
         node.store.journal.write = fail_once  # type: ignore[method-assign]
         moves.servers["b"].kill()
-        await recovered(node)
+        await wait_for_recoveries(node)
         (recovery,) = await node.recoveries()
         assert failed and recovery.is_successful, node.said
         steps = await node.store.journal.steps(recovery.uid)
-        assert any("resumed in term" in one.message for one in steps)
+        assert any("resumed in term" in step.message for step in steps)
         assert source_names(moves, "c", "d") == ["a", "a"]
         moves.assert_sound()

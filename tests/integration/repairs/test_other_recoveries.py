@@ -1,4 +1,4 @@
-"""Dead co-masters, read-only masters and semi-sync that is locked, on real servers."""
+"""Dead co-masters, read-only masters, and masters that are blocked by semi-sync, on real servers."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 from services.host.times import utc_now
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.integration.repairs.test_intermediate import SETTINGS, recovered, source_names
+from tests.integration.repairs.test_intermediate import SETTINGS, source_names, wait_for_recoveries
 from tests.support.changes.moving import Moves, ready_servers
 from tests.support.mysql.servers import wait_until_async
 from tests.support.nodes.live_node import live_node
@@ -32,12 +32,12 @@ async def test_a_dead_co_master_is_replaced_by_the_other_one(topology: MySQLTopo
         topology.master.kill()
         await node.until(lambda: node.promoted_to, 30)
         assert node.promoted_to == [other.key], node.said
-        await recovered(node)
+        await wait_for_recoveries(node)
         assert source_names(moves, "a", "b") == ["c", "c"]
         assert moves.world.writable() == [other]
 
 
-async def test_replicas_of_a_passive_co_master_go_to_the_active_one(
+async def test_replicas_of_a_dead_passive_co_master_move_to_the_active_co_master(
     topology: MySQLTopology, tmp_path: Path
 ) -> None:
     moves = Moves.fresh(topology)
@@ -45,7 +45,7 @@ async def test_replicas_of_a_passive_co_master_go_to_the_active_one(
     await moves("relocate a c")
     async with live_node(topology, tmp_path) as node:
         moves.servers["c"].kill()
-        await recovered(node)
+        await wait_for_recoveries(node)
         (recovery,) = await node.recoveries()
         assert (recovery.is_successful, recovery.successor_key) == (True, topology.master.key), node.said
         assert source_names(moves, "m", "a", "b") == ["c", "m", "m"]
@@ -54,7 +54,7 @@ async def test_replicas_of_a_passive_co_master_go_to_the_active_one(
         assert (downtime.key, downtime.reason) == (moves.servers["c"].key, "lost-in-recovery")
 
 
-async def test_a_read_only_master_is_opened_but_not_during_an_operation(
+async def test_a_read_only_master_is_made_writable_but_not_during_an_operation(
     topology: MySQLTopology, tmp_path: Path
 ) -> None:
     Moves.fresh(topology)
@@ -66,7 +66,7 @@ async def test_a_read_only_master_is_opened_but_not_during_an_operation(
             node.judge()
             assert master.variable("read_only") == "1"
         await node.until(lambda: master.variable("read_only") == "0", 30)
-        await recovered(node)
+        await wait_for_recoveries(node)
         (recovery,) = await node.recoveries()
         assert (recovery.is_successful, recovery.successor_key) == (True, master.key)
 
@@ -78,10 +78,10 @@ def lossless(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
         yield topology
 
 
-async def test_a_locked_master_gets_another_replica_that_acknowledges(
+async def test_a_master_blocked_by_semi_sync_gets_an_acknowledging_replica(
     lossless: MySQLTopology, tmp_path: Path
 ) -> None:
-    """As many as it waits for, by priority."""
+    """Semi-sync is enabled on as many replicas as the master waits for, in order of priority."""
     master, (other, preferred) = lossless.master, lossless.replicas
     is_mariadb = lossless.flavour.name == "mariadb"
     name = f"rpl_semi_sync_{'slave' if is_mariadb else 'replica'}_enabled"
@@ -94,7 +94,7 @@ async def test_a_locked_master_gets_another_replica_that_acknowledges(
     async with live_node(lossless, tmp_path, **settings) as node:
         for server in lossless.replicas:
             server.execute(f"SET GLOBAL {name} = 0", f"STOP {thread}", f"START {thread}")
-        await recovered(node)
+        await wait_for_recoveries(node)
         (recovery, *_) = await node.recoveries()
         assert (recovery.is_successful, recovery.successor_key) == (True, master.key), node.said
         assert (other.variable(name), preferred.variable(name)) == ("0", "1")
