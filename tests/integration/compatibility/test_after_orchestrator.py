@@ -1,4 +1,4 @@
-"""A node that is started with the configuration and the store that orchestrator had."""
+"""A node that is started with orchestrator's configuration and backend database."""
 
 from __future__ import annotations
 
@@ -19,9 +19,11 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 
 
 @pytest.mark.parametrize(
-    "backend", ["sqlite", *(pytest.param(one, marks=pytest.mark.long) for one in ("mysql", "raft"))]
+    "backend", ["sqlite", *(pytest.param(backend, marks=pytest.mark.long) for backend in ("mysql", "raft"))]
 )
-def test_it_watches_what_orchestrator_watched(backend: str, stage: Stage, make_node: MakeNode) -> None:
+def test_a_node_imports_orchestrators_tables_at_its_first_start(
+    backend: str, stage: Stage, make_node: MakeNode
+) -> None:
     topology = stage.topology(TopologySpec(replicas=1))
     master, replica = topology.servers
     node = make_node(settings_of(topology.accounts.orchestray))
@@ -70,8 +72,10 @@ def test_it_watches_what_orchestrator_watched(backend: str, stage: Stage, make_n
     node.wait_instances(topology.servers)
 
 
-def test_import_into_a_node_that_has_looked_on(mariadb_stage: Stage, make_node: MakeNode) -> None:
-    """With raft, so that it all goes through the log."""
+def test_orchestrators_data_can_be_imported_into_a_running_node(
+    mariadb_stage: Stage, make_node: MakeNode
+) -> None:
+    """The node uses raft, so that the whole import goes through the raft log."""
     topology = mariadb_stage.topology(TopologySpec(replicas=1))
     master, replica = topology.servers
     node = make_node(settings_of(topology.accounts.orchestray, master, RecoveryPeriodBlockSeconds=3600))
@@ -99,12 +103,12 @@ def test_import_into_a_node_that_has_looked_on(mariadb_stage: Stage, make_node: 
     seen = node.instances()[str(replica.key)]
     assert (seen["DowntimeOwner"], seen["PromotionRule"]) == ("ann", "must_not")
     assert node.api(f"tags/{replica.host}/{replica.port}") == ["role=ours"]
-    assert [one["Reason"] for one in node.api("maintenance")] == ["a/b"]
+    assert [entry["Reason"] for entry in node.api("maintenance")] == ["a/b"]
     assert node.api("check-global-recoveries") == "disabled"
-    wait_until(lambda: [one["ClusterAlias"] for one in node.api("clusters-info")] == ["shop"], 20)
+    wait_until(lambda: [entry["ClusterAlias"] for entry in node.api("clusters-info")] == ["shop"], 20)
     assert "2:b" in str(node.api("v2/recoveries?cluster=shop"))
     assert "2:b" in str(node.api("v2/recoveries/2:b"))
-    assert [one["IsActive"] for one in node.api("audit-recovery")] == [True]
+    assert [entry["IsActive"] for entry in node.api("audit-recovery")] == [True]
     node.api("ack-recovery/cluster/shop?comment=seen")
     assert "no new registrations" in run(configuration)
     assert node.api("audit-recovery?unacknowledged=true") == []

@@ -1,7 +1,7 @@
-"""What Kubernetes operators that run orchestrator do with it, call by call, on a node that they started.
+"""The calls that Kubernetes operators make to orchestrator, replayed against a node started their way.
 
-The calls, and the texts and fields that they rely on, are those in the sources of Percona's, bitpoke's and
-KubeBlocks' operators (2026).
+The calls, and the texts and fields that they rely on, come from the source code of the Percona, bitpoke and
+KubeBlocks operators (2026).
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _PASSWORD = "of the API"
 
 
 class OperatedNode(Node):
-    """Started as operators do: ``orchestrator -config FILE http``."""
+    """A node that is started as the operators do it: ``orchestrator -config FILE http``."""
 
     def launch(self) -> Node:
         line = [ORCHESTRATOR, "-config", str(self.config), "http"]
@@ -51,8 +51,8 @@ class OperatedNode(Node):
 
 
 @contextmanager
-def _operated(mysqld: Mysqld, operator: str) -> Iterator[tuple[OperatedNode, MySQLTopology]]:
-    """With the operator's file, but for what its pods have: addresses, paths, programs."""
+def _operator_node(mysqld: Mysqld, operator: str) -> Iterator[tuple[OperatedNode, MySQLTopology]]:
+    """Yield a node with the operator's configuration, except for pod-specific addresses, paths and hooks."""
     stage, folder = Stage(mysqld), short_directory()
     topology = stage.topology(TopologySpec(replicas=2, semi_sync="lossless"))
     account, raft = topology.accounts.orchestray, f"127.0.0.1:{free_port()}"
@@ -77,37 +77,37 @@ def _operated(mysqld: Mysqld, operator: str) -> Iterator[tuple[OperatedNode, MyS
         stage.clear()
 
 
-def _at(server: MySQLServer) -> str:
+def _url_path(server: MySQLServer) -> str:
     return f"{server.host}/{server.port}"
 
 
 @pytest.mark.timeout(240)
 @pytest.mark.long
-def test_perconas(mysqld: Mysqld) -> None:
-    with _operated(mysqld, "percona") as (node, topology):
+def test_the_calls_of_the_percona_operator_work(mysqld: Mysqld) -> None:
+    with _operator_node(mysqld, "percona") as (node, topology):
         master, replicas = topology.master, topology.replicas
-        promise = Promise(20)  # its liveness probe ends the pod after that
+        promise = Promise(20)  # after that, its liveness probe kills the pod
         node.launch()
         promise.kept(lambda: node.answers("lb-check"))
         wait_until(lambda: node.answers("leader-check"), 20, lambda: node.said)
 
         status, reply = node.get("master/c1")
         assert (status, "Unable to determine cluster name" in reply["Message"]) == (500, True)
-        node.api(f"discover/{_at(master)}")
+        node.api(f"discover/{_url_path(master)}")
         node.wait_settled(master, replicas)
         wait_until(lambda: node.answers("master/c1"), 20, lambda: node.said)
         found = node.api("cluster/c1")
         assert len(found) == 3
         assert {"Key", "MasterKey", "ReadOnly", "Problems", "Replicas", "InstanceAlias"} <= set(found[0])
 
-        node.api(f"begin-downtime/{_at(replicas[0])}/operator/upgrade/30s")
-        node.api(f"end-downtime/{_at(replicas[0])}")
-        node.api(f"register-candidate/{_at(replicas[0])}/prefer")
-        node.api(f"stop-replica/{_at(replicas[1])}")
-        node.api(f"start-replica/{_at(replicas[1])}")
-        node.api(f"set-writeable/{_at(master)}")
+        node.api(f"begin-downtime/{_url_path(replicas[0])}/operator/upgrade/30s")
+        node.api(f"end-downtime/{_url_path(replicas[0])}")
+        node.api(f"register-candidate/{_url_path(replicas[0])}/prefer")
+        node.api(f"stop-replica/{_url_path(replicas[1])}")
+        node.api(f"start-replica/{_url_path(replicas[1])}")
+        node.api(f"set-writeable/{_url_path(master)}")
 
-        node.api(f"graceful-master-takeover-auto/c1/{_at(replicas[0])}", 60)
+        node.api(f"graceful-master-takeover-auto/c1/{_url_path(replicas[0])}", 60)
         new = replicas[0]
         assert (new.variable("read_only"), master.variable("super_read_only")) == ("0", "1")
         node.wait_settled(new, [master, replicas[1]])
@@ -116,26 +116,26 @@ def test_perconas(mysqld: Mysqld) -> None:
         new.kill()
         recoveries = wait_until(
             lambda: [
-                one
-                for one in node.answers("audit-recovery/alias/c1?unacknowledged=true") or []
-                if one["IsSuccessful"] and one["RecoveryEndTimestamp"]
+                entry
+                for entry in node.answers("audit-recovery/alias/c1?unacknowledged=true") or []
+                if entry["IsSuccessful"] and entry["RecoveryEndTimestamp"]
             ],
             30,
             lambda: node.said,
         )
         uid = recoveries[0]["UID"]
-        assert re.match(r"\d{19}:", uid), "it reads nanoseconds from it"
+        assert re.match(r"\d{19}:", uid), "the operator parses nanoseconds from the UID"
         assert datetime.fromisoformat(recoveries[0]["RecoveryStartTimestamp"].replace("Z", "+00:00"))
         node.api(f"ack-recovery/uid/{uid}?comment={quote('done by the operator')}")
-        assert uid not in [one["UID"] for one in node.api("audit-recovery/alias/c1?unacknowledged=true")]
+        assert uid not in [entry["UID"] for entry in node.api("audit-recovery/alias/c1?unacknowledged=true")]
         assert node.get(f"raft-add-peer/{node.api('raft-leader')}")[0] == 200
         assert (node.api("raft-state"), node.api("raft-health")) == ("Leader", "healthy")
 
 
 @pytest.mark.long
 @pytest.mark.timeout(240)
-def test_bitpokes_and_kubeblocks(mysqld: Mysqld) -> None:
-    with _operated(mysqld, "bitpoke") as (node, topology):
+def test_the_calls_of_the_bitpoke_and_kubeblocks_operators_work(mysqld: Mysqld) -> None:
+    with _operator_node(mysqld, "bitpoke") as (node, topology):
         master, replicas = topology.master, topology.replicas
         node.start()
         status, reply = node.get("master/c1")
@@ -145,14 +145,14 @@ def test_bitpokes_and_kubeblocks(mysqld: Mysqld) -> None:
         assert status == 500
         assert "Cannot read instance" in reply["Message"]
 
-        node.api(f"discover/{_at(master)}")
+        node.api(f"discover/{_url_path(master)}")
         node.wait_settled(master, replicas)
         wait_until(lambda: node.answers("master/c1"), 20, lambda: node.said)
-        node.api(f"begin-maintenance/{_at(replicas[0])}/operator/backup")
-        assert [one["Owner"] for one in node.api("maintenance")] == ["operator"]
-        node.api(f"end-maintenance/{_at(replicas[0])}")
-        node.api(f"set-read-only/{_at(replicas[0])}")
-        node.api(f"set-writeable/{_at(master)}")
+        node.api(f"begin-maintenance/{_url_path(replicas[0])}/operator/backup")
+        assert [entry["Owner"] for entry in node.api("maintenance")] == ["operator"]
+        node.api(f"end-maintenance/{_url_path(replicas[0])}")
+        node.api(f"set-read-only/{_url_path(replicas[0])}")
+        node.api(f"set-writeable/{_url_path(master)}")
         assert node.api("audit-recovery/cluster/c1") == []
 
         def client(*words: str) -> str:

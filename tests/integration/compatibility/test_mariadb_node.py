@@ -1,4 +1,4 @@
-"""A live node over MariaDB servers: what it finds and shows, and a failover under load."""
+"""A real node with MariaDB servers: discovery, the API, and a failover under load."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 @pytest.fixture(scope="module")
 def watched(mariadbd: Mysqld) -> Iterator[Watched]:
     spec = TopologySpec(semi_sync="lossless")
-    with watching(mariadbd, spec, seed=lambda topology: topology.replicas[0]) as both:
-        yield both
+    with watching(mariadbd, spec, seed=lambda topology: topology.replicas[0]) as watched:
+        yield watched
 
 
 class Writer(threading.Thread):
-    """Inserts one row after another; ``acknowledged`` are those whose commit came back."""
+    """A client that inserts rows until it fails. ``acknowledged`` lists the rows whose commit returned."""
 
     def __init__(self, topology: MySQLTopology) -> None:
         super().__init__(daemon=True)
@@ -53,7 +53,7 @@ def _writable(servers: tuple[MySQLServer, ...]) -> list[MySQLServer]:
     return [server for server in servers if server.variable("read_only") == "0"]
 
 
-def test_from_a_replica_all_servers_are_found_and_shown_as_the_reference_shows_mariadb(
+def test_all_servers_are_discovered_from_a_replica_and_shown_as_orchestrator_does(
     watched: Watched, tmp_path: Path
 ) -> None:
     topology = watched.topology
@@ -61,19 +61,23 @@ def test_from_a_replica_all_servers_are_found_and_shown_as_the_reference_shows_m
     instances = watched.node.instances()
     assert set(instances) == {str(server.key) for server in topology.servers}
     for server in topology.replicas:
-        one = instances[str(server.key)]
-        assert (one["FlavorName"], one["UsingMariaDBGTID"], one["UsingOracleGTID"]) == (
+        instance = instances[str(server.key)]
+        assert (instance["FlavorName"], instance["UsingMariaDBGTID"], instance["UsingOracleGTID"]) == (
             "MariaDB",
             True,
             False,
         )
-        assert (one["GTIDMode"], one["ExecutedGtidSet"], one["ServerUUID"]) == ("", "", "")
-        assert (one["MasterUUID"], one["SupportsOracleGTID"], one["SlaveLagSeconds"]["Int64"]) == (
+        assert (instance["GTIDMode"], instance["ExecutedGtidSet"], instance["ServerUUID"]) == ("", "", "")
+        assert (
+            instance["MasterUUID"],
+            instance["SupportsOracleGTID"],
+            instance["SlaveLagSeconds"]["Int64"],
+        ) == (
             "No",
             False,
             0,
         )
-        assert (one["SemiSyncReplicaEnabled"], one["SemiSyncReplicaStatus"]) == (True, True)
+        assert (instance["SemiSyncReplicaEnabled"], instance["SemiSyncReplicaStatus"]) == (True, True)
     master = instances[str(topology.master.key)]
     assert (master["SemiSyncMasterEnabled"], master["SemiSyncMasterWaitForReplicaCount"]) == (True, 0)
 
@@ -81,14 +85,14 @@ def test_from_a_replica_all_servers_are_found_and_shown_as_the_reference_shows_m
     status, body = watched.node.get("all-instances")
     assert status == 200
     dead = [
-        {**one, "IsLastCheckValid": False, "LastCheckOutcome": "refused"}
-        if key_of(one["Key"]) == str(topology.master.key)
+        {**instance, "IsLastCheckValid": False, "LastCheckOutcome": "refused"}
+        if key_of(instance["Key"]) == str(topology.master.key)
         else {
-            **one,
+            **instance,
             "ReplicationIOThreadState": 2, "ReplicationIOThreadRuning": False, "Slave_IO_Running": False,
             "LastIOError": '"error reconnecting to master \'repl@127.0.0.1\' - retry-time: 1"',
         }
-        for one in body
+        for instance in body
     ]  # fmt: skip
     file.write_text(json.dumps(dead))
     analysed = orchestray("analyze", str(file))
@@ -96,28 +100,28 @@ def test_from_a_replica_all_servers_are_found_and_shown_as_the_reference_shows_m
 
 
 @pytest.mark.parametrize("group", dict.fromkeys(route.group for route in ROUTES))
-def test_every_route_of_the_reference(watched: Watched, group: str) -> None:
+def test_every_orchestrator_route_responds_as_expected_on_mariadb(watched: Watched, group: str) -> None:
     wait_until(lambda: watched.node.leads, 60)
     assert misfits_of_group(watched, group) == []
 
 
-def test_every_reading_command_of_the_client(watched: Watched) -> None:
+def test_every_read_only_client_command_works_on_mariadb(watched: Watched) -> None:
     watched.node.wait_settled(watched.topology.master, watched.topology.replicas)
     assert wrong_of_readers(watched) == []
     assert wrong_of_refused(watched) == []
 
 
-def test_registrations(watched: Watched) -> None:
+def test_registrations_work_on_mariadb(watched: Watched) -> None:
     what_is_registered(watched)
 
 
 @pytest.fixture
 def expendable(mariadbd: Mysqld) -> Iterator[Watched]:
-    with watching(mariadbd, TopologySpec(semi_sync="lossless")) as both:
-        yield both
+    with watching(mariadbd, TopologySpec(semi_sync="lossless")) as watched:
+        yield watched
 
 
-def test_a_killed_master_is_replaced_and_nothing_acknowledged_is_missing(expendable: Watched) -> None:
+def test_a_killed_master_is_replaced_without_losing_acknowledged_writes(expendable: Watched) -> None:
     node, topology = expendable.node, expendable.topology
     topology.master.execute("CREATE TABLE app.t (id INT PRIMARY KEY)")
     node.wait_settled(topology.master, topology.replicas)
@@ -141,7 +145,7 @@ def test_a_killed_master_is_replaced_and_nothing_acknowledged_is_missing(expenda
     assert (recovery["IsSuccessful"], recovery["LostReplicas"]) == (True, [])
     assert key_of(recovery["SuccessorKey"]) == str(promoted.key)
 
-    topology.master.start()  # as it is configured: open for writes
+    topology.master.start()  # it is configured to start writable
     wait_until(lambda: topology.master.variable("read_only") == "1", 30, lambda: node.said)
     node.wait_said(rf"{topology.master.key} is deposed and reachable again: it is now read-only")
     assert _writable(topology.servers) == [promoted]

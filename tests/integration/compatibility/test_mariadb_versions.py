@@ -1,6 +1,6 @@
-"""MariaDB older and newer than the machine's own: what each lets an account do, and a failover on each.
+"""Privileges and failover on MariaDB versions that are older and newer than the installed one.
 
-They are unpacked by ``scripts/install-mariadb``; without them these tests are skipped.
+``scripts/install-mariadb`` unpacks these versions. Without them, the tests are skipped.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ def make_account(server: StandaloneServer, *grants: str) -> None:
     )
 
 
-async def test_the_recorded_columns_are_those_of_real_servers(server: StandaloneServer) -> None:
+async def test_the_recorded_columns_exist_on_real_servers(server: StandaloneServer) -> None:
     recorded = next(
         name for name in ("MariaDB 10.5", "MariaDB 11.8") if name[8:] in server.variable("version")
     )
@@ -82,8 +82,10 @@ async def test_the_recorded_columns_are_those_of_real_servers(server: Standalone
         server.execute("RESET SLAVE ALL")
 
 
-async def test_an_account_as_orchestrators_manual_makes_it(server: StandaloneServer) -> None:
-    """It may not list replicas by their names, but sees them; from 11.0 on SUPER gives it next to nothing."""
+async def test_an_account_with_orchestrators_documented_grants_is_told_what_it_lacks(
+    server: StandaloneServer,
+) -> None:
+    """It sees replicas but cannot list them by name. From 11.0 on, SUPER gives it almost nothing."""
     make_account(server, "SUPER", "PROCESS", "REPLICATION SLAVE", "RELOAD")
     async with polled(server, "poor", "x") as found:
         if "10.5" in server.variable("version"):
@@ -95,8 +97,10 @@ async def test_an_account_as_orchestrators_manual_makes_it(server: StandaloneSer
                 await found.poll(timeout=5)
 
 
-async def test_a_replica_is_watched_where_only_a_procedure_shows_it(server: StandaloneServer) -> None:
-    """As on Amazon RDS for MariaDB, with the procedure of that name made here."""
+async def test_replica_status_is_read_through_the_rds_procedure_if_show_is_denied(
+    server: StandaloneServer,
+) -> None:
+    """This imitates Amazon RDS for MariaDB by creating a procedure of the same name."""
     make_account(server, "PROCESS", "REPLICATION CLIENT", "REPLICATION SLAVE", "RELOAD")
     server.execute(
         f"{_MASTER}slave_pos",
@@ -105,7 +109,7 @@ async def test_a_replica_is_watched_where_only_a_procedure_shows_it(server: Stan
     )
     try:
         async with polled(server, "poor", "x") as found:
-            for _ in range(2):  # the second time all at once
+            for _ in range(2):  # the second poll sends all its queries at once
                 seen = await found.poll(timeout=5)
                 assert seen.master_key == InstanceKey("127.0.0.2", 3307)
                 assert "READ_ONLY ADMIN" in seen.lacking_privileges
@@ -115,7 +119,7 @@ async def test_a_replica_is_watched_where_only_a_procedure_shows_it(server: Stan
         server.execute("DROP PROCEDURE mysql.rds_replica_status", "RESET SLAVE ALL")
 
 
-async def test_an_account_that_is_locked_is_told_from_a_wrong_password(server: StandaloneServer) -> None:
+async def test_a_locked_account_is_distinguished_from_a_wrong_password(server: StandaloneServer) -> None:
     make_account(server, "PROCESS")
     server.execute("ALTER USER poor@'%' ACCOUNT LOCK")
     with pytest.raises(ConnectError, match="ACCOUNT UNLOCK") as refused:
@@ -147,13 +151,13 @@ async def test_an_account_with_ed25519_may_log_in(
         server.execute("DROP USER IF EXISTS edward@'%'", "UNINSTALL SONAME 'auth_ed25519'")
 
 
-def test_how_an_enum_is_switched_off(server: StandaloneServer) -> None:
-    """``read_only`` is one from 12.0.1 on, which cannot be had here; ``event_scheduler`` always was."""
+def test_the_read_only_statements_of_mariadb_12_work_on_an_enum_variable(server: StandaloneServer) -> None:
+    """``read_only`` is an enum from 12.0.1 on, which is unavailable here. ``event_scheduler`` stands in."""
 
     def switched(version: str, condition: str) -> str:
         server.execute("SET GLOBAL event_scheduler = ON")
-        opening = dialect_for(version).set_writable_if(condition)
-        server.execute(opening.replace("read_only", "event_scheduler"))
+        set_writable = dialect_for(version).set_writable_if(condition)
+        server.execute(set_writable.replace("read_only", "event_scheduler"))
         return server.variable("event_scheduler")
 
     assert switched("12.3.1-MariaDB", "1 = 1") == "OFF"
@@ -176,7 +180,10 @@ async def test_a_master_that_dies_is_replaced(version: str) -> None:
         world.create_table()
         world.write(1)
         await world.look()
-        assert all(isinstance(one, Instance) and not one.lacking_privileges for one in world.seen.values())
+        assert all(
+            isinstance(instance, Instance) and not instance.lacking_privileges
+            for instance in world.seen.values()
+        )
         world.master.kill()
         world.assert_sound(await world.recover(), rows=(1,))
     except BaseException:

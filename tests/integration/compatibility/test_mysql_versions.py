@@ -14,14 +14,14 @@ long = pytest.mark.long
 DOCS = ROOT / "docs"
 
 
-def documented(page, after):
-    """The statements of the first indented block after this text."""
+def documented_statements(page, after):
+    """Return the statements in the first indented block that follows the text ``after`` on a docs page."""
     text = (DOCS / page).read_text(encoding="utf-8").partition(after)[2]
     block = re.sub(r"--.*", "", re.search(r"\n\n((?: {4}.*\n)+)", text)[1])
-    return [" ".join(one.split()) for one in block.split(";") if one.strip()]
+    return [" ".join(statement.split()) for statement in block.split(";") if statement.strip()]
 
 
-def succeeds(cluster, command, *arguments):
+def run_successfully(cluster, command, *arguments):
     done = cluster.client(command, *arguments)
     assert done.returncode == 0, done.stderr + cluster.story()
     return done
@@ -32,9 +32,9 @@ def follow_semi_sync_advice(cluster, master):
         cluster.node.api(f"refresh/{master.host}/{master.port}")
         return set(re.findall(r"SET (?:PERSIST|GLOBAL) rpl_semi_sync_\w+ = \w+", cluster.findings(master)))
 
-    for one in cluster.topology.replicas:
+    for replica in cluster.topology.replicas:
         statements = ("SET GLOBAL rpl_semi_sync_replica_enabled = 1", "STOP REPLICA", "START REPLICA")
-        one.execute(*map(one.flavour.to_dialect, statements))
+        replica.execute(*map(replica.flavour.to_dialect, statements))
     for _ in ("enable it", "remove the timeout"):
         master.execute(*cluster.until(advice))
     cluster.until(lambda: cluster.rehearsal(master)["Loss"]["IsLossless"])
@@ -42,11 +42,11 @@ def follow_semi_sync_advice(cluster, master):
 
 @long
 @pytest.mark.parametrize("version", ["5.7", "8.0.19", "8.0", "8.4"])
-def test_tour(version):
+def test_relocation_takeover_failover_and_rejoin_work_with_the_documented_grants(version):
     with healing(find_mysqld(version)) as cluster:
         old, new, other = cluster.servers
-        _, *grants = documented("servers.md", "Create it on the master")
-        grants = documented("servers.md", "On MySQL 5.7") if version == "5.7" else grants
+        _, *grants = documented_statements("servers.md", "Create it on the master")
+        grants = documented_statements("servers.md", "On MySQL 5.7") if version == "5.7" else grants
         old.execute("REVOKE ALL, GRANT OPTION FROM orchestray", *grants)
         cluster.synchronise()
         cluster.watch(
@@ -58,9 +58,9 @@ def test_tour(version):
         follow_semi_sync_advice(cluster, old)
         cluster.write()
         for source in (new, old):
-            succeeds(cluster, "relocate", "-i", other.key, "-d", source.key)
+            run_successfully(cluster, "relocate", "-i", other.key, "-d", source.key)
             assert cluster.source_of(other) == source.port
-        succeeds(cluster, "graceful-master-takeover-auto", "-i", old.key, "-d", new.key)
+        run_successfully(cluster, "graceful-master-takeover-auto", "-i", old.key, "-d", new.key)
         cluster.resume()
         cluster.check_data()
         cluster.until(
@@ -80,7 +80,7 @@ def test_tour(version):
 
 @long
 @pytest.mark.parametrize("version", ["8.0.19", "8.0", "8.4"])
-def test_a_crashed_master_is_cloned(version):
+def test_a_crashed_master_is_rebuilt_by_cloning(version):
     with healing(find_mysqld(version)) as cluster:
         old = cluster.watch().settled()
         cluster.write()
@@ -100,21 +100,21 @@ def upgrade(server, program):
     server.start(120)
 
 
-def leave_native_passwords(cluster, master):
+def switch_to_caching_sha2_passwords(cluster, master):
     accounts = cluster.topology.accounts
-    for one in set(cluster.servers) - {master}:
-        one.execute("STOP SLAVE IO_THREAD", "CHANGE MASTER TO GET_MASTER_PUBLIC_KEY = 1", "START SLAVE")
-    for one in cluster.servers:  # locally: replicated, an empty password arrives expired
-        one.execute(
+    for replica in set(cluster.servers) - {master}:
+        replica.execute("STOP SLAVE IO_THREAD", "CHANGE MASTER TO GET_MASTER_PUBLIC_KEY = 1", "START SLAVE")
+    for server in cluster.servers:  # on each server, because an empty password arrives expired if replicated
+        server.execute(
             "SET sql_log_bin = 0, GLOBAL super_read_only = 0",
             "ALTER USER root@localhost IDENTIFIED WITH caching_sha2_password BY ''",
-            "ALTER USER root@localhost IDENTIFIED BY ''",  # the former has left it expired
-            f"SET GLOBAL super_read_only = {int(one is not master)}",
+            "ALTER USER root@localhost IDENTIFIED BY ''",  # the previous statement left it expired
+            f"SET GLOBAL super_read_only = {int(server is not master)}",
         )
     master.execute(
         *(
-            f"ALTER USER {one.user} IDENTIFIED WITH caching_sha2_password BY '{one.password}'"
-            for one in (accounts.orchestray, accounts.replication, accounts.application)
+            f"ALTER USER {account.user} IDENTIFIED WITH caching_sha2_password BY '{account.password}'"
+            for account in (accounts.orchestray, accounts.replication, accounts.application)
         ),
     )
     cluster.settled()
@@ -126,24 +126,24 @@ def leave_native_passwords(cluster, master):
     [(find_mysqld, ("5.7", "8.0", "8.4", "9")), (find_mariadbd, ("10.5", "10.11", "11.8"))],
     ids=["mysql", "mariadb"],
 )
-def test_a_rolling_upgrade_in_place_under_load(find, versions):
+def test_a_rolling_upgrade_in_place_under_load_loses_no_data(find, versions):
     with healing(find(versions[0])) as cluster:
         master = cluster.watch(RejoinPolicy="auto").settled()
         cluster.write()
         for version in versions[1:]:
-            for one in set(cluster.servers) - {master}:
-                upgrade(one, find(version))
+            for replica in set(cluster.servers) - {master}:
+                upgrade(replica, find(version))
                 cluster.settled()
-            told = succeeds(cluster, "graceful-master-takeover-auto", "-i", master.key).stderr
-            assert str(master.key) in told and "LowerReplicaVersionAllowed" in told
+            stderr = run_successfully(cluster, "graceful-master-takeover-auto", "-i", master.key).stderr
+            assert str(master.key) in stderr and "LowerReplicaVersionAllowed" in stderr
             cluster.resume()
             assert master.variable("read_only") == "1" and not cluster.source_of(master)
             cluster.until(lambda old=master: "DeposedMaster" in cluster.findings(old))
             upgrade(master, find(version))
             master = cluster.settled(seconds=90)
             if version == "8.0":
-                leave_native_passwords(cluster, master)
-        assert all(one.variable("version").startswith(versions[-1]) for one in cluster.servers)
+                switch_to_caching_sha2_passwords(cluster, master)
+        assert all(server.variable("version").startswith(versions[-1]) for server in cluster.servers)
         cluster.check_data()
 
 
@@ -166,35 +166,36 @@ def test_a_newer_replica_is_not_preferred_in_a_failover(is_allowed):
 
 @long
 @pytest.mark.parametrize("version", ["5.7", "8.0", ""])
-def test_the_way_from_pseudo_gtid_to_gtid(version):
+def test_the_documented_migration_from_pseudo_gtid_to_gtid_works(version):
     with healing(find_mysqld(version)) as cluster:
         master, *replicas = cluster.servers
         cluster.synchronise()
-        for one in replicas:
+        for replica in replicas:
             change = (
                 "STOP REPLICA",
                 "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 0",
                 "START REPLICA",
             )
-            one.execute(
-                *map(one.flavour.to_dialect, change), f"SET GLOBAL super_read_only = {int(version != '5.7')}"
+            replica.execute(
+                *map(replica.flavour.to_dialect, change),
+                f"SET GLOBAL super_read_only = {int(version != '5.7')}",
             )
         for mode in ("ON_PERMISSIVE", "OFF_PERMISSIVE", "OFF"):
-            for one in cluster.servers:
-                one.execute(f"SET GLOBAL gtid_mode = {mode}")
+            for server in cluster.servers:
+                server.execute(f"SET GLOBAL gtid_mode = {mode}")
         cluster.watch(DurabilityPolicy="unmanaged", DetectPseudoGTIDQuery="SELECT 1", InstancePollSeconds=1)
         cluster.until(lambda: "does not use Pseudo-GTID" in cluster.findings(master))
-        for statement in documented("versions.md", "MySQL can switch"):
-            for one in cluster.servers:
-                one.execute(statement)
-        for one in replicas:
-            succeeds(cluster, "enable-gtid", "-i", one.key)
+        for statement in documented_statements("versions.md", "MySQL can switch"):
+            for server in cluster.servers:
+                server.execute(statement)
+        for replica in replicas:
+            run_successfully(cluster, "enable-gtid", "-i", replica.key)
         cluster.until(lambda: "NoFailoverSupport" not in cluster.findings(master))
 
 
 @long
-def test_a_binlog_reader_is_not_listed(tmp_path):
-    """It connects from another address than the replica's, where its port would be guessed."""
+def test_a_binlog_reader_is_not_listed_as_a_replica(tmp_path):
+    """It connects from a different address than the replica, so discovery would have to guess its port."""
     program = find_mysqld("8.0")
     with healing(program, 1) as cluster:
         master, account = cluster.topology.master, cluster.topology.accounts.replication

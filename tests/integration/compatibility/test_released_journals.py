@@ -27,7 +27,9 @@ def release(tmp_path_factory):
 
 
 def interrupt(release, topology, folder, *arguments):
-    servers = [SimpleNamespace(key=str(one.key), pid=one.pid, is_running=True) for one in topology.servers]
+    servers = [
+        SimpleNamespace(key=str(server.key), pid=server.pid, is_running=True) for server in topology.servers
+    ]
     described = SimpleNamespace(
         servers=servers,
         master=servers[0],
@@ -48,7 +50,7 @@ def interrupt(release, topology, folder, *arguments):
         ("failover", "repoint", True),
     ],
 )
-async def test_it_is_completed_or_rolled_back(
+async def test_a_change_interrupted_in_an_older_release_is_completed_or_rolled_back(
     make_cluster, release, tmp_path, *, change, fatal_entry, is_completed
 ):
     world = make_cluster(semi_sync="lossless", replica_net_timeout=2)  # stale dump threads end soon

@@ -1,4 +1,4 @@
-"""A release watches a real cluster, and this version fails it over from that release's store."""
+"""An older release monitors a real cluster, and this version fails it over from that release's store."""
 
 import pytest
 
@@ -21,7 +21,7 @@ def test_a_master_that_dies_during_the_upgrade_is_replaced(program, release, tmp
             cluster.settled()
         first.kill()
         second = cluster.master()
-        cluster.until(lambda: any(one["IsSuccessful"] for one in node.api("audit-recovery")))
+        cluster.until(lambda: any(entry["IsSuccessful"] for entry in node.api("audit-recovery")))
         if has_policy:
             cluster.settled(set(cluster.running) - {second})
         rows = commit(second)

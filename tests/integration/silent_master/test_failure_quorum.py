@@ -1,4 +1,4 @@
-"""The eyes of raft members on a real server: what one look finds, and what the acting one makes of all."""
+"""The failure quorum on a real server: one raft member's check, and how the leader combines all checks."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ from services.sandbox.binaries import Mysqld
 from tests.support.mysql.faulty_ports import Proxy
 from tests.support.mysql.servers import Stage, StandaloneServer, wait_until_async
 
-LOOK_SECONDS, ASK_SECONDS = 0.3, 0.5
-SLACK = 0.4  # of a busy machine
+CHECK_SECONDS, ASK_SECONDS = 0.3, 0.5
+SLACK = 0.4  # for a busy machine
 
 
 @pytest.fixture(scope="module")
@@ -40,15 +40,15 @@ def login(server: StandaloneServer) -> Login:
     return Login(server.user, server.password)
 
 
-def nobody() -> InstanceKey:
-    """An address at which nobody listens."""
+def unused_address() -> InstanceKey:
+    """Return an address on which nothing listens."""
     return InstanceKey("127.0.0.1", free_port())
 
 
-# One look
+# One member's check
 
 
-async def test_a_server_that_answers_is_alive_whatever_it_says(
+async def test_a_server_that_responds_is_alive_even_if_it_denies_the_login(
     server: StandaloneServer, login: Login
 ) -> None:
     assert (await check_master(server.key, [], login)).opinion is Opinion.ALIVE
@@ -56,24 +56,28 @@ async def test_a_server_that_answers_is_alive_whatever_it_says(
     assert (denied.outcome, denied.opinion) == (CheckOutcome.DENIED, Opinion.ALIVE)
 
 
-async def test_who_reaches_a_replica_and_not_the_master_sees_it_dead(
+async def test_a_member_that_reaches_a_replica_but_not_the_master_reports_it_dead(
     server: StandaloneServer, login: Login
 ) -> None:
-    sight = await check_master(nobody(), [nobody(), server.key], login)
+    sight = await check_master(unused_address(), [unused_address(), server.key], login)
     assert (sight.outcome, sight.reached, sight.dialled) == (CheckOutcome.REFUSED, 1, 2)
     assert sight.opinion is Opinion.DEAD
 
 
-async def test_who_reaches_nobody_is_blind(login: Login) -> None:
-    assert (await check_master(nobody(), [nobody(), nobody()], login)).opinion is Opinion.BLIND
+async def test_a_member_that_reaches_no_server_reports_itself_blind(login: Login) -> None:
+    assert (
+        await check_master(unused_address(), [unused_address(), unused_address()], login)
+    ).opinion is Opinion.BLIND
 
 
-async def test_a_server_that_hangs_is_known_in_time(server: StandaloneServer, login: Login) -> None:
+async def test_a_hung_server_is_reported_dead_within_the_timeout(
+    server: StandaloneServer, login: Login
+) -> None:
     server.pause()
     try:
         began = time.monotonic()
         sight = await check_master(server.key, [], login)
-        assert time.monotonic() - began < LOOK_SECONDS + SLACK
+        assert time.monotonic() - began < CHECK_SECONDS + SLACK
     finally:
         server.resume()
     assert sight.outcome.is_timeout
@@ -81,59 +85,63 @@ async def test_a_server_that_hangs_is_known_in_time(server: StandaloneServer, lo
 
 
 @pytest.mark.parametrize("question", [b"", b"[]", b"{}", b'{"ask": "look"}', b'{"ask": "something newer"}'])
-async def test_a_question_that_is_none_is_not_answered(login: Login, question: bytes) -> None:
+async def test_a_malformed_quorum_query_is_rejected(login: Login, question: bytes) -> None:
     with pytest.raises((ValueError, KeyError)):
         await handle_quorum_query(login, question)
 
 
-# All of them
+# The quorum of all members
 
 
-class Setup:
-    """This node is a, its way to the master is a proxy; b and c have ways of their own."""
+class QuorumMembers:
+    """Three raft members, each with its own route to the master. This node is a, and uses a proxy."""
 
     def __init__(self, server: StandaloneServer, proxy: Proxy, login: Login, folder: Path) -> None:
         self.folder = folder
         self.master, self.replica, self.login = proxy.key, InstanceKey("127.0.0.1", 1), login
-        self.ways: dict[str, InstanceKey | None] = {"b": server.key, "c": server.key}
-        self.told: list[tuple[str, ...]] = []
-        self.asked = 0
-        self.wanted = True
+        self.routes: dict[str, InstanceKey | None] = {"b": server.key, "c": server.key}
+        self.disputes_reported: list[tuple[str, ...]] = []
+        self.query_count = 0
+        self.quorum_enabled = True
         self.views = FailureQuorum(
-            lambda: frozenset("abc"), "a", self._ask, self._settings, lambda _, facts: self.told.append(facts)
+            lambda: frozenset("abc"),
+            "a",
+            self._ask,
+            self._settings,
+            lambda _, facts: self.disputes_reported.append(facts),
         )
 
     def _settings(self) -> Settings:
         overrides = {
             "MySQLTopologyUser": self.login.user,
             "MySQLTopologyPassword": self.login.password,
-            "RaftQuorumOfEyes": self.wanted,
+            "RaftQuorumOfEyes": self.quorum_enabled,
         }
         return settings_for_demo(self.folder / "none.db", overrides=overrides).settings
 
     async def _ask(self, question: bytes, seconds: float, heard: Callable[[str, bytes], bool]) -> None:
-        """Over raft it is ``RaftNode.ask``; b and c look where they are told to."""
-        self.asked += 1
+        """Stand in for ``RaftNode.ask``: b and c each check the address in ``routes``."""
+        self.query_count += 1
         there = f'"{self.master.hostname}", {self.master.port}'.encode()
         enough = asyncio.Event()
 
-        async def answer(member: str, way: InstanceKey | None) -> None:
-            if way is None:
-                await asyncio.sleep(seconds)  # it says nothing in time
+        async def answer(member: str, route: InstanceKey | None) -> None:
+            if route is None:
+                await asyncio.sleep(seconds)  # the member does not respond in time
                 return
-            own = question.replace(there, f'"{way.hostname}", {way.port}'.encode())
+            own = question.replace(there, f'"{route.hostname}", {route.port}'.encode())
             if heard(member, await handle_quorum_query(self.login, own)):
                 enough.set()
 
-        answers = asyncio.gather(*(answer(*each) for each in self.ways.items()))
+        answers = asyncio.gather(*(answer(*item) for item in self.routes.items()))
         first = [asyncio.ensure_future(enough.wait()), answers]
         await asyncio.wait(first, timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
-        for each in first:
-            each.cancel()
+        for future in first:
+            future.cancel()
         await asyncio.gather(*first, return_exceptions=True)
 
     def view(self, outcome: CheckOutcome = CheckOutcome.REFUSED) -> ClusterView:
-        """The master in trouble, seen from a, and no replica, so that nobody is blind."""
+        """Return a's view of the failing master. It lists no replica, so that no member reports blind."""
         now = time.monotonic()
         master = Instance(key=self.master, last_check_outcome=outcome, checked_at=now - 0.1, seen_at=now - 1)
         replica = Instance(
@@ -149,99 +157,105 @@ class Setup:
         topology = derive([master, replica], (), TreePolicy(), now)
         cluster = topology.cluster_of(self.master)
         assert cluster is not None
-        disputed = {self.master: self.told[-1]} if self.told and self.told[-1] else {}
+        disputed = (
+            {self.master: self.disputes_reported[-1]}
+            if self.disputes_reported and self.disputes_reported[-1]
+            else {}
+        )
         found = analyze(topology, AnalysisPolicy(), disputed=disputed)
         view = ClusterView(cluster=cluster, instances=topology.instances_of(cluster), findings=found)
         return replace(view, instances=(topology.instances[self.master],))
 
     def finding(self, view: ClusterView) -> ReplicationAnalysis:
-        return next(one for one in view.findings if one.analyzed_instance_key == self.master)
+        return next(entry for entry in view.findings if entry.analyzed_instance_key == self.master)
 
 
 @pytest.fixture
-async def setup(server: StandaloneServer, login: Login, tmp_path: Path) -> AsyncIterator[Setup]:
+async def members(server: StandaloneServer, login: Login, tmp_path: Path) -> AsyncIterator[QuorumMembers]:
     async with Proxy(server.key) as proxy:
         proxy.cut()
-        setup = Setup(server, proxy, login, tmp_path)
-        yield setup
-        await setup.views.stop()
+        members = QuorumMembers(server, proxy, login, tmp_path)
+        yield members
+        await members.views.stop()
 
 
-async def test_a_master_that_only_this_one_misses_is_disputed_until_the_others_miss_it_too(
-    setup: Setup,
+async def test_a_master_is_disputed_until_another_member_also_reports_it_dead(
+    members: QuorumMembers,
 ) -> None:
-    dead = setup.finding(setup.view())
-    agreement = await setup.views.agree(setup.view(), setup.master)
+    dead = members.finding(members.view())
+    agreement = await members.views.agree(members.view(), members.master)
     assert not agreement.is_dead
-    (facts,) = setup.told
+    (facts,) = members.disputes_reported
     assert [fact.split()[:3] for fact in facts] == [
         ["a", "reports", "dead"],
         ["b", "reports", "alive"],
         ["c", "reports", "alive"],
     ]
-    view = setup.view()
-    assert setup.finding(view).analysis == "DisputedMaster"
-    assert setup.views.why_not(dead)
-    before = setup.asked
-    setup.views.reconsider(view, setup.finding(view))
+    view = members.view()
+    assert members.finding(view).analysis == "DisputedMaster"
+    assert members.views.why_not(dead)
+    before = members.query_count
+    members.views.reconsider(view, members.finding(view))
     await asyncio.sleep(0)
-    assert setup.asked == before, "not before a second has passed"
-    setup.ways["b"] = nobody()
+    assert members.query_count == before, "not before a second has passed"
+    members.routes["b"] = unused_address()
 
     def settled() -> bool:
-        setup.views.reconsider(setup.view(), setup.finding(view))
-        return setup.told[-1] == ()
+        members.views.reconsider(members.view(), members.finding(view))
+        return members.disputes_reported[-1] == ()
 
     await wait_until_async(settled, 5, "it is asked again, and b sees it dead by now")
-    assert not setup.views.why_not(dead)
-    agreed_before = setup.asked
-    assert (await setup.views.agree(setup.view(), setup.master)).is_dead
-    assert setup.asked == agreed_before, "that was a moment ago"
+    assert not members.views.why_not(dead)
+    agreed_before = members.query_count
+    assert (await members.views.agree(members.view(), members.master)).is_dead
+    assert members.query_count == agreed_before, "the recent result is reused"
 
 
-async def test_it_is_asked_again_after_one_two_and_four_seconds(setup: Setup) -> None:
-    await setup.views.agree(setup.view(), setup.master)
+async def test_a_dispute_is_rechecked_after_one_two_and_four_seconds(members: QuorumMembers) -> None:
+    await members.views.agree(members.view(), members.master)
     for expected in (1.0, 2.0, 4.0):
-        dispute = setup.views._disputes[setup.master]
+        dispute = members.views._disputes[members.master]
         assert dispute.pause == expected
         dispute.not_before = 0.0
-        setup.views.reconsider(setup.view(), setup.finding(setup.view()))
+        members.views.reconsider(members.view(), members.finding(members.view()))
         await wait_until_async(
-            lambda dispute=dispute: setup.views._disputes.get(setup.master, dispute) is not dispute, 5
+            lambda dispute=dispute: members.views._disputes.get(members.master, dispute) is not dispute, 5
         )
 
 
-async def test_members_are_asked_as_soon_as_the_master_is_in_doubt_and_once(setup: Setup) -> None:
-    setup.ways = {"b": nobody(), "c": None}
+async def test_members_are_queried_once_as_soon_as_the_master_is_suspect(members: QuorumMembers) -> None:
+    members.routes = {"b": unused_address(), "c": None}
     for _ in range(3):
-        setup.views.query_if_suspect(setup.view())
-    await wait_until_async(lambda: setup.asked == 1, 2)
-    agreement = await setup.views.agree(setup.view(), setup.master)
+        members.views.query_if_suspect(members.view())
+    await wait_until_async(lambda: members.query_count == 1, 2)
+    agreement = await members.views.agree(members.view(), members.master)
     assert agreement.is_dead
-    assert setup.asked == 1
+    assert members.query_count == 1
     assert "c did not respond" in agreement.facts
-    setup.views.query_if_suspect(setup.view(CheckOutcome.OK))
-    setup.views.query_if_suspect(setup.view())
-    await wait_until_async(lambda: setup.asked == 2, 2, "it has answered meanwhile: another doubt")
+    members.views.query_if_suspect(members.view(CheckOutcome.OK))
+    members.views.query_if_suspect(members.view())
+    await wait_until_async(lambda: members.query_count == 2, 2, "a new suspicion starts a new query")
 
 
-async def test_who_does_not_answer_holds_nothing_up_beyond_half_a_second(setup: Setup) -> None:
-    setup.ways = {"b": None, "c": None}
+async def test_unresponsive_members_delay_the_decision_by_at_most_half_a_second(
+    members: QuorumMembers,
+) -> None:
+    members.routes = {"b": None, "c": None}
     began = time.monotonic()
-    agreement = await setup.views.agree(setup.view(), setup.master)
+    agreement = await members.views.agree(members.view(), members.master)
     assert time.monotonic() - began < ASK_SECONDS + SLACK
     assert not agreement.is_dead
     assert agreement.facts[1:] == ("b did not respond", "c did not respond")
 
 
-async def test_without_the_key_nobody_is_asked_and_a_dispute_ends(setup: Setup) -> None:
-    await setup.views.agree(setup.view(), setup.master)
-    setup.wanted = False
-    view = setup.view()
-    assert setup.finding(view).analysis == "DisputedMaster"
-    setup.views.reconsider(view, setup.finding(view))
-    assert setup.told[-1] == ()
-    assert not setup.views.requires_quorum(setup.finding(setup.view()))
-    asked = setup.asked
-    setup.views.query_if_suspect(setup.view())
-    assert setup.asked == asked
+async def test_disabling_the_failure_quorum_ends_disputes_and_queries(members: QuorumMembers) -> None:
+    await members.views.agree(members.view(), members.master)
+    members.quorum_enabled = False
+    view = members.view()
+    assert members.finding(view).analysis == "DisputedMaster"
+    members.views.reconsider(view, members.finding(view))
+    assert members.disputes_reported[-1] == ()
+    assert not members.views.requires_quorum(members.finding(members.view()))
+    query_count = members.query_count
+    members.views.query_if_suspect(members.view())
+    assert members.query_count == query_count

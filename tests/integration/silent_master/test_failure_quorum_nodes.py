@@ -1,5 +1,8 @@
-"""A quorum of eyes: three whole raft nodes, a master and its replicas on hosts (network namespaces) of their
-own, so that one node and the replicas can be cut off from a master that lives."""
+"""The failure quorum with three real raft nodes.
+
+The nodes, the master and the replicas run in separate network namespaces, so that one node and the replicas
+can be cut off from a master that is up.
+"""
 
 from __future__ import annotations
 
@@ -27,31 +30,31 @@ FAILED_OVER_SECONDS = 1.0
 
 
 @dataclass(frozen=True)
-class Setup:
+class PartitionableCluster:
     raft: RaftNodes
     master: Namespace
     replicas: Namespace
 
     def findings(self, node: Node) -> dict[str, dict[str, Any]]:
-        """By server, as ``/api/replication-analysis`` has them."""
+        """Return the findings of ``/api/replication-analysis``, by server."""
         found = node.answers("replication-analysis", 5) or []
-        return {key_of(one["AnalyzedInstanceKey"]): one for one in found}
+        return {key_of(entry["AnalyzedInstanceKey"]): entry for entry in found}
 
     def finding(self, node: Node) -> dict[str, Any]:
         return self.findings(node).get(str(self.raft.topology.master.key), {"Analysis": "none"})
 
     def cut_off(self, node: HostNode) -> None:
-        """The node and the replicas from the master: the others reach it, and so do its clients."""
+        """Cut this node and the replicas off from the master. Other nodes and clients still reach it."""
         cut(node.host, self.master)
         cut(self.replicas, self.master)
 
-    def mend(self, node: HostNode) -> None:
+    def reconnect(self, node: HostNode) -> None:
         mend(node.host, self.master)
         mend(self.replicas, self.master)
 
 
 @pytest.fixture(scope="module")
-def setup(mysqld: Mysqld) -> Iterator[Setup]:
+def cluster(mysqld: Mysqld) -> Iterator[PartitionableCluster]:
     reason = why_none()
     if reason:
         pytest.skip(reason)
@@ -63,54 +66,54 @@ def setup(mysqld: Mysqld) -> Iterator[Setup]:
         topology = HostedTopology(mysqld, spec, endings, master=master, replicas=replicas).start()
         raft = RaftNodes(folder, topology, endings, hosts=nodes)
         raft.start()
-        yield Setup(raft, master, replicas)
+        yield PartitionableCluster(raft, master, replicas)
 
 
-def _node(node: Node) -> HostNode:
+def _as_host_node(node: Node) -> HostNode:
     assert isinstance(node, HostNode)
     return node
 
 
-def _a_master_that_only_the_acting_node_misses_is_disputed_and_nothing_is_done(setup: Setup) -> None:
-    raft, topology = setup.raft, setup.raft.topology
-    leader = _node(raft.leader())
+def _check_master_is_disputed_if_only_the_leader_cannot_reach_it(cluster: PartitionableCluster) -> None:
+    raft, topology = cluster.raft, cluster.raft.topology
+    leader = _as_host_node(raft.leader())
     for node in raft.nodes:
         node.wait_settled(topology.master, topology.replicas)
-    setup.cut_off(leader)
+    cluster.cut_off(leader)
     try:
-        wait_until(lambda: setup.finding(leader)["Analysis"] == "DisputedMaster", 30, raft.story)
-        found = setup.finding(leader)
+        wait_until(lambda: cluster.finding(leader)["Analysis"] == "DisputedMaster", 30, raft.story)
+        found = cluster.finding(leader)
         for member in map(raft.member, raft.nodes):
             assert member in found["Description"], found
         assert found["Description"].count("reports alive") == 2, found
         assert f"{raft.member(leader)} reports dead" in found["Description"], found
-        looks, until = set(), time.monotonic() + 9  # asked again after 1, 2 and 4 s
+        descriptions, until = set(), time.monotonic() + 9  # rechecked after 1, 2 and 4 s
         while time.monotonic() < until:
-            found = setup.finding(leader)
+            found = cluster.finding(leader)
             assert found["Analysis"] == "DisputedMaster", found
-            looks.add(found["Description"])
+            descriptions.add(found["Description"])
             assert topology.master.variable("read_only") == "0"
             assert all(replica.variable("read_only") == "1" for replica in topology.replicas)
             time.sleep(0.2)
         assert raft.acting is leader
         assert leader.api("audit-recovery") == []
-        assert len(looks) >= 3, "it is looked at again and again, and each says when"
+        assert len(descriptions) >= 3, "each recheck updates the time in the description"
         for node in raft.others(leader):
-            assert setup.finding(node)["Analysis"] not in ("DeadMaster", "DisputedMaster")
+            assert cluster.finding(node)["Analysis"] not in ("DeadMaster", "DisputedMaster")
     finally:
-        setup.mend(leader)
-    wait_until(lambda: setup.finding(leader)["Analysis"] == "none", 30, lambda: setup.finding(leader))
+        cluster.reconnect(leader)
+    wait_until(lambda: cluster.finding(leader)["Analysis"] == "none", 30, lambda: cluster.finding(leader))
     leader.wait_settled(topology.master, topology.replicas)
     assert leader.api("audit-recovery") == []
 
 
-def _what_the_leader_alone_sees_is_enough_if_that_is_wanted(setup: Setup) -> None:
-    """The key is reloaded in the middle of the dispute."""
-    raft, topology = setup.raft, setup.raft.topology
-    leader = _node(raft.leader())
-    setup.cut_off(leader)
+def _check_leader_decides_alone_if_the_quorum_is_disabled(cluster: PartitionableCluster) -> None:
+    """Disable RaftQuorumOfEyes by a reload during the dispute, and check that the failover follows."""
+    raft, topology = cluster.raft, cluster.raft.topology
+    leader = _as_host_node(raft.leader())
+    cluster.cut_off(leader)
     try:
-        wait_until(lambda: setup.finding(leader)["Analysis"] == "DisputedMaster", 30, raft.story)
+        wait_until(lambda: cluster.finding(leader)["Analysis"] == "DisputedMaster", 30, raft.story)
         leader.configure(RaftQuorumOfEyes=False)
         leader.api("reload-configuration")
         wait_until(lambda: leader.api("audit-recovery"), 20, raft.story)
@@ -122,23 +125,23 @@ def _what_the_leader_alone_sees_is_enough_if_that_is_wanted(setup: Setup) -> Non
     finally:
         leader.configure(RaftQuorumOfEyes=None)
         leader.api("reload-configuration")
-        setup.mend(leader)
+        cluster.reconnect(leader)
     wait_until(lambda: topology.master.variable("read_only") == "1", 30, "it is fenced when it is reached")
 
 
-def _a_master_that_is_dead_is_recovered_within_a_second(setup: Setup) -> None:
-    """With the quorum asked, on the network of the test. What is left is a master and one replica."""
-    raft, topology = setup.raft, setup.raft.topology
+def _check_dead_master_is_replaced_within_a_second(cluster: PartitionableCluster) -> None:
+    """Time a failover with the quorum enabled. Only a master and one replica are left by now."""
+    raft, topology = cluster.raft, cluster.raft.topology
     leader = raft.leader()
-    (master,) = [one for one in topology.replicas if one.variable("read_only") == "0"]
-    (replica,) = [one for one in topology.replicas if one is not master]
+    (master,) = [server for server in topology.replicas if server.variable("read_only") == "0"]
+    (replica,) = [server for server in topology.replicas if server is not master]
     for node in raft.nodes:
         node.wait_settled(master, [replica])
     time.sleep(1.1)  # RecoveryPeriodBlockSeconds
     promise = Promise(FAILED_OVER_SECONDS)
     master.kill()
     promise.kept(lambda: replica.variable("read_only") == "0", raft.story)
-    print(f"failed over after {promise.elapsed:.3f} s with a quorum of eyes")
+    print(f"failed over after {promise.elapsed:.3f} s with the failure quorum")
     leader.wait_said(rf"promoted {replica.key} in place of {master.key} ", 10)
     recovery = leader.api("audit-recovery")[0]
     steps = [step["Message"] for step in leader.api(f"audit-recovery-steps/{recovery['UID']}")]
@@ -147,7 +150,7 @@ def _a_master_that_is_dead_is_recovered_within_a_second(setup: Setup) -> None:
     print(next(step for step in steps if "confirmed by a majority" in step))
 
 
-def test_a_disputed_master_is_kept_and_a_dead_one_is_replaced(setup: Setup) -> None:
-    _a_master_that_only_the_acting_node_misses_is_disputed_and_nothing_is_done(setup)
-    _what_the_leader_alone_sees_is_enough_if_that_is_wanted(setup)
-    _a_master_that_is_dead_is_recovered_within_a_second(setup)
+def test_a_disputed_master_is_kept_and_a_dead_one_is_replaced(cluster: PartitionableCluster) -> None:
+    _check_master_is_disputed_if_only_the_leader_cannot_reach_it(cluster)
+    _check_leader_decides_alone_if_the_quorum_is_disabled(cluster)
+    _check_dead_master_is_replaced_within_a_second(cluster)

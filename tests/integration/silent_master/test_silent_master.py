@@ -1,4 +1,4 @@
-"""A master that stalls, or that only some can reach: it is replaced only after it was silent for everyone."""
+"""A master that stalls or is partly reachable is replaced only once no replica or node can reach it."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def status(server: MySQLServer, column: str) -> object:
     return modern_columns(server.query("SHOW REPLICA STATUS")[0])[column]
 
 
-def side(server: MySQLServer) -> str:
+def source_keyword(server: MySQLServer) -> str:
     return "master" if "MariaDB" in server.variable("version") else "source"
 
 
@@ -42,7 +42,7 @@ async def configure(topology: MySQLTopology, **options: object) -> None:
     for server in topology.replicas:
         await asyncio.to_thread(server.execute, "STOP REPLICA", change, "START REPLICA")
     await wait_until_async(
-        lambda: all(status(one, "Replica_IO_Running") == "Yes" for one in topology.replicas)
+        lambda: all(status(replica, "Replica_IO_Running") == "Yes" for replica in topology.replicas)
     )
 
 
@@ -52,7 +52,7 @@ async def partitioned(
 ) -> AsyncIterator[tuple[LiveNode, Partition]]:
     World(topology).create_table()
     async with Partition(
-        topology.master.key, os.getpid(), *(one.pid for one in topology.replicas)
+        topology.master.key, os.getpid(), *(replica.pid for replica in topology.replicas)
     ) as network:
         await configure(topology, PORT=network.key.port, HEARTBEAT_PERIOD=heartbeat)
         async with live_node(topology, folder, master=network.key, **settings) as node:
@@ -69,7 +69,7 @@ async def test_a_stall_under_the_limit_does_no_harm(
     World(topology).create_table()
     await configure(topology, CONNECT_RETRY=60)
     timeouts = "SHOW GLOBAL VARIABLES LIKE '%timeout'"
-    before = [one.query(timeouts) for one in topology.replicas]
+    before = [replica.query(timeouts) for replica in topology.replicas]
     async with live_node(
         topology, tmp_path, ClusterSettings={"*": {"UnresponsiveMasterSeconds": limit}}
     ) as node:
@@ -83,10 +83,10 @@ async def test_a_stall_under_the_limit_does_no_harm(
                 await asyncio.sleep(2)  # past the limit
                 assert await node.recoveries() == (), node.said
                 session.query("DO 1")
-        await node.until(lambda: all(follows(one, master) for one in topology.replicas), 3)
-        assert master.status(f"Rpl_semi_sync_{side(master)}_no_tx") == "0"
+        await node.until(lambda: all(follows(replica, master) for replica in topology.replicas), 3)
+        assert master.status(f"Rpl_semi_sync_{source_keyword(master)}_no_tx") == "0"
         assert node.seen(master.key).semi_sync_unbroken
-        assert [one.query(timeouts) for one in topology.replicas] == before
+        assert [replica.query(timeouts) for replica in topology.replicas] == before
 
 
 @pytest.mark.alone
@@ -103,11 +103,11 @@ async def test_the_shortest_wait_is_not_extended_by_a_second_connection_timeout(
 
 @pytest.mark.alone
 @pytest.mark.parametrize("sign", ["events", "heartbeats", "reconnect"])
-async def test_one_replica_that_reaches_the_master_vetoes_until_the_master_dies(
+async def test_a_replica_that_reaches_the_master_vetoes_failover_until_the_master_hangs(
     make_each_topology: MakeTopology, tmp_path: Path, sign: str
 ) -> None:
     topology = make_each_topology(replicas=2, semi_sync=None)
-    connected, first_witness = sorted(topology.replicas, key=lambda one: one.key)
+    connected, first_witness = sorted(topology.replicas, key=lambda replica: replica.key)
     async with partitioned(topology, tmp_path, 0.5 if sign == "heartbeats" else 30) as (node, network):
         with writing([topology.master], topology.accounts.application) if sign == "events" else nullcontext():
             network.links[os.getpid()].cut()
@@ -134,7 +134,8 @@ async def test_a_replica_that_reached_the_master_still_vetoes_while_it_reconnect
         await node.until(lambda: status(cut_off, "Last_IO_Errno"), 20)
         network.links[os.getpid()].cut()
         await node.until(lambda: node.heard(f"is alive: {connected.key}"))
-        # It is disconnected when UnresponsiveMasterSeconds (3) end, but not at the next test, after 5 s.
+        # The replica is disconnected when UnresponsiveMasterSeconds (3) expires, but is connected again at
+        # the next witness test, after 5 s.
         for seconds, statement in ((1.5, "STOP"), (2.7, "START")):
             await asyncio.sleep(seconds)
             await asyncio.to_thread(connected.execute, f"{statement} REPLICA IO_THREAD")
@@ -148,7 +149,9 @@ async def test_a_replica_that_reached_the_master_still_vetoes_while_it_reconnect
         await node.until(lambda: not node.coordinator.busy_clusters)
 
 
-async def test_an_operation_yields_so_that_a_master_which_was_alive_can_be_tested(make_topology, tmp_path):
+async def test_a_takeover_yields_to_a_new_witness_test_of_a_master_that_was_found_alive(
+    make_topology, tmp_path
+):
     topology = make_topology(replicas=2)
     master = topology.master
     async with partitioned(topology, tmp_path, 0.5, PreGracefulTakeoverProcesses=["sleep 40"]) as (
@@ -173,15 +176,15 @@ async def test_an_operation_yields_so_that_a_master_which_was_alive_can_be_teste
             await node.until(lambda: not node.coordinator.busy_clusters)
 
 
-async def test_commits_that_wait_below_a_cut_off_master_are_reported(make_each_topology, tmp_path):
+async def test_blocked_commits_on_a_cut_off_master_are_reported(make_each_topology, tmp_path):
     topology = make_each_topology(replicas=2)
     connected, acknowledging = topology.replicas
-    name = "slave" if side(connected) == "master" else "replica"
+    name = "slave" if source_keyword(connected) == "master" else "replica"
     connected.execute(f"SET GLOBAL rpl_semi_sync_{name}_enabled = 0")
 
     def warning():
         findings = node.inventory.analysis(time.monotonic())
-        return "".join(dict(one.advice).get(AnalysisCode.COMMITS_BLOCKED, "") for one in findings)
+        return "".join(dict(entry.advice).get(AnalysisCode.COMMITS_BLOCKED, "") for entry in findings)
 
     async with partitioned(topology, tmp_path, 0.5) as (node, network):
         network.links[os.getpid()].cut()
@@ -206,14 +209,14 @@ async def test_a_replica_that_missed_the_crash_does_not_block_the_failover(
     topology = make_each_topology(replicas=2, semi_sync=None)
     async with partitioned(topology, tmp_path) as (node, network):
         network.links[topology.replicas[0].pid].cut()
-        World(topology).write(1)  # the proxy holds this event, and the end of the connection behind it
+        World(topology).write(1)  # the proxy holds back this event, and the disconnect that follows it
         await node.until(lambda: World.rows(topology.replicas[1]))
         topology.master.kill()
         await node.until(lambda: node.promoted_to, 8)
         await node.until(lambda: not node.coordinator.busy_clusters)
 
 
-async def test_a_crash_needs_no_witness_even_afterwards(
+async def test_a_crashed_master_needs_no_witness_test_before_or_after_the_failover(
     make_each_topology: MakeTopology, tmp_path: Path
 ) -> None:
     topology = make_each_topology(replicas=2)
@@ -228,7 +231,7 @@ async def test_two_servers_with_the_default_semi_sync_timeout_fail_over(
     make_each_topology: MakeTopology, tmp_path: Path
 ) -> None:
     topology = make_each_topology(replicas=1)
-    topology.master.execute(f"SET GLOBAL rpl_semi_sync_{side(topology.master)}_timeout = 10000")
+    topology.master.execute(f"SET GLOBAL rpl_semi_sync_{source_keyword(topology.master)}_timeout = 10000")
     async with live_node(topology, tmp_path) as node:
         began = time.monotonic()
         topology.master.pause()

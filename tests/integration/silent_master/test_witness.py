@@ -1,6 +1,6 @@
-"""A master that does not answer: found dead by a witness, or found alive.
+"""A witness replica determines whether an unresponsive master is dead or alive.
 
-The whole of a node but Ray: it polls each 5 s and pings each 500 ms, as by default.
+The tests run a complete node without Ray. It polls every 5 s and pings every 500 ms, as by default.
 """
 
 from __future__ import annotations
@@ -40,23 +40,23 @@ def topology(shared: Shared) -> MySQLTopology:
     return shared.topology()
 
 
-def prepared(topology: MySQLTopology) -> World:
-    """With a row that everybody has."""
+def write_first_row(topology: MySQLTopology) -> World:
+    """Create the test table on all servers and insert one row."""
     world = World(topology)
     world.create_table()
     world.write(1)
     return world
 
 
-async def nothing_happens(node: LiveNode, seconds: float = 4.0) -> None:
-    """For so long, several times what a failover takes: the master stays, and is writable."""
+async def assert_no_failover(node: LiveNode, seconds: float = 4.0) -> None:
+    """Wait several times as long as a failover takes, and assert that the master is still writable."""
     await asyncio.sleep(seconds)
     assert node.promoted_to == []
     assert await node.recoveries() == (), node.said
     assert World(node.topology).writable() == [node.topology.master]
 
 
-def receiver(server: MySQLServer) -> str:
+def io_thread_state(server: MySQLServer) -> str:
     return str(server.query("SHOW REPLICA STATUS")[0]["Replica_IO_Running"])
 
 
@@ -66,10 +66,10 @@ def dump_threads(server: MySQLServer) -> set[int]:
 
 
 @pytest.mark.parametrize("net_timeout", [60, pytest.param(2, marks=pytest.mark.long)])
-async def test_a_hung_master_is_found_by_its_witness_and_replaced(
+async def test_a_hung_master_is_confirmed_dead_by_a_witness_and_replaced(
     topology: MySQLTopology, tmp_path: Path, net_timeout: int
 ) -> None:
-    world = prepared(topology)
+    world = write_first_row(topology)
     before = dump_threads(topology.master)
     for server in topology.replicas:
         server.execute(
@@ -77,7 +77,8 @@ async def test_a_hung_master_is_found_by_its_witness_and_replaced(
             "STOP REPLICA IO_THREAD",
             "START REPLICA IO_THREAD",
         )
-    # former connections count until the master has noticed their end: more than we know may then acknowledge
+    # The master counts old connections until it notices that they have ended. Until then it appears to have
+    # unknown semi-sync replicas.
     wait_until(
         lambda: (
             not dump_threads(topology.master) & before
@@ -102,7 +103,7 @@ async def test_a_hung_master_is_found_by_its_witness_and_replaced(
             "begin-downtime",
             "witness",
             "witness",
-        ]  # newest first; it is lost
+        ]  # newest first; the lost master is downtimed
         topology.master.resume()
         await node.until(lambda: world.writable() == [world.server(promoted)])
         for server in topology.replicas:
@@ -116,67 +117,70 @@ async def test_a_hung_master_is_found_by_its_witness_and_replaced(
 
 
 @pytest.mark.long
-async def test_a_master_that_only_we_cannot_reach_lives_and_is_not_tried_again(
+async def test_a_master_that_only_the_node_cannot_reach_is_found_alive_and_not_retested(
     topology: MySQLTopology, tmp_path: Path
 ) -> None:
-    prepared(topology)
+    write_first_row(topology)
     master = topology.master.key
     async with Proxy(master) as proxy, live_node(topology, tmp_path, {master: proxy.key}) as node:
         proxy.cut()
         await node.until(lambda: node.heard(f"{master} is alive"))
-        await nothing_happens(node)
+        await assert_no_failover(node)
         assert len(node.heard("is alive")) == 1
         assert node.seen(master).last_check_outcome.is_connection_failure
-        assert all(receiver(server) == "Yes" for server in topology.replicas)
+        assert all(io_thread_state(server) == "Yes" for server in topology.replicas)
         assert {server.variable("replica_net_timeout") for server in topology.replicas} == {"60"}
         assert await node.store.witnesses.open() == {}
         proxy.mend()
         await node.until(lambda: node.seen(master).is_last_check_valid)
 
 
-async def test_a_hang_shorter_than_the_time_outs_changes_nothing(
+async def test_a_hang_shorter_than_the_timeouts_changes_nothing(
     topology: MySQLTopology, tmp_path: Path
 ) -> None:
-    prepared(topology)
+    write_first_row(topology)
     async with live_node(topology, tmp_path) as node:
         topology.master.pause()
         await asyncio.sleep(0.4)  # less than a heartbeat
         topology.master.resume()
-        await nothing_happens(node)
+        await assert_no_failover(node)
         assert not node.heard("is dead")
-        assert all(receiver(server) == "Yes" for server in topology.replicas)
+        assert all(io_thread_state(server) == "Yes" for server in topology.replicas)
 
 
-# Any answer means alive (rule 4). It has PATIENT to come: the product's half a second is much for one that
-# has to log in anew beside two other processes of tests.
-PATIENT = {"InstanceHeartbeatMilliseconds": 3000}
+# Any response means that the master is alive. The default of half a second is too tight for a new login while
+# two other test processes are running.
+SLOW_HEARTBEAT = {"InstanceHeartbeatMilliseconds": 3000}
 
 
 @pytest.mark.long
 async def test_a_master_that_has_all_connections_in_use_is_not_dead(
     topology: MySQLTopology, tmp_path: Path
 ) -> None:
-    """Error 1040 for the node and for the receivers alike."""
-    prepared(topology)
+    """The node and the IO threads all get error 1040."""
+    write_first_row(topology)
     master = topology.master
-    async with live_node(topology, tmp_path, **PATIENT) as node:
-        # Two are in use, of which one is the one that is kept for administrators: the node is one.
+    async with live_node(topology, tmp_path, **SLOW_HEARTBEAT) as node:
+        # Two connections are in use, including the one reserved for administrators, which the node could
+        # otherwise take.
         with master.root(), master.root() as admin, admin.cursor() as cursor:
             cursor.execute("SET GLOBAL max_connections = 1")
-            _end_sessions(cursor)
+            _kill_connections(cursor)
             await node.until(lambda: node.seen(master.key).last_check_outcome is CheckOutcome.REJECTED)
-            await node.until(lambda: any(node.seen(one.key).last_io_errno for one in topology.replicas))
+            await node.until(
+                lambda: any(node.seen(replica.key).last_io_errno for replica in topology.replicas)
+            )
             assert node.seen(master.key).last_check_error.startswith("Too many connections")
             await asyncio.sleep(3)
             assert node.promoted_to == []
             assert not node.heard("testing it through its replicas")
             cursor.execute("SET GLOBAL max_connections = 151")
         await node.until(lambda: node.seen(master.key).is_last_check_valid)
-        await nothing_happens(node, 0.5)
+        await assert_no_failover(node, 0.5)
 
 
-def _end_sessions(cursor: DictCursor) -> None:
-    """All but those of ``root``, dump threads too."""
+def _kill_connections(cursor: DictCursor) -> None:
+    """Kill all client connections except root's, including the dump threads."""
     cursor.execute(
         "SELECT ID AS id FROM information_schema.processlist "
         "WHERE USER NOT IN ('root', 'system user', 'event_scheduler')"
@@ -190,19 +194,19 @@ def _end_sessions(cursor: DictCursor) -> None:
 async def test_a_master_whose_credentials_were_rotated_is_not_dead(
     topology: MySQLTopology, tmp_path: Path
 ) -> None:
-    """Error 1045 for the node and for the receivers alike."""
-    prepared(topology)
+    """The node and the IO threads all get error 1045."""
+    write_first_row(topology)
     master, accounts = topology.master, topology.accounts
-    async with live_node(topology, tmp_path, **PATIENT) as node:
+    async with live_node(topology, tmp_path, **SLOW_HEARTBEAT) as node:
         _set_passwords(topology, "another", "another")
         with master.root() as admin, admin.cursor() as cursor:
-            _end_sessions(cursor)
+            _kill_connections(cursor)
         try:
             await node.until(lambda: node.seen(master.key).last_check_outcome is CheckOutcome.DENIED)
             await node.until(
-                lambda: all(node.seen(one.key).last_io_errno == 1045 for one in topology.replicas)
+                lambda: all(node.seen(replica.key).last_io_errno == 1045 for replica in topology.replicas)
             )
-            await nothing_happens(node)
+            await assert_no_failover(node)
             assert not node.heard("testing it through its replicas")
         finally:
             _set_passwords(topology, accounts.orchestray.password, accounts.replication.password)
@@ -217,43 +221,43 @@ def _set_passwords(topology: MySQLTopology, orchestray: str, replication: str) -
     )
 
 
-async def test_replicas_that_somebody_stopped_are_evidence_of_nothing(
+async def test_manually_stopped_replicas_are_no_evidence_of_a_dead_master(
     topology: MySQLTopology, tmp_path: Path
 ) -> None:
-    """Not even when the master hangs: nobody can be asked, and no receiver is started."""
-    prepared(topology)
+    """This holds even if the master hangs: no replica can be a witness, and no IO thread is started."""
+    write_first_row(topology)
     async with live_node(topology, tmp_path) as node:
         for server in topology.replicas:
             server.execute("STOP REPLICA IO_THREAD")
         node.look(*(server.key for server in topology.replicas))
-        await nothing_happens(node, 2)
+        await assert_no_failover(node, 2)
         topology.master.pause()
         await node.until(lambda: node.heard("no reachable replica has a running IO thread"))
         await asyncio.sleep(1)
         topology.master.resume()
-        await nothing_happens(node, 0.5)
-        assert all(receiver(server) == "No" for server in topology.replicas)
+        await assert_no_failover(node, 0.5)
+        assert all(io_thread_state(server) == "No" for server in topology.replicas)
 
 
-async def test_what_a_dead_leader_left_of_a_witness_is_put_back_by_the_next(
+async def test_a_witness_left_changed_by_a_dead_leader_is_restored(
     topology: MySQLTopology, tmp_path: Path
 ) -> None:
-    prepared(topology)
+    write_first_row(topology)
     witness = topology.replicas[0]
     async with live_node(topology, tmp_path) as node:
         await node.store.witnesses.begin(CLUSTER, witness.key, 60, term=1)
         witness.execute("SET GLOBAL replica_net_timeout = 1", "STOP REPLICA IO_THREAD")
         await node.until(lambda: node.heard("was restored after an interrupted witness test"))
-        assert receiver(witness) in ("Yes", "Connecting")
+        assert io_thread_state(witness) in ("Yes", "Connecting")
         assert witness.variable("replica_net_timeout") == "60"
         assert await node.store.witnesses.open() == {}
 
 
-async def test_a_witness_that_replicates_from_another_by_now_cannot_tell(
+async def test_a_witness_that_now_replicates_from_another_source_gives_no_evidence(
     topology: MySQLTopology, tmp_path: Path
 ) -> None:
-    """It was moved after it was last seen; its receiver runs, and that says nothing of the master."""
-    prepared(topology)
+    """It was moved after the last poll, so its running IO thread says nothing about the master."""
+    write_first_row(topology)
     master = topology.master
     async with live_node(topology, tmp_path) as node:
         (view,) = node.views()

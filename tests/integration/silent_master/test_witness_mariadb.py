@@ -1,4 +1,4 @@
-"""A MariaDB master that does not answer: found dead by a witness, and replaced; or far away, and alive."""
+"""Witness tests on MariaDB: a hung master is replaced, and a distant master is found alive."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from tests.support.mysql.faulty_ports import Proxy
 from tests.support.nodes.live_node import live_node
 
 
-class Distance(Proxy):
-    """What is asked arrives 100 ms later."""
+class SlowProxy(Proxy):
+    """A proxy that delays each request by 100 ms."""
 
     async def _requests(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while data := await reader.read(65536):
@@ -23,10 +23,10 @@ class Distance(Proxy):
             writer.write(data)
 
 
-async def test_a_hung_master_is_found_by_its_witness_and_replaced(
+async def test_a_hung_master_is_confirmed_dead_by_a_witness_and_replaced(
     make_mariadb_topology: MakeTopology, tmp_path: Path
 ) -> None:
-    """Its receivers take five seconds to stop: they have the master kill their dump threads, and it hangs."""
+    """The IO threads take five seconds to stop: they ask the hung master to kill their dump threads."""
     topology = make_mariadb_topology()
     world = World(topology)
     world.create_table()
@@ -51,10 +51,10 @@ async def test_a_hung_master_is_found_by_its_witness_and_replaced(
 
 
 async def test_a_witness_far_from_its_master_finds_it_alive(make_mariadb_topology: MakeTopology) -> None:
-    """Its receiver needs a dozen round trips between its login and its first read ("Preparing")."""
+    """The IO thread needs a dozen round trips between its login and its first read ("Preparing")."""
     topology = make_mariadb_topology(replicas=1, semi_sync=None)
     (replica,) = topology.replicas
-    async with Distance(topology.master.key) as far:
+    async with SlowProxy(topology.master.key) as far:
         await asyncio.to_thread(
             replica.execute,
             "STOP SLAVE",

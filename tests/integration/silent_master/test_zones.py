@@ -22,7 +22,7 @@ def set_link(zone, state):
     subprocess.run([*zone.within, "ip", "link", "set", "wire", state], check=True, timeout=10)
 
 
-def test_each_zone_is_lost_and_comes_back(program):
+def test_writes_resume_after_the_loss_of_each_zone_in_turn(program):
     """In turn: the master's zone loses power, the next master's is cut off, and the third loses power."""
     if reason := why_none():
         pytest.skip(reason)
@@ -45,23 +45,25 @@ def test_each_zone_is_lost_and_comes_back(program):
             cluster.node, master = raft.leader(), cluster.master()
             cluster.until(
                 lambda: all(
-                    cluster.source_of(one) == master.port for one in cluster.servers if one is not master
+                    cluster.source_of(server) == master.port
+                    for server in cluster.servers
+                    if server is not master
                 ),
                 120,
             )
-            return cluster.settled((one for one in cluster.servers if one.host != master.host), 60)
+            return cluster.settled((server for server in cluster.servers if server.host != master.host), 60)
 
         master, left = settled(), list(zones)
         for loses_power in (True, False, True):
-            zone = next((one for one in left if one.address == master.host), left[0])
+            zone = next((candidate for candidate in left if candidate.address == master.host), left[0])
             left.remove(zone)
             node, began = raft.nodes[zones.index(zone)], time.monotonic()
             roles = f"master: {zone.address == master.host}, leader: {node is cluster.node}"
             set_link(zone, "down")
             if loses_power:
                 node.marked.kill_all()
-                for one in (one for one in cluster.servers if one.host == zone.address):
-                    one.signal_kill()
+                for lost in (server for server in cluster.servers if server.host == zone.address):
+                    lost.signal_kill()
             cluster.writers.resume(30, raft.story)
             seconds = time.monotonic() - began
             print(f"zone {zone.address} ({roles}): writes resumed after {seconds:.1f} s")
@@ -71,7 +73,7 @@ def test_each_zone_is_lost_and_comes_back(program):
             if loses_power:
                 node.wait_exit(10)
                 node.start()
-            cluster.until(lambda: sum(one.variable("read_only") == "0" for one in cluster.servers) == 1)
+            cluster.until(lambda: sum(server.variable("read_only") == "0" for server in cluster.servers) == 1)
             master = settled()
             supervisor.stop()
         cluster.check_data()

@@ -22,7 +22,7 @@ def warnings(cluster):
     return " ".join(cluster.node.api("health")["Warnings"])
 
 
-async def test_a_server_whose_name_is_gone_is_judged_at_its_last_address(program, monkeypatch):
+async def test_a_server_whose_name_no_longer_resolves_is_checked_at_its_last_address(program, monkeypatch):
     with healing(program, 1) as cluster:
         server, account = cluster.servers[1], cluster.topology.accounts.orchestray
         key, login = InstanceKey("pod.test", server.port), Login(account.user, account.password)

@@ -21,11 +21,11 @@ pytestmark = pytest.mark.timeout(400)
 long = pytest.mark.long
 
 
-def fed_server(cluster, source, among):
-    def is_fed(server):
+def wait_for_server_with_channel(cluster, source, among):
+    def has_running_channel(server):
         return (source.status_on(server) or {}).get("Replica_IO_Running") == "Yes"
 
-    (server,) = cluster.until(lambda: list(filter(is_fed, among)))
+    (server,) = cluster.until(lambda: list(filter(has_running_channel, among)))
     status = source.status_on(server)
     assert (status["Connect_Retry"], status["Replicate_Wild_Ignore_Table"]) == (7, "outside.skipped%")
     assert status.get("Channel_Name", status.get("Connection_name")) == source.channel
@@ -40,9 +40,11 @@ def test_the_channel_follows_the_master_through_a_takeover_and_a_failover(progra
         cluster.write()
         with source.busy():
             assert not run(cluster, "graceful-master-takeover", "-i", first.key, "-d", second.key).stderr
-            assert fed_server(cluster, source, cluster.servers) is cluster.settled() is second
+            assert (
+                wait_for_server_with_channel(cluster, source, cluster.servers) is cluster.settled() is second
+            )
             second.kill()
-            assert fed_server(cluster, source, [first, third]) is cluster.master()
+            assert wait_for_server_with_channel(cluster, source, [first, third]) is cluster.master()
             cluster.resume()
         source.await_equal_checksums()
         cluster.check_data()
@@ -75,7 +77,7 @@ def test_a_takeover_does_not_wait_for_the_rest_of_a_partly_received_transaction(
 @long
 @pytest.mark.alone
 @pytest.mark.timeout(900)
-def test_twenty_failovers_under_load_lose_and_repeat_nothing(program):
+def test_twenty_failovers_under_load_lose_and_duplicate_no_transaction(program):
     with with_external_source(program) as (cluster, source):
         cluster.watch(**source.settings).supervise()
         cluster.settled()
@@ -90,7 +92,7 @@ def test_twenty_failovers_under_load_lose_and_repeat_nothing(program):
                 writes = cluster.writers.acknowledged
                 resumed_at = min(at for _, port, at in writes if at > killed_at and port != master.port)
                 seconds.append(round(resumed_at - killed_at, 3))
-            assert cluster.settled() is fed_server(cluster, source, cluster.servers)
+            assert cluster.settled() is wait_for_server_with_channel(cluster, source, cluster.servers)
         source.await_equal_checksums()
         cluster.check_data()
         print("seconds until the next write:", sorted(seconds))
@@ -98,7 +100,7 @@ def test_twenty_failovers_under_load_lose_and_repeat_nothing(program):
 
 
 @long
-def test_a_finding_names_the_key_and_then_the_account(program):
+def test_findings_name_the_missing_filter_setting_and_then_the_missing_credentials(program):
     with with_external_source(program) as (cluster, source):
         master, *replicas = cluster.servers
         cluster.watch(waits=False, InstancePollSeconds=1, DurabilityPolicy="unmanaged")
@@ -111,7 +113,7 @@ def test_a_finding_names_the_key_and_then_the_account(program):
         cluster.reload(**source.settings)
         cluster.until(lambda: "ExternalSource" not in cluster.findings(master))
         master.kill()
-        assert fed_server(cluster, source, replicas) is cluster.master()
+        assert wait_for_server_with_channel(cluster, source, replicas) is cluster.master()
 
 
 @long
@@ -129,7 +131,9 @@ def test_a_takeover_that_is_rolled_back_restores_the_channel(program):
         )
         refusal = cluster.client("graceful-master-takeover", "-i", master.key, "-d", candidate.key).stderr
         assert "cannot replicate from" in refusal
-        assert fed_server(cluster, source, cluster.servers) is master and is_writable(master)
+        assert wait_for_server_with_channel(cluster, source, cluster.servers) is master and is_writable(
+            master
+        )
         source.write()
         source.await_equal_checksums()
 
@@ -143,9 +147,11 @@ def test_a_standby_stays_read_only_until_it_is_promoted(program):
         with source.busy():
             assert stays_read_only(first) and "set-writeable" not in cluster.findings(first)
             run(cluster, "graceful-master-takeover", "-i", first.key, "-d", second.key)
-            assert fed_server(cluster, source, cluster.servers) is second and stays_read_only(second)
+            assert wait_for_server_with_channel(
+                cluster, source, cluster.servers
+            ) is second and stays_read_only(second)
             second.kill()
-            master = fed_server(cluster, source, [first, third])
+            master = wait_for_server_with_channel(cluster, source, [first, third])
             cluster.supervise(second)
             cluster.until(lambda: cluster.source_of(second) == master.port, 120)
             assert not any(map(is_writable, cluster.servers)) and not source.status_on(second)
@@ -199,7 +205,7 @@ def test_a_domain_that_was_loaded_from_a_dump_is_not_applied_again(mariadbd, is_
             run(cluster, "graceful-master-takeover-auto", "-i", master.key, "-d", replicas[0].key)
         else:
             master.kill()
-        fed_server(cluster, source, replicas)
+        wait_for_server_with_channel(cluster, source, replicas)
         source.write()
         source.await_equal_checksums()
 
@@ -226,7 +232,7 @@ def test_a_standby_is_not_promoted_while_its_source_replicates(program):
 
 
 @long
-def test_the_channel_does_not_block_a_copy_from_a_master_without_replicas(program):
+def test_the_channel_does_not_block_a_rebuild_from_a_master_without_replicas(program):
     with with_external_source(program, 1) as (cluster, source):
         old, new = cluster.servers
         cluster.watch(**source.settings).settled()
@@ -244,17 +250,17 @@ def test_the_channel_does_not_block_a_copy_from_a_master_without_replicas(progra
 
 
 @long
-def test_a_held_master_does_not_let_its_channel_wait_for_a_replica(program):
+def test_the_channel_does_not_wait_for_semi_sync_while_writes_are_held(program):
     with with_external_source(program, 1) as (cluster, source):
         old, new = cluster.servers
         cluster.watch(**source.settings, PreRebuildProcesses=["sleep 100"]).settled()
         cluster.write(timeout=60)
         with source.busy(pause=0.2):
             cluster.crash_with_extra(old)
-            fed_server(cluster, source, [new])
+            wait_for_server_with_channel(cluster, source, [new])
             cluster.supervise()
             cluster.node.wait_said("hold-writes of .* done", 60)
-            execute(new, "SET GLOBAL rpl_semi_sync_source_enabled = 1")  # as a hold that missed the channel
+            execute(new, "SET GLOBAL rpl_semi_sync_source_enabled = 1")  # as if the hold had missed it
             cluster.node.wait_said(f"unblock-replica of {new.key} done", 20)
         assert not cluster.waits(new) and not is_writable(new)
 
@@ -269,7 +275,7 @@ def watched_standby(cluster, source):
 
 @long
 @pytest.mark.parametrize("is_delayed", [True, False])
-def test_a_standby_keeps_its_backlog_through_refusals_and_their_advice(program, is_delayed):
+def test_a_standby_keeps_its_relay_log_through_refusals_and_the_suggested_commands(program, is_delayed):
     with with_external_source(program, 1) as (cluster, source):
         master = watched_standby(cluster, source)
         delay = "STOP REPLICA", "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 3600", "START REPLICA"
@@ -313,7 +319,7 @@ def test_the_old_master_of_a_pair_rejoins_although_it_has_fetched_more(program, 
         old = watched_standby(cluster, source) if is_standby else cluster.watch(**source.settings).settled()
         with source.busy(pause=0.1):
             old.kill()
-            fed_server(cluster, source, [new])
+            wait_for_server_with_channel(cluster, source, [new])
             cluster.supervise(old, delay=3)
             cluster.until(lambda: cluster.source_of(old) == new.port, 90)
         source.await_equal_checksums()
@@ -354,7 +360,7 @@ def test_promoting_an_unprotected_standby_warns(program):
 
 
 @long
-def test_the_channel_survives_a_successor_that_dies_before_it_is_seen_with_it(program):
+def test_the_channel_survives_a_successor_that_dies_before_the_channel_is_attached(program):
     with with_external_source(program) as (cluster, source):
         old = cluster.watch(**source.settings).settled()
         with cluster.journal_fails_at("attach-external", "intent"):
@@ -366,4 +372,4 @@ def test_the_channel_survives_a_successor_that_dies_before_it_is_seen_with_it(pr
             cluster.node.api(f"discover/{second.host}/{second.port}")
             assert not source.status_on(second)
             second.kill()
-        assert fed_server(cluster, source, [third]) is cluster.master()
+        assert wait_for_server_with_channel(cluster, source, [third]) is cluster.master()

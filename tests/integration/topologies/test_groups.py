@@ -48,7 +48,7 @@ def test_a_group_stays_one_cluster_and_its_replica_follows_a_working_member(site
 
 
 @pytest.mark.parametrize("kind", ["single-primary"])
-def test_the_cluster_follows_the_primary_whoever_changes_it(site, kind):
+def test_the_cluster_follows_the_primary_after_a_takeover_manual_switch_or_election(site, kind):
     first, second, third = site.group.servers
     done = orchestray(
         "-c", "graceful-master-takeover", "-a", "shop", "-d", str(second.key), "-U", site.node.url
@@ -64,7 +64,7 @@ def test_the_cluster_follows_the_primary_whoever_changes_it(site, kind):
 
 
 @pytest.mark.parametrize("kind", ["galera"])
-def test_a_node_that_rejects_queries_is_not_the_master(site, kind):
+def test_a_galera_member_that_rejects_queries_is_not_the_master(site, kind):
     drained = site.master()
     drained.execute("SET GLOBAL wsrep_reject_queries = ALL")
     site.until(lambda: site.master_port() not in (None, drained.port))
