@@ -1,4 +1,4 @@
-"""A cluster in a node's inventory, for tests of the cluster record and the gates."""
+"""A simulated cluster in a node's inventory, for tests of the cluster record and the gates."""
 
 from dataclasses import replace
 
@@ -31,7 +31,7 @@ OTHER_UUID = "99999999-9999-9999-9999-999999999999"
 
 
 class Site:
-    """Master m with replicas a and b. Every change is followed by a poll of all running servers."""
+    """A cluster of master m and, by default, replicas a and b. All servers are polled after every change."""
 
     def __init__(self, replicas="ab", *, repairs=False, **master):
         self.inventory = Inventory(
@@ -91,12 +91,17 @@ class Site:
     def __getitem__(self, name):
         return self.topology.instances[key(name)]
 
-    def fails(self, claim=WriteReason.RESTARTED, name="m"):
-        return {one.condition for one in check_write_gate(claim, self[name], self.topology).objections}
+    def failed_conditions(self, reason=WriteReason.RESTARTED, name="m"):
+        return {
+            objection.condition
+            for objection in check_write_gate(reason, self[name], self.topology).objections
+        }
 
     def finding(self, name="m"):
         return next(
-            one for one in self.inventory.analysis(self.now) if one.analyzed_instance_key == key(name)
+            finding
+            for finding in self.inventory.analysis(self.now)
+            if finding.analyzed_instance_key == key(name)
         )
 
     @property
@@ -119,5 +124,5 @@ class Site:
         return plan_operation(request, sum(self.cluster, ()), OperationPolicy())
 
 
-def opens(plan):
+def makes_writable(plan):
     return any(step.kind is StepKind.OPEN for step in plan.steps)

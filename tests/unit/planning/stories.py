@@ -1,7 +1,7 @@
-"""Words for stories about plans: a master ``m`` that died, replicas that hold this or that of it.
+"""Builders for planning tests: a failed master ``m``, and replicas that hold some of its transactions.
 
-Transactions are written short: ``"m:1-5 a:3"`` are those that server ``m`` numbered 1 to 5 and the third of
-``a``. A server called ``a`` is ``a:3306`` and numbers its transactions under ``UUIDS["a"]``.
+GTID sets use a short form: ``"m:1-5 a:3"`` means transactions 1 to 5 of server ``m`` and transaction 3 of
+server ``a``. The server named ``a`` has the key ``a:3306`` and the UUID ``UUIDS["a"]``.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ LOSSLESS: dict[str, Any] = {
     "semi_sync_master_wait_count": 1,
     "semi_sync_unbroken": True,
 }
-NEVER_POLICY = PromotionPolicy()
+DEFAULT_POLICY = PromotionPolicy()
 
 
 def key(name: str) -> InstanceKey:
@@ -41,13 +41,13 @@ def key(name: str) -> InstanceKey:
 
 
 def transactions(short: str) -> str:
-    """``"m:1-5 a:3"`` as a server prints it."""
+    """Expand a short GTID set such as ``"m:1-5 a:3"`` to the form that a server prints."""
     pieces = (piece.partition(":") for piece in short.split())
     return str(GtidSet.parse(",".join(f"{UUIDS[name]}:{rest}" for name, _, rest in pieces)))
 
 
-def shown(text: str) -> str:
-    """The short form of what a server or a plan prints."""
+def shorten_gtids(text: str) -> str:
+    """Replace the server UUIDs in a text with the servers' short names."""
     for name, uuid in UUIDS.items():
         text = text.replace(uuid, name)
     return text.replace(",\n", " ")
@@ -73,12 +73,12 @@ def _server(name: str, facts: dict[str, Any]) -> Instance:
 
 
 def master(executed: str = "m:1-5", **facts: Any) -> Instance:
-    """The master as it was last seen alive."""
+    """Build the master ``m`` as of its last successful poll."""
     return _server("m", {"executed_gtid_set": transactions(executed), **facts})
 
 
 def replica(name: str, executed: str = "m:1-5", retrieved: str = "", **facts: Any) -> Instance:
-    """A replica of ``m`` that was read after its receiver was stopped."""
+    """Build a replica of ``m`` as read after its IO thread was stopped."""
     usual = {
         "master_key": key("m"),
         "master_uuid": UUIDS["m"],
@@ -94,7 +94,7 @@ def replica(name: str, executed: str = "m:1-5", retrieved: str = "", **facts: An
 
 
 def acknowledging(name: str, executed: str = "m:1-5", retrieved: str = "", **facts: Any) -> Instance:
-    """A replica whose semi-sync side is on."""
+    """Build a replica with replica-side semi-sync enabled."""
     return replica(name, executed, retrieved, **{"semi_sync_replica_enabled": True, **facts})
 
 
@@ -102,7 +102,7 @@ def decide(
     failed: Instance,
     *reachable: Instance,
     gone: Sequence[Instance] = (),
-    policy: PromotionPolicy = NEVER_POLICY,
+    policy: PromotionPolicy = DEFAULT_POLICY,
     forced: bool = False,
 ) -> FailoverPlan | Refusal:
     frozen = FrozenCluster(cluster_id="c", failed=failed, reachable=reachable, unreachable=tuple(gone))
@@ -125,31 +125,33 @@ def steps(plan: FailoverPlan, kind: StepKind) -> list[Step]:
     return [step for step in plan.steps if step.kind is kind]
 
 
-def one(plan: FailoverPlan, kind: StepKind) -> Step:
+def only_step(plan: FailoverPlan, kind: StepKind) -> Step:
     (step,) = steps(plan, kind)
     return step
 
 
 def reasons(decided: FailoverPlan | Refusal, name: str) -> str:
-    """Why a replica stands where it stands."""
+    """Return the reasons for a replica's rank, joined into one string."""
     return "; ".join(next(ranked.reasons for ranked in decided.ranking if ranked.key == key(name)))
 
 
 def missing(decided: FailoverPlan | Refusal, name: str) -> str:
     """Return the transactions that a replica lacks and other replicas have, in short form."""
-    return shown(next(ranked.missing for ranked in decided.ranking if ranked.key == key(name)))
+    return shorten_gtids(next(ranked.missing for ranked in decided.ranking if ranked.key == key(name)))
 
 
 def promotable(decided: FailoverPlan | Refusal) -> list[str]:
-    """Those that may be promoted, the best first."""
+    """Return the names of the promotable replicas, best first."""
     return [ranked.key.hostname for ranked in decided.ranking if ranked.promotable]
 
 
-def told(plan: FailoverPlan) -> list[str]:
-    """The plan in short, a line for each stage: what is done side by side."""
+def stage_summaries(plan: FailoverPlan) -> list[str]:
+    """Summarize a plan as one line per stage. The steps of a stage run in parallel."""
     lines: dict[int, list[str]] = {}
     for step in plan.steps:
         of = f" of {step.source.hostname}" if step.source.hostname else ""
-        holding = f" ({shown(step.gtid_set)})" if step.kind in (StepKind.DRAIN, StepKind.COVER) else ""
+        holding = (
+            f" ({shorten_gtids(step.gtid_set)})" if step.kind in (StepKind.DRAIN, StepKind.COVER) else ""
+        )
         lines.setdefault(step.stage, []).append(f"{step.kind.value} {step.instance.hostname}{of}{holding}")
     return [", ".join(stage) for _, stage in sorted(lines.items())]

@@ -1,4 +1,4 @@
-"""How the cluster record follows what a DBA does, and what a pause leaves running."""
+"""How the cluster record tracks a DBA's manual changes, and which actions continue during a pause."""
 
 from dataclasses import replace
 
@@ -35,7 +35,7 @@ from services.planning.step_options import RepointOptions
 from services.planning.write_gate import Condition, WriteReason
 from tests.support.messages import mentions
 from tests.unit.planning import stories
-from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site, opens
+from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site, makes_writable
 from tests.unit.planning.stories import UUIDS, key, transactions
 
 # pauses
@@ -47,7 +47,10 @@ def test_a_pause_restores_semi_sync_after_a_restart_but_not_after_a_dba_disabled
     record = DurabilityRecord(protection=Protection.PROTECTED, replicas=(key("a"), key("b")), started_at=1000)
     site.inventory.set_registered(key("m"), durability=record, is_downtimed=pause == "master")
     site.inventory.set_registered(key("a"), is_downtimed=pause == "replica")
-    on, off = ({"semi_sync_replica_enabled": one, "semi_sync_replica_status": one} for one in (True, False))
+    on, off = (
+        {"semi_sync_replica_enabled": enabled, "semi_sync_replica_status": enabled}
+        for enabled in (True, False)
+    )
 
     def joins():
         policy = DurabilityPolicy(name="lossless", is_paused=pause == "switch")
@@ -73,7 +76,7 @@ def test_a_pause_protects_a_restarted_master_but_does_not_make_it_writable():
     site.set("m", **BOOTED, semi_sync_master_enabled=False)
     (plan,) = due_plans(site["m"], site.cluster[0], DurabilityPolicy(name="lossless", is_paused=True))
     assert plan.steps[-1].kind is StepKind.SEMI_SYNC_SOURCE
-    assert opens(next(due_plans(site["m"], site.cluster[0], DurabilityPolicy(name="lossless"))))
+    assert makes_writable(next(due_plans(site["m"], site.cluster[0], DurabilityPolicy(name="lossless"))))
 
 
 def test_the_downtime_of_a_lost_server_does_not_pause_its_protection_once_it_is_the_master():
@@ -107,33 +110,34 @@ def test_the_replica_of_an_unreachable_member_reveals_its_promotion():
     site.down |= {"m", "a"}
     site.set("b", master_key=key("a"))
     site.set("m", **BOOTED)
-    assert site.fails(WriteReason.READ_ONLY_ROOT) == set()
+    assert site.failed_conditions(WriteReason.READ_ONLY_ROOT) == set()
     site.set("b", "m:1-5 a:1")
-    assert site.fails(WriteReason.READ_ONLY_ROOT) == {Condition.EXCLUSIVITY}
+    assert site.failed_conditions(WriteReason.READ_ONLY_ROOT) == {Condition.EXCLUSIVITY}
 
 
 @pytest.mark.parametrize("replicas", ["a", "ab"])
 @pytest.mark.parametrize("was_seen_between", [False, True])
-def test_a_member_that_was_promoted_unseen_is_reported_as_a_second_writer(replicas, was_seen_between):
+def test_a_member_promoted_between_polls_is_reported_as_a_second_writer(replicas, was_seen_between):
     site = Site(replicas)
     site.down |= {"m", "a"}
     site.set("m", **BOOTED)
     site.set("m", read_only=False)
-    if was_seen_between:  # so it was split off later, on purpose
+    if was_seen_between:  # Seen replicating in between, so it was split off later, on purpose.
         site.set("a")
     site.set("a", "m:1-5 a:1", read_only=False, **DETACHED)
     site.wait(SETTLED_SECONDS + 1)
-    warnings = {code for one in site.inventory.analysis(site.now) for code in one.structure_analysis}
+    warnings = {code for finding in site.inventory.analysis(site.now) for code in finding.structure_analysis}
     assert (AnalysisCode.SECOND_WRITER in warnings) is not was_seen_between
     site.set("a", read_only=True)
     assert not any(
-        AnalysisCode.SECOND_WRITER in one.structure_analysis for one in site.inventory.analysis(site.now)
+        AnalysisCode.SECOND_WRITER in finding.structure_analysis
+        for finding in site.inventory.analysis(site.now)
     )
 
 
 @pytest.mark.parametrize("replicas", ["a", "ab"])
 @pytest.mark.parametrize(("was_seen_between", "successor"), [(True, key("a")), (False, None)])
-def test_a_second_writer_does_not_succeed_a_dead_master_unasked(replicas, was_seen_between, successor):
+def test_a_second_writer_does_not_automatically_succeed_a_dead_master(replicas, was_seen_between, successor):
     site = Site(replicas)
     site.down |= {"m", "a"}
     site.set("m", **BOOTED)
@@ -167,13 +171,13 @@ def test_a_promotion_in_place_is_remembered_after_a_restart():
     site.set("a", "m:1-5 a:1", read_only=False, receiver_state=ThreadState.STOPPED)
     site.set("m", **BOOTED)
     site.set("a", **BOOTED)
-    assert site.fails() == {Condition.EXCLUSIVITY}
+    assert site.failed_conditions() == {Condition.EXCLUSIVITY}
     site.set("m", read_only=False)
     site.set("m", read_only=True, started_at=9000)
-    assert site.fails() == set()
+    assert site.failed_conditions() == set()
 
 
-def test_a_diverged_replica_stays_so_until_it_may_have_been_restored():
+def test_a_replica_stays_marked_diverged_until_it_may_have_been_restored():
     site = Site()
     site.kill("m")
     site.set("a", receiver_state=ThreadState.STOPPED, last_io_errno=1236)
@@ -185,7 +189,7 @@ def test_a_diverged_replica_stays_so_until_it_may_have_been_restored():
     assert site["m"].membership.member(key("a")).history is History.SAME
 
 
-def test_a_restored_replica_is_not_the_recorded_one_until_it_replicates():
+def test_a_restored_replica_has_no_recorded_identity_until_it_replicates():
     site = Site()
     site.set("a", "m:1-2", started_at=5000, receiver_state=ThreadState.STOPPED, last_io_errno=1236)
     assert with_recorded_identity(site["a"], site["m"]) is None
@@ -214,10 +218,10 @@ def test_an_empty_server_at_the_address_of_a_replica_is_not_offered_as_a_master(
     assert mentions(advice, "m:3306", "separate cluster") and "-c set-writeable" not in advice
 
 
-# promotions by hand
+# manual promotions
 
 
-def test_a_detached_read_only_member_does_not_keep_a_promotion_from_being_followed():
+def test_a_detached_read_only_member_does_not_prevent_following_a_promotion():
     site = Site()
     site.set("b", **DETACHED)
     site.kill("m")
@@ -225,7 +229,7 @@ def test_a_detached_read_only_member_does_not_keep_a_promotion_from_being_follow
     assert find_manual_promotion(site["m"], site.topology) == key("a")
 
 
-def test_a_master_that_was_pointed_at_a_writable_member_is_replaced_even_if_that_refuses_it():
+def test_a_master_repointed_to_a_writable_member_is_replaced_even_if_not_replicating():
     site = Site("a")
     site.set("a", **DETACHED, read_only=False)
     site.set("m", read_only=True, master_key=key("a"), receiver_state=ThreadState.STOPPED)
@@ -234,7 +238,7 @@ def test_a_master_that_was_pointed_at_a_writable_member_is_replaced_even_if_that
 
 @pytest.mark.parametrize("is_master_below", [True, False])
 @pytest.mark.parametrize(("executed", "successor"), [("m:1-5 c:1", key("a")), ("c:1-9", None)])
-def test_a_stranger_at_the_address_of_a_member_does_not_succeed_the_master(
+def test_an_unrelated_server_at_a_members_address_does_not_succeed_the_master(
     executed, successor, is_master_below
 ):
     site = Site()
@@ -298,7 +302,7 @@ def test_an_operator_can_declare_a_promotion_once_the_old_master_takes_no_writes
     assert "unreachable" in why_not()
 
 
-def test_a_read_only_ring_has_a_finding_that_opens_it():
+def test_the_finding_for_a_read_only_ring_advises_reset_replica():
     site = Site()
     site.set("b", master_key=key("a"))
     site.set("m", read_only=True, master_key=key("b"), receiver_state=ThreadState.RUNNING)
@@ -317,7 +321,7 @@ def test_a_master_that_a_restore_has_made_a_replica_again_is_not_promoted():
     assert key("a") in SuccessionCheck(frozen, PromotionPolicy()).policy.unfit
 
 
-def test_a_replica_that_a_promotion_may_have_re_pointed_counts_in_the_next_failover():
+def test_a_replica_that_a_promotion_may_have_repointed_counts_in_the_next_failover():
     site = Site("abc", **stories.LOSSLESS)
     for name in "abc":
         site.set(name, semi_sync_replica_enabled=True, master_key=key("a" if name == "c" else "m"))
@@ -325,9 +329,9 @@ def test_a_replica_that_a_promotion_may_have_re_pointed_counts_in_the_next_failo
     site.inventory.promoted(key("a"), key("m"))
     site.identify("a", "m")
     site.poll()
-    cluster, below = site.topology.cluster_of(key("a")), site.topology.replicas_of(key("a"))
+    cluster, replicas = site.topology.cluster_of(key("a")), site.topology.replicas_of(key("a"))
     strays = stray_members(cluster, site.topology)
-    refusal = rehearse("m", site["a"], below, PromotionPolicy(), below, strays=strays).decided
+    refusal = rehearse("m", site["a"], replicas, PromotionPolicy(), replicas, strays=strays).decided
     assert refusal.cause.code is RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES and str(key("b")) in refusal.reason
 
 
@@ -343,7 +347,7 @@ def test_the_old_source_of_a_restored_master_is_not_failed_over():
     assert mentions(refusal.reason, "recorded master", "a:3306", "m:3306")
 
 
-def test_a_master_that_has_lost_data_names_the_detached_member_that_has_it():
+def test_the_advice_for_lost_data_names_the_detached_member_that_still_has_the_data():
     site = Site("a")
     site.set("a", **DETACHED)
     site.set("m", "m:1-2", **BOOTED)
@@ -358,7 +362,7 @@ def test_a_co_master_is_rebuilt_only_after_the_master_has_stopped_replicating_fr
     assert f"reset-replica -i {key('m')}" in " ".join(site.finding("a").reasons)
 
 
-def test_a_logical_restore_is_noticed_by_the_replicas_that_the_master_refuses():
+def test_a_logical_restore_of_the_master_is_detected_by_error_1236_on_a_replica():
     site = Site("a")
     site.set("a", receiver_state=ThreadState.STOPPED, last_io_errno=1236)
     site.set("m", "m:1-2")
@@ -366,13 +370,13 @@ def test_a_logical_restore_is_noticed_by_the_replicas_that_the_master_refuses():
     site.set("a", receiver_state=ThreadState.RUNNING, last_io_errno=0)
     assert site["m"].membership.member(key("a")).history is History.DIVERGED
     site.set("a", receiver_state=ThreadState.STOPPED)
-    site.set("a", "m:1-2")  # it is reloaded too
+    site.set("a", "m:1-2")  # the replica is restored too
     site.set("a", "m:1-9", receiver_state=ThreadState.RUNNING)
     assert site["m"].membership.member(key("a")).history is History.SAME
 
 
 @pytest.mark.parametrize("replicas", ["a", "ab"])
-def test_a_test_on_a_replica_of_a_standby_is_not_a_promotion(replicas):
+def test_trial_writes_on_a_detached_replica_of_a_standby_are_not_a_promotion(replicas):
     site = Site(replicas, read_only=True)
     site.set("a", "m:1-5 a:1", **DETACHED, read_only=False)
     site.kill("b")
@@ -380,7 +384,7 @@ def test_a_test_on_a_replica_of_a_standby_is_not_a_promotion(replicas):
     assert tree_origin(site.topology, site["a"]) is not Origin.FAILOVER
 
 
-def test_a_server_that_was_never_seen_replicating_is_not_the_recorded_one():
+def test_a_server_never_seen_replicating_has_no_recorded_identity():
     site = Site("a")
     site.servers["b"] = stories.replica("b", "m:1-2", receiver_state=ThreadState.STOPPED, last_io_errno=1236)
     site.inventory.add(key("b"), site.now)
@@ -393,10 +397,10 @@ def test_the_replica_of_a_restored_member_reveals_its_promotion():
     site = Site()
     site.set("b", "m:1-5 a:1-2", master_key=key("a"))
     site.set("m", **BOOTED)
-    assert site.fails() == {Condition.EXCLUSIVITY}
+    assert site.failed_conditions() == {Condition.EXCLUSIVITY}
 
 
-def test_a_stranger_that_briefly_had_the_masters_address_leaves_no_replica_diverged():
+def test_an_unrelated_server_briefly_at_the_masters_address_leaves_no_replica_diverged():
     site = Site("a")
     site.set("a", receiver_state=ThreadState.STOPPED)
     site.set("m", "c:1", server_uuid=UUIDS["c"], started_at=3000)
@@ -415,12 +419,12 @@ def test_the_successor_of_a_master_known_only_from_its_record_stays_lossless():
     )
     unpolled = Instance(key=lossless.key, membership=Membership.from_json(record.to_json()))
     plan = stories.plan_of(unpolled, stories.acknowledging("a"), stories.acknowledging("b"))
-    assert stories.one(plan, StepKind.SEMI_SYNC_SOURCE).semi_sync == SemiSync.of(lossless)
+    assert stories.only_step(plan, StepKind.SEMI_SYNC_SOURCE).semi_sync == SemiSync.of(lossless)
     assert (plan.acknowledging, plan.warning) == ((key("b"),), "")
 
     stopped = stories.replica("c", "m:1-5", "m:6-8", applier_state=ThreadState.STOPPED)
     plan = stories.plan_of(unpolled, stories.acknowledging("a"), stories.acknowledging("b"), stopped)
-    assert stories.shown(plan.abandoned) == "m:6-8", "semi-sync may have lapsed after the backup"
+    assert stories.shorten_gtids(plan.abandoned) == "m:6-8", "semi-sync may have lapsed after the backup"
     assert all(step.options != RepointOptions(discards_surplus=True) for step in plan.steps)
 
     plan = stories.plan_of(unpolled, stories.acknowledging("a"))
@@ -430,7 +434,7 @@ def test_the_successor_of_a_master_known_only_from_its_record_stays_lossless():
     assert all(step.semi_sync is None for step in plan.steps), "semi-sync was disabled after the backup"
 
 
-def test_a_poll_from_before_a_takeover_does_not_make_the_old_master_a_rival():
+def test_a_poll_from_before_a_takeover_does_not_mark_the_old_master_as_promoted():
     site = Site()
     site.set("m", "m:1-9")
     site.inventory.promoted(key("a"), key("m"))
@@ -453,4 +457,4 @@ def test_the_successor_of_a_standby_is_recorded_as_its_read_only_master():
     site.set("a", **DETACHED)
     record = site["a"].membership
     assert (record.kind, record.writes) == (ClusterKind.STANDBY, WriteState.NEVER)
-    assert site.fails(WriteReason.REQUEST, "a") == set()
+    assert site.failed_conditions(WriteReason.REQUEST, "a") == set()

@@ -1,4 +1,4 @@
-"""Who can replicate from whom: the rules in their order, each with the server that it is about."""
+"""The checks that decide whether one server can replicate from another, and the reasons that they give."""
 
 from __future__ import annotations
 
@@ -20,7 +20,9 @@ SOURCE = master(M, server_id=1)
 REPLICA = replica(R1, M, server_id=2)
 
 
-def why(policy: ReplicationPolicy = POLICY, source: dict[str, object] | None = None, **facts: object) -> str:
+def incompatibility(
+    policy: ReplicationPolicy = POLICY, source: dict[str, object] | None = None, **facts: object
+) -> str:
     return why_settings_incompatible(
         replace(REPLICA, **facts),  # type: ignore[arg-type]
         replace(SOURCE, **(source or {})),  # type: ignore[arg-type]
@@ -28,16 +30,16 @@ def why(policy: ReplicationPolicy = POLICY, source: dict[str, object] | None = N
     )
 
 
-def test_nothing_is_in_the_way() -> None:
-    assert why() == ""
-    assert why(version="9.1.0") == ""
-    assert why(log_replica_updates_enabled=False, binlog_format="STATEMENT") == ""
-    assert why(source={"binlog_format": "STATEMENT"}) == ""
-    assert why(source={"sql_delay_seconds": 20}) == ""
+def test_compatible_settings_give_no_objection() -> None:
+    assert incompatibility() == ""
+    assert incompatibility(version="9.1.0") == ""
+    assert incompatibility(log_replica_updates_enabled=False, binlog_format="STATEMENT") == ""
+    assert incompatibility(source={"binlog_format": "STATEMENT"}) == ""
+    assert incompatibility(source={"sql_delay_seconds": 20}) == ""
 
 
 @pytest.mark.parametrize(
-    ("source", "facts", "said"),
+    ("source", "facts", "expected"),
     [
         ({}, {"key": M}, "cannot replicate from itself"),
         ({"log_bin_enabled": False}, {}, "does not have binary logs enabled"),
@@ -49,30 +51,32 @@ def test_nothing_is_in_the_way() -> None:
         ({"sql_delay_seconds": 21}, {"sql_delay_seconds": 20}, "has higher SQL_Delay"),
     ],
 )
-def test_what_forbids_it(source: dict[str, object], facts: dict[str, object], said: str) -> None:
-    assert said in why(source=source, **facts)
+def test_each_incompatible_setting_is_reported(
+    source: dict[str, object], facts: dict[str, object], expected: str
+) -> None:
+    assert expected in incompatibility(source=source, **facts)
 
 
 def test_a_source_that_replicates_must_log_what_it_applies() -> None:
     middle = replace(replica(M, InstanceKey("top.example.com", 3306)), log_replica_updates_enabled=False)
     assert "log_slave_updates" in why_settings_incompatible(REPLICA, middle, POLICY)
-    assert why(source={"log_replica_updates_enabled": False}) == ""
+    assert incompatibility(source={"log_replica_updates_enabled": False}) == ""
 
 
-def test_what_settings_decide() -> None:
+def test_the_filter_and_version_checks_depend_on_the_policy() -> None:
     filtered = {"has_replication_filters": True}
-    assert why(source=filtered) == ""
+    assert incompatibility(source=filtered) == ""
     strict = ReplicationPolicy(verify_filters=True)
-    assert "has replication filters" in why(strict, filtered)
-    assert why(strict, filtered, has_replication_filters=True) == ""
-    assert why(ReplicationPolicy(lower_version_allowed=True), {"version": "9.0.1"}) == ""
+    assert "has replication filters" in incompatibility(strict, filtered)
+    assert incompatibility(strict, filtered, has_replication_filters=True) == ""
+    assert incompatibility(ReplicationPolicy(lower_version_allowed=True), {"version": "9.0.1"}) == ""
 
 
 A, B = "3e11fa47-71ca-11e1-9e33-c80aa9429562", "4e11fa47-71ca-11e1-9e33-c80aa9429562"
 
 
 @pytest.mark.parametrize(
-    ("replicas", "sources", "said"),
+    ("replicas", "sources", "expected"),
     [
         ({"executed_gtid_set": f"{A}:1-9"}, {"gtid_purged": f"{A}:1-5"}, ""),
         ({"executed_gtid_set": f"{A}:1-3"}, {"gtid_purged": f"{A}:1-5"}, f"not found on {R1}: {A}:4-5"),
@@ -84,10 +88,12 @@ A, B = "3e11fa47-71ca-11e1-9e33-c80aa9429562", "4e11fa47-71ca-11e1-9e33-c80aa942
         ({"executed_gtid_set": "nonsense"}, {"gtid_purged": f"{A}:1"}, "cannot be compared"),
     ],
 )
-def test_by_gtid(replicas: dict[str, object], sources: dict[str, object], said: str) -> None:
-    def having(instance: Instance, facts: dict[str, object]) -> Instance:
+def test_auto_position_needs_compatible_gtid_settings_and_no_purged_gaps(
+    replicas: dict[str, object], sources: dict[str, object], expected: str
+) -> None:
+    def with_facts(instance: Instance, facts: dict[str, object]) -> Instance:
         return replace(instance, **facts)  # type: ignore[arg-type]
 
-    found = why_cannot_auto_position(having(REPLICA, replicas), having(SOURCE, sources))
-    assert said in found
-    assert bool(found) == bool(said)
+    found = why_cannot_auto_position(with_facts(REPLICA, replicas), with_facts(SOURCE, sources))
+    assert expected in found
+    assert bool(found) == bool(expected)

@@ -1,4 +1,4 @@
-"""Operations on one server: what each does, and what forbids it."""
+"""Operations on a single server: their steps, and when they are refused."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def _log(number: int, position: int = 4) -> BinlogCoordinates:
 
 
 def tree(**facts: Any) -> list[Instance]:
-    """m writes binlog.000005, and a and b replicate from it."""
+    """Build master m, which is writing binlog.000005, and its replicas a and b."""
     return [
         master(self_coordinates=_log(5)),
         replica("a", **{**RUNNING, "exec_coordinates": _log(5), **facts}),
@@ -44,7 +44,7 @@ def tree(**facts: Any) -> list[Instance]:
 def _plan(
     name: str, server: str, servers: list[Instance], argument: str, *, force: bool, deposed: str = ""
 ) -> Plan | Refusal:
-    instance = next(one for one in servers if one.key == key(server))
+    instance = next(member for member in servers if member.key == key(server))
     policy = ControlPolicy(deposed=frozenset({key(deposed)} if deposed else ()))
     subject = Subject(
         instance=instance, cluster=tuple(servers), argument=argument, force=force, policy=policy
@@ -52,7 +52,7 @@ def _plan(
     return plan_control(name, subject)
 
 
-def done(
+def planned_steps(
     name: str, server: str, servers: list[Instance] | None = None, argument: str = "", *, force: bool = False
 ) -> list[str]:
     plan = _plan(name, server, servers or tree(), argument, force=force)
@@ -64,127 +64,145 @@ def done(
     ]
 
 
-def refused(name: str, server: str, servers: list[Instance] | None = None, argument: str = "") -> str:
+def refusal_reason(name: str, server: str, servers: list[Instance] | None = None, argument: str = "") -> str:
     plan = _plan(name, server, servers or tree(), argument, force=False)
     assert isinstance(plan, Refusal), "it would be done"
     return plan.reason
 
 
-def test_what_was_received_is_executed_before_replication_stops_nicely_or_is_reset() -> None:
-    assert done("stop-replica-nice", "a") == ["execute-retrieved a all", "stop-replication a"]
-    assert done("stop-replica-nice", "a", tree(sql_delay_seconds=60)) == ["stop-replication a"]
-    assert done("reset-replica", "a") == ["execute-retrieved a", "forget-source a"]
-    assert done("reset-replica", "m") == ["forget-source m"]
+def test_the_relay_log_is_applied_before_stop_replica_nice_and_reset_replica() -> None:
+    assert planned_steps("stop-replica-nice", "a") == ["execute-retrieved a all", "stop-replication a"]
+    assert planned_steps("stop-replica-nice", "a", tree(sql_delay_seconds=60)) == ["stop-replication a"]
+    assert planned_steps("reset-replica", "a") == ["execute-retrieved a", "forget-source a"]
+    assert planned_steps("reset-replica", "m") == ["forget-source m"]
 
 
-def test_a_mariadb_replica_is_restarted_one_thread_after_the_other() -> None:
-    assert done("restart-replica", "a", tree(**MARIADB)) == ["restart-receiver a", "restart-applier a"]
-    assert done("restart-replica", "a") == ["stop-replication a", "start-replication a"]
+def test_a_mariadb_replica_is_restarted_one_thread_at_a_time() -> None:
+    assert planned_steps("restart-replica", "a", tree(**MARIADB)) == [
+        "restart-receiver a",
+        "restart-applier a",
+    ]
+    assert planned_steps("restart-replica", "a") == ["stop-replication a", "start-replication a"]
 
 
-def test_a_replica_is_detached_once_and_attached_again() -> None:
-    assert done("detach-replica", "a") == ["detach a"]
-    assert done("detach-replica", "a", tree(**MARIADB)) == ["execute-retrieved a", "detach a"]
+def test_detach_and_reattach_are_refused_if_already_in_that_state() -> None:
+    assert planned_steps("detach-replica", "a") == ["detach a"]
+    assert planned_steps("detach-replica", "a", tree(**MARIADB)) == ["execute-retrieved a", "detach a"]
     detached = tree(master_key=InstanceKey("//m", 3306))
-    assert refused("detach-replica-master-host", "a", detached) == "a:3306: instance already detached: a:3306"
+    assert (
+        refusal_reason("detach-replica-master-host", "a", detached)
+        == "a:3306: instance already detached: a:3306"
+    )
     plan = _plan("reattach-replica", "a", detached, "", force=False)
     assert isinstance(plan, Plan)
     assert [(step.kind.value, step.source) for step in plan.steps] == [("reattach", key("m"))]
-    assert "does not seem to be detached" in refused("reattach-replica", "a")
+    assert "does not seem to be detached" in refusal_reason("reattach-replica", "a")
 
 
-def test_threads_that_are_stopped_stay_so_when_a_channel_is_changed() -> None:
+def test_setting_a_delay_leaves_a_stopped_thread_stopped() -> None:
     plan = _plan("delay-replication", "a", tree(applier_state=ThreadState.STOPPED), "60", force=False)
     assert isinstance(plan, Plan)
     assert [(step.options, step.threads) for step in plan.steps] == [(DelayOptions(60), Threads.RECEIVER)]
-    assert "number of seconds" in refused("delay-replication", "a", argument="-1")
+    assert "number of seconds" in refusal_reason("delay-replication", "a", argument="-1")
 
 
-def test_a_running_receiver_is_restarted_for_semi_sync() -> None:
-    assert done("enable-semi-sync-replica", "a") == ["semi-sync-replica a 1", "restart-receiver a"]
+def test_a_running_io_thread_is_restarted_when_semi_sync_changes() -> None:
+    assert planned_steps("enable-semi-sync-replica", "a") == ["semi-sync-replica a 1", "restart-receiver a"]
     stopped = tree(receiver_state=ThreadState.STOPPED)
-    assert done("disable-semi-sync-replica", "a", stopped) == ["semi-sync-replica a 0"]
+    assert planned_steps("disable-semi-sync-replica", "a", stopped) == ["semi-sync-replica a 0"]
 
 
-def test_binary_logs_that_a_replica_needs_stay() -> None:
-    assert done("purge-binary-logs", "m", argument="binlog.000003") == ["purge-logs m binlog.000003"]
-    assert mentions(refused("purge-binary-logs", "m", argument="latest"), "b:3306", "binlog.000003:4")
-    assert done("purge-binary-logs", "m", argument="latest", force=True) == ["purge-logs m binlog.000005"]
-    assert "no binary log 'binlog.000006'" in refused("purge-binary-logs", "m", argument="binlog.000006")
-    assert 'no binary log "x\'; --"' in refused("purge-binary-logs", "m", argument="x'; --")
+def test_binary_logs_that_a_replica_needs_are_not_purged() -> None:
+    assert planned_steps("purge-binary-logs", "m", argument="binlog.000003") == ["purge-logs m binlog.000003"]
+    assert mentions(refusal_reason("purge-binary-logs", "m", argument="latest"), "b:3306", "binlog.000003:4")
+    assert planned_steps("purge-binary-logs", "m", argument="latest", force=True) == [
+        "purge-logs m binlog.000005"
+    ]
+    assert "no binary log 'binlog.000006'" in refusal_reason(
+        "purge-binary-logs", "m", argument="binlog.000006"
+    )
+    assert 'no binary log "x\'; --"' in refusal_reason("purge-binary-logs", "m", argument="x'; --")
 
 
-def test_a_replica_that_was_never_seen_may_need_all_binary_logs() -> None:
+def test_unknown_and_detached_replicas_prevent_purging_binary_logs() -> None:
     servers = tree()
     servers[0] = replace(servers[0], replicas=(key("a"), key("b"), key("x")))
-    assert mentions(refused("purge-binary-logs", "m", servers, argument="binlog.000002"), "x:3306", "unknown")
+    assert mentions(
+        refusal_reason("purge-binary-logs", "m", servers, argument="binlog.000002"), "x:3306", "unknown"
+    )
     detached = [*tree(), replica("c", master_key=InstanceKey("//m", 3306), exec_coordinates=_log(1))]
-    assert "c:3306 has only applied" in refused("purge-binary-logs", "m", detached, argument="binlog.000002")
+    assert "c:3306 has only applied" in refusal_reason(
+        "purge-binary-logs", "m", detached, argument="binlog.000002"
+    )
 
 
-def test_numbers_of_logs_are_compared_not_their_texts() -> None:
+def test_binary_log_names_are_compared_numerically() -> None:
     later = BinlogCoordinates("binlog.1000000", 4)
     servers = [master(self_coordinates=later), replica("a", exec_coordinates=later)]
     argument = "binlog.999999"
-    assert done("purge-binary-logs", "m", servers, argument) == ["purge-logs m binlog.999999"]
+    assert planned_steps("purge-binary-logs", "m", servers, argument) == ["purge-logs m binlog.999999"]
 
 
-def test_a_deposed_master_is_not_opened() -> None:
+def test_set_writeable_is_refused_on_a_deposed_master() -> None:
     plan = _plan("set-writeable", "m", tree(), "", force=False, deposed="m")
     assert isinstance(plan, Refusal)
     assert "/api/end-deposal/m/3306" in plan.reason
-    assert done("set-writeable", "m") == ["open m"]
+    assert planned_steps("set-writeable", "m") == ["open m"]
 
 
-def test_only_a_transaction_that_failed_is_skipped() -> None:
-    assert refused("skip-query", "a") == "a:3306: SQL thread is running"
+def test_skip_query_needs_an_sql_thread_that_stopped_on_an_error() -> None:
+    assert refusal_reason("skip-query", "a") == "a:3306: SQL thread is running"
     stopped = {"applier_state": ThreadState.STOPPED}
-    assert refused("skip-query", "a", tree(**stopped)) == "a:3306: no SQL error to skip"
+    assert refusal_reason("skip-query", "a", tree(**stopped)) == "a:3306: no SQL error to skip"
     failed = tree(**stopped, last_sql_errno=1062, last_sql_error="Duplicate entry")
-    assert done("skip-query", "a", failed) == ["skip-transaction a", "start-replication a"]
+    assert planned_steps("skip-query", "a", failed) == ["skip-transaction a", "start-replication a"]
 
 
-def test_errant_transactions_are_forgotten_only_where_nobody_needs_the_binary_logs() -> None:
+def test_errant_reset_master_needs_a_read_only_replica_without_replicas() -> None:
     name = "gtid-errant-reset-master"
     errant = {"gtid_errant": transactions("a:1-2"), "read_only": True}
-    assert f"{name} will not operate on a:3306: it has no errant transactions" in refused(name, "a")
-    assert done(name, "a", tree(**errant)) == ["stop-replication a", "forget-errant a", "start-replication a"]
-    below = [*tree(**errant), replica("c", master_key=key("a"))]
-    assert "it has replicas: c:3306" in refused(name, "a", below)
-    assert "it is writable" in refused(name, "a", tree(**{**errant, "read_only": False}))
+    assert f"{name} will not operate on a:3306: it has no errant transactions" in refusal_reason(name, "a")
+    assert planned_steps(name, "a", tree(**errant)) == [
+        "stop-replication a",
+        "forget-errant a",
+        "start-replication a",
+    ]
+    with_replica = [*tree(**errant), replica("c", master_key=key("a"))]
+    assert "it has replicas: c:3306" in refusal_reason(name, "a", with_replica)
+    assert "it is writable" in refusal_reason(name, "a", tree(**{**errant, "read_only": False}))
 
 
-def test_empty_transactions_go_to_the_master_that_takes_writes() -> None:
+def test_empty_transactions_are_injected_on_the_writable_master() -> None:
     name = "gtid-errant-inject-empty"
     servers = tree(gtid_errant=transactions("a:1-2"), read_only=True)
-    assert done(name, "a", servers) == ["inject-empty m"]
-    closed = [replace(servers[0], read_only=True), *servers[1:]]
-    closed[2] = replace(closed[2], read_only=True)
-    assert "no writable master" in refused(name, "a", closed)
+    assert planned_steps(name, "a", servers) == ["inject-empty m"]
+    all_read_only = [replace(servers[0], read_only=True), *servers[1:]]
+    all_read_only[2] = replace(all_read_only[2], read_only=True)
+    assert "no writable master" in refusal_reason(name, "a", all_read_only)
     many = tree(gtid_errant=transactions("a:1-10001"))
-    assert "10001 errant transactions" in refused(name, "a", many)
+    assert "10001 errant transactions" in refusal_reason(name, "a", many)
 
 
-def test_gtid_is_enabled_only_where_nothing_would_be_missing() -> None:
+def test_gtid_is_enabled_only_if_no_transaction_would_be_missing() -> None:
     by_position = {"using_oracle_gtid": False, "read_coordinates": _log(5)}
-    assert done("enable-gtid", "a", tree(**by_position)) == ["use-gtid a"]
-    assert "already uses GTID" in refused("enable-gtid", "a")
+    assert planned_steps("enable-gtid", "a", tree(**by_position)) == ["use-gtid a"]
+    assert "already uses GTID" in refusal_reason("enable-gtid", "a")
     assert mentions(
-        refused("enable-gtid", "a", tree(**by_position, gtid_mode="OFF")), "gtid_mode", "OFF", "a:3306"
+        refusal_reason("enable-gtid", "a", tree(**by_position, gtid_mode="OFF")), "gtid_mode", "OFF", "a:3306"
     )
     servers = tree(**by_position, executed_gtid_set=transactions("m:3-5"))
     servers[0] = replace(servers[0], gtid_purged=transactions("m:1-2"))
-    assert "has purged" in refused("enable-gtid", "a", servers)
-    assert done("disable-gtid", "a") == ["use-position a"]
-    assert "is not using GTID" in refused("disable-gtid", "a", tree(**by_position))
+    assert "has purged" in refusal_reason("enable-gtid", "a", servers)
+    assert planned_steps("disable-gtid", "a") == ["use-position a"]
+    assert "is not using GTID" in refusal_reason("disable-gtid", "a", tree(**by_position))
 
 
 @pytest.mark.parametrize(
     ("outcome", "words"), [(CheckOutcome.UNRESOLVED, "no such host"), (CheckOutcome.SILENT, "i/o timeout")]
 )
 @pytest.mark.parametrize("name", CONTROLS)
-def test_a_server_that_does_not_answer_is_refused_in_words_that_clients_compare(
+def test_an_unreachable_server_is_refused_with_the_error_text_that_clients_match(
     name: str, outcome: CheckOutcome, words: str
 ) -> None:
     servers = tree(is_last_check_valid=False, last_check_outcome=outcome, last_check_error="why")
-    assert words in refused(name, "a", servers, argument="1")
+    assert words in refusal_reason(name, "a", servers, argument="1")

@@ -25,7 +25,7 @@ def at(position):
 
 @pytest.fixture
 def site():
-    """The remote replica b acknowledges, but has not received the last commit, which the local a has."""
+    """Build a cluster whose remote semi-sync replica b lacks the last commit, which local replica a has."""
     site = Site("abc", **LOSSLESS, semi_sync_master_clients=1, data_center="east", semi_sync_available=True)
     record = DurabilityRecord(
         protection=Protection.PROTECTED, replicas=(key("b"),), started_at=1000, is_cross_zone=True
@@ -42,7 +42,9 @@ def site():
 def cut_off(site, silent_seconds, unreachable):
     silent = {"is_last_check_valid": False, "last_check_outcome": CheckOutcome.UNREACHABLE}
     master = replace(site["m"], **silent, seen_at=site.now - silent_seconds)
-    cluster = [replace(one, **silent) if one.key == key(unreachable) else one for one in site.cluster[0]]
+    cluster = [
+        replace(server, **silent) if server.key == key(unreachable) else server for server in site.cluster[0]
+    ]
     return master, cluster
 
 
@@ -50,13 +52,13 @@ def plans(site, policy=CONTINUE, silent_seconds=10, unreachable="m"):
     return list(due_plans(*cut_off(site, silent_seconds, unreachable), policy))
 
 
-def join(site):
+def enable_semi_sync_on_a(site):
     record = replace(site["m"].durability, replicas=(key("a"), key("b")), releasing=(key("a"),))
     site.inventory.set_registered(key("m"), durability=record)
     site.set("a", semi_sync_replica_enabled=True, semi_sync_replica_status=True)
 
 
-def test_a_connected_replica_is_recorded_and_then_made_to_acknowledge(site):
+def test_a_connected_replica_is_recorded_before_its_semi_sync_is_enabled(site):
     (plan,) = plans(site)
 
     record, *others = plan.steps
@@ -65,8 +67,8 @@ def test_a_connected_replica_is_recorded_and_then_made_to_acknowledge(site):
     assert record.options.record.releasing == (key("a"),)
 
 
-def test_the_release_is_due_until_it_is_recorded_as_done_but_waits_for_the_applier(site):
-    join(site)
+def test_the_release_of_commits_is_recorded_last_and_waits_for_the_sql_thread(site):
+    enable_semi_sync_on_a(site)
     (plan,) = plans(site)
     release, record = plan.steps
     assert (release.kind, release.instance) == (StepKind.ACKNOWLEDGE_RECEIVED, key("a"))
@@ -78,7 +80,7 @@ def test_the_release_is_due_until_it_is_recorded_as_done_but_waits_for_the_appli
 
 @pytest.mark.parametrize("by_gtid", [True, False])
 def test_once_the_master_is_reachable_only_a_replica_without_gtid_is_reconnected(site, by_gtid):
-    join(site)
+    enable_semi_sync_on_a(site)
     site.set("a", using_oracle_gtid=by_gtid)
 
     steps = [step for plan in due_plans(site["m"], site.cluster[0], CONTINUE) for step in plan.steps]
@@ -91,16 +93,16 @@ def test_blocked_commits_are_reported_only_if_the_semi_sync_replica_is_seen_to_b
     site, unreachable, is_reported
 ):
     master, cluster = cut_off(site, 10, unreachable)
-    replicas = tuple(one for one in cluster if one.is_replica)
+    replicas = tuple(server for server in cluster if server.is_replica)
 
     warning = blocked_commits_warning(collect_facts(master, replicas, AnalysisPolicy()), CONTINUE)
 
     assert ("probably blocked" in warning) is is_reported
 
 
-def test_a_pending_release_is_stored_only_while_there_is_one(site):
+def test_the_record_stores_the_releasing_field_only_while_a_release_is_pending(site):
     assert "releasing" not in site["m"].durability.to_json()
-    join(site)
+    enable_semi_sync_on_a(site)
     assert DurabilityRecord.from_json(site["m"].durability.to_json()) == site["m"].durability
 
 
@@ -118,7 +120,7 @@ def test_nothing_is_changed_while_a_failover_may_be_due(site):
 
 def test_a_node_that_has_never_reached_the_master_only_completes_a_release(site):
     assert plans(site, silent_seconds=site.now) == []
-    join(site)
+    enable_semi_sync_on_a(site)
     assert [plan.name for plan in plans(site, silent_seconds=site.now)] == ["release-commits"]
 
 
@@ -127,7 +129,7 @@ def test_a_replica_that_is_behind_but_receiving_is_not_replaced(site):
     assert plans(site) == []
 
 
-def test_nothing_is_changed_below_an_idle_master(site):
+def test_nothing_is_changed_while_the_master_is_idle(site):
     site.set("b", read_coordinates=at(200))
     site.wait(60)
     assert plans(site) == plans(site, unreachable="b") == []
@@ -139,6 +141,6 @@ def test_an_unreachable_replica_counts_only_while_its_sibling_receives_events(si
     assert len(plans(site, unreachable="b")) == count
 
 
-def test_commits_are_not_released_beside_another_writer(site):
+def test_commits_are_not_released_while_another_server_is_writable(site):
     site.set("c", read_only=False, receiver_state=DETACHED["receiver_state"])
     assert plans(site) == []

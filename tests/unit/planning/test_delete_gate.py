@@ -1,4 +1,4 @@
-"""Each condition of the delete gate refuses on its own, and unknown means no."""
+"""Each condition of the delete gate can refuse a rebuild on its own, and missing evidence fails it."""
 
 from dataclasses import replace
 
@@ -85,7 +85,7 @@ FAULTS = [
     ],
     ids=["crashed", "still waiting", "log truncated by the crash", "nothing extra", "below the limit"],
 )
-def test_allowed(changes):
+def test_the_gate_allows_a_rebuild_when_every_condition_holds(changes):
     verdict = delete_gate(replace(CRASHED, **changes))
     assert verdict.is_allowed and not verdict.stated
 
@@ -98,7 +98,7 @@ def test_each_condition_stops_an_automatic_rebuild(condition, changes):
 
 @pytest.mark.parametrize("accepts_loss", [False, True])
 @pytest.mark.parametrize(("condition", "changes"), FAULTS)
-def test_on_request_only_an_incomplete_copy_refuses(condition, changes, accepts_loss):
+def test_a_requested_rebuild_is_refused_only_for_an_incomplete_copy(condition, changes, accepts_loss):
     verdict = delete_gate(replace(CRASHED, is_automatic=False, accepts_loss=accepts_loss, **changes))
     is_refused = condition is Condition.COMPLETE_COPY and not accepts_loss
     is_stated = condition is not Condition.NOT_PAUSED and not is_refused
@@ -135,18 +135,18 @@ def test_new_writes_of_a_failed_mariadb_master_hide_what_the_failover_lost(lost,
 def test_a_restore_of_the_successor_undoes_the_failover(now, is_undone):
     old, new = (
         Instance(
-            key=InstanceKey(f"db{one}", 3306),
-            server_id=one,
+            key=InstanceKey(f"db{number}", 3306),
+            server_id=number,
             version="10.11.8-MariaDB",
             gtid_binlog_state="0-1-5",
         )
-        for one in (1, 2)
+        for number in (1, 2)
     )
     frozen = FrozenCluster(cluster_id="c", failed=old, reachable=(new,), unreachable=())
     assert was_undone(frozen, new.key, gtids(now)) is is_undone
 
 
-def test_every_condition_has_a_case():
+def test_every_condition_has_a_test_case():
     assert {condition for condition, _ in FAULTS} == set(Condition)
 
 
@@ -169,7 +169,7 @@ def test_a_copy_is_repeated_only_over_data_that_the_first_attempt_covered(now, i
     assert (not why_not_repeat(replace(first, **now), approval(first))) is is_repeated
 
 
-def test_few_group_commits_stand_in_for_the_connections_that_mariadb_does_not_log():
+def test_on_mariadb_the_group_commit_count_substitutes_for_connection_ids():
     def allows(groups, **facts):
         writes = replace(WRITES, share_a_connection=None, commit_groups=groups)
         return delete_gate(replace(CRASHED, writes=writes, **facts)).is_allowed

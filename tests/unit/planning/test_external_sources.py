@@ -1,4 +1,4 @@
-"""Masters with an external source, as the cluster record, the write gate and the planners see them."""
+"""How the cluster record, the write gate and the planners treat masters with an external source."""
 
 from dataclasses import replace
 
@@ -10,20 +10,22 @@ from services.planning.plan import Refusal
 from services.planning.rollback import plan_rollback
 from services.planning.step_kinds import StepKind
 from services.planning.write_gate import Condition, WriteReason
-from tests.unit.planning.recorded_site import BOOTED, Site, opens
+from tests.unit.planning.recorded_site import BOOTED, Site, makes_writable
 from tests.unit.planning.stories import UUIDS, key
 
 CHANNEL = ExternalChannel(source=key("x"), user="feed", origins=(UUIDS["x"],))
 
 
-def attaches(plan):
+def attaches_channel(plan):
     return any(step.kind is StepKind.ATTACH_EXTERNAL for step in plan.steps)
 
 
-def test_a_migration_master_that_restarts_read_only_is_no_standby():
+def test_a_migration_master_that_restarts_read_only_is_not_a_standby():
     site = Site(external_channels=(CHANNEL,))
     site.set("m", **BOOTED)
-    assert not site.fails() and opens(site.failover()) and attaches(site.failover())
+    assert (
+        not site.failed_conditions() and makes_writable(site.failover()) and attaches_channel(site.failover())
+    )
     assert Membership.from_json(site["m"].membership.to_json()) == site["m"].membership
 
 
@@ -31,29 +33,31 @@ def test_a_standby_that_restarts_writable_remains_a_standby():
     site = Site(external_channels=(CHANNEL,), read_only=True)
     site.set("m", read_only=False, started_at=5000)
     assert "has restarted writable" in str(site.finding().reasons)
-    assert attaches(site.failover()) and not opens(site.failover())
+    assert attaches_channel(site.failover()) and not makes_writable(site.failover())
     site.set("m", read_only=True)
     site.set("m", read_only=False)
-    assert opens(site.failover())
+    assert makes_writable(site.failover())
 
 
 def test_a_standby_that_loses_its_channel_is_not_made_writable():
     site = Site(external_channels=(CHANNEL,), read_only=True)
     site.set("m", external_channels=())
-    assert site.fails(WriteReason.READ_ONLY_ROOT) == {Condition.ROLE}
-    assert "promote-standby" in str(site.finding().reasons) and opens(site.request("promote-standby"))
+    assert site.failed_conditions(WriteReason.READ_ONLY_ROOT) == {Condition.ROLE}
+    assert "promote-standby" in str(site.finding().reasons) and makes_writable(
+        site.request("promote-standby")
+    )
 
 
 def test_external_transactions_are_not_errant_on_a_replica_that_was_polled_later():
     site = Site(external_channels=(CHANNEL,), read_only=True)
     site.set("a", "m:1-5 x:1-3")
-    assert not site["a"].gtid_errant and not opens(site.failover())
+    assert not site["a"].gtid_errant and not makes_writable(site.failover())
 
 
-def test_a_channel_that_cannot_move_stops_a_takeover_but_no_failover():
+def test_an_unmovable_channel_blocks_a_takeover_but_not_a_failover():
     site = Site(external_channels=(replace(CHANNEL, obstacle="it does not use GTID"),))
     assert "does not use GTID" in site.request("graceful-master-takeover", other="a").reason
-    assert opens(site.failover()) and not attaches(site.failover())
+    assert makes_writable(site.failover()) and not attaches_channel(site.failover())
 
 
 def test_the_rollback_of_a_takeover_restores_the_channel_last():
@@ -75,7 +79,7 @@ def test_an_unprotected_master_is_replaced_only_if_it_is_a_standby():
         site.kill("m")
         decided = site.failover(durability=DurabilityPolicy(name="lossless"))
         assert isinstance(decided, Refusal) is not is_standby
-        assert not opens(decided) if is_standby else "was unprotected" in decided.reason
+        assert not makes_writable(decided) if is_standby else "was unprotected" in decided.reason
 
 
 def test_an_unprotected_standby_is_not_replaced_by_a_replica_that_lacks_any_of_its_transactions():

@@ -1,4 +1,4 @@
-"""Server settings that close a replica, weaken it or make it different, in rankings and takeovers."""
+"""How settings that make a replica unusable, less durable or different affect rankings and takeovers."""
 
 import pytest
 
@@ -17,7 +17,7 @@ from tests.unit.planning.stories import (
     acknowledging,
     key,
     master,
-    one,
+    only_step,
     plan_of,
     promotable,
     reasons,
@@ -33,7 +33,7 @@ USUAL, OFFLINE, UNSYNCED = settings(), settings(offline_mode="ON"), settings(syn
 LOCKED_OUT = PromotionPolicy(unusable_sources=frozenset({key("a")}))
 
 
-def test_each_variable_has_one_row_and_its_usual_value_has_no_effect():
+def test_each_setting_is_listed_once_and_its_usual_value_has_no_effect():
     assert len({setting.name for setting in MASTER_SETTINGS}) == len(MASTER_SETTINGS)
     assert not any(setting.applies(setting.usual, setting.usual) for setting in MASTER_SETTINGS)
 
@@ -64,7 +64,7 @@ def test_a_value_has_an_effect_only_if_it_is_worse_for_a_master(name, ours, thei
     assert [found for found in Effect if mismatches(found, *servers)] == ([effect] if effect else [])
 
 
-def test_the_system_time_zone_counts_only_where_it_is_used():
+def test_the_system_time_zone_is_compared_only_if_time_zone_is_system():
     def differs(time_zone):
         ours, theirs = (settings(time_zone=time_zone, system_time_zone=zone) for zone in ("CET", "UTC"))
         return bool(mismatches(Effect.DIFFERENT, replica("a", **ours), master(**theirs)))
@@ -90,25 +90,25 @@ def test_settings_that_were_never_read_are_not_compared():
         ("5.7.44", "transaction_read_only"),
     ],
 )
-def test_the_statement_uses_the_name_that_the_version_has(version, variable):
+def test_the_advised_statement_uses_the_variable_name_of_the_server_version(version, variable):
     server = replica("a", version=version, **settings(tx_read_only="ON"))
     assert f"SET GLOBAL {variable} = OFF" in closed_warning(server)
 
 
-def test_a_closed_replica_ranks_after_a_downtimed_one_even_if_it_is_preferred():
+def test_an_offline_replica_ranks_after_a_downtimed_one_even_if_preferred():
     closed = replica("a", promotion_rule="prefer", **OFFLINE)
     plan = plan_of(master(**USUAL), closed, replica("b", is_downtimed=True, **USUAL))
     assert promotable(plan) == ["b", "a"] and "offline_mode" in reasons(plan, "a") and not plan.warning
 
 
-def test_the_only_candidate_is_promoted_although_it_is_closed():
+def test_the_only_candidate_is_promoted_even_in_offline_mode():
     plan = plan_of(master(**USUAL), replica("a", **OFFLINE))
     assert "SET GLOBAL offline_mode = OFF" in plan.closed and plan.closed in plan.warning
 
 
-def test_a_closed_replica_that_is_ahead_is_first_asked_for_its_transactions():
+def test_the_successor_first_catches_up_from_an_offline_replica_that_is_ahead():
     plan = plan_of(master(**USUAL), replica("a", "m:1-6", **OFFLINE), replica("b", **USUAL))
-    assert (plan.successor, one(plan, StepKind.COVER).source) == (key("b"), key("a"))
+    assert (plan.successor, only_step(plan, StepKind.COVER).source) == (key("b"), key("a"))
 
 
 @pytest.mark.parametrize(
@@ -116,7 +116,7 @@ def test_a_closed_replica_that_is_ahead_is_first_asked_for_its_transactions():
     [({}, replica, "a"), (LOSSLESS, acknowledging, "a"), (LOSSLESS, replica, "b")],
     ids=["asynchronous", "it acknowledges", "no client saw its transactions commit"],
 )
-def test_a_closed_replica_that_cannot_hand_over_is_promoted_only_for_acknowledged_commits(
+def test_an_offline_replica_unusable_as_source_is_promoted_only_for_acknowledged_commits(
     semi_sync, ahead, successor
 ):
     servers = ahead("a", "m:1-6", **OFFLINE), acknowledging("b", **USUAL), acknowledging("c", **USUAL)
@@ -125,7 +125,7 @@ def test_a_closed_replica_that_cannot_hand_over_is_promoted_only_for_acknowledge
 
 
 @pytest.mark.parametrize(("lag", "successor"), [(0, "b"), (600, "a")])
-def test_a_weaker_replica_ranks_after_its_sibling_unless_that_lags(lag, successor):
+def test_a_less_durable_replica_ranks_after_its_sibling_unless_the_sibling_lags(lag, successor):
     sibling = replica("b", "m:1-3", "m:1-5", replication_lag_seconds=lag, **USUAL)
     plan = plan_of(master(**USUAL), replica("a", **UNSYNCED), sibling)
     assert plan.successor == key(successor)
@@ -145,7 +145,7 @@ def test_the_rehearsal_warns_that_an_offline_replica_may_be_promoted():
     assert not list(caveats(master(**USUAL), replicas[1:] * 2))
 
 
-def test_a_different_replica_ranks_after_its_sibling_and_is_reported_when_promoted():
+def test_a_replica_with_another_sql_mode_ranks_lower_and_is_reported_when_promoted():
     different = replica("a", **settings(sql_mode="ANSI"))
     sibling = replica("b", "m:1-3", "m:1-5", replication_lag_seconds=0, **USUAL)
     assert plan_of(master(**USUAL), different, sibling).successor == key("b")
@@ -153,25 +153,25 @@ def test_a_different_replica_ranks_after_its_sibling_and_is_reported_when_promot
     assert plan.successor == key("a") and "sql_mode is 'ANSI'" in plan.consequences[0] and not plan.warning
 
 
-def site_with(**of_a):
+def site_with(**facts_of_a):
     site = Site(**USUAL)
-    for name, facts in (("a", of_a), ("b", USUAL)):
+    for name, facts in (("a", facts_of_a), ("b", USUAL)):
         site.set(name, replication_lag_seconds=0, receiver_state=ThreadState.RUNNING, **facts)
     return site
 
 
-def test_a_takeover_is_refused_for_a_closed_replica_and_chooses_its_sibling():
+def test_a_takeover_is_refused_for_an_offline_replica_and_chooses_its_sibling():
     site = site_with(**OFFLINE)
     refusal = site.request("graceful-master-takeover", other="a")
     assert isinstance(refusal, Refusal) and "SET GLOBAL offline_mode = OFF" in refusal.reason
     assert plan_takeover(site["m"], site.cluster[0], TakeoverPolicy(may_choose=True)).successor == key("b")
 
 
-def test_a_takeover_to_a_weaker_replica_only_warns():
+def test_a_takeover_to_a_less_durable_replica_only_warns():
     assert "sync_binlog is 0" in site_with(**UNSYNCED).request("graceful-master-takeover", other="a").warning
 
 
-def test_only_a_closed_master_is_a_finding():
+def test_offline_mode_is_a_finding_only_on_the_master():
     site = site_with(**settings(offline_mode="ON", sync_binlog=0, sql_mode="ANSI"))
     assert not site.inventory.analysis(site.now)
     site.set("m", **OFFLINE)

@@ -18,11 +18,11 @@ from tests.unit.planning.stories import (
     plan_of,
     refusal_of,
     replica,
-    shown,
+    shorten_gtids,
 )
 
 STOPPED = {"applier_state": ThreadState.STOPPED}
-CANNOT_HAND_OVER = [
+UNUSABLE_AS_SOURCE = [
     {"sql_delay_seconds": 3600},
     STOPPED,
     {**STOPPED, "last_sql_errno": 1062},
@@ -30,21 +30,21 @@ CANNOT_HAND_OVER = [
 ]
 
 
-@pytest.mark.parametrize("facts", CANNOT_HAND_OVER)
-def test_a_surplus_blocks_only_if_it_may_have_been_acknowledged(facts):
+@pytest.mark.parametrize("facts", UNUSABLE_AS_SOURCE)
+def test_unobtainable_transactions_block_a_failover_only_if_possibly_acknowledged(facts):
     failed, other = master(**LOSSLESS), acknowledging("b")
     plan = plan_of(failed, replica("a", "m:1-5", "m:6", **facts), other)
     assert (plan.successor, plan.abandoned) == (key("b"), "")
     ahead = acknowledging("a", "m:1-5", "m:6", **facts)
     assert refusal_of(failed, ahead, other).way.endswith("--accept-loss`")
-    assert shown(plan_of(failed, ahead, other, forced=True).abandoned) == "m:6"
+    assert shorten_gtids(plan_of(failed, ahead, other, forced=True).abandoned) == "m:6"
     plan_of(master(**{**LOSSLESS, "semi_sync_master_wait_count": 2}), ahead, other)
 
 
-@pytest.mark.parametrize("facts", CANNOT_HAND_OVER)
-def test_without_a_guarantee_a_small_surplus_is_reported_and_a_large_one_refused(facts):
+@pytest.mark.parametrize("facts", UNUSABLE_AS_SOURCE)
+def test_without_semi_sync_a_small_loss_is_reported_and_a_large_one_refused(facts):
     plan = plan_of(master(), replica("a", "m:1-5", "m:6-1005", **facts), replica("b"))
-    assert (shown(plan.abandoned), set(plan.left_out)) == ("m:6-1005", {key("a")})
+    assert (shorten_gtids(plan.abandoned), set(plan.left_out)) == ("m:6-1005", {key("a")})
     refusal_of(master(), replica("a", "m:1-5", "m:6-1006", **facts), replica("b"))
 
 

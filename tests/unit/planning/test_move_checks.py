@@ -1,4 +1,4 @@
-"""A move is checked against the source that the replica gets, not against the one that it has."""
+"""A move is checked against the replica's new source, not its current one."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from services.planning.plan import Plan, Refusal
 from tests.unit.planning.stories import key, master, replica
 
 
-def test_up_to_a_master_that_is_too_new_is_refused() -> None:
-    """Its source, which is of its own version, would be allowed."""
+def test_move_up_to_a_master_of_a_newer_version_is_refused() -> None:
+    """The replica's current source has the same version as the replica, and would pass the check."""
     top, source, leaf = master(), replica("a"), replica("c", master_key=key("a"))
     request = MoveRequest("move-up", leaf.key)
     assert isinstance(plan_move(request, [top, source, leaf], ReplicationPolicy()), Plan)

@@ -7,11 +7,11 @@ from services.model.instance import ThreadState
 from services.model.records.cluster_record import ClusterKind, WriteState
 from services.planning.cluster_record_updates import SETTLED_SECONDS
 from services.planning.write_gate import Condition
-from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site, opens
+from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site, makes_writable
 from tests.unit.planning.stories import key
 
 
-def set_read_only_and_killed():
+def site_with_dead_read_only_master():
     site = Site()
     site.set("m", read_only=True)
     site.wait(SETTLED_SECONDS + 10)
@@ -21,21 +21,21 @@ def set_read_only_and_killed():
 
 @pytest.mark.parametrize("force", [{"reopens": True}, {"forced": True}], ids=["forced", "accepting loss"])
 def test_a_forced_failover_makes_the_successor_of_a_read_only_master_writable(force):
-    plan = set_read_only_and_killed().failover(**force)
-    assert opens(plan) and "m:3306 had been set read-only" in plan.consequences[-1]
+    plan = site_with_dead_read_only_master().failover(**force)
+    assert makes_writable(plan) and "m:3306 had been set read-only" in plan.consequences[-1]
     assert plan.consequences[-1] in plan.notes
 
 
 def test_a_forced_failover_says_why_the_configuration_leaves_the_successor_read_only():
-    plan = set_read_only_and_killed().failover(reopens=True, apply_promotion=False)
-    assert not opens(plan) and "ApplyMySQLPromotionAfterMasterFailover" in plan.consequences[-1]
+    plan = site_with_dead_read_only_master().failover(reopens=True, apply_promotion=False)
+    assert not makes_writable(plan) and "ApplyMySQLPromotionAfterMasterFailover" in plan.consequences[-1]
 
 
 def test_a_forced_failover_leaves_a_cluster_read_only_that_was_never_writable():
     site = Site(read_only=True)
     site.kill("m")
     plan = site.failover(reopens=True, forced=True)
-    assert not opens(plan) and "set-writeable -i a:3306" in plan.consequences[-1]
+    assert not makes_writable(plan) and "set-writeable -i a:3306" in plan.consequences[-1]
 
 
 def test_a_forced_failover_leaves_a_standby_with_an_external_source_read_only():
@@ -43,7 +43,7 @@ def test_a_forced_failover_leaves_a_standby_with_an_external_source_read_only():
     site.set("m", read_only=True, external_channels=(ExternalChannel(name="", source=key("x")),))
     site.kill("m")
     plan = site.failover(reopens=True, forced=True)
-    assert not opens(plan) and "promote-standby -i a:3306" in plan.consequences[-1]
+    assert not makes_writable(plan) and "promote-standby -i a:3306" in plan.consequences[-1]
 
 
 def test_a_takeover_says_that_the_master_had_been_set_read_only():
@@ -54,7 +54,7 @@ def test_a_takeover_says_that_the_master_had_been_set_read_only():
 
 
 def test_the_record_is_writable_even_if_the_successor_dies_before_its_first_poll():
-    site = set_read_only_and_killed()
+    site = site_with_dead_read_only_master()
     site.set("b", master_key=key("a"))
     site.inventory.promoted(key("a"), key("m"))
     site.identify("a", "m")
@@ -62,16 +62,16 @@ def test_the_record_is_writable_even_if_the_successor_dies_before_its_first_poll
     site.kill("a")
     record = site["a"].membership
     assert (record.kind, record.writes) == (ClusterKind.ASYNCHRONOUS, WriteState.WRITABLE)
-    assert opens(site.failover("a"))
+    assert makes_writable(site.failover("a"))
 
 
 def test_set_read_only_keeps_a_restarted_master_read_only():
     site = Site()
     site.set("m", **BOOTED)
-    assert site.fails() == set()
+    assert site.failed_conditions() == set()
     site.inventory.set_write_state(key("m"), site.now, is_writable=False)
     site.wait(5)
-    assert site.fails() == {Condition.ROLE}
+    assert site.failed_conditions() == {Condition.ROLE}
 
 
 def test_a_command_on_a_detached_replica_leaves_the_record_of_its_master_alone():

@@ -1,4 +1,4 @@
-"""Where the replicas of a dead server go that is not the cluster's master."""
+"""Finding a new source for the replicas of a dead intermediate master, co-master or group member."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ DEAD: dict[str, Any] = {
 
 
 def orphan(name: str, executed: str = "m:1-5", **facts: Any) -> Instance:
-    """A replica of the dead ``x``."""
+    """Build a replica of the dead server ``x``."""
     return replica(name, executed, **{"master_key": key("x"), "receiver_state": ThreadState.OTHER, **facts})
 
 
@@ -43,15 +43,15 @@ def servers(*instances: Instance, ignores: Any = match_nothing) -> Servers:
     return Servers(instances, ReplicationPolicy(), ignores)
 
 
-def told(plan: Plan) -> list[str]:
+def step_summaries(plan: Plan) -> list[str]:
     return [f"{step.kind.value} {step.instance.hostname} > {step.source.hostname}" for step in plan.steps]
 
 
-def left(plan: Plan) -> dict[str, str]:
-    return {one.hostname: why for one, why in plan.left_out.items()}
+def left_out_reasons(plan: Plan) -> dict[str, str]:
+    return {server.hostname: why for server, why in plan.left_out.items()}
 
 
-def test_they_go_to_a_sibling_in_the_same_data_center() -> None:
+def test_orphans_move_to_a_sibling_of_the_dead_source_in_the_same_data_center() -> None:
     plan = plan_for_intermediate(
         key("x"),
         servers(
@@ -63,17 +63,17 @@ def test_they_go_to_a_sibling_in_the_same_data_center() -> None:
             orphan("d"),
         ),
     )
-    assert told(plan) == ["move c > b", "move d > b"]
+    assert step_summaries(plan) == ["move c > b", "move d > b"]
     assert (plan.successor, plan.left_out) == (key("b"), {})
 
 
-def test_of_several_siblings_a_promotion_candidate_goes_first() -> None:
+def test_a_sibling_with_promotion_rule_prefer_is_chosen_first() -> None:
     family = (master(), intermediate(), replica("a", **RUNNING), orphan("d"))
     preferred = replica("b", promotion_rule="prefer", **RUNNING)
-    assert told(plan_for_intermediate(key("x"), servers(*family, preferred))) == ["move d > b"]
+    assert step_summaries(plan_for_intermediate(key("x"), servers(*family, preferred))) == ["move d > b"]
 
 
-def test_a_sibling_that_may_not_take_them_is_passed_over() -> None:
+def test_an_unsuitable_sibling_is_skipped_in_favor_of_the_master() -> None:
     for unfit in (
         {"promotion_rule": "must_not"},
         {"log_replica_updates_enabled": False},
@@ -83,23 +83,27 @@ def test_a_sibling_that_may_not_take_them_is_passed_over() -> None:
     ):
         sibling = replica("a", **{**RUNNING, **unfit})
         plan = plan_for_intermediate(key("x"), servers(master(), intermediate(), sibling, orphan("d")))
-        assert told(plan) == ["move d > m"], unfit
+        assert step_summaries(plan) == ["move d > m"], unfit
     ignored = servers(
-        master(), intermediate(), replica("a", **RUNNING), orphan("d"), ignores=lambda one: one == key("a")
+        master(),
+        intermediate(),
+        replica("a", **RUNNING),
+        orphan("d"),
+        ignores=lambda server: server == key("a"),
     )
-    assert told(plan_for_intermediate(key("x"), ignored)) == ["move d > m"]
+    assert step_summaries(plan_for_intermediate(key("x"), ignored)) == ["move d > m"]
 
 
-def test_without_a_sibling_near_one_goes_up_and_the_others_follow_it() -> None:
+def test_without_a_sibling_the_most_advanced_orphan_moves_up_and_takes_the_rest() -> None:
     family = (master(), intermediate(), orphan("b", "m:1-4"), orphan("c"), orphan("d", "m:1-4"))
     first = plan_for_intermediate(key("x"), servers(*family))
-    assert told(first) == ["move c > m"], "the one that has most"
+    assert step_summaries(first) == ["move c > m"], "the most advanced orphan moves first"
     assert first.successor == key("c")
     moved = replica("c", **RUNNING)
     then = plan_for_intermediate(
         key("x"), servers(*family[:3], moved, family[4]), EarlierRounds(first=key("c"))
     )
-    assert told(then) == ["move b > c", "move d > c"]
+    assert step_summaries(then) == ["move b > c", "move d > c"]
     assert then.successor == key("c")
     last = plan_for_intermediate(
         key("x"), servers(master(), intermediate(), moved), EarlierRounds(first=key("c"))
@@ -107,7 +111,7 @@ def test_without_a_sibling_near_one_goes_up_and_the_others_follow_it() -> None:
     assert (last.steps, last.left_out) == ((), {})
 
 
-def test_what_cannot_be_moved_is_named_with_the_reason() -> None:
+def test_an_orphan_that_cannot_be_moved_is_reported_with_the_reason() -> None:
     plan = plan_for_intermediate(
         key("x"),
         servers(
@@ -119,18 +123,18 @@ def test_what_cannot_be_moved_is_named_with_the_reason() -> None:
             orphan("d"),
         ),
     )
-    assert told(plan) == ["move d > a"]
-    assert mentions(left(plan)["c"], "unreachable", "connection refused")
-    assert mentions(left(plan)["b"], "b:3306", "unreachable source", "x:3306", "a:3306")
+    assert step_summaries(plan) == ["move d > a"]
+    assert mentions(left_out_reasons(plan)["c"], "unreachable", "connection refused")
+    assert mentions(left_out_reasons(plan)["b"], "b:3306", "unreachable source", "x:3306", "a:3306")
 
 
 def test_a_source_that_was_tried_is_not_tried_again() -> None:
     family = servers(master(), intermediate(), replica("a", **RUNNING), orphan("d"))
     tried = {(key("d"), key("a")): "it does not receive"}
-    assert told(plan_for_intermediate(key("x"), family, EarlierRounds(tried))) == ["move d > m"]
+    assert step_summaries(plan_for_intermediate(key("x"), family, EarlierRounds(tried))) == ["move d > m"]
     plan = plan_for_intermediate(key("x"), family, EarlierRounds({**tried, (key("d"), key("m")): "nor here"}))
     assert not plan.steps
-    assert mentions(left(plan)["d"], "m:3306", "nor here")
+    assert mentions(left_out_reasons(plan)["d"], "m:3306", "nor here")
 
 
 END = BinlogCoordinates("binlog.000002", 700)
@@ -143,8 +147,8 @@ BY_POSITION: dict[str, Any] = {
 }
 
 
-def quiet(**facts: Any) -> Instance:
-    """An intermediate master that wrote nothing between its last two polls."""
+def idle_intermediate(**facts: Any) -> Instance:
+    """Build a dead intermediate master that wrote nothing between its last two polls."""
     return intermediate(
         **{
             **BY_POSITION,
@@ -157,32 +161,36 @@ def quiet(**facts: Any) -> Instance:
     )
 
 
-def test_without_gtid_they_go_to_its_source_where_their_place_is_known() -> None:
+def test_without_gtid_orphans_move_up_if_the_equivalent_position_is_known() -> None:
     family = (master(), replica("a", **{**BY_POSITION, **RUNNING}), orphan("b", **BY_POSITION))
-    plan = plan_for_intermediate(key("x"), servers(quiet(), *family))
+    plan = plan_for_intermediate(key("x"), servers(idle_intermediate(), *family))
     (step,) = plan.steps
-    assert told(plan) == ["repoint b > m"]
+    assert step_summaries(plan) == ["repoint b > m"]
     assert (step.place, step.options.expected_position) == (str(PLACE), str(END))
 
 
-def test_without_gtid_a_place_is_never_guessed() -> None:
+def test_without_gtid_a_binlog_position_is_never_guessed() -> None:
     behind = BinlogCoordinates("binlog.000002", 650)
     for failed, facts, why in (
-        (quiet(binlog_coordinates_stale_seconds=0.0), {}, "was writing when it was last polled"),
-        (quiet(read_coordinates=END), {}, "was writing when it was last polled"),
-        (quiet(), {"exec_coordinates": behind}, "has executed the binary log of x:3306 up to"),
-        (quiet(), {"applier_state": ThreadState.STOPPED}, "has executed the binary log of x:3306 up to"),
+        (idle_intermediate(binlog_coordinates_stale_seconds=0.0), {}, "was writing when it was last polled"),
+        (idle_intermediate(read_coordinates=END), {}, "was writing when it was last polled"),
+        (idle_intermediate(), {"exec_coordinates": behind}, "has executed the binary log of x:3306 up to"),
+        (
+            idle_intermediate(),
+            {"applier_state": ThreadState.STOPPED},
+            "has executed the binary log of x:3306 up to",
+        ),
     ):
         alone = orphan("b", **{**BY_POSITION, **facts})
         plan = plan_for_intermediate(key("x"), servers(master(), failed, alone))
         assert not plan.steps
-        assert why in left(plan)["b"]
+        assert why in left_out_reasons(plan)["b"]
 
 
-def test_those_of_a_co_master_go_to_the_other_one_which_stays() -> None:
+def test_orphans_of_a_co_master_move_to_the_surviving_co_master() -> None:
     other = master(master_key=key("x"), using_oracle_gtid=True)
     plan = plan_for_co_master(key("x"), servers(other, intermediate(), orphan("c")))
-    assert told(plan) == ["move c > m"]
+    assert step_summaries(plan) == ["move c > m"]
 
 
 def member(name: str, role: str = "SECONDARY", **facts: Any) -> Instance:
@@ -195,7 +203,7 @@ def member(name: str, role: str = "SECONDARY", **facts: Any) -> Instance:
     return replica(name, **{**usual, **facts})
 
 
-def test_those_of_a_group_member_go_to_another_that_is_online() -> None:
+def test_orphans_of_a_group_member_move_to_an_online_member() -> None:
     plan = plan_for_group_member(
         key("x"),
         servers(
@@ -207,10 +215,10 @@ def test_those_of_a_group_member_go_to_another_that_is_online() -> None:
         ),
         NO_ROUNDS,
     )
-    assert told(plan) == ["move d > a"]
+    assert step_summaries(plan) == ["move d > a"]
     none = plan_for_group_member(key("x"), servers(member("x", **DEAD), orphan("d")))
-    assert set(left(none)) == {"d"}
-    assert mentions(left(none)["d"], "no server", "x:3306")
+    assert set(left_out_reasons(none)) == {"d"}
+    assert mentions(left_out_reasons(none)["d"], "no server", "x:3306")
 
 
 def filtered(rules: str) -> dict[str, Any]:
@@ -227,11 +235,13 @@ def filtered(rules: str) -> dict[str, Any]:
         ("app", "", "", ""),
     ],
 )
-def test_an_orphan_gets_the_same_data_as_before(dead: str, sibling: str, own: str, source: str) -> None:
+def test_an_orphan_moves_only_to_a_source_with_equivalent_replication_filters(
+    dead: str, sibling: str, own: str, source: str
+) -> None:
     family = intermediate(**filtered(dead)), replica("a", **RUNNING, **filtered(sibling))
     plan = plan_for_intermediate(key("x"), servers(master(), *family, orphan("c", **filtered(own))))
-    assert told(plan) == ([f"move c > {source}"] if source else [])
-    assert source or "different replication filters" in left(plan)["c"]
+    assert step_summaries(plan) == ([f"move c > {source}"] if source else [])
+    assert source or "different replication filters" in left_out_reasons(plan)["c"]
 
 
 @pytest.mark.parametrize(
@@ -243,13 +253,13 @@ def test_an_orphan_gets_the_same_data_as_before(dead: str, sibling: str, own: st
         {"applier_state": ThreadState.STOPPED},
     ],
 )
-def test_no_orphan_follows_a_sibling_or_an_orphan_that_holds_data_back(flaw: dict[str, Any]) -> None:
+def test_a_filtered_delayed_or_stopped_server_is_not_chosen_as_the_new_source(flaw: dict[str, Any]) -> None:
     flawed = replica("a", **RUNNING, **flaw), orphan("b", **flaw), orphan("c", **flaw)
     plan = plan_for_intermediate(key("x"), servers(master(), intermediate(), *flawed))
-    assert told(plan) == ["move b > m", "move c > m"]
+    assert step_summaries(plan) == ["move b > m", "move c > m"]
 
 
 @pytest.mark.parametrize("flaw", [{"last_sql_errno": 1062}, {"receiver_state": ThreadState.STOPPED}])
 def test_a_broken_or_stopped_orphan_is_reported(flaw: dict[str, Any]) -> None:
     plan = plan_for_intermediate(key("x"), servers(master(), intermediate(), orphan("c", **flaw)))
-    assert (told(plan), list(left(plan))) == ([], ["c"])
+    assert (step_summaries(plan), list(left_out_reasons(plan))) == ([], ["c"])

@@ -9,7 +9,7 @@ from services.planning.semi_sync.commit_holders import may_be_out_of_order
 from tests.unit.planning.stories import acknowledging, key
 
 
-def test_only_overlapping_polls_of_an_unchanged_replica_are_not_compared() -> None:
+def test_only_overlapping_polls_of_an_unchanged_replica_may_be_out_of_order() -> None:
     polled = replace(acknowledging("a", "m:1-5"), last_check_outcome=CheckOutcome.OK)
     before = replace(polled, seen_at=10.0, last_discovery_latency_ns=20_000_000)
     assert may_be_out_of_order(before, replace(before, seen_at=10.01))

@@ -1,4 +1,4 @@
-"""Whatever the sets are: nothing that a reachable replica could give is lost, or nobody is promoted."""
+"""Property tests of failover plans: no transaction of a reachable replica is ever silently lost."""
 
 from __future__ import annotations
 
@@ -51,15 +51,15 @@ def replicas(draw: st.DrawFn) -> tuple[Instance, ...]:
 
 
 @st.composite
-def worlds(draw: st.DrawFn) -> tuple[Instance, tuple[Instance, ...], PromotionPolicy]:
+def scenarios(draw: st.DrawFn) -> tuple[Instance, tuple[Instance, ...], PromotionPolicy]:
     reachable = draw(replicas())
     undrainable = draw(st.sets(st.sampled_from(_NAMES), max_size=2))
     failed = master(executed_gtid_set=draw(gtid_sets("mx")))
     return failed, reachable, PromotionPolicy(undrainable=frozenset(key(name) for name in undrainable))
 
 
-def _ends_with(plan: FailoverPlan, candidates: dict[InstanceKey, Candidate]) -> TransactionSet:
-    """What the candidate has when it is opened, if each step does what it says and nothing more."""
+def _final_transactions(plan: FailoverPlan, candidates: dict[InstanceKey, Candidate]) -> TransactionSet:
+    """Return the successor's transactions when it is made writable, if each step does just what it says."""
     has = candidates[plan.successor].executed
     for step in plan.steps:
         if step.kind is StepKind.DRAIN and step.instance == plan.successor:
@@ -74,34 +74,34 @@ def _ends_with(plan: FailoverPlan, candidates: dict[InstanceKey, Candidate]) -> 
     return has
 
 
-@given(worlds())
+@given(scenarios())
 @settings(max_examples=150, deadline=None)
-def test_a_plan_ends_with_all_that_any_reachable_replica_holds_or_reports_the_rest(
-    world: tuple[Instance, tuple[Instance, ...], PromotionPolicy],
+def test_the_successor_gets_every_reachable_transaction_or_the_loss_is_reported(
+    scenario: tuple[Instance, tuple[Instance, ...], PromotionPolicy],
 ) -> None:
-    failed, reachable, policy = world
+    failed, reachable, policy = scenario
     decided = decide(failed, *reachable, policy=policy)
     candidates = {candidate.key: candidate for candidate in assess(failed, reachable, policy)}
     if isinstance(decided, Refusal):
         assert decided.reason
         return
-    has = _ends_with(decided, candidates)
+    has = _final_transactions(decided, candidates)
     for candidate in candidates.values():
         assert candidate.holds - has <= GtidSet.parse(decided.abandoned), "a loss is not reported"
         assert candidate.holds <= has or candidate.key in decided.left_out
-    dialled = next(step for step in decided.steps if step.kind is StepKind.DIAL_OLD_MASTER)
-    assert GtidSet.parse(dialled.gtid_set) <= has, (
+    recheck = next(step for step in decided.steps if step.kind is StepKind.DIAL_OLD_MASTER)
+    assert GtidSet.parse(recheck.gtid_set) <= has, (
         "the old master's own transactions would be taken for known"
     )
     assert not candidates[decided.successor].bans
 
 
-@given(worlds())
+@given(scenarios())
 @settings(max_examples=60, deadline=None)
-def test_everybody_is_ranked_and_everybody_is_dealt_with(
-    world: tuple[Instance, tuple[Instance, ...], PromotionPolicy],
+def test_every_replica_is_ranked_and_is_promoted_repointed_or_left_out(
+    scenario: tuple[Instance, tuple[Instance, ...], PromotionPolicy],
 ) -> None:
-    failed, reachable, policy = world
+    failed, reachable, policy = scenario
     decided = decide(failed, *reachable, policy=policy)
     assert {ranked.key for ranked in decided.ranking} == {found.key for found in reachable}
     assert all(ranked.reasons for ranked in decided.ranking)
@@ -112,44 +112,46 @@ def test_everybody_is_ranked_and_everybody_is_dealt_with(
         assert [step.stage for step in decided.steps] == sorted(step.stage for step in decided.steps)
 
 
-@given(worlds(), st.randoms())
+@given(scenarios(), st.randoms())
 @settings(max_examples=40, deadline=None)
 def test_the_decision_does_not_depend_on_the_order_of_the_replicas(
-    world: tuple[Instance, tuple[Instance, ...], PromotionPolicy], random: object
+    scenario: tuple[Instance, tuple[Instance, ...], PromotionPolicy], random: object
 ) -> None:
-    failed, reachable, policy = world
+    failed, reachable, policy = scenario
     shuffled = list(reachable)
     random.shuffle(shuffled)  # type: ignore[attr-defined]
-    one, other = decide(failed, *reachable, policy=policy), decide(failed, *shuffled, policy=policy)
-    assert one.ranking == other.ranking
-    assert isinstance(one, FailoverPlan) == isinstance(other, FailoverPlan)
-    if isinstance(one, FailoverPlan) and isinstance(other, FailoverPlan):
-        assert one.successor == other.successor
+    first, second = decide(failed, *reachable, policy=policy), decide(failed, *shuffled, policy=policy)
+    assert first.ranking == second.ranking
+    assert isinstance(first, FailoverPlan) == isinstance(second, FailoverPlan)
+    if isinstance(first, FailoverPlan) and isinstance(second, FailoverPlan):
+        assert first.successor == second.successor
 
 
 @given(st.lists(st.tuples(gtid_sets("mx"), gtid_sets("mx")), min_size=1, max_size=4))
 @settings(max_examples=40, deadline=None)
-def test_sound_replicas_are_never_refused(sets: list[tuple[str, str]]) -> None:
-    sound = [
+def test_a_failover_with_only_healthy_replicas_is_never_refused(sets: list[tuple[str, str]]) -> None:
+    healthy = [
         replica(name, executed_gtid_set=executed, retrieved_gtid_set=retrieved)
         for name, (executed, retrieved) in zip(_NAMES, sets, strict=False)
     ]
-    decided = decide(master(), *sound)
+    decided = decide(master(), *healthy)
     assert isinstance(decided, FailoverPlan)
     assert not decided.abandoned and not decided.left_out
 
 
-@given(worlds())
+@given(scenarios())
 @settings(max_examples=150, deadline=None)
-def test_under_lossless_semi_sync_nothing_that_an_acknowledging_replica_holds_is_left_out(world) -> None:
-    failed, reachable, policy = world
+def test_a_lossless_failover_keeps_every_transaction_of_a_semi_sync_replica(scenario) -> None:
+    failed, reachable, policy = scenario
     failed, reachable = (
         replace(failed, **LOSSLESS),
-        [replace(one, semi_sync_replica_enabled=True) for one in reachable],
+        [replace(server, semi_sync_replica_enabled=True) for server in reachable],
     )
     candidates = {candidate.key: candidate for candidate in assess(failed, reachable, policy)}
     decided = decide(failed, *reachable, policy=policy)
     if isinstance(decided, FailoverPlan):
-        assert all(one.holds <= _ends_with(decided, candidates) for one in candidates.values())
-    elif any(not one.bans for one in candidates.values()):
+        assert all(
+            candidate.holds <= _final_transactions(decided, candidates) for candidate in candidates.values()
+        )
+    elif any(not candidate.bans for candidate in candidates.values()):
         assert isinstance(decide(failed, *reachable, policy=policy, forced=True), FailoverPlan)

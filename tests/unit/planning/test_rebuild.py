@@ -1,4 +1,6 @@
-"""The guards of a rebuild, its donor, and the proof that extra transactions were never acknowledged."""
+"""The preconditions of a rebuild, the choice of donor, and the proof that extra transactions were never
+acknowledged.
+"""
 
 from __future__ import annotations
 
@@ -31,9 +33,11 @@ def running(name, **facts):
     return replica(name, **{"receiver_state": ThreadState.RUNNING, **facts})
 
 
-def planned(*servers, target="a", **request):
-    asked = RebuildRequest(target=key(target), master=key("m"), **request)
-    return plan_rebuild(asked, Servers(servers, ReplicationPolicy()), RejoinRules(queries_account=True))
+def rebuild_plan(*servers, target="a", **request):
+    rebuild_request = RebuildRequest(target=key(target), master=key("m"), **request)
+    return plan_rebuild(
+        rebuild_request, Servers(servers, ReplicationPolicy()), RejoinRules(queries_account=True)
+    )
 
 
 @pytest.mark.parametrize(
@@ -47,25 +51,25 @@ def planned(*servers, target="a", **request):
         ([running("a", gtid_mode="OFF")], "GTID"),
     ],
 )
-def test_guards(servers, reason):
-    plan = planned(master(), *servers)
+def test_a_rebuild_is_refused_with_the_reason_if_a_precondition_fails(servers, reason):
+    plan = rebuild_plan(master(), *servers)
     assert isinstance(plan, Refusal) == (reason is not None), plan
     assert reason is None or reason in plan.reason
 
 
 def test_the_master_is_never_rebuilt():
-    assert "is a master" in planned(master(), running("a"), target="m").reason
+    assert "is a master" in rebuild_plan(master(), running("a"), target="m").reason
 
 
-def test_the_only_semi_sync_replica_is_not_taken_away():
+def test_the_only_semi_sync_replica_is_not_rebuilt():
     needed = running("a", semi_sync_replica_enabled=True, semi_sync_replica_status=True)
-    assert isinstance(planned(master(semi_sync_master_clients=1, **LOSSLESS), needed), Refusal)
+    assert isinstance(rebuild_plan(master(semi_sync_master_clients=1, **LOSSLESS), needed), Refusal)
 
 
-def test_without_clone_it_needs_the_hook():
+def test_a_rebuild_without_clone_support_needs_rebuild_processes():
     old = master(version="5.7.44"), running("a", version="5.7.44")
-    assert "set RebuildProcesses" in planned(*old).reason
-    assert planned(*old, has_hook=True).successor == key("m")
+    assert "set RebuildProcesses" in rebuild_plan(*old).reason
+    assert rebuild_plan(*old, has_hook=True).successor == key("m")
 
 
 @pytest.mark.parametrize(
@@ -79,23 +83,23 @@ def test_without_clone_it_needs_the_hook():
         {"applier_state": ThreadState.STOPPED},
     ],
 )
-def test_a_sound_replica_is_the_donor_and_otherwise_the_master(unfit):
-    assert planned(master(), running("a"), running("b")).successor == key("b")
-    assert planned(master(), running("a"), running("b", **unfit)).successor == key("m")
-    assert "no donor" in planned(master(), running("a"), running("b", **unfit), donor=key("b")).reason
+def test_the_donor_is_a_healthy_replica_or_else_the_master(unfit):
+    assert rebuild_plan(master(), running("a"), running("b")).successor == key("b")
+    assert rebuild_plan(master(), running("a"), running("b", **unfit)).successor == key("m")
+    assert "no donor" in rebuild_plan(master(), running("a"), running("b", **unfit), donor=key("b")).reason
 
 
-def test_a_mariadb_replica_with_errant_transactions_is_no_donor():
+def test_a_mariadb_replica_with_errant_transactions_is_not_a_donor():
     mariadb = {"version": "10.11.9-MariaDB", "using_mariadb_gtid": True, "executed_gtid_set": ""}
     old = master(server_id=1, gtid_binlog_state="0-1-5", **mariadb)
     target = running("a", gtid_binlog_state="0-1-5", **mariadb)
     for state, donor in (("0-1-6", "b"), ("0-1-5,6-6-1", "m")):
         other = running("b", gtid_binlog_state=state, **mariadb)
-        assert planned(old, target, other, has_hook=True).successor == key(donor)
+        assert rebuild_plan(old, target, other, has_hook=True).successor == key(donor)
 
 
 def test_an_automatic_rebuild_compares_again_before_it_discards_the_relay_log():
-    kinds = [one.kind for one in planned(master(), running("a"), is_automatic=True).steps]
+    kinds = [step.kind for step in rebuild_plan(master(), running("a"), is_automatic=True).steps]
     assert (
         kinds.index(StepKind.CLOSE)
         < kinds.index(StepKind.CHECK_NO_EXTRA)
@@ -111,7 +115,7 @@ def test_a_server_with_an_incomplete_copy_is_not_promoted_even_by_force():
     )
 
 
-def test_the_ban_names_the_commands_that_lift_it():
+def test_the_promotion_ban_of_a_failed_rebuild_names_the_commands_that_lift_it():
     failed = running("a", is_downtimed=True, downtime_reason=REBUILDING)
     (untagged,) = promotion_bans(master(), failed, PromotionPolicy(), "")
     (tagged,) = promotion_bans(master(), replace(failed, has_incomplete_copy=True), PromotionPolicy(), "")
@@ -135,7 +139,9 @@ RESTARTED = master(started_at=2000)
         (SILENT, (), replace(SILENT, semi_sync_master_no_tx=1), "semi-sync was disabled"),
     ],
 )
-def test_the_proof(failed, unreachable, returned, why):
+def test_commits_count_as_blocked_only_if_lossless_semi_sync_stayed_in_effect(
+    failed, unreachable, returned, why
+):
     frozen = FrozenCluster(
         cluster_id="c", failed=failed, reachable=(acknowledging("a"),), unreachable=unreachable
     )
@@ -196,7 +202,7 @@ LOST = Departure(key=key("a"), cause=DepartureCause.RELAY_LOG_LOST)
         ({"uptime_seconds": 100}, (replace(LOST, bound=Position(transactions("m:1-5"))),), False),
     ],
 )
-def test_a_replica_may_have_lost_its_relay_log(facts, departures, expected):
+def test_a_possible_relay_log_loss_is_detected_from_restarts_and_settings(facts, departures, expected):
     failed = replace(CRASHED, departures=departures)
     frozen = FrozenCluster(
         cluster_id="c", failed=failed, reachable=(acknowledging("a", **facts),), unreachable=()
@@ -250,7 +256,7 @@ def test_a_commit_survives_the_loss_of_fewer_relay_logs_than_the_wait_count(
         ({"may_alter_events": True}, {"has_enabled_events": True}, (), ""),
     ],
 )
-def test_the_limitations_of_clone(target, donor, uncloned, problem):
+def test_each_limitation_of_clone_is_reported(target, donor, uncloned, problem):
     catalogs = Catalog(key=key("a"), **target), Catalog(**{"key": key("m"), **donor})
     found = list(clone_problems(*catalogs, uncloned, is_donor_master=True))
     assert len(found) == bool(problem) and all(problem in text for text in found)

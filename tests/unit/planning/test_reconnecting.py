@@ -1,4 +1,4 @@
-"""Replicas are reconnected early where a master would otherwise wait a minute for them."""
+"""Replicas are reconnected early when the master would otherwise wait a minute for their next retry."""
 
 import pytest
 
@@ -12,14 +12,14 @@ from tests.unit.planning.stories import LOSSLESS, key
 RETRYING = {"receiver_state": ThreadState.OTHER, "last_io_errno": 2003}
 
 
-def reconnected(site, policy=UNMANAGED, *, repairs=True):
+def reconnected_replicas(site, policy=UNMANAGED, *, repairs=True):
     plans = due_plans(site["m"], site.cluster[0], policy, repairs_read_only=repairs)
     return [
         [step.instance.hostname for step in plan.steps] for plan in plans if plan.name == "reconnect-replica"
     ]
 
 
-def restarted(**facts):
+def site_with_restarted_master(**facts):
     site = Site("abc")
     site.kill("m")
     site.set("a", **RETRYING)
@@ -30,25 +30,25 @@ def restarted(**facts):
 
 
 def test_a_mariadb_replica_that_was_stopped_during_the_outage_stays_stopped():
-    site, stopped = restarted(), ThreadState.STOPPED
+    site, stopped = site_with_restarted_master(), ThreadState.STOPPED
     site.set("b", using_mariadb_gtid=True, receiver_state=stopped, applier_state=stopped)
-    assert reconnected(site) == [["a"]]
+    assert reconnected_replicas(site) == [["a"]]
 
 
 def test_the_waiting_replicas_of_a_restarted_master_reconnect_together():
-    assert reconnected(restarted()) == [["a", "b"]]
+    assert reconnected_replicas(site_with_restarted_master()) == [["a", "b"]]
 
 
 @pytest.mark.parametrize(
     "facts", [{"read_only": False}, {"executed": "m:1-2"}], ids=["writable", "lost data"]
 )
 def test_no_replica_is_changed_for_a_master_that_will_not_be_repaired(facts):
-    assert not reconnected(restarted(**facts))
+    assert not reconnected_replicas(site_with_restarted_master(**facts))
 
 
 def test_no_replica_is_changed_without_the_setting_or_during_a_pause():
-    assert not reconnected(restarted(), repairs=False)
-    assert not reconnected(restarted(), DurabilityPolicy(is_paused=True))
+    assert not reconnected_replicas(site_with_restarted_master(), repairs=False)
+    assert not reconnected_replicas(site_with_restarted_master(), DurabilityPolicy(is_paused=True))
 
 
 def test_a_policy_reconnects_the_replicas_once_the_master_has_left_offline_mode():
@@ -58,6 +58,6 @@ def test_a_policy_reconnects_the_replicas_once_the_master_has_left_offline_mode(
     )
     site.set("a", receiver_state=ThreadState.OTHER, last_io_errno=3032)
     site.set("m", master_settings=(("offline_mode", "ON"),))
-    assert not reconnected(site, policy)
+    assert not reconnected_replicas(site, policy)
     site.set("m", master_settings=())
-    assert reconnected(site, policy) == [["a"]]
+    assert reconnected_replicas(site, policy) == [["a"]]

@@ -1,4 +1,4 @@
-"""Semi-sync that is locked or has too many replicas, and masters that are read-only."""
+"""Repair plans for masters with too few or too many semi-sync replicas, and for read-only masters."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from services.planning.semi_sync.repair import plan_semi_sync
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import SemiSyncOptions
 from tests.support.messages import mentions
-from tests.unit.planning.stories import LOSSLESS, NEVER_POLICY, key, master, plan_of, refusal_of, replica
+from tests.unit.planning.stories import DEFAULT_POLICY, LOSSLESS, key, master, plan_of, refusal_of, replica
 
 
 def servers(*instances: Instance) -> Servers:
     return Servers(instances, ReplicationPolicy())
 
 
-def one(name: str, priority: int, *, on: bool = False, **facts: Any) -> Instance:
+def prioritized_replica(name: str, priority: int, *, on: bool = False, **facts: Any) -> Instance:
     return replica(
         name,
         **{
@@ -39,12 +39,12 @@ def one(name: str, priority: int, *, on: bool = False, **facts: Any) -> Instance
     )
 
 
-def waiting(count: int, clients: int) -> Instance:
+def semi_sync_master(count: int, clients: int) -> Instance:
     return master(**{**LOSSLESS, "semi_sync_master_wait_count": count, "semi_sync_master_clients": clients})
 
 
-def switched(plan: Plan) -> str:
-    """``"+a -b"``: on at a, then off at b."""
+def semi_sync_changes(plan: Plan) -> str:
+    """Summarize the semi-sync steps of a plan: ``"+a -b"`` means enable on a, then disable on b."""
     steps = [step for step in plan.steps if step.kind is StepKind.SEMI_SYNC_REPLICA]
     return " ".join(
         f"{'+' if step.options == SemiSyncOptions(enabled=True) else '-'}{step.instance.hostname}"
@@ -52,51 +52,86 @@ def switched(plan: Plan) -> str:
     )
 
 
-def test_as_many_are_enabled_as_are_missing_by_priority() -> None:
-    family = (one("a", 1), one("b", 3), one("c", 2), one("d", 0))
-    assert switched(plan_semi_sync(key("m"), servers(waiting(2, 0), *family), exact=False)) == "+b +c"
-    assert switched(plan_semi_sync(key("m"), servers(waiting(2, 1), *family), exact=False)) == "+b"
+def test_the_missing_number_of_semi_sync_replicas_is_enabled_in_priority_order() -> None:
+    family = (
+        prioritized_replica("a", 1),
+        prioritized_replica("b", 3),
+        prioritized_replica("c", 2),
+        prioritized_replica("d", 0),
+    )
+    assert (
+        semi_sync_changes(plan_semi_sync(key("m"), servers(semi_sync_master(2, 0), *family), exact=False))
+        == "+b +c"
+    )
+    assert (
+        semi_sync_changes(plan_semi_sync(key("m"), servers(semi_sync_master(2, 1), *family), exact=False))
+        == "+b"
+    )
 
 
 def test_among_equal_priorities_the_promotion_rule_decides() -> None:
-    family = (one("a", 1, promotion_rule="prefer_not"), one("b", 1), one("c", 1, promotion_rule="prefer"))
-    assert switched(plan_semi_sync(key("m"), servers(waiting(2, 0), *family), exact=False)) == "+c +b"
+    family = (
+        prioritized_replica("a", 1, promotion_rule="prefer_not"),
+        prioritized_replica("b", 1),
+        prioritized_replica("c", 1, promotion_rule="prefer"),
+    )
+    assert (
+        semi_sync_changes(plan_semi_sync(key("m"), servers(semi_sync_master(2, 0), *family), exact=False))
+        == "+c +b"
+    )
 
 
-def test_enough_never_switches_one_off() -> None:
+def test_non_exact_mode_never_disables_a_semi_sync_replica() -> None:
     plan = plan_semi_sync(
-        key("m"), servers(waiting(1, 3), one("a", 1, on=True), one("b", 1, on=True)), exact=False
+        key("m"),
+        servers(
+            semi_sync_master(1, 3), prioritized_replica("a", 1, on=True), prioritized_replica("b", 1, on=True)
+        ),
+        exact=False,
     )
     assert not plan.steps
 
 
-def test_exact_switches_the_others_off_after_the_chosen_ones_are_on() -> None:
-    family = (one("a", 1, on=True), one("b", 2), one("c", 0, on=True), one("d", 9, is_last_check_valid=False))
-    plan = plan_semi_sync(key("m"), servers(waiting(1, 2), *family), exact=True)
-    assert switched(plan) == "+b -a -c"
+def test_exact_mode_disables_surplus_replicas_after_enabling_the_chosen_ones() -> None:
+    family = (
+        prioritized_replica("a", 1, on=True),
+        prioritized_replica("b", 2),
+        prioritized_replica("c", 0, on=True),
+        prioritized_replica("d", 9, is_last_check_valid=False),
+    )
+    plan = plan_semi_sync(key("m"), servers(semi_sync_master(1, 2), *family), exact=True)
+    assert semi_sync_changes(plan) == "+b -a -c"
     on = [step.stage for step in plan.steps if step.instance == key("b")]
     off = [step.stage for step in plan.steps if step.instance != key("b")]
     assert max(on) < min(off)
 
 
-def test_writes_that_wait_are_released_once_another_replica_acknowledges() -> None:
-    """It does not confirm what it has received before."""
-    plan = plan_semi_sync(key("m"), servers(waiting(1, 0), one("a", 1), one("b", 0)), exact=False)
+def test_blocked_writes_are_released_after_another_semi_sync_replica_is_enabled() -> None:
+    """A newly enabled semi-sync replica does not acknowledge events that it received earlier."""
+    plan = plan_semi_sync(
+        key("m"),
+        servers(semi_sync_master(1, 0), prioritized_replica("a", 1), prioritized_replica("b", 0)),
+        exact=False,
+    )
     kinds = [step.kind for step in plan.steps]
     assert kinds[-1] is StepKind.RELEASE_WRITES
     assert kinds.count(StepKind.RELEASE_WRITES) == 1
 
 
-def test_exact_never_leaves_fewer_than_the_master_waits_for() -> None:
-    family = (one("a", 1, on=True), one("b", 0, on=True), one("c", 0, on=True))
-    plan = plan_semi_sync(key("m"), servers(waiting(2, 3), *family), exact=True)
+def test_exact_mode_never_leaves_fewer_replicas_than_the_wait_count() -> None:
+    family = (
+        prioritized_replica("a", 1, on=True),
+        prioritized_replica("b", 0, on=True),
+        prioritized_replica("c", 0, on=True),
+    )
+    plan = plan_semi_sync(key("m"), servers(semi_sync_master(2, 3), *family), exact=True)
     ((_, why),) = plan.left_out.items()
     assert not plan.steps
     assert mentions(why, "DetectSemiSyncEnforcedQuery", "only 1")
 
 
-def test_without_a_priority_nothing_is_done_and_the_key_is_named() -> None:
-    plan = plan_semi_sync(key("m"), servers(waiting(1, 0), one("a", 0)), exact=False)
+def test_without_a_priority_nothing_is_done_and_the_setting_is_named() -> None:
+    plan = plan_semi_sync(key("m"), servers(semi_sync_master(1, 0), prioritized_replica("a", 0)), exact=False)
     ((_, why),) = plan.left_out.items()
     assert not plan.steps
     assert "DetectSemiSyncEnforcedQuery" in why
@@ -105,16 +140,16 @@ def test_without_a_priority_nothing_is_done_and_the_key_is_named() -> None:
 RECORDED = Membership(master=key("m"), members=(Member(key=key("m"), role=Role.MASTER),))
 
 
-def test_a_read_only_master_is_opened() -> None:
+def test_a_read_only_master_is_made_writable() -> None:
     plan = plan_make_writable(key("m"), servers(master(read_only=True, membership=RECORDED)), NO_ROUNDS)
     assert [step.kind for step in plan.steps] == [StepKind.OPEN]
     assert plan.successor == key("m")
 
 
-def test_a_master_that_is_closed_on_purpose_stays_closed() -> None:
+def test_a_deposed_or_detached_master_stays_read_only() -> None:
     deposed = plan_make_writable(
         key("m"), servers(master(read_only=True)), NO_ROUNDS
-    )  # the record has moved on
+    )  # the record names another master
     detached = master(read_only=True, master_key=InstanceKey("//x", 3306), membership=RECORDED)
     left = plan_make_writable(key("m"), servers(detached), NO_ROUNDS)
     assert not deposed.steps and not left.steps
@@ -122,30 +157,36 @@ def test_a_master_that_is_closed_on_purpose_stays_closed() -> None:
     assert "was left read-only" in str(left.left_out)
 
 
-def test_replication_starts_while_the_source_is_dead() -> None:
-    subject = Subject(instance=one("a", 1), cluster=(waiting(1, 0), one("a", 1)), policy=ControlPolicy())
+def test_start_replica_has_steps_only_for_the_replica_itself() -> None:
+    subject = Subject(
+        instance=prioritized_replica("a", 1),
+        cluster=(semi_sync_master(1, 0), prioritized_replica("a", 1)),
+        policy=ControlPolicy(),
+    )
     plan = plan_control("start-replica", subject)
     assert isinstance(plan, Plan)
     assert {step.instance for step in plan.steps} == {key("a")}
 
 
-def test_the_other_co_master_takes_the_place_of_a_dead_one() -> None:
-    """It must, or it takes writes already; otherwise the best replica does."""
+def test_a_dead_co_master_is_replaced_by_its_peer_if_required_or_writable() -> None:
+    """The co-master is chosen if the policy requires it or it is already writable; otherwise the best replica
+    is.
+    """
     failed = master(master_key=key("a"))
-    closed, better = replica("a"), replica("b", promotion_rule="prefer")
+    read_only_co_master, better = replica("a"), replica("b", promotion_rule="prefer")
     for other, must, chosen in (
-        (closed, True, "a"),
-        (closed, False, "b"),
+        (read_only_co_master, True, "a"),
+        (read_only_co_master, False, "b"),
         (replica("a", read_only=False, super_read_only=False), False, "a"),
     ):
         policy = restrict_to_co_master(
             replace(failed, is_co_master=True),
             (other, better),
-            replace(NEVER_POLICY, must_promote_co_master=must),
+            replace(DEFAULT_POLICY, must_promote_co_master=must),
         )
         assert plan_of(failed, other, better, policy=policy).successor == key(chosen)
     policy = restrict_to_co_master(
-        replace(failed, is_co_master=True), (better,), replace(NEVER_POLICY, must_promote_co_master=True)
+        replace(failed, is_co_master=True), (better,), replace(DEFAULT_POLICY, must_promote_co_master=True)
     )
     refusal = refusal_of(failed, better, policy=policy)
     assert refusal.cause.code is RefusalCode.NO_ELIGIBLE_REPLICA

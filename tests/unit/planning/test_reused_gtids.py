@@ -20,13 +20,13 @@ from services.planning.rejoin.delete_gate import Condition, DeleteFacts, delete_
 from services.planning.rejoin.rejoin import extra_transactions
 from services.planning.reused_gtids import update_orphaned_gtids
 from tests.unit.planning import stories
-from tests.unit.planning.stories import UUIDS, key, shown, transactions
+from tests.unit.planning.stories import UUIDS, key, shorten_gtids, transactions
 from tests.unit.planning.test_write_gate import BOOTED, DETACHED, Site
 
 REFUSED = {"receiver_state": ThreadState.STOPPED, "last_io_errno": 13114}
 
 
-def facts_of(site, name, master="m", frozen=None):
+def delete_facts(site, name, master="m", frozen=None):
     server, top = site[name], site[master]
     facts = DeleteFacts(
         is_automatic=True,
@@ -38,10 +38,10 @@ def facts_of(site, name, master="m", frozen=None):
 
 
 def reused(site, name, master="m"):
-    return shown(str(facts_of(site, name, master).reused))
+    return shorten_gtids(str(delete_facts(site, name, master).reused))
 
 
-def restored(executed="m:1-2", **facts):
+def site_with_restored_master(executed="m:1-2", **facts):
     site = Site()
     site.kill("m")
     for name in "ab":
@@ -56,11 +56,11 @@ def promote(site, name):
     site.poll()
 
 
-def test_a_master_that_has_passed_the_old_gtids_does_not_hide_them():
-    site = restored()
+def test_reused_gtids_stay_known_after_the_restored_master_has_passed_them():
+    site = site_with_restored_master()
     site.set("m", "m:1-9", read_only=False)
     assert reused(site, "a") == "m:3-5"
-    assert {Condition.SAVED, Condition.UNACKNOWLEDGED} <= delete_gate(facts_of(site, "a")).refused.keys()
+    assert {Condition.SAVED, Condition.UNACKNOWLEDGED} <= delete_gate(delete_facts(site, "a")).refused.keys()
     assert "-c rebuild" in rejoin_advice(site["a"], site["m"]) and extra_transactions(site["a"], site["m"])
     assert Membership.from_json(site["m"].membership.to_json()) == site["m"].membership
 
@@ -81,36 +81,36 @@ def test_a_master_that_has_passed_the_old_gtids_does_not_hide_them():
     ],
     ids=["restarted", "restored too", "copied by hand"],
 )
-def test_they_are_kept_until_the_replica_has_other_data(changes, left):
-    site = restored()
+def test_reused_gtids_are_remembered_until_the_replicas_data_is_replaced(changes, left):
+    site = site_with_restored_master()
     site.set("m", "m:1-9", read_only=False)
     site.set("a", **changes)
     assert reused(site, "a") == left
 
 
 def test_empty_transactions_are_not_advised_for_gtids_that_the_master_has_reused():
-    site = restored()
+    site = site_with_restored_master()
     site.set("m", "m:1-9", read_only=False)
     advice = rejoin_advice(replace(site["a"], **DETACHED), site["m"])
     assert "-c rebuild" in advice and "gtid-errant" not in advice
 
 
-def test_a_rebuild_ends_the_record():
-    site = restored()
+def test_a_rebuild_clears_the_record_of_reused_gtids():
+    site = site_with_restored_master()
     site.set("m", "m:1-9", read_only=False)
     member = site["m"].membership.member(key("a"))
     server = replace(site["a"], downtime_reason=REBUILDING)
     assert not update_orphaned_gtids(member, server, site["m"], (), has_lost=False).orphaned_gtids
 
 
-def test_a_successor_that_has_them_clears_them():
-    site = restored()
+def test_promoting_a_replica_with_the_original_transactions_clears_reused_gtids():
+    site = site_with_restored_master()
     promote(site, "a")
     assert reused(site, "b", "a") == ""
 
 
-def test_going_back_to_the_old_transactions_makes_the_new_ones_the_extra():
-    site = restored()
+def test_after_promoting_the_original_history_the_restored_master_has_reused_gtids():
+    site = site_with_restored_master()
     site.set("m", "m:1-9", read_only=False)
     site.set("m", read_only=True)
     promote(site, "a")
@@ -127,7 +127,7 @@ def test_a_restored_replica_that_is_promoted_later_reuses_gtids_too():
     assert reused(site, "b", "a") == "a:1-2"
 
 
-def test_a_replica_that_was_polled_after_its_master_has_no_orphans():
+def test_a_replica_that_was_polled_after_its_master_has_no_reused_gtids():
     site = Site()
     site.set("a", "m:1-7", **REFUSED)
     site.set("m", "m:1-9")
@@ -142,18 +142,18 @@ def test_a_failed_mysql_master_that_is_promoted_again_hides_what_the_failover_lo
         reachable=(stories.replica("b", "m:1-3"),),
         unreachable=(),
     )
-    assert str(facts_of(site, "a", frozen=frozen).reused) == f"{UUIDS['m']}:4-5"
+    assert str(delete_facts(site, "a", frozen=frozen).reused) == f"{UUIDS['m']}:4-5"
 
 
 @pytest.mark.parametrize(
     ("starts", "found"), [(["", "m:1-2", "m:1-8"], "m:3-5"), (["m:1-8"], "None")], ids=["found", "purged"]
 )
-def test_the_binary_logs_show_what_was_reused_before_the_first_poll(starts, found):
-    site = restored("m:1-4", read_only=False)
+def test_the_binary_logs_show_gtids_reused_before_the_first_poll(starts, found):
+    site = site_with_restored_master("m:1-4", read_only=False)
     site.set("m", "m:1-9")
-    assert reused(site, "a") == "m:5" and facts_of(site, "a").may_hide_extra
+    assert reused(site, "a") == "m:5" and delete_facts(site, "a").may_hide_extra
     parsed = [GtidSet.parse(transactions(start)) for start in starts]
-    assert shown(str(gtids_reused_since_restore(site["a"], site["m"], parsed))) == found
+    assert shorten_gtids(str(gtids_reused_since_restore(site["a"], site["m"], parsed))) == found
 
 
 @pytest.mark.parametrize("seen_at", [0.0, 99.0])

@@ -1,4 +1,4 @@
-"""What is checked on every plan: acknowledging replicas, and stopped threads."""
+"""The checks applied to every plan: enough semi-sync replicas remain, and stopped threads are reported."""
 
 from itertools import product
 
@@ -13,12 +13,17 @@ from services.planning.plan import Plan, Refusal
 from services.planning.step_kinds import StepKind
 from tests.support.messages import mentions
 from tests.unit.planning.stories import LOSSLESS, key, master
-from tests.unit.planning.test_takeover import ACKS, working
+from tests.unit.planning.test_takeover import SEMI_SYNC_REPLICA, healthy_replica
 
-ONE_ACKNOWLEDGES = (master(**LOSSLESS), working("a", **ACKS), working("b"), working("c", master_key=key("a")))
+ONE_SEMI_SYNC_REPLICA = (
+    master(**LOSSLESS),
+    healthy_replica("a", **SEMI_SYNC_REPLICA),
+    healthy_replica("b"),
+    healthy_replica("c", master_key=key("a")),
+)
 
 
-def planned(words, servers=ONE_ACKNOWLEDGES, deposed=(), **more):
+def plan_command(words, servers=ONE_SEMI_SYNC_REPLICA, deposed=(), **more):
     name, subject, *other = words.split()
     request = OperationRequest(name=name, key=key(subject), other=key(*other) if other else NO_KEY, **more)
     return plan_operation(
@@ -30,45 +35,45 @@ def planned(words, servers=ONE_ACKNOWLEDGES, deposed=(), **more):
     "words", ["relocate a b", "take-siblings b", "take-master c", "relocate-replicas m b"]
 )
 def test_a_move_that_would_block_commits_is_refused_unless_forced(words):
-    refusal = planned(words)
+    refusal = plan_command(words)
     assert isinstance(refusal, Refusal)
     assert mentions(refusal.reason, "m:3306", "too few")
-    assert planned(words, force=True).warning == refusal.reason
+    assert plan_command(words, force=True).warning == refusal.reason
 
 
 @pytest.mark.parametrize(
     "name", ["disable-semi-sync-replica", "stop-replica", "detach-replica", "reset-replica"]
 )
-def test_a_command_that_is_meant_to_stop_a_replica_warns(name):
-    plan = planned(f"{name} a")
+def test_a_command_that_stops_the_only_semi_sync_replica_warns(name):
+    plan = plan_command(f"{name} a")
     assert mentions(plan.warning, "wait count", "1", "none") and plan.warning in plan.notes
-    assert not planned(f"{name} b").warning
-    with_undiscovered_client = master(**LOSSLESS, semi_sync_master_clients=2), *ONE_ACKNOWLEDGES[1:]
-    assert not planned(f"{name} a", with_undiscovered_client).warning
+    assert not plan_command(f"{name} b").warning
+    with_undiscovered_client = master(**LOSSLESS, semi_sync_master_clients=2), *ONE_SEMI_SYNC_REPLICA[1:]
+    assert not plan_command(f"{name} a", with_undiscovered_client).warning
 
 
 def test_waiting_commits_are_released_except_on_a_deposed_master():
-    blocked = master(**LOSSLESS), working("b")
+    blocked = master(**LOSSLESS), healthy_replica("b")
     for servers, deposed, releases in (
         (blocked, (), True),
         (blocked, [key("m")], False),
-        (ONE_ACKNOWLEDGES, (), False),
+        (ONE_SEMI_SYNC_REPLICA, (), False),
     ):
-        last = planned("enable-semi-sync-replica b", servers, deposed).steps[-1]
+        last = plan_command("enable-semi-sync-replica b", servers, deposed).steps[-1]
         assert (last.kind is StepKind.RELEASE_WRITES) is releases
 
 
 def test_a_deposed_master_cannot_be_taken_over():
-    assert "deposed" in planned("graceful-master-takeover m a", deposed=[key("m")]).reason
+    assert "deposed" in plan_command("graceful-master-takeover m a", deposed=[key("m")]).reason
 
 
 def test_a_takeover_is_possible_whichever_replicas_acknowledge():
     co_master = {"master_key": key("a"), "using_oracle_gtid": True, "receiver_state": ThreadState.RUNNING}
-    for pair, *acks in product(({}, co_master), *[({}, ACKS)] * 3):
+    for pair, *acks in product(({}, co_master), *[({}, SEMI_SYNC_REPLICA)] * 3):
         for count in range(1, sum(map(bool, acks)) + 1):
             old = master(**LOSSLESS | {"semi_sync_master_wait_count": count}, **pair)
-            replicas = (working(name, **facts) for name, facts in zip("abc", acks, strict=True))
-            plan = planned("graceful-master-takeover m a", (old, *replicas))
+            replicas = (healthy_replica(name, **facts) for name, facts in zip("abc", acks, strict=True))
+            plan = plan_command("graceful-master-takeover m a", (old, *replicas))
             assert isinstance(plan, Plan) and not plan.warning, (pair, acks, count)
 
 
@@ -82,12 +87,18 @@ def test_a_takeover_is_possible_whichever_replicas_acknowledge():
     ],
 )
 def test_stopped_sql_threads_are_listed(words, receiver, outcome):
-    servers = master(), working("a"), working("b", receiver_state=receiver, applier_state=ThreadState.STOPPED)
-    assert any(mentions(note, "SQL thread", "b:3306", outcome) for note in planned(words, servers).notes)
+    servers = (
+        master(),
+        healthy_replica("a"),
+        healthy_replica("b", receiver_state=receiver, applier_state=ThreadState.STOPPED),
+    )
+    assert any(mentions(note, "SQL thread", "b:3306", outcome) for note in plan_command(words, servers).notes)
 
 
 @pytest.mark.parametrize("words", ["restart-replica a", "repoint a m", "repoint-replicas m"])
 def test_a_reconnect_needs_a_spare_acknowledging_replica_on_mysql(words):
-    assert mentions(planned(words).reason, "m:3306", "pause")
-    assert planned(words, force=True).steps[-1].kind is StepKind.RELEASE_WRITES
-    assert not planned(words, (*ONE_ACKNOWLEDGES, working("d", **ACKS))).warning
+    assert mentions(plan_command(words).reason, "m:3306", "pause")
+    assert plan_command(words, force=True).steps[-1].kind is StepKind.RELEASE_WRITES
+    assert not plan_command(
+        words, (*ONE_SEMI_SYNC_REPLICA, healthy_replica("d", **SEMI_SYNC_REPLICA))
+    ).warning

@@ -1,6 +1,7 @@
-"""The rules of recovery where MariaDB's states and positions decide, as stories; numbers are the rules'.
+"""The recovery rules of docs/recovery.md, applied to MariaDB's GTID states and positions.
 
-Server ``m`` is number 1, ``a`` 2, ``b`` 3, ``c`` 4. What is not said: ``m`` has 0-1-5, and so has everybody.
+The server IDs are 1 for ``m``, 2 for ``a``, 3 for ``b`` and 4 for ``c``. By default, every server is at
+0-1-5.
 """
 
 from __future__ import annotations
@@ -20,11 +21,11 @@ from services.planning.plan import FailoverPlan, Refusal, RefusalCode
 from services.planning.step_kinds import StepKind
 from tests.support.messages import mentions
 from tests.unit.planning.stories import (
+    DEFAULT_POLICY,
     LOSSLESS,
-    NEVER_POLICY,
     decide,
     key,
-    one,
+    only_step,
     plan_of,
     promotable,
     reasons,
@@ -49,7 +50,7 @@ def master(state: str = "0-1-5", **facts: Any) -> Instance:
 
 
 def replica(name: str, executed: str = "0-1-5", received: str = "", **facts: Any) -> Instance:
-    """Read after its receiver was stopped; ``executed`` is its binary log's state."""
+    """Build a replica as read after its IO thread was stopped. ``executed`` is its gtid_binlog_state."""
     usual = {
         "server_id": _NUMBERS[name],
         "master_uuid": "No",
@@ -63,63 +64,61 @@ def replica(name: str, executed: str = "0-1-5", received: str = "", **facts: Any
     return mysql_replica(name, "", "", **{**_MARIADB, **usual, **facts})
 
 
-# Rule 1
+# Rule 1: an acknowledged transaction may exist only in a relay log
 
 
-def test_rule_1_what_a_relay_log_holds_is_drained_first() -> None:
+def test_the_candidate_applies_its_relay_log_first() -> None:
     plan = plan_of(master("0-1-9"), replica("a", "0-1-5", "0-1-9"), replica("b", "0-1-5", "0-1-8"))
     assert plan.successor == key("a")
-    assert one(plan, StepKind.DRAIN).gtid_set == "0-1-9"
-    assert "apply the 4 transactions" in one(plan, StepKind.DRAIN).what
+    assert only_step(plan, StepKind.DRAIN).gtid_set == "0-1-9"
+    assert "apply the 4 transactions" in only_step(plan, StepKind.DRAIN).what
 
 
-def test_rule_1_one_that_a_start_would_empty_is_not_promoted_and_what_it_alone_holds_is_not_given_up() -> (
-    None
-):
-    trapped = replica(
+def test_failover_is_refused_if_starting_a_replica_would_discard_the_only_copy() -> None:
+    stopped = replica(
         "a", "0-1-5", "0-1-9", applier_state=ThreadState.STOPPED, semi_sync_replica_enabled=True
     )
-    refused = refusal_of(master("0-1-9", **LOSSLESS), trapped, replica("b"), replica("c"))
+    refused = refusal_of(master("0-1-9", **LOSSLESS), stopped, replica("b"), replica("c"))
     assert "discard" in reasons(refused, "a")
     assert "cannot fetch" in reasons(refused, "b")
     assert promotable(refused) == []
 
 
-def test_rule_1_one_that_a_start_would_empty_of_what_others_have_is_no_hindrance() -> None:
-    trapped = replica("a", "0-1-5", "0-1-9", applier_state=ThreadState.STOPPED)
-    plan = plan_of(master("0-1-9"), trapped, replica("b", "0-1-9"))
+def test_a_stopped_replica_does_not_block_if_another_has_its_unapplied_transactions() -> None:
+    stopped = replica("a", "0-1-5", "0-1-9", applier_state=ThreadState.STOPPED)
+    plan = plan_of(master("0-1-9"), stopped, replica("b", "0-1-9"))
     assert plan.successor == key("b")
     assert [step.instance for step in steps(plan, StepKind.REPOINT)] == [key("a")]
     assert steps(plan, StepKind.DRAIN) == []
 
 
-def test_rule_1_with_nothing_left_in_its_relay_log_both_threads_may_be_stopped() -> None:
+def test_a_stopped_replica_with_a_fully_applied_relay_log_is_promoted() -> None:
     assert plan_of(master(), replica("a", applier_state=ThreadState.STOPPED)).successor == key("a")
 
 
-# Rule 2
+# Rule 2: comparing candidates
 
 
-def test_rule_2_states_are_compared_by_domain_and_server() -> None:
+def test_gtid_states_are_compared_by_domain_and_server() -> None:
     plan = plan_of(master("0-1-9,1-1-4"), replica("a", "0-1-9,1-1-3"), replica("b", "0-1-9,1-1-4"))
     assert plan.successor == key("b")
 
 
-def test_rule_2_of_two_of_which_each_has_something_one_gets_the_rest_from_the_other() -> None:
+def test_the_successor_catches_up_from_a_replica_that_is_ahead_in_another_domain() -> None:
     plan = plan_of(master("0-1-9,1-1-4"), replica("a", "0-1-9,1-1-3"), replica("b", "0-1-8,1-1-4"))
-    cover = one(plan, StepKind.COVER)
+    cover = only_step(plan, StepKind.COVER)
     assert (plan.successor, cover.source) == (key("a"), key("b"))
     assert cover.gtid_set == "0-1-8,1-1-4"
 
 
-def test_rule_2_what_one_wrote_itself_is_errant() -> None:
+def test_transactions_with_a_replicas_own_server_id_are_errant() -> None:
     plan = plan_of(master(), replica("a", "0-1-5,0-2-6"), replica("b"))
     assert plan.successor == key("b")
     assert "errant transactions 0-2-6" in reasons(plan, "a")
 
 
-def test_what_a_replica_has_from_another_source_is_not_brought_to_the_new_master() -> None:
-    """Started anew, a receiver has all domains in its position."""
+def test_transactions_from_another_source_are_not_fetched_by_the_successor() -> None:
+    """After a restart, the position of an IO thread includes all domains, even those of other sources."""
     several = (Channel(name=""), Channel(name="aside"))
     facts = {"gtid_slave_pos": "0-1-5,7-9-3", "channels": several}
     plan = plan_of(
@@ -129,40 +128,44 @@ def test_what_a_replica_has_from_another_source_is_not_brought_to_the_new_master
     assert steps(plan, StepKind.COVER) == []
 
 
-def test_rule_2_a_former_masters_transactions_are_not_errant() -> None:
+def test_a_former_masters_transactions_are_not_errant() -> None:
     plan = plan_of(master("0-2-3,0-1-5"), replica("a", "0-1-5,0-2-3"), replica("b", "0-1-5,0-2-3"))
     assert plan.successor == key("a")
     assert "errant" not in reasons(plan, "a")
 
 
-def test_rule_2_a_position_in_the_masters_history_tells_what_a_reset_binary_log_does_not() -> None:
-    """Made from a backup: its binary log begins after the former master's transactions."""
+def test_a_position_in_the_masters_history_implies_all_earlier_transactions() -> None:
+    """The replica was restored from a backup, so its binary log starts after the former master's
+    transactions.
+    """
     restored = replica("a", "0-1-9", promotion_rule="must")
     plan = plan_of(master("0-2-3,0-1-9"), restored, replica("b", "0-1-9,0-2-3"))
     assert plan.successor == key("a")
     assert steps(plan, StepKind.COVER) == []
 
 
-def test_rule_2_a_position_that_the_master_did_not_know_tells_nothing_more() -> None:
-    """Never seen alive: nobody can tell whether ``a`` has 0-4-3. It is not taken for granted."""
+def test_a_position_implies_no_history_if_the_master_was_never_polled() -> None:
+    """The master was never polled, so it is unknown whether ``a`` has 0-4-3, and the planner does not assume
+    so.
+    """
     restored = replica("a", "0-1-9", promotion_rule="must")
     plan = plan_of(Instance(key=key("m")), restored, replica("b", "0-1-9,0-4-3"))
     assert "errant transactions 0-4-3" in reasons(plan, "b")
 
 
-def test_rule_2_one_whose_source_refused_it_may_be_of_another_history() -> None:
+def test_failover_is_refused_if_a_replica_with_error_1236_is_ahead_of_the_master() -> None:
     refused = refusal_of(master("0-1-2"), replica("a", "0-1-9", last_io_errno=1236), replica("b", "0-1-2"))
     assert refused.cause.code is RefusalCode.NOT_COMPARABLE
     assert mentions(refused.reason, "a:3306", "1236")
 
 
-def test_rule_2_one_that_was_refused_long_ago_and_is_merely_behind_is_no_hindrance() -> None:
+def test_a_replica_with_error_1236_that_is_only_behind_does_not_block_a_failover() -> None:
     plan = plan_of(master("0-1-9"), replica("a", "0-1-3", last_io_errno=1236), replica("b", "0-1-9"))
     assert plan.successor == key("b")
     assert promotable(plan) == ["b"]
 
 
-def test_rule_2_what_a_relay_log_holds_cannot_be_told_without_gtid() -> None:
+def test_an_unapplied_relay_log_without_gtid_blocks_a_failover() -> None:
     from services.model.coordinates import BinlogCoordinates
 
     facts = {"using_mariadb_gtid": False, "read_coordinates": BinlogCoordinates("binlog.1", 900)}
@@ -177,62 +180,62 @@ def test_rule_2_what_a_relay_log_holds_cannot_be_told_without_gtid() -> None:
     assert plan_of(master(), behind, replica("b"), forced=True).successor == key("b")
 
 
-def test_rule_2_a_text_that_is_no_state_is_refused() -> None:
+def test_an_unparsable_gtid_position_blocks_a_failover() -> None:
     assert (
         refusal_of(master(), replica("a", gtid_slave_pos="nonsense"), replica("b")).cause.code
         is RefusalCode.NOT_COMPARABLE
     )
 
 
-def test_rule_2_without_log_slave_updates_nobody_can_follow_it() -> None:
-    silent = replica("a", "", "0-1-5", gtid_slave_pos="0-1-5", log_replica_updates_enabled=False)
-    plan = plan_of(master(), silent, replica("b"))
+def test_a_replica_without_log_slave_updates_is_not_promoted() -> None:
+    non_logging = replica("a", "", "0-1-5", gtid_slave_pos="0-1-5", log_replica_updates_enabled=False)
+    plan = plan_of(master(), non_logging, replica("b"))
     assert plan.successor == key("b")
     assert "errant" not in reasons(plan, "a")
 
 
-# Rule 3 and 11
+# Rules 3 and 11: semi-sync
 
 
-def test_rule_3_settings_are_called_as_mariadb_calls_them() -> None:
+def test_messages_use_mariadbs_names_for_semi_sync_variables() -> None:
     assert why_not_lossless(master(**LOSSLESS)) == ""
     short = {**LOSSLESS, "semi_sync_master_new_names": False, "semi_sync_master_timeout_ms": 10000}
     complaint = why_not_lossless(master(**short))
     assert mentions(complaint, "rpl_semi_sync_master_timeout", "10000 ms")
 
 
-def test_rule_3_without_a_wait_count_one_acknowledgement_counts() -> None:
+def test_a_missing_wait_count_is_treated_as_one() -> None:
     lossless = {**LOSSLESS, "semi_sync_master_wait_count": 0}
     gone = replica("b", semi_sync_replica_enabled=True)
     assert (
         refusal_of(master(**lossless), replica("a"), gone=[gone]).cause.code
         is RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES
     )
-    semi_sync = one(plan_of(master(**lossless), replica("a")), StepKind.SEMI_SYNC_SOURCE).semi_sync
+    semi_sync = only_step(plan_of(master(**lossless), replica("a")), StepKind.SEMI_SYNC_SOURCE).semi_sync
     assert semi_sync is not None
     assert semi_sync.wait_count == 1
 
 
-# Rule 10
+# Rule 10: if a rule cannot be proven to hold, nothing is done
 
 
-def test_rule_10_the_loss_is_never_more_than_the_truth() -> None:
+def test_the_reported_loss_is_a_lower_bound() -> None:
     refused = refusal_of(master("0-1-9,0-2-4"), replica("a", "0-1-7,0-2-4", promotion_rule="must_not"))
     assert "at least 2 transactions" in refused.loss
     assert "0-1-8..9" in refused.loss
 
 
-def test_mysql_and_mariadb_do_not_mix() -> None:
+def test_mysql_and_mariadb_servers_cannot_be_compared() -> None:
     assert "cannot be compared" in refusal_of(mysql_master(), replica("a")).reason
     assert "cannot be compared" in refusal_of(master(), replica("a"), mysql_replica("b")).reason
 
 
-def test_what_would_happen_if_it_died_now() -> None:
+def test_a_rehearsal_promotes_a_replica_whose_sql_thread_is_stopped() -> None:
     running = replica("a", receiver_state=ThreadState.RUNNING, applier_state=ThreadState.STOPPED)
-    assert isinstance(rehearse("c", master(), [running], NEVER_POLICY).decided, FailoverPlan)
+    assert isinstance(rehearse("c", master(), [running], DEFAULT_POLICY).decided, FailoverPlan)
 
 
-# Whatever the states are
+# Property test
 
 
 _states = st.tuples(st.integers(1, 6), st.integers(0, 4), st.integers(0, 6))
@@ -242,7 +245,7 @@ _states = st.tuples(st.integers(1, 6), st.integers(0, 4), st.integers(0, 6))
     st.lists(st.tuples(_states, st.integers(0, 3), st.booleans()), min_size=1, max_size=3), st.integers(1, 6)
 )
 @settings(max_examples=200, deadline=None)
-def test_a_plan_ends_with_all_that_any_reachable_replica_holds(
+def test_the_successor_gets_every_transaction_of_every_reachable_replica(
     shapes: list[tuple[tuple[int, int, int], int, bool]], last: int
 ) -> None:
     reachable = []
@@ -262,7 +265,7 @@ def test_a_plan_ends_with_all_that_any_reachable_replica_holds(
         )
     failed = master(f"0-1-{last}", **LOSSLESS)
     decided = decide(failed, *reachable)
-    candidates = {candidate.key: candidate for candidate in assess(failed, reachable, NEVER_POLICY)}
+    candidates = {candidate.key: candidate for candidate in assess(failed, reachable, DEFAULT_POLICY)}
     if isinstance(decided, Refusal):
         assert any(not candidate.can_apply_relay_log for candidate in candidates.values()), decided
         return
@@ -270,7 +273,7 @@ def test_a_plan_ends_with_all_that_any_reachable_replica_holds(
     for step in decided.steps:
         if step.kind is StepKind.DRAIN:
             assert candidates[step.instance].can_apply_relay_log or not any(
-                one.can_apply_relay_log for one in candidates.values()
+                candidate.can_apply_relay_log for candidate in candidates.values()
             )
         if step.kind in (StepKind.DRAIN, StepKind.COVER) and step.instance == decided.successor:
             has = has | MariadbGtidSet.parse(step.gtid_set)

@@ -1,4 +1,4 @@
-"""Recovery without GTID, as stories: only what is mapped exactly is re-pointed."""
+"""Recovery without GTID: a replica is repointed only if its position on the new master is known exactly."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.unit.planning.stories import (
     decide,
     key,
     master,
-    one,
+    only_step,
     plan_of,
     promotable,
     refusal_of,
@@ -30,7 +30,7 @@ def at(text: str) -> BinlogCoordinates:
 
 
 def replica(name: str, executed: str = "binlog.000003:500", read: str = "", **facts: Any) -> Instance:
-    """``self_coordinates``: where its own binary log ends."""
+    """Build a replica without GTID. Its ``self_coordinates`` are the end of its own binary log."""
     usual = {
         "using_oracle_gtid": False,
         "gtid_mode": "OFF",
@@ -45,7 +45,7 @@ def drained(*names: str, **more: Any) -> PromotionPolicy:
     return PromotionPolicy(drained=frozenset(key(name) for name in names), **more)
 
 
-def test_everybody_is_drained_before_anything_is_compared() -> None:
+def test_all_relay_logs_are_applied_before_positions_are_compared() -> None:
     frozen = FrozenCluster(
         cluster_id="c", failed=master(), reachable=(replica("a"), replica("b")), unreachable=()
     )
@@ -58,23 +58,23 @@ def test_everybody_is_drained_before_anything_is_compared() -> None:
     assert plan_drain(by_gtid, PromotionPolicy(), first_step=100) is None
 
 
-def test_rule_2_the_most_advanced_is_promoted_and_its_equals_begin_where_its_log_ends() -> None:
+def test_the_most_advanced_replica_is_promoted_and_equal_ones_start_at_its_log_end() -> None:
     ahead, equal = replica("b", "binlog.000004:200"), replica("c", "binlog.000004:200")
     plan = plan_of(master(), replica("a"), ahead, equal, policy=drained("a", "b", "c"))
     assert plan.successor == key("b")
-    repoint = one(plan, StepKind.REPOINT)
+    repoint = only_step(plan, StepKind.REPOINT)
     assert (repoint.instance, repoint.source, repoint.place) == (key("c"), key("b"), "b.000001:777")
     assert set(plan.left_out) == {key("a")}
     assert "up to binlog.000003:500" in plan.left_out[key("a")]
     checks = [step.place for step in steps(plan, StepKind.VERIFY)]
     assert checks == ["b.000001:777", ""]
-    before, opening = steps(plan, StepKind.VERIFY)[0], one(plan, StepKind.OPEN)
-    assert before.stage < opening.stage
+    before, make_writable = steps(plan, StepKind.VERIFY)[0], only_step(plan, StepKind.OPEN)
+    assert before.stage < make_writable.stage
     assert steps(plan, StepKind.COVER) == []
-    assert one(plan, StepKind.DIAL_OLD_MASTER).by_position
+    assert only_step(plan, StepKind.DIAL_OLD_MASTER).by_position
 
 
-def test_files_are_ordered_by_number() -> None:
+def test_binary_log_files_are_ordered_numerically() -> None:
     plan = plan_of(
         master(),
         replica("a", "binlog.999999:500"),
@@ -84,14 +84,14 @@ def test_files_are_ordered_by_number() -> None:
     assert plan.successor == key("b")
 
 
-def test_rule_1_what_is_left_after_draining_is_no_whole_transaction() -> None:
+def test_a_partial_transaction_left_after_draining_is_ignored() -> None:
     torn = replica("a", "binlog.000003:500", "binlog.000003:900")
     plan = plan_of(master(), torn, replica("b"), policy=drained("a", "b"))
     assert plan.left_out == {}
     assert steps(plan, StepKind.DRAIN) == []
 
 
-def test_rule_1_one_that_could_not_execute_what_it_retrieved_holds_it_all_the_same() -> None:
+def test_the_unapplied_relay_log_of_a_stuck_replica_still_counts() -> None:
     stuck = replica("a", "binlog.000003:500", "binlog.000003:900", semi_sync_replica_enabled=True)
     policy = drained("b", undrainable=frozenset({key("a")}))
     refused = refusal_of(master(**LOSSLESS), stuck, replica("b"), policy=policy)
@@ -102,7 +102,7 @@ def test_rule_1_one_that_could_not_execute_what_it_retrieved_holds_it_all_the_sa
     assert (plan.successor, set(plan.left_out)) == (key("b"), {key("a")})
 
 
-def test_rule_2_what_the_most_advanced_may_not_be_promoted_with_is_not_given_up() -> None:
+def test_failover_is_refused_if_the_most_advanced_replica_is_ineligible() -> None:
     ahead = replica("a", "binlog.000004:900", promotion_rule="must_not")
     assert (
         refusal_of(master(), ahead, replica("b"), policy=drained("a", "b")).cause.code
@@ -110,7 +110,7 @@ def test_rule_2_what_the_most_advanced_may_not_be_promoted_with_is_not_given_up(
     )
 
 
-def test_rule_3_and_11_hold_without_gtid() -> None:
+def test_the_semi_sync_rules_also_apply_without_gtid() -> None:
     gone = replica("b", semi_sync_replica_enabled=True)
     lossless = master(**LOSSLESS)
     assert (
@@ -120,18 +120,18 @@ def test_rule_3_and_11_hold_without_gtid() -> None:
     assert steps(plan_of(lossless, replica("a"), policy=drained("a")), StepKind.SEMI_SYNC_SOURCE)
 
 
-def test_rule_10_places_of_different_logs_cannot_be_compared() -> None:
+def test_positions_in_differently_named_binary_logs_cannot_be_compared() -> None:
     refused = refusal_of(master(), replica("a", "other.000009:4"), replica("b"), policy=drained("a", "b"))
     assert promotable(refused) == []
 
 
-def test_rule_10_the_loss_is_told_as_far_as_it_is_known() -> None:
+def test_the_loss_is_reported_as_a_range_of_binlog_positions() -> None:
     failed = master(self_coordinates=at("binlog.000003:900"))
     refused = refusal_of(failed, replica("a", promotion_rule="must_not"), policy=drained("a"))
     assert "from binlog.000003:500 up to binlog.000003:900" in refused.loss
 
 
-def test_one_by_gtid_among_others_is_the_only_candidate() -> None:
+def test_a_gtid_replica_is_promoted_over_one_without_gtid() -> None:
     decided = decide(master(), replica("a"), gtid_replica("b"))
     assert isinstance(decided, FailoverPlan)
     assert decided.successor == key("b")

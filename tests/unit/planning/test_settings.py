@@ -1,4 +1,4 @@
-"""What the keys about promotion do to a plan."""
+"""How the promotion settings affect a failover plan."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from tests.unit.planning.stories import (
     reasons,
     refusal_of,
     replica,
+    stage_summaries,
     steps,
-    told,
 )
 
 LIMIT = PromotionPolicy(lag_limit_seconds=120)
@@ -29,26 +29,29 @@ LIMIT = PromotionPolicy(lag_limit_seconds=120)
 
 
 def test_a_replica_that_lags_by_the_limit_is_not_promoted() -> None:
-    late, early = replica("a", replication_lag_seconds=120), replica("b", replication_lag_seconds=119)
-    plan = plan_of(master(), late, early, policy=LIMIT)
+    at_limit, under_limit = (
+        replica("a", replication_lag_seconds=120),
+        replica("b", replication_lag_seconds=119),
+    )
+    plan = plan_of(master(), at_limit, under_limit, policy=LIMIT)
     assert promotable(plan) == ["b"]
     assert mentions(reasons(plan, "a"), "FailMasterPromotionOnLagMinutes", "120 s")
-    assert promotable(plan_of(master(), late, early)) == ["a", "b"], "no limit is set"
+    assert promotable(plan_of(master(), at_limit, under_limit)) == ["a", "b"], "no limit is set"
 
 
-def test_where_all_lag_nobody_is_promoted_and_the_key_is_named() -> None:
+def test_failover_is_refused_naming_the_setting_if_all_replicas_lag() -> None:
     refusal = refusal_of(master(), replica("a", replication_lag_seconds=3600), policy=LIMIT)
     assert "FailMasterPromotionOnLagMinutes" in refusal.reason
 
 
-def test_a_lag_is_that_of_the_moment_of_the_failure() -> None:
-    """A heartbeat's lag grows while nobody writes: who waits for an hour does not lag by one."""
+def test_lag_is_measured_as_of_the_masters_failure() -> None:
+    """Heartbeat lag grows while the master is down, so an hour of waiting is not an hour of lag."""
     waiting = replica("a", replication_lag_seconds=3605, checked_at=3699.0)
     assert plan_of(master(seen_at=99.0), waiting, policy=LIMIT).successor == key("a")
-    assert refusal_of(master(seen_at=0.0), waiting, policy=LIMIT), "nobody knows since when"
+    assert refusal_of(master(seen_at=0.0), waiting, policy=LIMIT), "the time of the failure is unknown"
 
 
-def test_a_lag_that_is_not_known_stands_against_nobody() -> None:
+def test_an_unknown_lag_does_not_prevent_a_promotion() -> None:
     assert plan_of(master(), replica("a", replication_lag_seconds=None), policy=LIMIT).successor == key("a")
 
 
@@ -62,7 +65,7 @@ def test_a_lag_that_is_not_known_stands_against_nobody() -> None:
         (PromotionPolicy(prevent_cross_region=True), "region", "PreventCrossRegion"),
     ],
 )
-def test_who_stands_elsewhere_is_not_promoted_and_gives_what_only_it_has(
+def test_a_remote_replica_is_not_promoted_but_supplies_its_extra_transactions(
     policy: PromotionPolicy, place: str, named: str
 ) -> None:
     here, there = {place: "here"}, {place: "there"}
@@ -75,8 +78,7 @@ def test_who_stands_elsewhere_is_not_promoted_and_gives_what_only_it_has(
     assert named in refusal_of(master(**here), far, policy=policy).reason
 
 
-def test_who_is_preferred_elsewhere_goes_before_who_is_not_here() -> None:
-    """Any preferred server goes before a neutral one."""
+def test_a_preferred_remote_replica_ranks_before_a_neutral_local_one() -> None:
     plan = plan_of(master(), replica("a"), replica("b", promotion_rule="prefer", data_center="there"))
     assert promotable(plan) == ["b", "a"]
     both = [
@@ -85,7 +87,7 @@ def test_who_is_preferred_elsewhere_goes_before_who_is_not_here() -> None:
     assert promotable(plan_of(master(), *both)) == ["b", "a"], "among the preferred the nearer one"
 
 
-def test_who_is_not_preferred_is_promoted_only_if_nobody_else_can_be() -> None:
+def test_a_prefer_not_replica_is_promoted_only_as_a_last_resort() -> None:
     reluctant = replica("a", "m:1-7", promotion_rule="prefer_not")
     assert plan_of(master(), reluctant, replica("b", data_center="there")).successor == key("b")
     assert plan_of(master(), reluctant, replica("b", promotion_rule="must_not")).successor == key("a")
@@ -94,11 +96,11 @@ def test_who_is_not_preferred_is_promoted_only_if_nobody_else_can_be() -> None:
 # ApplyMySQLPromotionAfterMasterFailover, MasterFailoverDetachReplicaMasterHost
 
 
-def test_a_promotion_that_is_not_applied_opens_nothing_and_deposes_all_the_same() -> None:
+def test_an_unapplied_promotion_makes_no_server_writable_but_deposes_the_master() -> None:
     policy = PromotionPolicy(apply_promotion=False)
     replicas = (acknowledging("a", "m:1-5", "m:4-6", promotion_rule="prefer"), acknowledging("b", "m:1-7"))
     plan = plan_of(master("m:1-7", **LOSSLESS), *replicas, policy=policy)
-    assert told(plan) == [
+    assert stage_summaries(plan) == [
         "drain a (m:4-6)",
         "cover a of b (m:1-7)",
         "dial-old-master m",
@@ -110,9 +112,9 @@ def test_a_promotion_that_is_not_applied_opens_nothing_and_deposes_all_the_same(
     assert "ApplyMySQLPromotionAfterMasterFailover is false" in " ".join(plan.notes)
 
 
-def test_where_the_source_is_kept_it_can_be_detached() -> None:
+def test_the_successor_is_detached_only_if_it_keeps_its_source() -> None:
     kept = PromotionPolicy(apply_promotion=False, detach_promoted=True)
-    assert told(plan_of(master(), replica("a"), policy=kept))[-1] == "detach a of m"
+    assert stage_summaries(plan_of(master(), replica("a"), policy=kept))[-1] == "detach a of m"
     forgotten = plan_of(master(), replica("a"), policy=PromotionPolicy(detach_promoted=True))
     assert not steps(forgotten, StepKind.DETACH), "there is nothing left to detach"
     assert point_of_no_return(forgotten.steps).kind is StepKind.OPEN

@@ -1,4 +1,4 @@
-"""The setup plan and the boot risks, for servers that cannot all be run here."""
+"""The setup plan and the boot risks, including server versions that the test suite cannot run."""
 
 import pytest
 
@@ -21,7 +21,7 @@ MARIADB = {"read_only": "OFF", "rpl_semi_sync_master_enabled": "ON", "rpl_semi_s
 UNMANAGED, MANAGED = SetupGoal(), SetupGoal(is_managed=True)
 
 
-def running(name, variables=MYSQL, **facts):
+def running_replica(name, variables=MYSQL, **facts):
     return ServerSetup(replica(name, receiver_state=ThreadState.RUNNING, **facts), variables)
 
 
@@ -35,7 +35,7 @@ def mariadb_master(version, **facts):
 
 
 def test_every_server_starts_read_only_and_only_the_master_waits_for_replicas():
-    plan = plan_setup(ServerSetup(master(), MYSQL), [running("a"), running("b")], UNMANAGED)
+    plan = plan_setup(ServerSetup(master(), MYSQL), [running_replica("a"), running_replica("b")], UNMANAGED)
     for name, value in {"m": "ON", "a": "OFF", "b": "OFF"}.items():
         wanted = {"super_read_only = ON", f"rpl_semi_sync_source_enabled = {value}"}
         assert wanted <= set(lines(plan, Action.OPTIONS, name))
@@ -44,9 +44,11 @@ def test_every_server_starts_read_only_and_only_the_master_waits_for_replicas():
 
 
 @pytest.mark.parametrize("goal", [UNMANAGED, MANAGED])
-@pytest.mark.parametrize("others", [[], [running("b", sql_delay_seconds=3600)]], ids=["pair", "delayed"])
+@pytest.mark.parametrize(
+    "others", [[], [running_replica("b", sql_delay_seconds=3600)]], ids=["pair", "delayed"]
+)
 def test_with_one_usable_replica_only_a_policy_that_may_continue_enables_semi_sync(goal, others):
-    own, replicas = ServerSetup(master(), MYSQL), [running("a"), *others]
+    own, replicas = ServerSetup(master(), MYSQL), [running_replica("a"), *others]
     plan = plan_setup(own, replicas, goal)
     assert '"OnLastReplicaLost": "continue"' in plan[0].lines
     assert ("DurabilityPolicy" in str(plan[0].lines)) is not goal.is_managed
@@ -64,7 +66,7 @@ def test_every_statement_that_changes_a_setting_states_its_cost():
     }
     bare |= {"master_info_repository": "FILE", "relay_log_info_repository": "FILE"}
     facts = {"using_oracle_gtid": False, "read_only": False, "log_replica_updates_enabled": False}
-    replicas = [running(name, bare, binlog_format="MIXED", **facts) for name in "ab"]
+    replicas = [running_replica(name, bare, binlog_format="MIXED", **facts) for name in "ab"]
     plan = plan_setup(ServerSetup(master(), bare), replicas, UNMANAGED)
     changes = [step for step in plan if step.action is Action.SQL and step.lines != ("START REPLICA",)]
     assert len(changes) > 10 and [step.text for step in changes if not step.cost] == []
@@ -86,13 +88,13 @@ def test_replica_side_semi_sync_at_boot_is_a_risk_on_mariadb_without_the_fix(ver
 def test_the_plan_keeps_replica_side_semi_sync_out_of_a_mariadb_masters_option_file(goal):
     own = mariadb_master("10.11.8", unchanged=frozenset({"rpl_semi_sync_slave_enabled"}))
     facts = {"version": "10.11.8-MariaDB", "flavor": "MariaDB", "using_mariadb_gtid": True}
-    plan = plan_setup(own, [running(name, MARIADB, **facts) for name in "ab"], goal)
+    plan = plan_setup(own, [running_replica(name, MARIADB, **facts) for name in "ab"], goal)
     found = [line for line in lines(plan, Action.OPTIONS, "m") if "slave_enabled" in line]
     assert found == ["rpl_semi_sync_slave_enabled = OFF"]
     assert own.confirm_sql("rpl_semi_sync_slave_enabled") in lines(plan, Action.SQL, "m")
 
 
-def test_what_a_server_does_not_show_is_a_note_and_no_risk():
+def test_unreadable_option_files_give_a_note_but_no_boot_risk():
     own = ServerSetup(master(**LOSSLESS), MYSQL)
     assert boot_risks(own, [], UNMANAGED) == []
     assert "cannot read option files" in next(boot_notes(own, UNMANAGED))
@@ -101,5 +103,5 @@ def test_what_a_server_does_not_show_is_a_note_and_no_risk():
 def test_a_pair_keeps_its_semi_sync_timeout_until_the_policy_applies():
     own = ServerSetup(master(**{**LOSSLESS, "semi_sync_master_timeout_ms": 10_000}), MYSQL)
     facts = {"semi_sync_replica_enabled": True, "log_replica_updates_enabled": False}
-    statements = lines(plan_setup(own, [running("a", **facts)], UNMANAGED), Action.SQL, "m")
+    statements = lines(plan_setup(own, [running_replica("a", **facts)], UNMANAGED), Action.SQL, "m")
     assert statements == [f"SET GLOBAL rpl_semi_sync_source_enabled = {value}" for value in ("OFF", "ON")]

@@ -14,7 +14,7 @@ from tests.unit.planning.stories import LOSSLESS, master, replica
 
 
 def outcomes(zones, acknowledging, **durability):
-    """``zones`` has one letter for the master m, and one for each of the replicas a, b, c."""
+    """Predict the outcome of each outage. ``zones`` has one letter per server, in the order m, a, b, c."""
     old = master(data_center=zones[0], semi_sync_master_clients=len(acknowledging), **LOSSLESS)
     replicas = [
         replica(
@@ -29,7 +29,7 @@ def outcomes(zones, acknowledging, **durability):
     policy = PromotionPolicy(durability=DurabilityPolicy(**durability))
     failover = rehearse("c", old, replicas, policy).decided
     found = predict_outages(old, [old, *replicas], policy, failover)
-    return {one.lost.removesuffix(":3306"): (one.outcome.value, one.fix) for one in found}
+    return {outage.lost.removesuffix(":3306"): (outage.outcome.value, outage.fix) for outage in found}
 
 
 def test_three_zones_survive_any_single_loss():
@@ -48,14 +48,14 @@ def test_a_local_semi_sync_replica_makes_the_loss_of_the_masters_zone_need_a_hum
     assert outcomes("XXYZ", "bc", name="cross-zone")["X"] == ("automatic-failover", "")
 
 
-def test_one_zone_needs_another():
+def test_a_single_zone_cluster_is_advised_to_add_a_data_center():
     outcome, fix = outcomes("XXX", "ab")["X"]
     assert outcome == "needs-human"
     assert "another data center" in fix
 
 
 @pytest.mark.parametrize("lost", ["m", "a"])
-def test_the_fix_for_a_pair_works(lost):
+def test_the_advised_policy_lets_a_pair_survive_the_loss_of_either_server(lost):
     outcome, fix = outcomes("XY", "a")[lost]
     assert outcome == "needs-human"
     assert mentions(fix, "DurabilityPolicy", "lossless", "OnLastReplicaLost", "continue")

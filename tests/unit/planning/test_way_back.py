@@ -1,4 +1,4 @@
-"""Servers that a failover or a failed rebuild has left behind get a way back that works."""
+"""Servers left behind by a failover or a failed rebuild get working advice on how to rejoin the cluster."""
 
 from dataclasses import replace
 
@@ -28,7 +28,7 @@ UNFINISHED = {"is_downtimed": True, "downtime_reason": REBUILDING}
         ({}, {"executed_gtid_set": transactions("m:1-5 b:1")}, False),
     ],
 )
-def test_a_failed_rebuild_ends_only_for_a_working_master(master, replica, is_master):
+def test_a_failed_rebuild_is_cleared_only_for_a_server_that_is_a_working_master(master, replica, is_master):
     site = Site("a")
     servers = replace(site["m"], **UNFINISHED | master), replace(site["a"], **replica)
     assert is_master_again(servers[0], servers) is is_master
@@ -63,7 +63,7 @@ def test_the_advice_has_accept_loss_if_the_gate_needs_it(is_needed):
 
 
 @pytest.mark.parametrize("has_lost_data", [False, True])
-def test_a_surplus_is_kept_if_the_master_has_lost_its_copy(has_lost_data):
+def test_a_replicas_extra_transactions_are_kept_if_the_master_has_lost_its_copy(has_lost_data):
     site = Site(**LOSSLESS, semi_sync_master_clients=1)
     site.set("a", semi_sync_replica_enabled=True, semi_sync_replica_status=True)
     site.wait(2)

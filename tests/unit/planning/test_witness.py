@@ -23,7 +23,7 @@ def master(**facts: object) -> Instance:
 
 
 def semi_sync(**facts: object) -> Instance:
-    """Two acknowledge, one is waited for, for ever."""
+    """Build a master that has two semi-sync replicas and waits for one of them, with no timeout."""
     return master(
         **{
             "semi_sync_master_enabled": True,
@@ -49,8 +49,10 @@ def replica(name: str, **facts: object) -> Instance:
     return replace(healthy, **facts)  # type: ignore[arg-type]
 
 
-def restarted(master: Instance, *replicas: Instance) -> str:
-    return "".join(one.replica.key.hostname for one in choose_witnesses(master, replicas) if not one.obstacle)
+def usable_witnesses(master: Instance, *replicas: Instance) -> str:
+    return "".join(
+        witness.replica.key.hostname for witness in choose_witnesses(master, replicas) if not witness.obstacle
+    )
 
 
 ACKNOWLEDGES = {"semi_sync_replica_enabled": True, "semi_sync_replica_status": True}
@@ -58,12 +60,12 @@ ACKNOWLEDGES = {"semi_sync_replica_enabled": True, "semi_sync_replica_status": T
 
 def test_every_replica_is_a_witness_and_the_least_important_goes_first() -> None:
     replicas = (replica("a", promotion_rule="must_not"), replica("b"), replica("c", promotion_rule="prefer"))
-    assert restarted(master(), *replicas) == "abc"
-    assert restarted(semi_sync(), replica("a"), replica("b", **ACKNOWLEDGES)) == "ab"
-    assert restarted(master(), replica("a"), replica("b", receiver_state=ThreadState.OTHER)) == "ab"
+    assert usable_witnesses(master(), *replicas) == "abc"
+    assert usable_witnesses(semi_sync(), replica("a"), replica("b", **ACKNOWLEDGES)) == "ab"
+    assert usable_witnesses(master(), replica("a"), replica("b", receiver_state=ThreadState.OTHER)) == "ab"
 
 
-def test_unreachable_and_stopped_replicas_are_no_witnesses() -> None:
+def test_unreachable_and_stopped_replicas_are_not_witnesses() -> None:
     replicas = (replica("a", receiver_state=ThreadState.STOPPED), replica("b", is_last_check_valid=False))
     assert choose_witnesses(master(), replicas) == ()
 
@@ -71,17 +73,19 @@ def test_unreachable_and_stopped_replicas_are_no_witnesses() -> None:
 @pytest.mark.parametrize("timeout", [10_000, LOSSLESS_MS])
 def test_the_only_semi_sync_replica_is_a_witness(timeout: int) -> None:
     alone = semi_sync(semi_sync_master_clients=1, semi_sync_master_timeout_ms=timeout)
-    assert restarted(alone, replica("a", **ACKNOWLEDGES)) == "a"
+    assert usable_witnesses(alone, replica("a", **ACKNOWLEDGES)) == "a"
 
 
 @pytest.mark.parametrize(("count", "expected"), [(1, "b"), (2, "")])
-def test_a_master_that_would_fall_back_keeps_enough_replicas(count: int, expected: str) -> None:
+def test_a_master_that_would_fall_back_to_async_keeps_enough_semi_sync_replicas(
+    count: int, expected: str
+) -> None:
     eager = semi_sync(semi_sync_master_wait_count=count, semi_sync_master_wait_no_replica=False)
-    assert restarted(eager, replica("a", **ACKNOWLEDGES), replica("b", **ACKNOWLEDGES)) == expected
+    assert usable_witnesses(eager, replica("a", **ACKNOWLEDGES), replica("b", **ACKNOWLEDGES)) == expected
 
 
-def test_on_mariadb_only_one_whose_applier_runs() -> None:
-    """A START while both threads are stopped discards the relay log."""
+def test_a_mariadb_witness_needs_a_running_sql_thread() -> None:
+    """On MariaDB, starting replication while both threads are stopped discards the relay log."""
     stopped = replica("b", version="10.11.6-MariaDB", applier_state=ThreadState.STOPPED)
-    assert restarted(master(), stopped, replica("a", version="10.11.6-MariaDB")) == "a"
-    assert restarted(master(), replica("c", applier_state=ThreadState.STOPPED)) == "c"
+    assert usable_witnesses(master(), stopped, replica("a", version="10.11.6-MariaDB")) == "a"
+    assert usable_witnesses(master(), replica("c", applier_state=ThreadState.STOPPED)) == "c"

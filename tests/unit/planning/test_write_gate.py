@@ -1,4 +1,4 @@
-"""The conditions of the write gate, as a node's inventory applies them to what a DBA does."""
+"""The conditions of the write gate, as a node's inventory evaluates them after a DBA's manual changes."""
 
 import ast
 from dataclasses import replace
@@ -27,16 +27,18 @@ from services.planning.step_kinds import StepKind
 from services.planning.write_gate import Condition, WriteReason
 from tests.support.paths import ROOT
 from tests.unit.planning import stories
-from tests.unit.planning.recorded_site import BOOTED, DETACHED, OTHER_UUID, Site, opens
+from tests.unit.planning.recorded_site import BOOTED, DETACHED, OTHER_UUID, Site, makes_writable
 from tests.unit.planning.stories import LOSSLESS, UUIDS, key
 
 
 def test_only_the_gate_creates_a_step_that_makes_a_server_writable():
     def creates(node):
-        given = [*node.args, *(one.value for one in node.keywords)] if isinstance(node, ast.Call) else []
+        given = (
+            [*node.args, *(keyword.value for keyword in node.keywords)] if isinstance(node, ast.Call) else []
+        )
         if given and ast.unparse(node.func) == "implements":  # registers an action
             return False
-        return any(ast.unparse(one) in ("StepKind.OPEN", "StepKind.SWITCH") for one in given)
+        return any(ast.unparse(argument) in ("StepKind.OPEN", "StepKind.SWITCH") for argument in given)
 
     files = [file for package in ("services", "actors", "api") for file in (ROOT / package).rglob("*.py")]
     texts = {file: text for file in files if "StepKind" in (text := file.read_text())}
@@ -49,42 +51,54 @@ def test_only_the_gate_creates_a_step_that_makes_a_server_writable():
 # role
 
 
-def test_a_master_that_was_writable_before_it_booted_may_be_reopened():
+def test_a_master_that_was_writable_before_a_restart_may_be_made_writable_again():
     site = Site()
     site.kill("m")
     site.set("m", **BOOTED)
-    assert site.fails() == set()
+    assert site.failed_conditions() == set()
 
 
-def test_a_master_that_a_dba_set_read_only_stays_so_after_a_restart():
+def test_a_master_that_a_dba_set_read_only_stays_read_only_after_a_restart():
     site = Site()
     site.set("m", read_only=True)
-    assert site.fails() == {Condition.ROLE}
+    assert site.failed_conditions() == {Condition.ROLE}
     site.set("m", **BOOTED)
-    assert site.fails() == {Condition.ROLE}
-    assert site.fails(WriteReason.ROLLBACK) == site.fails(WriteReason.READ_ONLY_ROOT) == set()
+    assert site.failed_conditions() == {Condition.ROLE}
+    assert (
+        site.failed_conditions(WriteReason.ROLLBACK)
+        == site.failed_conditions(WriteReason.READ_ONLY_ROOT)
+        == set()
+    )
     site.inventory.set_registered(key("m"), durability=DurabilityRecord(started_at=HELD))
-    assert site.fails() == set()
+    assert site.failed_conditions() == set()
 
 
 def test_a_cluster_that_was_never_writable_needs_a_command_or_the_repair():
     site = Site(read_only=True)
-    assert site.fails() == {Condition.ROLE}
-    assert site.fails(WriteReason.READ_ONLY_ROOT) == site.fails(WriteReason.REQUEST) == set()
+    assert site.failed_conditions() == {Condition.ROLE}
+    assert (
+        site.failed_conditions(WriteReason.READ_ONLY_ROOT)
+        == site.failed_conditions(WriteReason.REQUEST)
+        == set()
+    )
     assert "set-writeable" in site.finding().reasons[-1]
 
 
 def test_a_root_without_a_record_is_not_made_writable():
     site = Site()
     site.set("a", **DETACHED)
-    assert site.fails(WriteReason.READ_ONLY_ROOT, "a") == site.fails(name="a") == {Condition.ROLE}
+    assert (
+        site.failed_conditions(WriteReason.READ_ONLY_ROOT, "a")
+        == site.failed_conditions(name="a")
+        == {Condition.ROLE}
+    )
 
 
 @pytest.mark.parametrize("was_master", [False, True])
 def test_an_intermediate_master_whose_channel_was_reset_is_still_a_replica(was_master):
     site = Site(repairs=True)
     site.set("b", master_key=key("a"), master_uuid=UUIDS["a"])
-    if was_master:  # of a cluster that was merged into this one, and whose identity remains
+    if was_master:  # It led a cluster that was merged into this one, and whose identity remains.
         replica = site.servers["a"]
         site.set("a", **DETACHED, read_only=False)
         site.identify("a")
@@ -94,20 +108,24 @@ def test_an_intermediate_master_whose_channel_was_reset_is_still_a_replica(was_m
     site.set("a", **DETACHED, started_at=7000)
     site.identify("a")
     site.wait(2 * SETTLED_SECONDS)
-    assert site.fails(WriteReason.READ_ONLY_ROOT, "a") == site.fails(name="a") == {Condition.ROLE}
+    assert (
+        site.failed_conditions(WriteReason.READ_ONLY_ROOT, "a")
+        == site.failed_conditions(name="a")
+        == {Condition.ROLE}
+    )
     assert not site.finding("a").actionable
 
 
 def test_a_promoted_server_that_was_left_detached_is_not_repaired():
     site = Site()
     site.set("m", read_only=True, master_key=replace(key("c"), hostname="//c"))
-    assert site.fails(WriteReason.READ_ONLY_ROOT) == {Condition.ROLE}
+    assert site.failed_conditions(WriteReason.READ_ONLY_ROOT) == {Condition.ROLE}
 
 
-def test_set_writeable_overrides_the_gate_and_says_so():
+def test_set_writeable_overrides_the_gate_with_a_warning():
     site = Site()
     plan = site.request("set-writeable", "a")
-    assert opens(plan) and "(role)" in plan.warning
+    assert makes_writable(plan) and "(role)" in plan.warning
     site.set("m", read_only=True)
     assert site.request("set-writeable").warning == ""
 
@@ -115,13 +133,13 @@ def test_set_writeable_overrides_the_gate_and_says_so():
 def test_the_successor_of_a_standby_master_stays_read_only():
     site = Site()
     site.set("m", read_only=True)
-    assert opens(site.failover())  # a script may set it read-only just before it shuts down
+    assert makes_writable(site.failover())  # a script may set it read-only just before it shuts down
     site.wait(SETTLED_SECONDS)
     site.kill("m")
     assert site["m"].membership.kind is ClusterKind.STANDBY
-    assert not opens(site.failover()) and "set-writeable" in site.failover().notes[-1]
+    assert not makes_writable(site.failover()) and "set-writeable" in site.failover().notes[-1]
     site.set("a", "m:1-6")  # it was made writable after its last poll
-    assert opens(site.failover())
+    assert makes_writable(site.failover())
 
 
 def test_the_replica_of_a_detached_intermediate_master_is_not_made_writable():
@@ -132,7 +150,7 @@ def test_the_replica_of_a_detached_intermediate_master_is_not_made_writable():
     site.poll()
     site.kill("a")
     plan = rehearse("a", site["a"], [site["b"]], PromotionPolicy(), [site["a"], site["b"]]).decided
-    assert isinstance(plan, FailoverPlan) and not opens(plan)
+    assert isinstance(plan, FailoverPlan) and not makes_writable(plan)
 
 
 @pytest.mark.parametrize("semi_sync", [{}, stories.LOSSLESS], ids=["asynchronous", "lossless"])
@@ -170,16 +188,16 @@ def test_a_restore_of_all_servers_does_not_block_later_failovers():
     assert not site["m"].departures
 
 
-def test_a_lost_relay_log_counts_under_a_protected_record_although_the_last_poll_shows_no_semi_sync():
+def test_a_lost_relay_log_counts_under_a_protected_record_even_if_polls_show_async():
     site = Site(replicas="a")
     record = DurabilityRecord(protection=Protection.PROTECTED, replicas=(key("a"),), started_at=1000)
     site.inventory.set_registered(key("m"), durability=record)
     site.down.add("m")
     site.set("a", started_at=5000, uptime_seconds=1, relay_log_recovery=True, master_server_id=0)
-    assert [one.cause.name for one in site["m"].departures] == ["RELAY_LOG_LOST"]
+    assert [departure.cause.name for departure in site["m"].departures] == ["RELAY_LOG_LOST"]
 
 
-def test_a_stranger_that_a_failover_replaced_is_not_the_recorded_server():
+def test_an_unrelated_server_that_a_failover_replaced_is_not_the_recorded_server():
     site = Site()
     frozen = FrozenCluster(cluster_id="m", failed=site["m"], reachable=(), unreachable=())
     assert state_at_failover(frozen, key("m")) == site["m"]
@@ -206,35 +224,39 @@ def test_a_replica_that_attached_and_rebooted_between_two_polls_may_have_lost_it
     ],
     ids=["empty", "snapshot", "another uuid"],
 )
-def test_a_master_that_has_lost_data_is_replaced_like_a_dead_one(returned):
+def test_a_master_that_has_lost_data_is_replaced_like_a_dead_master(returned):
     site = Site(**stories.LOSSLESS)
     site.kill("m")
     site.set("m", **BOOTED, semi_sync_master_enabled=False, **returned)
-    assert all(site.fails(claim) == {Condition.IDENTITY} for claim in WriteReason if not claim.is_promotion)
+    assert all(
+        site.failed_conditions(reason) == {Condition.IDENTITY}
+        for reason in WriteReason
+        if not reason.is_promotion
+    )
     assert (site.finding().recovery, site.finding().actionable) == (RecoveryKind.LOST_DATA, True)
     plan = site.failover()
-    assert stories.one(plan, StepKind.DIAL_OLD_MASTER).options.has_lost_data
-    assert stories.one(plan, StepKind.SEMI_SYNC_SOURCE).semi_sync.wait_point == "AFTER_SYNC"
+    assert stories.only_step(plan, StepKind.DIAL_OLD_MASTER).options.has_lost_data
+    assert stories.only_step(plan, StepKind.SEMI_SYNC_SOURCE).semi_sync.wait_point == "AFTER_SYNC"
 
 
-def test_the_record_alone_shows_a_loss():
+def test_data_loss_on_the_master_is_detected_from_the_record_alone():
     site = Site()
     site.set("m", "m:1-9")
     site.kill("m")
     site.set("m", "m:1-7", **BOOTED)
-    assert site.fails() == {Condition.IDENTITY}
+    assert site.failed_conditions() == {Condition.IDENTITY}
     assert not site.finding().actionable  # no replica has more
 
 
-def test_a_replica_alone_shows_a_loss():
+def test_data_loss_on_the_master_is_detected_from_a_replica_alone():
     site = Site()
     site.kill("m")
     site.set("a", "m:1-7")
     site.set("m", **BOOTED)
-    assert site.fails() == {Condition.IDENTITY}
+    assert site.failed_conditions() == {Condition.IDENTITY}
 
 
-def test_a_replica_shows_the_loss_of_a_mariadb_master_that_was_restored_with_another_server_id():
+def test_data_loss_is_detected_on_a_mariadb_master_restored_with_another_server_id():
     site = Site("a")
     for name, server_id in (("a", 2), ("m", 1)):
         site.set(
@@ -248,14 +270,14 @@ def test_a_replica_shows_the_loss_of_a_mariadb_master_that_was_restored_with_ano
     site.kill("m")
     site.set("a", gtid_binlog_state="0-1-7")
     site.set("m", **BOOTED, server_id=10)
-    assert site.fails() == {Condition.IDENTITY}
+    assert site.failed_conditions() == {Condition.IDENTITY}
 
 
-def test_errant_transactions_of_a_replica_are_no_loss():
+def test_errant_transactions_on_a_replica_are_not_data_loss_on_the_master():
     site = Site()
     site.set("a", "m:1-5 a:1")
     site.set("m", **BOOTED)
-    assert site.fails() == set()
+    assert site.failed_conditions() == set()
 
 
 def test_an_unsynced_master_waits_for_an_unreachable_acknowledging_replica():
@@ -263,12 +285,12 @@ def test_an_unsynced_master_waits_for_an_unreachable_acknowledging_replica():
     site.inventory.set_registered(key("m"), durability=DurabilityRecord(replicas=(key("a"),)))
     site.kill("a")
     site.set("m", **BOOTED)
-    assert site.fails() == {Condition.IDENTITY}
+    assert site.failed_conditions() == {Condition.IDENTITY}
     site.set("a")
-    assert site.fails() == set()
+    assert site.failed_conditions() == set()
 
 
-def test_a_restored_master_with_writes_of_its_own_is_left_to_the_dba():
+def test_a_restored_master_with_new_writes_is_failed_over_only_by_force():
     site = Site()
     site.kill("m")
     for name in "ab":
@@ -288,9 +310,9 @@ def test_the_record_follows_a_restore_of_all_servers():
     assert not site.finding().actionable and "set-writeable" in site.finding().reasons[-1]
     site.set("m", read_only=False)
     site.set("m", read_only=True, started_at=9000)
-    assert site.fails() == set()
+    assert site.failed_conditions() == set()
     site.kill("m")
-    assert opens(site.failover())
+    assert makes_writable(site.failover())
 
 
 def test_replicas_that_missed_a_restore_are_reported_and_not_promoted():
@@ -304,12 +326,12 @@ def test_replicas_that_missed_a_restore_are_reported_and_not_promoted():
     assert (site.failover().successor, list(site.failover().left_out)) == (key("a"), [key("b")])
 
 
-def test_an_empty_master_that_was_writable_for_a_moment_is_not_reopened():
+def test_an_empty_master_that_was_briefly_writable_is_not_made_writable_again():
     site = Site()
     site.kill("m")
     site.set("m", "", server_uuid=OTHER_UUID, started_at=3000)
     site.set("m", **BOOTED)
-    assert site.fails() == {Condition.IDENTITY}
+    assert site.failed_conditions() == {Condition.IDENTITY}
     assert isinstance(site.failover(forced=True), FailoverPlan)
 
 
@@ -326,7 +348,7 @@ def test_a_replica_that_restarted_with_the_master_may_have_lost_its_relay_log(sy
 # exclusivity
 
 
-def test_a_promotion_by_hand_blocks_the_old_master_and_a_failover():
+def test_a_manual_promotion_keeps_the_old_master_read_only_and_blocks_a_failover():
     site = Site()
     site.kill("m")
     site.set("a", **DETACHED, read_only=False)
@@ -335,52 +357,52 @@ def test_a_promotion_by_hand_blocks_the_old_master_and_a_failover():
     assert refusal.cause.code is RefusalCode.WRITE_GATE and "follow-promotion" in refusal.way
     assert "(exclusivity)" in " ".join(site.failover(forced=True).notes)
     site.set("m", **BOOTED)
-    assert site.fails() == site.fails(WriteReason.ROLLBACK) == {Condition.EXCLUSIVITY}
+    assert site.failed_conditions() == site.failed_conditions(WriteReason.ROLLBACK) == {Condition.EXCLUSIVITY}
     site.kill("a")
-    assert site.fails() == {Condition.EXCLUSIVITY}
+    assert site.failed_conditions() == {Condition.EXCLUSIVITY}
     site.set("a")
     assert find_manual_promotion(site["m"], site.topology) is None
     site.set("b", master_key=key("a"), master_uuid=UUIDS["a"])
     assert find_manual_promotion(site["m"], site.topology) == key("a")
 
 
-def test_a_server_that_was_promoted_by_hand_counts_after_it_has_booted_read_only():
+def test_a_manually_promoted_server_still_blocks_after_restarting_read_only():
     site = Site()
     site.kill("m")
     site.set("a", "m:1-5 a:1-3", **DETACHED, **BOOTED)
     assert site.failover().cause.code is RefusalCode.WRITE_GATE
     site.set("m", **BOOTED)
-    assert site.fails() == {Condition.EXCLUSIVITY}
+    assert site.failed_conditions() == {Condition.EXCLUSIVITY}
 
 
 @pytest.mark.parametrize("source", [key("b"), replace(key("m"), hostname="//m")], ids=["ring", "detached"])
-def test_it_also_counts_if_it_has_a_source_outside_the_cluster(source):
+def test_a_manually_promoted_server_still_blocks_in_a_ring_or_when_detached(source):
     site = Site()
     site.kill("m")
     site.set("b", "m:1-5 a:1-3", master_key=key("a"), master_uuid=UUIDS["a"])
     site.set("a", "m:1-5 a:1-3", master_key=source, **BOOTED)
     site.set("m", **BOOTED)
-    assert site.fails() == {Condition.EXCLUSIVITY}
+    assert site.failed_conditions() == {Condition.EXCLUSIVITY}
 
 
-def test_a_promotion_by_hand_that_keeps_the_channel_blocks_too():
+def test_a_manual_promotion_that_keeps_the_replication_channel_also_blocks():
     site = Site()
     site.kill("m")
     site.set("b", read_only=False, receiver_state=ThreadState.STOPPED)
     assert site.failover(designated=key("a")).cause.code is RefusalCode.WRITE_GATE
     site.set("m", **BOOTED)
-    assert site.fails() == {Condition.EXCLUSIVITY}
+    assert site.failed_conditions() == {Condition.EXCLUSIVITY}
 
 
-def test_a_member_that_has_not_been_polled_yet_blocks():
+def test_a_member_that_has_not_been_polled_yet_keeps_the_master_read_only():
     site = Site()
     site.set("m", **BOOTED)
     site.inventory.forget([key("b")], site.now)
     site.inventory.restore([Instance(key=key("b"))])
-    assert site.fails() == {Condition.EXCLUSIVITY}
+    assert site.failed_conditions() == {Condition.EXCLUSIVITY}
 
 
-def test_a_split_off_replica_has_left_after_a_minute():
+def test_a_split_off_replica_stops_blocking_a_failover_after_a_minute():
     site = Site()
     site.set("a", "m:1-5 a:1", **DETACHED, read_only=False)
     site.wait(5)
@@ -397,12 +419,12 @@ def test_a_replica_that_was_left_writable_blocks_nothing(receiver):
     site.set("b", read_only=False, receiver_state=receiver)
     site.wait(5)
     site.kill("m")
-    assert opens(site.failover(designated=key("a")))
+    assert makes_writable(site.failover(designated=key("a")))
     site.set("m", **BOOTED)
-    assert site.fails() == set()
+    assert site.failed_conditions() == set()
 
 
-def test_a_writable_stranger_at_a_members_address_blocks_nothing():
+def test_an_unrelated_writable_server_at_a_members_address_blocks_nothing():
     site = Site()
     site.kill("m")
     site.set("a", "c:1-9", **DETACHED, server_uuid=UUIDS["c"], read_only=False)
@@ -423,10 +445,12 @@ def test_the_replica_of_a_group_member_is_never_promoted(group):
         is RefusalCode.WRITE_GATE
     )
     site.set("m", **BOOTED, is_galera_node=False, group_state="")  # restarted outside its group
-    assert site.fails() == site.fails(WriteReason.READ_ONLY_ROOT) == {Condition.NO_GROUP}
+    assert (
+        site.failed_conditions() == site.failed_conditions(WriteReason.READ_ONLY_ROOT) == {Condition.NO_GROUP}
+    )
     site.set("m", read_only=False)  # the DBA has dissolved the group
     site.kill("m")
-    assert opens(site.failover())
+    assert makes_writable(site.failover())
 
 
 def test_a_new_primary_does_not_depose_the_old_one():
@@ -438,12 +462,12 @@ def test_a_new_primary_does_not_depose_the_old_one():
 
 
 def test_a_member_that_is_first_seen_outside_its_group_is_not_made_writable():
-    assert Site(read_only=True, group_state="OFFLINE").fails(WriteReason.READ_ONLY_ROOT) == {
+    assert Site(read_only=True, group_state="OFFLINE").failed_conditions(WriteReason.READ_ONLY_ROOT) == {
         Condition.NO_GROUP
     }
 
 
-def test_a_replica_that_is_a_group_member_is_passed_over():
+def test_a_replica_that_is_a_group_member_is_not_promoted():
     site = Site()
     site.set("a", is_galera_node=True, replication_lag_seconds=0)
     assert isinstance(site.request("graceful-master-takeover", other="a"), Refusal)
@@ -451,18 +475,18 @@ def test_a_replica_that_is_a_group_member_is_passed_over():
     assert site.failover().successor == key("b")
 
 
-def test_a_member_that_wrote_unseen_counts_when_it_has_become_a_replica_elsewhere():
+def test_a_member_with_unobserved_writes_blocks_even_as_a_replica_of_another_server():
     site = Site()
     site.kill("m")
     site.set("b", "m:1-5", **DETACHED, **BOOTED)
     site.set("a", "m:1-5 a:1-3", master_key=key("b"), master_uuid=UUIDS["b"])
     site.set("m", **BOOTED)
-    assert site.fails() == {Condition.EXCLUSIVITY}
+    assert site.failed_conditions() == {Condition.EXCLUSIVITY}
 
 
 @pytest.mark.parametrize("uuid", [UUIDS["a"], OTHER_UUID])
 @pytest.mark.parametrize("receiver", [ThreadState.RUNNING, ThreadState.STOPPED])
-def test_a_member_that_wrote_unseen_counts_after_a_restore_if_its_replica_has_the_writes(uuid, receiver):
+def test_a_restored_member_still_blocks_if_its_replica_has_its_unobserved_writes(uuid, receiver):
     site = Site()
     site.kill("m")
     site.kill("a")
@@ -470,7 +494,7 @@ def test_a_member_that_wrote_unseen_counts_after_a_restore_if_its_replica_has_th
     site.set("m", **BOOTED)
     site.set("a", "m:1-5", server_uuid=uuid, receiver_state=receiver, **BOOTED)
     site.wait(5)
-    assert site.fails() == {Condition.EXCLUSIVITY}
+    assert site.failed_conditions() == {Condition.EXCLUSIVITY}
 
 
 @pytest.mark.parametrize("is_promoted", [False, True])
@@ -485,7 +509,7 @@ def test_a_detached_server_is_advised_over_an_intact_replica_only_if_it_was_prom
     assert "has lost data" in refusal and ("follow-promotion" in refusal) is is_promoted
 
 
-def test_an_empty_server_is_neither_advised_nor_accepted_as_a_promoted_one():
+def test_an_empty_server_is_neither_advised_nor_accepted_as_the_promoted_master():
     site = Site()
     site.kill("m")
     site.set("b", executed_gtid_set="", server_uuid=OTHER_UUID, **DETACHED, **BOOTED)
@@ -499,7 +523,7 @@ def test_an_empty_server_is_neither_advised_nor_accepted_as_a_promoted_one():
 # manual promotions
 
 
-def _promoted_by_hand_with_a_replica_that_is_behind():
+def _site_after_manual_promotion():
     site = Site(**LOSSLESS)
     site.set("m", "m:1-9")
     site.set("a", "m:1-9")
@@ -513,27 +537,27 @@ def _promoted_by_hand_with_a_replica_that_is_behind():
 
 
 def test_a_replica_must_have_the_commits_of_the_previous_lossless_master():
-    site = _promoted_by_hand_with_a_replica_that_is_behind()
+    site = _site_after_manual_promotion()
     site.kill("a")
     refusal = site.failover("a")
     assert refusal.cause.code is RefusalCode.ACKNOWLEDGED_WRITES_MISSING
     assert f"follow-promotion -i {key('a')} -d {key('m')}" in refusal.way
-    assert opens(site.failover("a", forced=True))
+    assert makes_writable(site.failover("a", forced=True))
 
 
 def test_a_replica_that_has_caught_up_after_a_manual_promotion_is_promoted():
-    site = _promoted_by_hand_with_a_replica_that_is_behind()
+    site = _site_after_manual_promotion()
     site.set("b", "m:1-9")
     site.kill("a")
-    assert opens(site.failover("a"))
+    assert makes_writable(site.failover("a"))
 
 
-def test_the_record_of_a_master_that_a_restore_has_demoted_still_shows_rivals():
+def test_the_record_of_a_master_demoted_by_a_restore_still_detects_other_writers():
     site = Site()
     site.set("a", **DETACHED, **BOOTED)
     site.set("m", **BOOTED, master_key=key("a"), using_oracle_gtid=True, receiver_state=ThreadState.RUNNING)
     site.set("b", "m:1-5 b:1-3", **DETACHED, read_only=False)
-    assert Condition.EXCLUSIVITY in site.fails(WriteReason.REQUEST, "a")
+    assert Condition.EXCLUSIVITY in site.failed_conditions(WriteReason.REQUEST, "a")
     assert any(f"follow-promotion -i {key('m')} -d {key('b')}" in text for text in site.finding("a").reasons)
 
 
@@ -550,11 +574,11 @@ def test_a_replica_with_the_masters_former_server_id_is_merely_behind():
     site = Site("a", server_id=ord("a"))
     site.set("m", "m:1-9", server_id=1)
     site.set("a", receiver_state=ThreadState.OTHER)
-    assert opens(site.failover())
+    assert makes_writable(site.failover())
 
 
 @pytest.mark.parametrize("was_stopped", [False, True])
-def test_a_writable_successor_of_a_read_only_master_stays_writable_if_a_dba_had_stopped_it(was_stopped):
+def test_a_writable_replica_of_a_read_only_master_stays_writable_if_a_dba_stopped_it(was_stopped):
     site = Site("a")
     site.set("m", read_only=True)
     site.wait(70)
@@ -582,7 +606,7 @@ def test_commits_are_released_without_changing_a_replica_in_maintenance(in_maint
 
 
 @pytest.mark.parametrize("is_feeder_down", [False, True])
-def test_a_group_that_replicates_from_the_master_is_no_rival(is_feeder_down):
+def test_a_group_that_replicates_from_the_master_is_not_a_competing_writer(is_feeder_down):
     site = Site("abc")
     member = {
         "is_galera_node": True,
@@ -599,4 +623,4 @@ def test_a_group_that_replicates_from_the_master_is_no_rival(is_feeder_down):
     site.kill("m")
     assert site.failover().successor == key("a")
     site.set("m", **BOOTED)
-    assert site.fails() == set()
+    assert site.failed_conditions() == set()
