@@ -1,4 +1,4 @@
-"""Words to tell the stories of the analysis tests with: servers, what befalls them, what is found."""
+"""Builders for the analysis tests: healthy servers, faults to apply to them, and the resulting findings."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ def key(name: str) -> InstanceKey:
     return InstanceKey(name, 3306)
 
 
-def server(name: str, source: str = "", *misfortunes: dict[str, Any], **facts: Any) -> Instance:
-    """A server without any problem, checked a second ago, with ``misfortunes`` and ``facts`` on top."""
+def server(name: str, source: str = "", *faults: dict[str, Any], **facts: Any) -> Instance:
+    """Build a healthy server that was checked a second ago, then apply ``faults`` and ``facts`` to it."""
     healthy: dict[str, Any] = {
         **OK,
         "checked_at": NOW - 1,
@@ -56,8 +56,8 @@ def server(name: str, source: str = "", *misfortunes: dict[str, Any], **facts: A
             "replication_lag_seconds": 0,
             "read_only": True,
         }
-    for misfortune in misfortunes:
-        healthy |= misfortune
+    for fault in faults:
+        healthy |= fault
     return Instance(key=key(name), **{**healthy, **facts})
 
 
@@ -77,7 +77,7 @@ def findings(
 
 
 def codes(*servers: Instance, policy: AnalysisPolicy | None = None) -> dict[str, str]:
-    """Name -> code of every server that has a problem, structure findings left out."""
+    """Map the name of each server with a problem to its analysis code, ignoring structure warnings."""
     return {
         entry.analyzed_instance_key.hostname: entry.analysis.value
         for entry in findings(*servers, policy=policy)
@@ -86,7 +86,7 @@ def codes(*servers: Instance, policy: AnalysisPolicy | None = None) -> dict[str,
 
 
 def structure(*servers: Instance) -> dict[str, list[str]]:
-    """Name -> structure findings, of every server that has any."""
+    """Map the name of each server with structure warnings to their codes."""
     return {
         entry.analyzed_instance_key.hostname: [code.value for code in entry.structure_analysis]
         for entry in findings(*servers)
@@ -94,6 +94,8 @@ def structure(*servers: Instance) -> dict[str, list[str]]:
     }
 
 
-def finding(name: str, *servers: Instance, **how: Any) -> ReplicationAnalysis:
-    """What is found about one server; it must be something."""
-    return next(entry for entry in findings(*servers, **how) if entry.analyzed_instance_key.hostname == name)
+def finding(name: str, *servers: Instance, **options: Any) -> ReplicationAnalysis:
+    """Return the finding for one server, which must have one."""
+    return next(
+        entry for entry in findings(*servers, **options) if entry.analyzed_instance_key.hostname == name
+    )

@@ -1,4 +1,4 @@
-"""When the analysis of servers changed: bounded, and silent about those that were always well."""
+"""The log of changes to each server's analysis. It is bounded, and omits servers that never had a problem."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from services.model.instance import CheckOutcome
 from tests.unit.api.memory_node import NOW, R1, R2, M, fleet, master, replica, snapshot
 
 
-def dead() -> tuple[ReplicationAnalysis, ...]:
-    """A dead master, of which alone something is said that is actionable."""
+def dead_master_findings() -> tuple[ReplicationAnalysis, ...]:
+    """Return the findings for a dead master, without those for its replicas."""
     broken = {
         "receiver_state": fleet()[0].receiver_state,
         "last_io_error": "error connecting",
@@ -21,26 +21,28 @@ def dead() -> tuple[ReplicationAnalysis, ...]:
         replica(R2, M, **broken),
     ]
     return tuple(
-        one for one in analyze(snapshot(instances), AnalysisPolicy(), NOW) if one.analyzed_instance_key == M
+        finding
+        for finding in analyze(snapshot(instances), AnalysisPolicy(), NOW)
+        if finding.analyzed_instance_key == M
     )
 
 
-def test_changes_are_noted_once_and_the_end_too() -> None:
-    log, code = AnalysisChangelog(), dead()[0].analysis.value
+def test_each_change_is_logged_once_including_the_return_to_no_problem() -> None:
+    log, code = AnalysisChangelog(), dead_master_findings()[0].analysis.value
     assert code.startswith("DeadMaster")
     log.note((), "1")
-    log.note(dead(), "2")
-    log.note(dead(), "3")
+    log.note(dead_master_findings(), "2")
+    log.note(dead_master_findings(), "3")
     log.note((), "4")
     log.note((), "5")
-    log.note(dead(), "6")
+    log.note(dead_master_findings(), "6")
     assert log.lines() == ((M, (("2", code), ("4", "NoProblem"), ("6", code))),)
 
 
-def test_it_is_bounded() -> None:
+def test_the_changelog_keeps_only_the_newest_lines() -> None:
     log = AnalysisChangelog(lines=3, servers=1)
     for number in range(5):
-        log.note(dead(), f"{number} sick")
+        log.note(dead_master_findings(), f"{number} sick")
         log.note((), f"{number} well")
     ((_, lines),) = log.lines()
     assert [at for at, _ in lines] == ["3 well", "4 sick", "4 well"]

@@ -1,4 +1,4 @@
-"""When a finding may be acted upon: "Evidence" in docs/recovery.md."""
+"""When a finding is actionable: see "Evidence" in docs/recovery.md."""
 
 from __future__ import annotations
 
@@ -25,15 +25,17 @@ from tests.unit.analysis.stories import (
     server,
 )
 
-SILENCES = [outcome for outcome in CheckOutcome if outcome.is_connection_failure]
-ERRORS = [outcome for outcome in CheckOutcome if outcome.has_replied and outcome is not CheckOutcome.OK]
+CONNECTION_FAILURES = [outcome for outcome in CheckOutcome if outcome.is_connection_failure]
+ERROR_REPLIES = [
+    outcome for outcome in CheckOutcome if outcome.has_replied and outcome is not CheckOutcome.OK
+]
 
 
-# A fresh connection that is refused or goes unanswered, and a receiver in a network error
+# A new connection is refused or times out, and an IO thread reports a network error
 
 
-@pytest.mark.parametrize("outcome", SILENCES)
-def test_a_silent_master_with_a_receiver_in_a_network_error_may_be_replaced(outcome: CheckOutcome) -> None:
+@pytest.mark.parametrize("outcome", CONNECTION_FAILURES)
+def test_an_unreachable_master_is_actionable_if_a_replica_has_a_network_error(outcome: CheckOutcome) -> None:
     master = server("m", "", LOST, last_check_outcome=outcome, last_check_error="nobody listens")
     entry = finding("m", master, server("a", "m", CANNOT_CONNECT), server("b", "m", RECEIVER_STOPPED))
     assert entry.actionable
@@ -47,7 +49,7 @@ def test_a_silent_master_with_a_receiver_in_a_network_error_may_be_replaced(outc
 
 
 @pytest.mark.parametrize("outcome", [CheckOutcome.UNRESOLVED, CheckOutcome.NOT_MYSQL])
-def test_other_failures_of_a_check_are_no_evidence(outcome: CheckOutcome) -> None:
+def test_an_unresolved_name_or_a_non_mysql_reply_is_not_evidence(outcome: CheckOutcome) -> None:
     master = server("m", "", LOST, last_check_outcome=outcome)
     entry = finding("m", master, server("a", "m", CANNOT_CONNECT))
     assert entry.analysis.value == "DeadMaster"
@@ -63,7 +65,7 @@ def test_network_errors_are_evidence(errno: int) -> None:
 
 
 @pytest.mark.parametrize("errno", [0, 1040, 1045, 1129, 1130, 1236, 2026, 3159])
-def test_a_receiver_that_was_answered_is_evidence_of_nothing(errno: int) -> None:
+def test_an_io_thread_error_other_than_a_network_error_is_not_evidence(errno: int) -> None:
     entry = finding("m", server("m", "", LOST), server("a", "m", CANNOT_CONNECT, last_io_errno=errno))
     assert entry.analysis.value == "DeadMaster"
     assert not entry.actionable
@@ -71,14 +73,14 @@ def test_a_receiver_that_was_answered_is_evidence_of_nothing(errno: int) -> None
     assert entry.reasons[-2] == format_obstacle(entry.obstacles[-1])
 
 
-@pytest.mark.parametrize("misfortune", [RECEIVER_STOPPED, APPLIER_STOPPED])
-def test_replication_that_somebody_stopped_is_evidence_of_nothing(misfortune: dict[str, Any]) -> None:
-    entry = finding("m", server("m", "", LOST), server("a", "m", misfortune), server("b", "m", misfortune))
+@pytest.mark.parametrize("fault", [RECEIVER_STOPPED, APPLIER_STOPPED])
+def test_manually_stopped_replication_is_not_evidence(fault: dict[str, Any]) -> None:
+    entry = finding("m", server("m", "", LOST), server("a", "m", fault), server("b", "m", fault))
     assert entry.analysis.value == "DeadMaster"
     assert not entry.actionable
 
 
-def test_a_text_counts_only_where_no_number_is_known() -> None:
+def test_the_io_error_text_counts_only_if_the_error_number_is_unknown() -> None:
     text = {
         "last_io_error": "error connecting to master 'repl@m:3306'",
         "receiver_state": ThreadState.STOPPED,
@@ -88,18 +90,18 @@ def test_a_text_counts_only_where_no_number_is_known() -> None:
     assert not finding("m", lost, server("a", "m", text, last_io_errno=0)).actionable
 
 
-def test_a_view_from_before_the_master_was_last_seen_is_no_evidence() -> None:
+def test_a_replica_poll_from_before_the_master_was_last_seen_is_not_evidence() -> None:
     master = server("m", "", LOST, seen_at=NOW - 10)
     stale = server("a", "m", CANNOT_CONNECT, checked_at=NOW - 11, seen_at=NOW - 11)
     entry = finding("m", master, stale)
-    assert entry.analysis.value == "DeadMaster"  # the code is that of orchestrator nevertheless
+    assert entry.analysis.value == "DeadMaster"  # the code is still the one that orchestrator reports
     assert entry.count_replicas_failing_to_connect_to_master == 1
     assert not entry.actionable
     fresh = server("a", "m", CANNOT_CONNECT, checked_at=NOW - 10, seen_at=NOW - 10)
     assert finding("m", master, fresh).actionable
 
 
-def test_a_replica_that_is_lost_itself_is_no_evidence() -> None:
+def test_an_unreachable_replica_is_not_evidence() -> None:
     lost = {**CANNOT_CONNECT, **LOST}
     entry = finding("m", server("m", "", LOST), server("a", "m", lost), server("b", "m", RECEIVER_STOPPED))
     assert entry.analysis.value == "DeadMasterAndSomeReplicas"
@@ -109,7 +111,7 @@ def test_a_replica_that_is_lost_itself_is_no_evidence() -> None:
     ).actionable
 
 
-def test_a_receiver_that_receives_means_alive_though_its_applier_is_stopped() -> None:
+def test_a_connected_io_thread_prevents_recovery_even_if_the_sql_thread_is_stopped() -> None:
     servers = (server("m", "", LOST), server("a", "m", CANNOT_CONNECT), server("b", "m", APPLIER_STOPPED))
     entry = finding("m", *servers)
     assert entry.analysis.value == "DeadMaster"
@@ -119,7 +121,7 @@ def test_a_receiver_that_receives_means_alive_though_its_applier_is_stopped() ->
     assert entry.reasons[-1] == format_obstacle(obstacle)
 
 
-def test_a_failed_witness_stands_for_receivers_that_still_believe() -> None:
+def test_a_failed_witness_overrides_io_threads_that_appear_connected() -> None:
     servers = (server("m", "", LOST), server("a", "m", RECEIVER_STOPPED), server("b", "m", APPLIER_STOPPED))
     assert not finding("m", *servers).actionable
     entry = finding("m", *servers, failed_witnesses={key("m")})
@@ -133,14 +135,14 @@ def test_a_failed_witness_alone_is_not_enough() -> None:
     assert not finding("m", *servers, failed_witnesses={key("m")}).actionable
 
 
-# Any answer means alive
+# Any reply means that the server is up
 
 
-@pytest.mark.parametrize("outcome", ERRORS)
+@pytest.mark.parametrize("outcome", ERROR_REPLIES)
 @pytest.mark.parametrize(
     "replicas", [[], [CANNOT_CONNECT], [RECEIVER_STOPPED, LOST], [LOST], [{"replication_lag_seconds": 99}]]
 )
-def test_a_master_that_answers_with_an_error_is_unreachable_not_dead(
+def test_a_master_that_returns_an_error_is_unreachable_not_dead(
     outcome: CheckOutcome, replicas: list[dict[str, Any]]
 ) -> None:
     master = server(
@@ -154,12 +156,12 @@ def test_a_master_that_answers_with_an_error_is_unreachable_not_dead(
     assert "is up" in entry.description
 
 
-def test_an_answer_does_not_make_noise_about_a_master_with_happy_replicas() -> None:
+def test_a_partly_failed_check_is_not_reported_while_the_replicas_are_healthy() -> None:
     failed = server("m", "", DENIED, last_check_outcome=CheckOutcome.FAILED, last_check_partial_success=True)
     assert codes(failed, server("a", "m")) == {}
 
 
-def test_a_co_master_that_answers_with_an_error_is_unreachable_not_dead() -> None:
+def test_a_co_master_that_returns_an_error_is_unreachable_not_dead() -> None:
     lower = (server("c", "m", RECEIVER_STOPPED), server("r", "m", CANNOT_CONNECT))
     assert codes(server("m", "c", DENIED), *lower)["m"] == "UnreachableCoMaster"
     lost = (server("c", "m", LOST), server("r", "m", LOST))
@@ -167,7 +169,7 @@ def test_a_co_master_that_answers_with_an_error_is_unreachable_not_dead() -> Non
 
 
 @pytest.mark.parametrize("replicas", [[CANNOT_CONNECT], [RECEIVER_STOPPED], [LOST], [RECEIVER_STOPPED, LOST]])
-def test_an_intermediate_master_that_answers_with_an_error_is_unreachable_not_dead(
+def test_an_intermediate_master_that_returns_an_error_is_unreachable_not_dead(
     replicas: list[dict[str, Any]],
 ) -> None:
     lower = [server(f"r{number}", "i", facts) for number, facts in enumerate(replicas)]
@@ -176,7 +178,7 @@ def test_an_intermediate_master_that_answers_with_an_error_is_unreachable_not_de
     }
 
 
-def test_a_group_member_that_answers_keeps_its_code_and_is_left_alone() -> None:
+def test_a_group_member_that_returns_an_error_keeps_its_code_but_is_not_actionable() -> None:
     group = {"replication_group_name": "g", "replication_group_member_state": "ONLINE"}
     primary = server("p", "", DENIED, group, replication_group_member_role="PRIMARY")
     entry = finding("p", primary, server("a", "p", CANNOT_CONNECT))
@@ -185,7 +187,7 @@ def test_a_group_member_that_answers_keeps_its_code_and_is_left_alone() -> None:
     assert any("is reachable" in obstacle for obstacle in entry.obstacles)
 
 
-# Failing to connect: by number where it is known
+# Failing to connect is judged by the error number, if it is known
 
 
 @pytest.mark.parametrize(
@@ -194,7 +196,7 @@ def test_a_group_member_that_answers_keeps_its_code_and_is_left_alone() -> None:
         ({"last_io_errno": 2003}, True),
         ({"last_io_errno": 1045}, True),
         ({"last_io_errno": 1045, "receiver_state": ThreadState.STOPPED}, True),
-        ({"last_io_errno": 4031}, True),  # it is trying, whatever went wrong
+        ({"last_io_errno": 4031}, True),  # it is retrying, whatever the error
         ({"last_io_errno": 1236, "receiver_state": ThreadState.STOPPED}, False),
         ({"last_io_errno": 0}, False),
         ({"last_io_errno": 2003, **APPLIER_STOPPED}, False),
@@ -203,7 +205,9 @@ def test_a_group_member_that_answers_keeps_its_code_and_is_left_alone() -> None:
         ({"last_io_errno": None, "last_io_error": "Fatal error 1236 from source"}, False),
     ],
 )
-def test_failing_to_connect(facts: dict[str, Any], is_failing: bool) -> None:
+def test_failing_to_connect_is_judged_by_thread_states_and_the_io_error(
+    facts: dict[str, Any], is_failing: bool
+) -> None:
     entry = finding("m", server("m", "", LOST), server("a", "m", {**CANNOT_CONNECT, **facts}))
     assert entry.count_replicas_failing_to_connect_to_master == int(is_failing)
 
@@ -211,7 +215,7 @@ def test_failing_to_connect(facts: dict[str, Any], is_failing: bool) -> None:
 # Other problems
 
 
-def test_an_intermediate_master_that_we_see_needs_a_receiver_that_does_not() -> None:
+def test_a_reachable_intermediate_master_is_actionable_only_on_a_replica_network_error() -> None:
     def found(errno: int) -> Any:
         replicas = [server(name, "i", CANNOT_CONNECT, last_io_errno=errno) for name in "ab"]
         seen = {"checked_at": NOW - 2, "seen_at": NOW - 2}
@@ -223,12 +227,12 @@ def test_an_intermediate_master_that_we_see_needs_a_receiver_that_does_not() -> 
         assert entry.actionable is actionable
 
 
-def test_what_its_own_condition_proves_may_be_acted_upon() -> None:
+def test_a_read_only_master_is_actionable_without_evidence_from_replicas() -> None:
     policy = AnalysisPolicy(recover_non_writeable_master=True)
     assert finding("m", server("m", read_only=True), server("a", "m"), policy=policy).actionable
 
 
-def test_what_asks_for_nothing_is_not_actionable_and_gives_no_excuse() -> None:
+def test_a_finding_without_a_recovery_is_not_actionable_and_lists_no_obstacles() -> None:
     entry = finding("m", server("m", "", LOST), server("a", "m"))
     assert entry.analysis.value == "UnreachableMaster"
     assert not entry.actionable
@@ -236,7 +240,7 @@ def test_what_asks_for_nothing_is_not_actionable_and_gives_no_excuse() -> None:
     assert not any(reason.startswith("no recovery started") for reason in entry.reasons)
 
 
-def test_nothing_in_a_fragment_is_acted_upon() -> None:
+def test_a_dead_master_in_a_fragment_is_not_actionable() -> None:
     identity = ClusterIdentity(id="one", master_key=key("new"), deposed=frozenset({key("m")}))
     servers = (server("new"), server("m", "", LOST), server("a", "m", CANNOT_CONNECT))
     assert finding("m", *servers).actionable
@@ -273,15 +277,15 @@ def test_reasons_name_a_few_replicas_of_many() -> None:
     assert reasons[-1].endswith("r03:3306, r04:3306 and 35 more")
 
 
-def test_a_failed_witness_refutes_receivers_that_run() -> None:
-    """A hung master: all its replicas go on believing in it."""
+def test_a_failed_witness_turns_a_hung_master_into_a_dead_master() -> None:
+    """The master hangs, so the IO threads of all its replicas still appear to be connected."""
     silent = {**LOST, "last_check_outcome": CheckOutcome.SILENT}
     servers = (server("m", "", silent), server("a", "m"), server("b", "m"))
     entry = finding("m", *servers)
     assert (entry.analysis.value, entry.actionable) == ("UnreachableMaster", False)
     entry = finding("m", *servers, failed_witnesses={key("m")})
     assert (entry.analysis.value, entry.actionable) == ("DeadMaster", True)
-    assert entry.count_valid_replicating_replicas == 2, "what was seen is told as it was seen"
+    assert entry.count_valid_replicating_replicas == 2, "the counts still show the polled state"
     alive = finding(
         "m", server("m", ""), server("a", "m"), failed_witnesses={key("m")}, include_no_problem=True
     )

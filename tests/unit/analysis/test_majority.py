@@ -1,4 +1,4 @@
-"""What raft members see of a master, and whether that makes it dead."""
+"""The raft members' views of a master, and the vote on whether it is dead."""
 
 from __future__ import annotations
 
@@ -24,15 +24,19 @@ MEMBERS = "abcde"
 REFUSED, OK, SILENT = CheckOutcome.REFUSED, CheckOutcome.OK, CheckOutcome.SILENT
 
 
-def seen(opinion: Opinion) -> MemberView:
+def view_with(opinion: Opinion) -> MemberView:
     outcome = {Opinion.ALIVE: OK, Opinion.UNKNOWN: CheckOutcome.UNRESOLVED}.get(opinion, REFUSED)
     return MemberView(outcome=outcome, reached=0 if opinion is Opinion.BLIND else 2, dialled=2, at="12:00:00")
 
 
 @pytest.mark.parametrize("outcome", list(CheckOutcome))
 @pytest.mark.parametrize(("reached", "dialled"), [(0, 0), (0, 2), (1, 2)])
-def test_what_a_member_saw(outcome: CheckOutcome, reached: int, dialled: int) -> None:
-    """Any answer of the master is life; silence is death only to who reaches a replica, if there is one."""
+def test_a_members_opinion_depends_on_its_checks_of_the_master_and_replicas(
+    outcome: CheckOutcome, reached: int, dialled: int
+) -> None:
+    """Any reply means alive. A failed connection means dead, unless the member tried replicas and reached
+    none.
+    """
     opinion = MemberView(outcome=outcome, reached=reached, dialled=dialled).opinion
     if outcome.has_replied:
         assert opinion is Opinion.ALIVE
@@ -43,7 +47,7 @@ def test_what_a_member_saw(outcome: CheckOutcome, reached: int, dialled: int) ->
 
 
 TABLE = [
-    # members; what each that answered saw: dead? could others still make it so?
+    # number of members, the opinions received, whether the master is dead, whether the vote is still open
     (1, "D", True, False),
     (2, "D", False, True),
     (2, "DD", True, False),
@@ -69,36 +73,42 @@ TABLE = [
     (5, "DDDAA", True, False),
     (5, "DDBUA", False, False),
 ]
-WORDS = {"D": Opinion.DEAD, "A": Opinion.ALIVE, "B": Opinion.BLIND, "U": Opinion.UNKNOWN}
+OPINIONS = {"D": Opinion.DEAD, "A": Opinion.ALIVE, "B": Opinion.BLIND, "U": Opinion.UNKNOWN}
 
 
-@pytest.mark.parametrize(("number", "said", "is_dead", "is_open"), TABLE)
-def test_the_table_of_verdicts(number: int, said: str, is_dead: bool, is_open: bool) -> None:
+@pytest.mark.parametrize(("number", "opinions", "is_dead", "is_open"), TABLE)
+def test_the_verdict_follows_from_the_opinions_received(
+    number: int, opinions: str, is_dead: bool, is_open: bool
+) -> None:
     members = MEMBERS[:number]
-    views = {member: seen(WORDS[word]) for member, word in zip(members, said, strict=False)}
+    views = {member: view_with(OPINIONS[letter]) for member, letter in zip(members, opinions, strict=False)}
     verdict = tally_votes(members, views)
     assert (verdict.is_dead, verdict.is_open) == (is_dead, is_open)
     assert len(verdict.facts) == number
 
 
 def test_only_a_strict_majority_of_all_members_is_enough() -> None:
-    """Of every number of members up to seven, and of everything that they can have seen or left unsaid."""
+    """Try every cluster size up to seven, and every combination of opinions and missing responses."""
     for number in range(1, 8):
         members = "abcdefg"[:number]
-        for said in combinations_with_replacement([None, *Opinion], number):
-            views = {member: seen(saw) for member, saw in zip(members, said, strict=True) if saw is not None}
-            dead = sum(saw is Opinion.DEAD for saw in said)
-            assert tally_votes(members, views).is_dead == (2 * dead > number), said
+        for opinions in combinations_with_replacement([None, *Opinion], number):
+            views = {
+                member: view_with(opinion)
+                for member, opinion in zip(members, opinions, strict=True)
+                if opinion is not None
+            }
+            dead = sum(opinion is Opinion.DEAD for opinion in opinions)
+            assert tally_votes(members, views).is_dead == (2 * dead > number), opinions
 
 
-def test_who_is_no_member_has_no_voice() -> None:
-    views = {name: seen(Opinion.DEAD) for name in ("a", "stranger", "another")}
+def test_votes_of_non_members_are_ignored() -> None:
+    views = {name: view_with(Opinion.DEAD) for name in ("a", "stranger", "another")}
     verdict = tally_votes("abc", views)
     assert not verdict.is_dead
     assert not any("stranger" in fact for fact in verdict.facts)
 
 
-def test_the_facts_say_who_saw_what_and_when() -> None:
+def test_the_facts_list_each_members_observation_and_its_time() -> None:
     views = {
         "a": MemberView(outcome=REFUSED, error="nobody listens", reached=1, dialled=2, at="10:00:01"),
         "b": MemberView(outcome=OK, at="10:00:02"),
@@ -113,25 +123,25 @@ def test_the_facts_say_who_saw_what_and_when() -> None:
 # The finding
 
 
-def _found(*, replica: dict[str, object], disputed: bool) -> ReplicationAnalysis:
+def _master_finding(*, replica: dict[str, object], disputed: bool) -> ReplicationAnalysis:
     servers = server("m", "", LOST), server("a", "m", replica)
     (entry,) = (
-        one
-        for one in analyze(
+        finding
+        for finding in analyze(
             derive(servers, (), TreePolicy(), NOW),
             AnalysisPolicy(),
             NOW,
             disputed={key("m"): ("b reports alive",)} if disputed else {},
         )
-        if one.analyzed_instance_key == key("m")
+        if finding.analyzed_instance_key == key("m")
     )
     return entry
 
 
-def test_a_disputed_master_is_not_acted_upon_and_says_who_saw_what() -> None:
-    entry = _found(replica=CANNOT_CONNECT, disputed=False)
+def test_a_disputed_master_is_not_actionable_and_the_finding_lists_the_votes() -> None:
+    entry = _master_finding(replica=CANNOT_CONNECT, disputed=False)
     assert (entry.analysis.value, entry.actionable) == ("DeadMaster", True)
-    entry = _found(replica=CANNOT_CONNECT, disputed=True)
+    entry = _master_finding(replica=CANNOT_CONNECT, disputed=True)
     assert (entry.analysis.value, entry.actionable) == ("DisputedMaster", False)
     assert (entry.recovery, entry.is_detected) == (RecoveryKind.NONE, True)
     assert mentions(entry.description, "DeadMaster", "this node")
@@ -139,6 +149,6 @@ def test_a_disputed_master_is_not_acted_upon_and_says_who_saw_what() -> None:
     assert "b reports alive" in entry.reasons
 
 
-def test_a_dispute_is_about_death_only() -> None:
-    entry = _found(replica={}, disputed=True)
+def test_a_dispute_does_not_change_an_unreachable_master_finding() -> None:
+    entry = _master_finding(replica={}, disputed=True)
     assert entry.analysis.value == "UnreachableMaster"

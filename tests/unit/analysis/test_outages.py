@@ -1,4 +1,4 @@
-"""A dead master of an imperfect cluster is acted upon; any other outage names the command that ends it."""
+"""A dead master of an imperfect cluster is actionable. Other outages name the command that ends them."""
 
 from __future__ import annotations
 

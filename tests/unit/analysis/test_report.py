@@ -1,4 +1,4 @@
-"""What is reported, in which order, with which facts."""
+"""The analysis report: which servers it lists, in which order, and with which details."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ from tests.unit.analysis.stories import (
 )
 
 
-def listed(*servers: Any, **how: Any) -> list[str]:
-    return [entry.analyzed_instance_key.hostname for entry in findings(*servers, **how)]
+def listed(*servers: Any, **options: Any) -> list[str]:
+    return [entry.analyzed_instance_key.hostname for entry in findings(*servers, **options)]
 
 
-def test_only_servers_with_something_to_tell_are_listed() -> None:
+def test_only_servers_with_findings_are_listed_by_default() -> None:
     servers = (server("m"), server("a", "m"), server("b", "a"))
     assert listed(*servers) == []
     assert listed(*servers, include_no_problem=True) == ["m", "a"]
@@ -42,7 +42,7 @@ def test_servers_without_replicas_are_left_out_unless_they_look_faulty() -> None
     assert listed(*servers, include_no_problem=True, policy=everything) == ["m", "a", "b", "c"]
 
 
-def test_reduction_drops_a_lone_master_however_its_semi_sync_is() -> None:
+def test_a_lone_semi_sync_master_is_listed_only_without_reduce_analysis_count() -> None:
     lone = server(
         "m", semi_sync_master_enabled=True, semi_sync_master_status=True, semi_sync_master_wait_count=1
     )
@@ -57,7 +57,7 @@ def test_ignored_hosts_are_dropped() -> None:
     assert listed(server("m", "", LOST), server("n", "", LOST), policy=policy) == ["n"]
 
 
-def test_order_masters_then_tops_then_by_number_of_replicas() -> None:
+def test_findings_are_ordered_by_role_then_depth_then_number_of_replicas() -> None:
     servers = (
         server("z", "", LOST),
         server("y", "", LOST),
@@ -72,7 +72,7 @@ def test_order_masters_then_tops_then_by_number_of_replicas() -> None:
     assert listed(*servers) == ["x", "y", "z", "c", "x1"]
 
 
-def test_downtime_of_the_server_itself_makes_it_skippable() -> None:
+def test_a_finding_on_a_downtimed_server_is_skippable() -> None:
     entry = finding("m", server("m", "", LOST, is_downtimed=True), server("a", "m", RECEIVER_STOPPED))
     assert (entry.is_downtimed, entry.skippable_due_to_downtime, entry.is_replicas_downtimed) == (
         True,
@@ -95,7 +95,7 @@ def test_downtime_of_the_server_itself_makes_it_skippable() -> None:
         ("AllIntermediateMasterReplicasNotReplicating", {}, {}, [RECEIVER_STOPPED]),
     ],
 )
-def test_codes_that_are_skippable_while_all_replicas_are_downtimed(
+def test_replica_related_codes_are_skippable_only_while_all_replicas_are_downtimed(
     code: str, m: dict[str, Any], i: dict[str, Any] | None, replicas: list[dict[str, Any]]
 ) -> None:
     upper = [server("m", "", m)] + ([] if i is None else [server("i", "m", i), server("n", "m")])
@@ -125,7 +125,7 @@ def test_a_dead_master_is_not_skipped_for_its_replicas_downtime() -> None:
 
 
 @pytest.mark.parametrize("end", ["2026-11-22T20:46:24Z", "2026-11-22 20:46:24"])
-def test_the_rest_of_a_downtime_is_told_with_the_references_sign(end: str) -> None:
+def test_seconds_after_downtime_is_negative_until_the_downtime_ends(end: str) -> None:
     lost = server("m", "", LOST, is_downtimed=True, downtime_end_timestamp=end)
     ends_at = 1795380384  # 2026-11-22 20:46:24 UTC
     assert seconds_after_downtime(finding("m", lost), ends_at - 60.0) == -60
@@ -133,7 +133,7 @@ def test_the_rest_of_a_downtime_is_told_with_the_references_sign(end: str) -> No
     assert seconds_after_downtime(finding("m", server("m", "", LOST)), ends_at) == 0
 
 
-def test_counts_and_facts() -> None:
+def test_a_finding_carries_the_replica_counts_and_server_details() -> None:
     master = server(
         "m",
         "",
@@ -177,7 +177,7 @@ def test_counts_and_facts() -> None:
     assert (entry.is_master, entry.last_check_valid, entry.last_check_partial_success) == (True, False, False)
 
 
-def test_the_cluster_is_told_with_its_automation() -> None:
+def test_a_finding_carries_the_cluster_details_and_automation_flags() -> None:
     identity = ClusterIdentity(id="one", master_key=key("m"), alias="shop")
     policy = AnalysisPolicy(
         recovers_master=lambda name, alias: (name, alias) == ("m:3306", "shop"),
@@ -201,7 +201,7 @@ def test_a_server_that_was_never_checked_is_neither_analysed_nor_counted() -> No
     assert (entry.analysis.value, entry.replicas) == ("DeadMaster", (key("b"),))
 
 
-def test_a_late_poll_says_nothing_about_a_server() -> None:
+def test_an_overdue_poll_does_not_make_a_master_dead() -> None:
     servers = [server("a", "m", RECEIVER_STOPPED), server("b", "m", RECEIVER_STOPPED)]
     entry = finding("m", server("m", checked_at=NOW - 600), *servers)
     assert entry.analysis.value == "AllMasterReplicasNotReplicating"
@@ -213,6 +213,6 @@ def test_a_server_that_was_never_polled_successfully_is_a_finding_only_if_it_has
     assert codes(unread, server("a", "m", CANNOT_CONNECT))["m"] == "DeadMaster"
 
 
-def test_an_entry_travels_between_processes() -> None:
+def test_a_finding_survives_pickling() -> None:
     entry = finding("m", server("m", "", LOST))
     assert pickle.loads(pickle.dumps(entry)) == entry

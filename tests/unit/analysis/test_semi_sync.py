@@ -1,4 +1,4 @@
-"""What lets a cluster lose writes is a finding that names the setting."""
+"""A semi-sync setting that lets a cluster lose writes is reported by name."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ LOSSLESS = {
     "semi_sync_master_wait_count": 1,
     "semi_sync_master_clients": 2,
 }
-WILLING = {"semi_sync_replica_enabled": True}
+SEMI_SYNC_REPLICA = {"semi_sync_replica_enabled": True}
 
 
 def replicas(**facts: Any) -> tuple[Any, Any]:
     return server("a", "m", facts), server("b", "m", facts)
 
 
-def gap(*servers: Any) -> str:
+def warning_text(*servers: Any) -> str:
     entry = finding("m", *servers)
     (reason,) = (text for code, text in entry.advice if code.value == CODE)
     assert entry.reasons.count(reason) == 1
@@ -34,27 +34,27 @@ def gap(*servers: Any) -> str:
 
 
 def test_a_lossless_cluster_and_an_asynchronous_one_have_no_finding() -> None:
-    assert structure(server("m", "", LOSSLESS), *replicas(**WILLING)) == {}
+    assert structure(server("m", "", LOSSLESS), *replicas(**SEMI_SYNC_REPLICA)) == {}
     assert structure(server("m"), *replicas()) == {}
 
 
-def test_semi_sync_that_is_on_at_the_replicas_and_off_at_the_master() -> None:
-    """As after a restart of a master on which it was switched on at run time."""
-    servers = server("m", semi_sync_master_new_names=True), *replicas(**WILLING)
+def test_semi_sync_enabled_on_replicas_but_not_on_the_master_is_reported() -> None:
+    """This is the state after restarting a master on which semi-sync was only enabled at run time."""
+    servers = server("m", semi_sync_master_new_names=True), *replicas(**SEMI_SYNC_REPLICA)
     assert structure(*servers) == {"m": [CODE]}
     assert mentions(
-        gap(*servers),
+        warning_text(*servers),
         "m:3306",
         "rpl_semi_sync_source_enabled",
         "OFF",
         "2 replicas",
         "SET GLOBAL rpl_semi_sync_source_enabled = ON",
     )
-    assert finding("m", *servers).description == gap(*servers), "there is no problem that is worse"
+    assert finding("m", *servers).description == warning_text(*servers), "there is no problem that is worse"
 
 
 @pytest.mark.parametrize(
-    ("setting", "said", "mend"),
+    ("setting", "problem", "fix"),
     [
         ({"semi_sync_master_timeout_ms": 10_000}, "timeout is 10000 ms", "timeout = 4294967295"),
         ({"semi_sync_master_wait_point": "AFTER_COMMIT"}, "wait_point is AFTER_COMMIT", "= 'AFTER_SYNC'"),
@@ -67,12 +67,12 @@ def test_semi_sync_that_is_on_at_the_replicas_and_off_at_the_master() -> None:
         ),
     ],
 )
-def test_each_setting_that_falls_short_is_named_with_its_mend(
-    setting: dict[str, Any], said: str, mend: str
+def test_each_setting_that_is_not_lossless_is_named_with_its_fix(
+    setting: dict[str, Any], problem: str, fix: str
 ) -> None:
-    text = gap(server("m", "", {**LOSSLESS, **setting}), *replicas(**WILLING))
-    assert said in text
-    assert mend in text
+    text = warning_text(server("m", "", {**LOSSLESS, **setting}), *replicas(**SEMI_SYNC_REPLICA))
+    assert problem in text
+    assert fix in text
 
 
 @pytest.mark.parametrize(
@@ -80,9 +80,9 @@ def test_each_setting_that_falls_short_is_named_with_its_mend(
 )
 def test_the_advice_fits_version_and_plugin(version: str, scope: str) -> None:
     old = {"semi_sync_master_new_names": False, "semi_sync_master_wait_point": "AFTER_COMMIT"}
-    text = gap(server("m", "", {**LOSSLESS, **old}, version=version), *replicas(**WILLING))
+    text = warning_text(server("m", "", {**LOSSLESS, **old}, version=version), *replicas(**SEMI_SYNC_REPLICA))
     assert f"SET {scope} rpl_semi_sync_master_wait_point = 'AFTER_SYNC'" in text
 
 
-def test_of_a_master_that_cannot_be_read_nothing_is_said() -> None:
-    assert CODE not in str(structure(server("m", "", LOST), *replicas(**WILLING)))
+def test_an_unreachable_master_gets_no_semi_sync_warning() -> None:
+    assert CODE not in str(structure(server("m", "", LOST), *replicas(**SEMI_SYNC_REPLICA)))

@@ -1,4 +1,4 @@
-"""Each server that cannot return by itself has a finding with a command that its state allows."""
+"""Each server that cannot rejoin on its own has a finding, with a command that works in its state."""
 
 from __future__ import annotations
 
@@ -22,19 +22,21 @@ _REFUSED = {**RECEIVER_STOPPED, "last_io_errno": 1236}
 _REBUILD, _REJOIN, _START = "rebuild -i a:3306 --confirm", "rejoin -i a:3306", "start-replica -i a:3306"
 
 
-def _has(numbers: str) -> dict[str, Any]:
+def _executed(numbers: str) -> dict[str, Any]:
     return {"executed_gtid_set": f"{_UUID}:{numbers}"}
 
 
 def _master(*facts: dict[str, Any], has_left: bool = False) -> Instance:
     members = Member(key=key("a"), server_uuid="a", has_left=has_left), Member(key=key("m"), role=Role.MASTER)
     record = Membership(master=key("m"), members=members, writes=WriteState.WRITABLE, gtid_set=f"{_UUID}:1-5")
-    return server("m", "", _has("1-5"), *facts, membership=record)
+    return server("m", "", _executed("1-5"), *facts, membership=record)
 
 
 def _commands(name: str, *servers: Instance) -> list[str]:
     found = findings(*servers, identities=(_IDENTITY,))
-    reasons = [text for one in found if one.analyzed_instance_key == key(name) for text in one.reasons]
+    reasons = [
+        text for finding in found if finding.analyzed_instance_key == key(name) for text in finding.reasons
+    ]
     return re.findall(r"`orchestray -c ([^`]+)`", " ".join(reasons))
 
 
@@ -51,7 +53,7 @@ def _commands(name: str, *servers: Instance) -> list[str]:
 def test_a_lost_replica_is_told_to_rejoin_only_if_it_can(
     source: str, has: str, purged: str, command: str
 ) -> None:
-    replica = server("a", source, _LEFT_BEHIND, _has(has))
+    replica = server("a", source, _LEFT_BEHIND, _executed(has))
     assert _commands("a", _master({"gtid_purged": purged}), server("old", "", LOST), replica) == [command]
 
 
@@ -63,17 +65,17 @@ def test_a_managed_replica_that_is_stopped_with_a_failed_applier_is_reported() -
     assert not _commands("a", master, healthy, server("a", "m", *stopped))
 
 
-def test_a_replica_that_its_source_refuses_can_be_rebuilt() -> None:
-    assert _commands("a", _master(), server("a", "m", _REFUSED, _has("1-6"))) == [_REBUILD]
-    assert _commands("a", _master(), server("a", "m", _REFUSED, _has("1-5"))) == [_START, _REBUILD]
+def test_a_replica_with_error_1236_is_advised_to_rebuild() -> None:
+    assert _commands("a", _master(), server("a", "m", _REFUSED, _executed("1-6"))) == [_REBUILD]
+    assert _commands("a", _master(), server("a", "m", _REFUSED, _executed("1-5"))) == [_START, _REBUILD]
 
 
-def test_a_replica_that_may_replace_its_master_is_not_to_be_rebuilt() -> None:
-    assert not _commands("a", _master({"read_only": True}), server("a", "m", _REFUSED, _has("1-6")))
+def test_a_replica_that_may_replace_its_master_is_not_advised_to_rebuild() -> None:
+    assert not _commands("a", _master({"read_only": True}), server("a", "m", _REFUSED, _executed("1-6")))
 
 
 def test_the_only_replica_with_a_failed_sql_thread_can_be_rebuilt() -> None:
-    broken = server("a", "m", APPLIER_STOPPED, _has("1-5"), last_sql_error="Duplicate entry")
+    broken = server("a", "m", APPLIER_STOPPED, _executed("1-5"), last_sql_error="Duplicate entry")
     assert _commands("m", _master(), broken) == [_START, _REBUILD]
 
 
@@ -81,8 +83,8 @@ def test_the_only_replica_with_a_failed_sql_thread_can_be_rebuilt() -> None:
     ("has", "first"),
     [("1-5", "relocate-replicas -i a:3306 -d m:3306"), ("1-6", "rebuild -i b:3306 --confirm")],
 )
-def test_a_server_with_replicas_is_rebuilt_after_them(has: str, first: str) -> None:
-    servers = _master(), server("a", "m", _REFUSED, _has("1-6")), server("b", "a", _has(has))
+def test_the_advice_handles_a_servers_replicas_before_rebuilding_it(has: str, first: str) -> None:
+    servers = _master(), server("a", "m", _REFUSED, _executed("1-6")), server("b", "a", _executed(has))
     assert _commands("a", *servers) == [_REBUILD, first]
 
 
@@ -93,7 +95,7 @@ def test_the_target_of_a_failed_rebuild_is_a_finding(state: dict[str, Any]) -> N
 
 
 def test_a_detached_replica_of_an_asynchronous_master_is_named_until_it_is_released() -> None:
-    detached = server("a", "", _has("1-3"), read_only=True, server_uuid="a")
+    detached = server("a", "", _executed("1-3"), read_only=True, server_uuid="a")
     assert _commands("m", _master(), detached) == [_REJOIN]
     assert _commands("m", _master({"gtid_purged": f"{_UUID}:1-4"}), detached) == [_REBUILD]
     assert not _commands("m", _master(has_left=True), detached)
@@ -101,7 +103,7 @@ def test_a_detached_replica_of_an_asynchronous_master_is_named_until_it_is_relea
 
 def test_a_deposed_master_is_named_while_no_replica_works() -> None:
     stopped = server("a", "m", RECEIVER_STOPPED)
-    for has, command in ((_has("1-3"), "rejoin -i old:3306"), ({}, "rebuild -i old:3306 --confirm")):
+    for has, command in ((_executed("1-3"), "rejoin -i old:3306"), ({}, "rebuild -i old:3306 --confirm")):
         assert _commands("old", _master(), stopped, server("old", "", has, read_only=True)) == [command]
 
 
@@ -114,8 +116,8 @@ def test_a_successor_that_still_has_its_channel_is_told_to_remove_it() -> None:
     assert not _commands("m", successor, server("old", "", old))
 
 
-def test_what_a_master_wrote_after_its_last_poll_is_no_reason_for_a_rebuild() -> None:
-    detached = server("a", "", _has("1-6"), read_only=True, server_uuid="a")
+def test_writes_after_the_masters_last_poll_do_not_cause_rebuild_advice() -> None:
+    detached = server("a", "", _executed("1-6"), read_only=True, server_uuid="a")
     blocked = {**LOST, "last_check_outcome": CheckOutcome.SILENT}
     assert _commands("m", _master(blocked, LOSSLESS, {"server_uuid": _UUID}), detached) == [_REJOIN]
 
@@ -130,5 +132,5 @@ def test_what_a_master_wrote_after_its_last_poll_is_no_reason_for_a_rebuild() ->
     ],
 )
 def test_a_dead_master_without_replicas_names_a_member_that_can_continue(member, commands) -> None:
-    detached = server("a", "", _has("1-3"), member, read_only=True, server_uuid="a")
+    detached = server("a", "", _executed("1-3"), member, read_only=True, server_uuid="a")
     assert _commands("m", _master(LOST, LOSSLESS), detached) == commands

@@ -1,7 +1,7 @@
-"""The table of problems against a transcript of orchestrator's conditions, over all small situations.
+"""Compare the table of problems with a transcript of orchestrator's conditions, in all small topologies.
 
-The transcript uses these letters: M master, C co-master, V last check valid, PS partial
-success, n replicas, v valid, r replicating, f failing to connect, l lagging, d delayed.
+The transcript uses these letters: M master, C co-master, V last check valid, PS partial success, n replicas,
+v valid, r replicating, f failing to connect, l lagging, d delayed.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ TRANSCRIPT = tuple(
 
 Situation = dict[str, Any]
 
-QUIET: Situation = {
+DEFAULTS: Situation = {
     "semi_enabled": False,
     "semi_status": False,
     "wait": 0,
@@ -88,8 +88,8 @@ def replica_counts(most: int) -> Iterator[Situation]:
                     yield {"n": n, "v": v, "r": r, "f": f, "l": l, "d": d}
 
 
-def surroundings() -> Iterator[Situation]:
-    """Whatever else a row may look at, one concern at a time."""
+def other_inputs() -> Iterator[Situation]:
+    """Yield the values of the remaining inputs, varying one group of related inputs at a time."""
     flags = (False, True)
     for enabled, status, stale, exact in product(flags, flags, flags, flags):
         for wait, clients in ((0, 0), (0, 1), (1, 0), (1, 1), (1, 2)):
@@ -101,8 +101,8 @@ def surroundings() -> Iterator[Situation]:
                 "wait": wait,
                 "clients": clients,
             }
-    for mend, read_only in product(flags, flags):
-        yield {"mend": mend, "read_only": read_only}
+    for repairs, read_only in product(flags, flags):
+        yield {"mend": repairs, "read_only": read_only}
     for binlog_server, depth, failing in product(flags, (0, 1, 2), flags):
         yield {"binlog_server": binlog_server, "depth": depth, "failing": failing}
 
@@ -111,9 +111,9 @@ def situations() -> Iterator[Situation]:
     flags = (False, True)
     roles = [{"M": m, "C": c, "V": v, "PS": ps} for m, c, v, ps in product(flags, flags, flags, flags)]
     for role, counts in product(roles, replica_counts(2)):
-        yield QUIET | role | counts
-    for role, counts, surrounding in product(roles, replica_counts(1), surroundings()):
-        yield QUIET | role | counts | surrounding
+        yield DEFAULTS | role | counts
+    for role, counts, inputs in product(roles, replica_counts(1), other_inputs()):
+        yield DEFAULTS | role | counts | inputs
 
 
 def facts_of(situation: Situation, base: Facts) -> Facts:
@@ -147,13 +147,13 @@ def facts_of(situation: Situation, base: Facts) -> Facts:
     )
 
 
-def test_every_small_situation_has_the_code_of_the_reference() -> None:
+def test_every_small_situation_gets_the_same_code_as_in_orchestrator() -> None:
     base = collect_facts(server("m"), (), AnalysisPolicy())
-    met = set()
+    matched = set()
     for situation in situations():
         expected = next(
             (code for code, condition in TRANSCRIPT if eval(condition, {}, situation)), "NoProblem"
         )
         assert match_problem(facts_of(situation, base)).code.value == expected, situation
-        met.add(expected)
-    assert met == {code for code, _ in TRANSCRIPT} | {"NoProblem"}
+        matched.add(expected)
+    assert matched == {code for code, _ in TRANSCRIPT} | {"NoProblem"}
