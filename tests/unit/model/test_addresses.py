@@ -10,18 +10,18 @@ from services.model.addresses import is_address, is_loopback
 @pytest.mark.parametrize(
     "host", ["127.0.0.1", "127.9.9.9", "::1", "::ffff:127.0.0.1", "localhost", "LocalHost"]
 )
-def test_only_this_host_is_behind_it(host: str) -> None:
+def test_loopback_names_and_addresses_are_recognized(host: str) -> None:
     assert is_loopback(host)
 
 
 @pytest.mark.parametrize(
     "host", ["", "0.0.0.0", "::", "10.0.0.1", "::ffff:10.0.0.1", "localhost.example.com", "db1"]
 )
-def test_another_host_may_be_behind_it(host: str) -> None:
+def test_other_names_and_addresses_are_not_loopback(host: str) -> None:
     assert not is_loopback(host)
 
 
-def test_addresses_and_names() -> None:
+def test_ip_addresses_are_distinguished_from_host_names() -> None:
     assert [is_address(host) for host in ("10.0.0.1", "fe80::1", "db1", "10.0.0.", "")] == [
         True,
         True,

@@ -1,4 +1,4 @@
-"""Which cluster has an alias that several suggest."""
+"""Which cluster gets an alias when several clusters suggest the same one."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from services.model.topology.tree import ClusterIdentity, Topology, TreePolicy, 
 from tests.unit.model.test_tree import NOW, key, server, tree
 
 
-def has(cluster: str, master: str, alias: str = "", **facts: Any) -> ClusterIdentity:
-    """A cluster that has the alias now."""
+def identity(cluster: str, master: str, alias: str = "", **facts: Any) -> ClusterIdentity:
+    """Build the identity of a cluster that currently holds the alias."""
     return ClusterIdentity(id=cluster, master_key=key(master), current_alias=alias, **facts)
 
 
@@ -24,7 +24,11 @@ def aliases(topology: Topology) -> dict[str, str]:
 
 
 def contested(topology: Topology) -> dict[str, str]:
-    return {one.master_key.hostname: one.contested_alias for one in topology.clusters if one.contested_alias}
+    return {
+        cluster.master_key.hostname: cluster.contested_alias
+        for cluster in topology.clusters
+        if cluster.contested_alias
+    }
 
 
 DEAD = {"last_check_outcome": CheckOutcome.REFUSED}
@@ -40,23 +44,23 @@ def test_an_alias_stays_with_the_cluster_that_has_it_when_its_master_dies() -> N
             ("b2", "b1", {}),
         )
     ]
-    topology = tree(*servers, identities=(has("a", "a1", "shop"), has("b", "b1")))
+    topology = tree(*servers, identities=(identity("a", "a1", "shop"), identity("b", "b1")))
     assert aliases(topology) == {"a1": "shop", "b1": "b1"}
     assert contested(topology) == {"b1": "shop"}
 
 
-def test_it_goes_with_the_promoted_master() -> None:
+def test_an_alias_follows_the_promoted_master() -> None:
     old = server("a1", suggested_cluster_alias="shop", **DEAD)
     new, other = (server(name, suggested_cluster_alias="shop") for name in ("a2", "b1"))
-    promoted = has("a", "a2", "shop", deposed=frozenset({key("a1")}))
-    topology = tree(old, new, other, identities=(promoted, has("b", "b1")))
+    promoted = identity("a", "a2", "shop", deposed=frozenset({key("a1")}))
+    topology = tree(old, new, other, identities=(promoted, identity("b", "b1")))
     assert aliases(topology) == {"a1": "a1", "a2": "shop", "b1": "b1"}
     assert contested(topology) == {"b1": "shop"}, "what is left under the old master is no other cluster"
 
 
-def test_an_alias_by_name_goes_with_the_new_master_too() -> None:
+def test_an_alias_from_a_name_pattern_also_follows_the_promoted_master() -> None:
     by_name = (("^shop", "shop"), ("^till", "till"))
-    promoted = has("one", "till-1", "shop", deposed=frozenset({key("shop-1")}))
+    promoted = identity("one", "till-1", "shop", deposed=frozenset({key("shop-1")}))
     servers = (server("shop-1"), server("till-1"), server("till-9"))
     policy = TreePolicy(aliases_by_name=by_name)
     topology = derive(servers, (promoted,), policy, NOW)
@@ -65,8 +69,8 @@ def test_an_alias_by_name_goes_with_the_new_master_too() -> None:
     assert aliases(derive(servers, (promoted,), configured_anew, NOW))["till-1"] == "counter"
 
 
-def test_of_two_sources_of_a_replica_that_has_the_alias_which_suggests_it() -> None:
-    """The replica repeats the alias of ``shop-1`` in the tree of ``till-1``, which has more replicas."""
+def test_a_multi_source_replica_does_not_carry_an_alias_to_its_other_source() -> None:
+    """The replica also suggests ``shop-1``'s alias in the tree of ``till-1``, which has more replicas."""
     both = server(
         "both",
         "till-1",
@@ -75,24 +79,24 @@ def test_of_two_sources_of_a_replica_that_has_the_alias_which_suggests_it() -> N
         channels=tuple(Channel(name=name, master_key=key(name)) for name in ("shop-1", "till-1")),
     )
     servers = (server("shop-1", suggested_cluster_alias="shop"), server("till-1"), both)
-    for alias in ("", "shop"):  # also if the other tree was discovered first, and got it
-        topology = tree(*servers, identities=(has("t", "till-1", alias), has("s", "shop-1")))
+    for alias in ("", "shop"):  # even if the other tree was discovered first and took the alias
+        topology = tree(*servers, identities=(identity("t", "till-1", alias), identity("s", "shop-1")))
         cluster = find_cluster(topology, "shop")
         assert cluster is not None
         assert cluster.master_key == key("shop-1")
-        assert contested(topology) == {}, "nothing is to be mended"
+        assert contested(topology) == {}, "there is no conflict to fix"
 
 
-def test_it_stays_while_nothing_can_be_read_and_ends_when_the_master_suggests_none() -> None:
-    identities = (has("a", "a1", "shop"),)
+def test_an_alias_survives_a_dead_master_but_ends_when_the_master_suggests_none() -> None:
+    identities = (identity("a", "a1", "shop"),)
     assert aliases(tree(server("a1", **DEAD), identities=identities)) == {"a1": "shop"}
     assert aliases(tree(server("a1"), identities=identities)) == {"a1": "a1"}
 
 
-def test_a_person_may_give_it_to_another_cluster() -> None:
+def test_an_operator_can_assign_an_alias_to_another_cluster() -> None:
     servers = (server("a1", suggested_cluster_alias="shop"), server("b1"))
     given_to_b = ClusterIdentity(id="b", master_key=key("b1"), alias="shop")
-    topology = tree(*servers, identities=(has("a", "a1", "shop"), given_to_b))
+    topology = tree(*servers, identities=(identity("a", "a1", "shop"), given_to_b))
     assert aliases(topology) == {"a1": "a1", "b1": "shop"}
 
 
@@ -110,12 +114,14 @@ FLEETS = st.lists(
 
 
 @given(FLEETS, FLEETS)
-def test_no_alias_is_given_twice_and_none_moves(before: list[Any], after: list[Any]) -> None:
-    """Whatever happens to the others, a cluster that still suggests its alias keeps it."""
+def test_no_alias_is_assigned_twice_or_taken_from_a_cluster_that_still_suggests_it(
+    before: list[Any], after: list[Any]
+) -> None:
+    """A cluster that still suggests its alias keeps it, whatever happens to the other clusters."""
     names = [f"m{number}" for number in range(6)]
     first = tree(*(server(name, **facts) for name, facts in zip(names, before, strict=False)))
     had = {name: "" if alias == name else alias for name, alias in aliases(first).items()}
-    identities = tuple(has(name, name, had.get(name, "")) for name in names)
+    identities = tuple(identity(name, name, had.get(name, "")) for name in names)
     second = tree(
         *(server(name, **facts) for name, facts in zip(names, after, strict=False)), identities=identities
     )

@@ -1,4 +1,4 @@
-"""Logs of changes, and deadlines."""
+"""The topology's change logs and deadlines."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from services.model.topology.deadlines import Deadlines
 A, B, C = (InstanceKey(name, 1) for name in "abc")
 
 
-def test_a_reader_gets_what_has_changed_since_it_last_looked() -> None:
+def test_since_returns_the_changes_after_a_given_number() -> None:
     log: ChangeLog[str] = ChangeLog()
     log.note("ab")
     seen = log.number
@@ -22,7 +22,7 @@ def test_a_reader_gets_what_has_changed_since_it_last_looked() -> None:
     assert log.since(log.number) == []
 
 
-def test_for_a_reader_that_comes_too_late_it_is_not_known() -> None:
+def test_since_returns_none_if_the_changes_were_already_dropped() -> None:
     log: ChangeLog[int] = ChangeLog(limit=3)
     for number in range(6):
         log.note([number])
@@ -30,11 +30,11 @@ def test_for_a_reader_that_comes_too_late_it_is_not_known() -> None:
     assert log.since(3) == [5, 4, 3]
 
 
-def test_what_is_due_is_found_whatever_was_set_before() -> None:
-    chance, deadlines, wanted = random.Random(5), Deadlines(), dict[InstanceKey, float]()
+def test_take_due_returns_exactly_the_keys_whose_deadline_has_passed() -> None:
+    rng, deadlines, wanted = random.Random(5), Deadlines(), dict[InstanceKey, float]()
     for now in range(2000):
-        key = chance.choice((A, B, C))
-        at = chance.choice((None, now + chance.uniform(0.0, 9.0)))
+        key = rng.choice((A, B, C))
+        at = rng.choice((None, now + rng.uniform(0.0, 9.0)))
         deadlines.set(key, at)
         wanted.pop(key, None)
         if at is not None:

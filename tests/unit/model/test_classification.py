@@ -1,4 +1,4 @@
-"""Location and promotion rule of a server, by queries and by its host name."""
+"""Deriving a server's location and promotion rule from queries and from its host name."""
 
 from __future__ import annotations
 
@@ -17,25 +17,25 @@ def test_a_pattern_takes_the_first_group_from_the_host_name() -> None:
     assert (found.data_center, found.region, found.physical_environment) == ("east", "7", "")
 
 
-def test_what_matches_nothing_stands_nowhere() -> None:
+def test_a_host_name_that_matches_no_pattern_has_no_data_center() -> None:
     assert apply_classification(Instance(key=InstanceKey("10.0.0.1", 3306)), BY_NAME).data_center == ""
 
 
-def test_what_a_query_returned_goes_before_the_pattern_and_stays() -> None:
-    asked = ClassificationPolicy(data_center=BY_NAME.data_center, queried=frozenset({"data_center"}))
-    assert apply_classification(SERVER, asked).data_center == "east", "nothing told yet"
-    told = Instance(key=SERVER.key, data_center="west")
-    assert apply_classification(told, asked) is told
+def test_a_query_result_overrides_the_pattern() -> None:
+    policy = ClassificationPolicy(data_center=BY_NAME.data_center, queried=frozenset({"data_center"}))
+    assert apply_classification(SERVER, policy).data_center == "east", "no query result yet"
+    queried_server = Instance(key=SERVER.key, data_center="west")
+    assert apply_classification(queried_server, policy) is queried_server
 
 
-def test_a_place_that_nothing_tells_any_more_is_forgotten() -> None:
+def test_a_data_center_is_cleared_when_no_pattern_or_query_supplies_it() -> None:
     assert (
         apply_classification(Instance(key=SERVER.key, data_center="west"), ClassificationPolicy()).data_center
         == ""
     )
 
 
-def test_a_rule_that_a_query_returned_makes_a_candidate() -> None:
+def test_a_queried_promotion_rule_makes_a_server_a_candidate() -> None:
     policy = ClassificationPolicy(queried=frozenset({"detected_promotion_rule"}))
-    told = apply_classification(Instance(key=SERVER.key, detected_promotion_rule="prefer"), policy)
-    assert (told.promotion_rule, told.is_candidate) == ("prefer", True)
+    queried_server = apply_classification(Instance(key=SERVER.key, detected_promotion_rule="prefer"), policy)
+    assert (queried_server.promotion_rule, queried_server.is_candidate) == ("prefer", True)

@@ -1,4 +1,4 @@
-"""Control replicas of an online schema change: two of each data center and level."""
+"""Control replicas for an online schema change: two per data center and replication level."""
 
 from __future__ import annotations
 
@@ -15,34 +15,34 @@ def key(name: str) -> InstanceKey:
 def names(*instances: Instance, ignored: str = "") -> list[str]:
     topology = snapshot(instances)
     found = control_replicas(topology.instances.values(), lambda key: key.hostname == ignored)
-    return [one.key.hostname for one in found]
+    return [server.key.hostname for server in found]
 
 
-def below(name: str, of: str, replicas: str = "", **facts: object) -> Instance:
+def replica_of(name: str, of: str, replicas: str = "", **facts: object) -> Instance:
     return replica(key(name), key(of), replicas=tuple(map(key, replicas.split())), **facts)
 
 
 TOP = master(key("m"))
 
 
-def test_two_of_each_data_centre_the_most_lagging_first() -> None:
+def test_the_two_most_lagging_replicas_of_each_data_center_are_chosen() -> None:
     first = [
-        below(f"a{lag}", "m", data_center="a", replication_lag_seconds=lag, seconds_behind_master=lag)
+        replica_of(f"a{lag}", "m", data_center="a", replication_lag_seconds=lag, seconds_behind_master=lag)
         for lag in (1, 5, 3)
     ]
-    others = [below("b1", "m", data_center="b"), below("b2", "m", data_center="b")]
+    others = [replica_of("b1", "m", data_center="b"), replica_of("b2", "m", data_center="b")]
     assert names(TOP, *first, *others) == ["a5", "a3", "b1", "b2"]
 
 
-def test_those_with_replicas_go_first_and_two_of_theirs_are_taken() -> None:
+def test_intermediate_masters_are_preferred_and_two_of_their_replicas_are_chosen() -> None:
     tree = [
-        below("r1", "m"), below("r2", "m", "x y z"), below("r3", "m"),
-        below("x", "r2"), below("y", "r2"), below("z", "r2", "deep"), below("deep", "z"),
+        replica_of("r1", "m"), replica_of("r2", "m", "x y z"), replica_of("r3", "m"),
+        replica_of("x", "r2"), replica_of("y", "r2"), replica_of("z", "r2", "deep"), replica_of("deep", "z"),
     ]  # fmt: skip
     assert names(TOP, *tree) == ["r2", "r1", "z", "x", "deep"]
 
 
-def test_what_is_not_valid_or_ignored_is_left_out() -> None:
-    dead = below("dead", "m", last_check_outcome=CheckOutcome.REFUSED)
-    assert names(TOP, dead, below("r1", "m"), below("r2", "m"), ignored="r1") == ["r2"]
+def test_unreachable_and_ignored_replicas_are_left_out() -> None:
+    dead = replica_of("dead", "m", last_check_outcome=CheckOutcome.REFUSED)
+    assert names(TOP, dead, replica_of("r1", "m"), replica_of("r2", "m"), ignored="r1") == ["r2"]
     assert names(TOP) == []

@@ -1,4 +1,4 @@
-"""Binary log coordinates: order by number, and no answer where there is none."""
+"""Binary log coordinates: parsing, numeric ordering, and errors for coordinates that cannot be compared."""
 
 from __future__ import annotations
 
@@ -30,7 +30,9 @@ def test_positions_are_ordered_within_a_file() -> None:
 
 
 @given(*(st.tuples(st.integers(1, 2**31 - 1), st.integers(0, 2**63 - 1)) for _ in range(2)))
-def test_order_is_that_of_number_and_position(left: tuple[int, int], right: tuple[int, int]) -> None:
+def test_coordinates_are_ordered_by_file_number_then_position(
+    left: tuple[int, int], right: tuple[int, int]
+) -> None:
     a, b = (BinlogCoordinates(f"mysql-bin.{number:06d}", position) for number, position in (left, right))
     assert (a < b) == (left < right)
     assert (a >= b) == (left >= right)
@@ -49,7 +51,9 @@ def test_order_is_that_of_number_and_position(left: tuple[int, int], right: tupl
         (at("bin.000001:4"), BinlogCoordinates("bin.000002", 4, is_relay=True)),
     ],
 )
-def test_what_is_not_one_sequence_has_no_order(left: BinlogCoordinates, right: BinlogCoordinates) -> None:
+def test_coordinates_of_different_logs_cannot_be_ordered(
+    left: BinlogCoordinates, right: BinlogCoordinates
+) -> None:
     for a, b in ((left, right), (right, left)):
         assert a != b
         with pytest.raises(IncomparableCoordinatesError, match=r":[0-9]"):
@@ -58,7 +62,7 @@ def test_what_is_not_one_sequence_has_no_order(left: BinlogCoordinates, right: B
             assert a >= b
 
 
-def test_parsing() -> None:
+def test_coordinates_are_parsed_into_file_and_position() -> None:
     assert at(" mysql-bin.000012:345\n") == BinlogCoordinates("mysql-bin.000012", 345)
     assert BinlogCoordinates.parse("relay.000001:4", is_relay=True).is_relay
     assert at(str(NO_COORDINATES)) == NO_COORDINATES
@@ -80,12 +84,12 @@ def test_parsing() -> None:
         f"mysql-bin.000001:{'9' * 5000}",
     ],
 )
-def test_what_cannot_be_read_is_refused(text: str) -> None:
+def test_malformed_coordinates_are_rejected(text: str) -> None:
     with pytest.raises(InvalidCoordinatesError):
         at(text)
 
 
-def test_detached_and_empty() -> None:
+def test_detached_and_empty_coordinates_are_recognized() -> None:
     assert at("//mysql-bin.000001:4:4").is_detached
     assert at("//mysql-bin.000001:4:4").log_file == "//mysql-bin.000001:4"
     assert not at("mysql-bin.000001:4").is_detached

@@ -1,4 +1,4 @@
-"""Places in several binary logs at which the same transactions end."""
+"""Equivalent coordinates: positions in different binary logs at which the same transactions end."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def _replica(name: str, executed: int, ends: int, state: ThreadState = ThreadSta
     )
 
 
-def test_stopped_replicas_show_equivalent_places() -> None:
+def test_stopped_replicas_yield_equivalent_coordinates() -> None:
     servers = [
         _replica("a", 100, 7),
         _replica("b", 100, 8),

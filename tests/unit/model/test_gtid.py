@@ -1,6 +1,6 @@
-"""GTID sets against an obvious model: Python's sets of single transactions.
+"""GTID sets, checked against a simple model: Python sets of individual transactions.
 
-What a real server says of the same texts is in tests/property/test_gtid_against_server.py.
+tests/property/test_gtid_against_server.py checks the same texts against a real server.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ def gtids(text: str) -> GtidSet:
         (f"{A}:tag:1,{A}:5", f"{A}:5:tag:1"),
         (f"{A}:{'t' * 32}:1", f"{A}:{'t' * 32}:1"),
         (f"{A}:{MAX_GNO}", f"{A}:{MAX_GNO}"),
-        # nothing in them, and a server takes them
+        # empty pieces, which a server accepts
         (A, ""),
         (f"{A}:3-1", ""),
         (f"{A}:tag", ""),
@@ -84,14 +84,14 @@ def test_a_text_is_read_and_printed_as_a_server_does(text: str, canonical: str) 
         (f"{A}:\u0661", "\u0661"),  # a digit to Python
     ],
 )
-def test_the_offending_piece_is_named(text: str, named: str) -> None:
+def test_a_syntax_error_names_the_offending_piece(text: str, named: str) -> None:
     with pytest.raises(GtidSyntaxError) as caught:
         gtids(text)
     assert named in str(caught.value)
     assert len(str(caught.value)) < 500
 
 
-def test_the_highest_number_is_the_servers() -> None:
+def test_the_highest_transaction_number_matches_mysqls_limit() -> None:
     assert gtids(f"{A}:9223372036854775806").count == 1
     with pytest.raises(GtidSyntaxError, match="9223372036854775807"):
         gtids(f"{A}:9223372036854775807")
@@ -104,7 +104,7 @@ def test_a_text_beyond_the_limit_is_refused() -> None:
 
 
 @given(samples())
-def test_a_set_is_its_transactions(sample: Sample) -> None:
+def test_a_parsed_set_has_exactly_the_transactions_of_the_model(sample: Sample) -> None:
     value = gtids(sample.text)
     assert value.count == len(sample.members)
     assert value.is_empty == (not sample.members)
@@ -118,7 +118,7 @@ def test_a_set_is_its_transactions(sample: Sample) -> None:
 
 
 @given(samples(), samples())
-def test_operations_are_those_of_sets(left: Sample, right: Sample) -> None:
+def test_operations_match_those_of_python_sets(left: Sample, right: Sample) -> None:
     a, b = gtids(left.text), gtids(right.text)
     for ours, model in (
         (a | b, left.members | right.members),
@@ -169,7 +169,7 @@ def test_only_and_without_take_all_tags_of_a_server() -> None:
     }
 
 
-def test_one_uuid_is_not_a_collection_of_uuids() -> None:
+def test_a_single_uuid_string_is_rejected_where_a_collection_is_expected() -> None:
     with pytest.raises(AssertionError, match="collection"):
         gtids(f"{A}:1").without(A)
 
@@ -179,18 +179,18 @@ def test_the_same_number_under_another_tag_is_another_transaction() -> None:
     assert (gtids(f"{A}:5") & gtids(f"{A}:tag:5")).is_empty
 
 
-def test_of_two_sets_neither_may_hold_the_other() -> None:
+def test_two_overlapping_sets_can_be_incomparable() -> None:
     a, b = gtids(f"{A}:1-3"), gtids(f"{A}:2-4")
     assert not a >= b
     assert not a <= b
 
 
-def test_what_is_no_set_is_no_operand() -> None:
+def test_a_string_is_rejected_as_an_operand() -> None:
     with pytest.raises(TypeError):
         gtids(f"{A}:1") | f"{A}:1"  # type: ignore[operator]
 
 
-def test_transactions_are_not_enumerated() -> None:
+def test_huge_intervals_are_handled_without_enumerating_transactions() -> None:
     everything = gtids(f"{A}:1-{MAX_GNO}:tag:1-{MAX_GNO}")
     hole = gtids(f"{A}:{2**40}")
     assert everything.count == 2 * MAX_GNO
@@ -202,7 +202,7 @@ def test_transactions_are_not_enumerated() -> None:
 
 @pytest.mark.timeout(30)
 def test_operations_are_linear_in_the_intervals() -> None:
-    """Quadratic ones would take hours."""
+    """Quadratic operations would take hours."""
     size = 100_000
     odd = gtids(f"{A}:" + ":".join(str(2 * n + 1) for n in range(size)))
     even = gtids(f"{A}:" + ":".join(str(2 * n) for n in range(size, 0, -1)))
@@ -216,7 +216,7 @@ def test_operations_are_linear_in_the_intervals() -> None:
 
 
 def _members(value: GtidSet) -> list[tuple[str, str, int]]:
-    """The transactions of a small set, read from its canonical text and nothing else."""
+    """List the transactions of a small set, using only its canonical text."""
     members: list[tuple[str, str, int]] = []
     for piece in filter(None, str(value).split(",\n")):
         uuid, *parts = piece.split(":")

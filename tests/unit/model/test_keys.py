@@ -1,4 +1,4 @@
-"""Names of instances: what is printed is read."""
+"""Parsing and printing instance keys."""
 
 from __future__ import annotations
 
@@ -26,24 +26,24 @@ ADDRESSES = st.integers(min_value=0, max_value=2**128 - 1).map(lambda number: st
         ("[::1]:3307", "::1", 3307),
         ("2001:db8::5", "2001:db8::5", 3306),
         ("2001:db8::5:3307", "2001:db8::5", 3307),
-        ("2001:db8::1:20", "2001:db8::1:20", 3306),  # no port is so small
+        ("2001:db8::1:20", "2001:db8::1:20", 3306),  # too small to be a port
         ("[2001:db8::1:3307]", "2001:db8::1:3307", 3306),
         ("1:2:3:4:5:6:7:8000", "1:2:3:4:5:6:7:8000", 3306),  # a whole address
         ("1:2:3:4:5:6:7:8:3307", "1:2:3:4:5:6:7:8", 3307),
     ],
 )
-def test_a_name_is_read(text: str, host: str, port: int) -> None:
+def test_a_key_is_parsed_into_host_and_port(text: str, host: str, port: int) -> None:
     assert InstanceKey.parse(text) == InstanceKey(host, port)
 
 
 @pytest.mark.parametrize("text", ["", ":3306", "db1:x", "db1:0", "db1:65536", "[]:3306", "::1:99999"])
-def test_what_names_nothing_is_refused(text: str) -> None:
+def test_a_key_without_a_host_or_with_a_bad_port_is_rejected(text: str) -> None:
     with pytest.raises(InvalidInstanceKeyError):
         InstanceKey.parse(text)
 
 
 @given(ADDRESSES, PORTS)
-def test_an_address_is_read_as_it_is_printed_and_in_brackets(address: str, port: int) -> None:
+def test_an_ipv6_key_is_parsed_as_printed_and_in_brackets(address: str, port: int) -> None:
     key = InstanceKey(address, port)
     assert InstanceKey.parse(str(key)) == key
     assert InstanceKey.parse(f"[{address}]:{port}") == key
@@ -51,14 +51,14 @@ def test_an_address_is_read_as_it_is_printed_and_in_brackets(address: str, port:
 
 
 @given(st.text(alphabet="[]:.0123456789abcdef", max_size=60))
-def test_whatever_is_typed_has_two_parts(text: str) -> None:
+def test_any_text_can_be_split_into_host_and_port(text: str) -> None:
     host, port = host_and_port(text)
     assert set(host + port) <= set(text)
 
 
 @pytest.mark.parametrize(
-    ("one", "other", "same"),
+    ("first", "second", "same"),
     [("DB1", "db1", True), ("::1", "0::0:1", True), ("db1", "db10", False), ("::1", "::11", False)],
 )
-def test_letters_and_zeros_make_no_other_host(one: str, other: str, same: bool) -> None:
-    assert same_host(one, other) is same
+def test_host_comparison_ignores_case_and_ipv6_zero_compression(first: str, second: str, same: bool) -> None:
+    assert same_host(first, second) is same

@@ -1,4 +1,4 @@
-"""The topology of changing servers is that which would be derived from all of them, whatever changes."""
+"""The incrementally updated topology always equals one that is derived from scratch."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ def uuid(key: InstanceKey) -> str:
     return f"{KEYS.index(key):08x}-0000-0000-0000-000000000000"
 
 
-class World:
-    """Servers that people, failures and orchestray itself change at random."""
+class RandomFleet:
+    """A set of servers that changes at random, as operators, failures and orchestray would change it."""
 
     def __init__(self, seed: int) -> None:
-        self.chance = random.Random(seed)
+        self.rng = random.Random(seed)
         self.now = 100.0
         self.known: dict[InstanceKey, Instance] = {}
         self.identities: list[ClusterIdentity] = []
@@ -46,44 +46,44 @@ class World:
         self.known[instance.key] = instance
         self.live.changed(before, instance)
 
-    def any(self) -> Instance | None:
-        return self.known[self.chance.choice(list(self.known))] if self.known else None
+    def random_server(self) -> Instance | None:
+        return self.known[self.rng.choice(list(self.known))] if self.known else None
 
-    # what happens
+    # random events
 
     def step(self) -> None:
-        self.now += self.chance.choice((0.0, 0.1, 0.9, 4.0, 20.0))
-        self.chance.choice(self.happenings())()
+        self.now += self.rng.choice((0.0, 0.1, 0.9, 4.0, 20.0))
+        self.rng.choice(self.possible_events())()
 
-    def happenings(self) -> tuple[Callable[[], None], ...]:
+    def possible_events(self) -> tuple[Callable[[], None], ...]:
         return (
             self.discover, self.poll, self.poll, self.poll, self.advance, self.advance,
-            self.move, self.move, self.fail, self.replicate,
+            self.change_gtids_and_lag, self.change_gtids_and_lag, self.fail, self.replicate,
             self.replicate, self.orphan, self.forget, self.identify, self.depose, self.register,
             self.join_group, self.join_group, self.clone, self.misname, self.misname, self.configure,
         )  # fmt: skip
 
     def discover(self) -> None:
-        self.put(Instance(key=self.chance.choice(KEYS)))
+        self.put(Instance(key=self.rng.choice(KEYS)))
 
     def poll(self) -> None:
-        if (one := self.any()) is None:
+        if (server := self.random_server()) is None:
             return
-        replicas = tuple(key for key in KEYS if self.chance.random() < 0.1 or self.replicates(key, one.key))
+        replicas = tuple(key for key in KEYS if self.rng.random() < 0.1 or self.replicates(key, server.key))
         registered = tuple(
             ReportedReplica(
-                hostname=self.chance.choice(("", key.hostname)), port=key.port, server_id=KEYS.index(key) + 1,
+                hostname=self.rng.choice(("", key.hostname)), port=key.port, server_id=KEYS.index(key) + 1,
                 server_uuid=uuid(key),
             )
             for key in replicas
         )  # fmt: skip
         self.put(
             replace(
-                one, version="9.7.4", server_id=KEYS.index(one.key) + 1,
-                server_uuid=one.server_uuid or uuid(one.key),
+                server, version="9.7.4", server_id=KEYS.index(server.key) + 1,
+                server_uuid=server.server_uuid or uuid(server.key),
                 replicas=replicas, registered_replicas=registered, last_check_outcome=CheckOutcome.OK,
-                checked_at=self.now, seen_at=self.now, read_only=self.chance.random() < 0.5,
-                suggested_cluster_alias=self.chance.choice(("", "", "shop", "till")),
+                checked_at=self.now, seen_at=self.now, read_only=self.rng.random() < 0.5,
+                suggested_cluster_alias=self.rng.choice(("", "", "shop", "till")),
             )
         )  # fmt: skip
 
@@ -91,109 +91,117 @@ class World:
         return key in self.known and self.known[key].master_key == source
 
     def advance(self) -> None:
-        """It is polled again, and has written something."""
-        if one := self.any():
+        """Poll a random server again, after it has written to its binary log."""
+        if server := self.random_server():
             place = BinlogCoordinates("binlog.000002", int(self.now))
-            self.put(replace(one, checked_at=self.now, seen_at=self.now, self_coordinates=place))
+            self.put(replace(server, checked_at=self.now, seen_at=self.now, self_coordinates=place))
 
-    def move(self) -> None:
-        if (one := self.any()) is None:
+    def change_gtids_and_lag(self) -> None:
+        if (server := self.random_server()) is None:
             return
-        uuids = self.chance.sample([uuid(key) for key in KEYS], 3)
-        executed = ",\n".join(f"{each}:1-{self.chance.randint(1, 9)}" for each in uuids)
+        uuids = self.rng.sample([uuid(key) for key in KEYS], 3)
+        executed = ",\n".join(f"{each}:1-{self.rng.randint(1, 9)}" for each in uuids)
         self.put(
             replace(
-                one, executed_gtid_set=executed, checked_at=self.now, seen_at=self.now,
+                server, executed_gtid_set=executed, checked_at=self.now, seen_at=self.now,
                 self_coordinates=BinlogCoordinates("binlog.000001", int(self.now)),
-                replication_lag_seconds=self.chance.choice((None, 0, 60)),
+                replication_lag_seconds=self.rng.choice((None, 0, 60)),
             )
         )  # fmt: skip
 
     def fail(self) -> None:
-        if one := self.any():
-            outcome = self.chance.choice((CheckOutcome.REFUSED, CheckOutcome.DENIED))
-            self.put(replace(one, last_check_outcome=outcome, checked_at=self.now))
+        if server := self.random_server():
+            outcome = self.rng.choice((CheckOutcome.REFUSED, CheckOutcome.DENIED))
+            self.put(replace(server, last_check_outcome=outcome, checked_at=self.now))
 
     def replicate(self) -> None:
-        if one := self.any():
-            source = self.chance.choice((NO_KEY, UNKNOWN, InstanceKey("//db1", 3306), *KEYS))
-            source_uuid = uuid(source) if source in KEYS and self.chance.random() < 0.8 else ""
+        if server := self.random_server():
+            source = self.rng.choice((NO_KEY, UNKNOWN, InstanceKey("//db1", 3306), *KEYS))
+            source_uuid = uuid(source) if source in KEYS and self.rng.random() < 0.8 else ""
             running = ThreadState.RUNNING if source != NO_KEY else ThreadState.NO_THREAD
             self.put(
                 replace(
-                    one, master_key=source, master_uuid=source_uuid, receiver_state=running,
+                    server, master_key=source, master_uuid=source_uuid, receiver_state=running,
                     applier_state=running, read_coordinates=BinlogCoordinates("binlog.000001", 4),
                 )
             )  # fmt: skip
 
     def orphan(self) -> None:
-        if one := self.any():
-            self.put(replace(one, master_key=UNKNOWN))
+        if server := self.random_server():
+            self.put(replace(server, master_key=UNKNOWN))
 
     def misname(self) -> None:
-        """A replica knows its source by a name that leads nowhere."""
+        """Make a replica refer to its source by a name that was never reached."""
         unread = [key for key, instance in self.known.items() if was_never_polled(instance)]
-        if unread and (one := self.any()) and (source := self.any()) and source.server_uuid and source != one:
-            registered = (ReportedReplica(server_uuid=one.server_uuid, hostname=one.key.hostname, port=3306),)
-            self.put(replace(source, registered_replicas=registered, replicas=(one.key,)))
-            self.put(replace(one, master_key=self.chance.choice(unread), master_uuid=source.server_uuid))
+        if (
+            unread
+            and (server := self.random_server())
+            and (source := self.random_server())
+            and source.server_uuid
+            and source != server
+        ):
+            registered = (
+                ReportedReplica(server_uuid=server.server_uuid, hostname=server.key.hostname, port=3306),
+            )
+            self.put(replace(source, registered_replicas=registered, replicas=(server.key,)))
+            self.put(replace(server, master_key=self.rng.choice(unread), master_uuid=source.server_uuid))
 
     def forget(self) -> None:
-        if one := self.any():
-            del self.known[one.key]
-            self.live.removed(one.key)
+        if server := self.random_server():
+            del self.known[server.key]
+            self.live.removed(server.key)
 
     def identify(self) -> None:
-        key, number = self.chance.choice((*KEYS, *[UNKNOWN] * 4)), self.chance.randint(0, 5)
-        alias, current = (self.chance.choice(("", "", "shop", "till")) for _ in range(2))
+        key, number = self.rng.choice((*KEYS, *[UNKNOWN] * 4)), self.rng.randint(0, 5)
+        alias, current = (self.rng.choice(("", "", "shop", "till")) for _ in range(2))
         others = [identity for identity in self.identities if identity.id != f"c{number}"]
         identity = ClusterIdentity(id=f"c{number}", master_key=key, alias=alias, current_alias=current)
         self.change_identities([*others, identity])
 
     def depose(self) -> None:
         if self.identities:
-            one = self.chance.choice(self.identities)
-            deposed = frozenset(self.chance.sample(KEYS, self.chance.randint(0, 2))) - {one.master_key}
-            others = [identity for identity in self.identities if identity is not one]
-            self.change_identities([*others, *([replace(one, deposed=deposed)] if self.now % 3 else [])])
+            chosen = self.rng.choice(self.identities)
+            deposed = frozenset(self.rng.sample(KEYS, self.rng.randint(0, 2))) - {chosen.master_key}
+            others = [identity for identity in self.identities if identity is not chosen]
+            self.change_identities([*others, *([replace(chosen, deposed=deposed)] if self.now % 3 else [])])
 
     def change_identities(self, identities: list[ClusterIdentity]) -> None:
         self.identities = identities
         self.live.set_identities(identities)
 
     def register(self) -> None:
-        if one := self.any():
-            reason = self.chance.choice(("", "lost-in-recovery"))
+        if server := self.random_server():
+            reason = self.rng.choice(("", "lost-in-recovery"))
             self.put(
-                replace(one, is_downtimed=bool(reason), downtime_reason=reason, also_known_as=(UNKNOWN,))
+                replace(server, is_downtimed=bool(reason), downtime_reason=reason, also_known_as=(UNKNOWN,))
             )
 
     def join_group(self) -> None:
-        if one := self.any():
+        if server := self.random_server():
             self.put(
                 replace(
-                    one,
-                    replication_group_name=self.chance.choice(("", "g", "g")),
-                    replication_group_member_state=self.chance.choice(("ONLINE", "ONLINE", "OFFLINE")),
-                    replication_group_member_role=self.chance.choice(("PRIMARY", "SECONDARY")),
-                    replication_group_primary_key=self.chance.choice((NO_KEY, KEYS[0])),
+                    server,
+                    replication_group_name=self.rng.choice(("", "g", "g")),
+                    replication_group_member_state=self.rng.choice(("ONLINE", "ONLINE", "OFFLINE")),
+                    replication_group_member_role=self.rng.choice(("PRIMARY", "SECONDARY")),
+                    replication_group_primary_key=self.rng.choice((NO_KEY, KEYS[0])),
                 )
             )
 
     def clone(self) -> None:
-        if one := self.any():
-            self.put(replace(one, server_uuid=uuid(self.chance.choice(KEYS))))
+        if server := self.random_server():
+            self.put(replace(server, server_uuid=uuid(self.rng.choice(KEYS))))
 
     def configure(self) -> None:
-        self.live.policy = self.policy = self.chance.choice(POLICIES)
+        self.live.policy = self.policy = self.rng.choice(POLICIES)
 
-    # what should be seen
+    # the expected result
 
     def derived(self) -> Topology:
         return derive(self.known.values(), self.identities, self.policy, self.now)
 
 
-def same(found: Topology, wanted: Topology) -> None:
+def assert_same_topology(found: Topology, wanted: Topology) -> None:
     assert list(found.instances) == list(wanted.instances)
     for key, instance in wanted.instances.items():
         assert found.instances[key] == instance, _difference(found.instances[key], instance)
@@ -205,82 +213,82 @@ def same(found: Topology, wanted: Topology) -> None:
     assert found == wanted
 
 
-def _difference(one: Instance, other: Instance) -> dict[str, Any]:
+def _difference(first: Instance, second: Instance) -> dict[str, Any]:
     names = [field.name for field in dataclasses.fields(Instance)]
-    pairs = {name: (getattr(one, name), getattr(other, name)) for name in names}
-    return {"key": one.key, **{name: pair for name, pair in pairs.items() if pair[0] != pair[1]}}
+    pairs = {name: (getattr(first, name), getattr(second, name)) for name in names}
+    return {"key": first.key, **{name: pair for name, pair in pairs.items() if pair[0] != pair[1]}}
 
 
 @pytest.mark.parametrize("seed", range(60))
-def test_it_is_what_would_be_derived_from_all_servers(seed: int) -> None:
-    world = World(seed)
+def test_the_live_topology_equals_a_full_derivation(seed: int) -> None:
+    fleet = RandomFleet(seed)
     for _ in range(60):
-        for _ in range(world.chance.choice((1, 1, 3))):
-            world.step()
-        same(world.live.at(world.now), world.derived())
+        for _ in range(fleet.rng.choice((1, 1, 3))):
+            fleet.step()
+        assert_same_topology(fleet.live.at(fleet.now), fleet.derived())
 
 
 def test_after_an_error_everything_is_derived_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(3)
+    fleet = RandomFleet(3)
     for _ in range(40):
-        world.step()
-    number = world.live.instances.number
-    before = world.live.at(world.now)
-    world.poll()
+        fleet.step()
+    number = fleet.live.instances.number
+    before = fleet.live.at(fleet.now)
+    fleet.poll()
     with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
         patch.setattr(live_topology, "with_derived_fields", lambda *_: 1 / 0)
-        world.live.at(world.now)
-    same(world.live.at(world.now), world.derived())
-    assert before.instances.keys() <= set(world.live.instances.since(number) or ())
+        fleet.live.at(fleet.now)
+    assert_same_topology(fleet.live.at(fleet.now), fleet.derived())
+    assert before.instances.keys() <= set(fleet.live.instances.since(number) or ())
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_a_difference_leads_from_one_topology_to_a_later_one(seed: int) -> None:
-    world = World(seed)
-    shown = before = world.live.at(world.now)
-    number = world.live.instances.number
+def test_applying_a_difference_yields_the_later_topology(seed: int) -> None:
+    fleet = RandomFleet(seed)
+    shown = before = fleet.live.at(fleet.now)
+    number = fleet.live.instances.number
     for _ in range(60):
-        for _ in range(world.chance.choice((1, 1, 3))):
-            world.step()
-        after = world.live.at(world.now)
-        found = difference(before, after, world.live.instances.since(number) or ())
+        for _ in range(fleet.rng.choice((1, 1, 3))):
+            fleet.step()
+        after = fleet.live.at(fleet.now)
+        found = difference(before, after, fleet.live.instances.since(number) or ())
         shown = apply_difference(shown, pickle.loads(pickle.dumps(found)))
-        same(shown, after)
-        before, number = after, world.live.instances.number
+        assert_same_topology(shown, after)
+        before, number = after, fleet.live.instances.number
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_the_logs_have_whatever_changed(seed: int) -> None:
-    world = World(seed)
+def test_the_change_logs_list_every_changed_server_and_cluster(seed: int) -> None:
+    fleet = RandomFleet(seed)
     for _ in range(60):
-        before = world.live.at(world.now)
-        instances, clusters = world.live.instances.number, world.live.clusters.number
-        world.step()
-        after = world.live.at(world.now)
-        changed = set(world.live.instances.since(instances) or ())
+        before = fleet.live.at(fleet.now)
+        instances, clusters = fleet.live.instances.number, fleet.live.clusters.number
+        fleet.step()
+        after = fleet.live.at(fleet.now)
+        changed = set(fleet.live.instances.since(instances) or ())
         keys = before.instances.keys() | after.instances.keys()
         assert {key for key in keys if before.instances.get(key) != after.instances.get(key)} <= changed
         others = set(before.clusters) ^ set(after.clusters)
-        assert {cluster.name for cluster in others} <= set(world.live.clusters.since(clusters) or ())
+        assert {cluster.name for cluster in others} <= set(fleet.live.clusters.since(clusters) or ())
 
 
 @pytest.mark.parametrize(
     "change",
     [
-        lambda one: replace(one, executed_gtid_set="x", checked_at=one.checked_at + 1),
-        lambda one: replace(one, read_only=True),
-        lambda one: replace(one, last_check_outcome=CheckOutcome.REFUSED),
+        lambda server: replace(server, executed_gtid_set="x", checked_at=server.checked_at + 1),
+        lambda server: replace(server, read_only=True),
+        lambda server: replace(server, last_check_outcome=CheckOutcome.REFUSED),
     ],
 )
-def test_servers_that_are_not_linked_with_a_changed_one_are_left_alone(
+def test_a_change_does_not_rebuild_the_objects_of_other_clusters(
     change: Callable[[Instance], Instance],
 ) -> None:
-    world = World(1)
+    fleet = RandomFleet(1)
     for key, source in zip(KEYS[:4], (NO_KEY, KEYS[0], NO_KEY, KEYS[2]), strict=True):
-        world.put(Instance(key=key, version="9", master_key=source, checked_at=100.0, seen_at=100.0))
-    before = world.live.at(100.0)
-    world.put(change(world.known[KEYS[0]]))
-    after = world.live.at(100.5)
+        fleet.put(Instance(key=key, version="9", master_key=source, checked_at=100.0, seen_at=100.0))
+    before = fleet.live.at(100.0)
+    fleet.put(change(fleet.known[KEYS[0]]))
+    after = fleet.live.at(100.5)
     assert after.instances[KEYS[0]] != before.instances[KEYS[0]]
     assert all(after.instances[key] is before.instances[key] for key in KEYS[2:4])
     assert after.clusters[1] is before.clusters[1]

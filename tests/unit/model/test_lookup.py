@@ -1,4 +1,4 @@
-"""Servers and clusters, found by what a caller names."""
+"""Looking up servers and clusters by a name, alias or partial name."""
 
 from __future__ import annotations
 
@@ -66,23 +66,23 @@ def test_a_hint_finds_its_cluster(hint: str, name: str) -> None:
         "",
         "orders-",  # two servers could be meant
         "users-1",  # wrong port
-        "10.0.0.1",  # part of an address is no part of a name
+        "10.0.0.1",  # an address is never matched partially
         "nowhere",
         "orders-1.example.com:x",
         ":3306",
     ],
 )
-def test_a_hint_that_means_nothing_or_too_much_finds_nothing(hint: str) -> None:
+def test_an_unknown_or_ambiguous_hint_finds_no_cluster(hint: str) -> None:
     assert find_cluster(FLEET, hint) is None
 
 
-def test_the_default_port_is_that_of_the_configuration() -> None:
+def test_a_hint_without_a_port_uses_the_configured_default_port() -> None:
     cluster = find_cluster(FLEET, "users-1.example.com", default_port=3307)
     assert cluster is not None
     assert cluster.name == "users-1.example.com:3307"
 
 
-def test_an_alias_goes_before_part_of_a_host_name() -> None:
+def test_an_alias_takes_precedence_over_a_partial_host_name() -> None:
     """``users-2`` is an alias of one cluster; it must not be completed to anything else."""
     fleet = topology(
         server("users-2.example.com"),
@@ -96,7 +96,7 @@ def test_an_alias_goes_before_part_of_a_host_name() -> None:
     assert cluster.name == "other.example.com:3306"
 
 
-def test_the_id_means_the_cluster_not_the_fragment_that_stayed_behind() -> None:
+def test_an_id_finds_the_cluster_and_not_its_fragment() -> None:
     old, new = InstanceKey("a", 3306), InstanceKey("b", 3306)
     fleet = topology(
         server("a"),
@@ -115,7 +115,7 @@ def test_alias_lookup_is_exact() -> None:
     assert cluster_by_alias(FLEET, "") is None
 
 
-def test_a_key_is_completed_where_one_server_can_be_meant() -> None:
+def test_a_partial_name_is_completed_only_if_unambiguous() -> None:
     def completed(host: str, port: int = 3306) -> InstanceKey:
         return partial_name_key(FLEET, InstanceKey(host, port))
 
@@ -126,7 +126,7 @@ def test_a_key_is_completed_where_one_server_can_be_meant() -> None:
     assert completed("") == InstanceKey("", 3306)
 
 
-def test_an_exact_name_that_is_part_of_others_stays_itself() -> None:
+def test_an_exact_name_is_not_completed_to_a_longer_one() -> None:
     fleet = topology(server("db1"), server("db10"))
     assert partial_name_key(fleet, InstanceKey("db1", 3306)) == InstanceKey("db1", 3306)
 
@@ -147,7 +147,7 @@ def test_an_exact_name_that_is_part_of_others_stays_itself() -> None:
         ("2001:DB8::0:5", "2001:db8::5"),
     ],
 )
-def test_what_changes_something_takes_whole_names(given: str, meant: str) -> None:
+def test_exact_lookup_matches_only_whole_labels_and_addresses(given: str, meant: str) -> None:
     hosts = ("db10", "shop-1.example.com", "10.0.0.11", "::11", "2001:db8::5")
     fleet = topology(*(server(host) for host in hosts))
     assert short_name_key(fleet, InstanceKey(given, 3306)) == InstanceKey(meant, 3306)
@@ -156,7 +156,7 @@ def test_what_changes_something_takes_whole_names(given: str, meant: str) -> Non
     assert (cluster.name if cluster else "") == (f"{meant}:3306" if meant in hosts else "")
 
 
-def test_a_name_without_its_domain_that_two_have_is_neither() -> None:
+def test_an_ambiguous_short_name_is_not_completed() -> None:
     fleet = topology(server("db1.eu.example.com"), server("db1.us.example.com"))
     assert short_name_key(fleet, InstanceKey("db1", 3306)) == InstanceKey("db1", 3306)
 

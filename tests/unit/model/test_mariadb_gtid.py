@@ -1,4 +1,4 @@
-"""MariaDB's states and positions as sets: against the slow, obvious model, and by example."""
+"""MariaDB's GTID states and positions as sets, checked against a simple model and by example."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ def members(state: dict[tuple[int, int], int]) -> Members:
     return {(*source, number) for source, last in state.items() for number in range(1, last + 1)}
 
 
-def counted(found: MariadbGtidSet) -> Members:
-    """By asking for every transaction."""
+def enumerated(found: MariadbGtidSet) -> Members:
+    """List the members of a set by testing every possible transaction."""
     return {
         (domain, server, number)
         for domain in (0, 1)
@@ -40,34 +40,34 @@ def counted(found: MariadbGtidSet) -> Members:
 
 @given(states(), states())
 @settings(deadline=None)
-def test_the_algebra_is_that_of_sets(
+def test_operations_match_those_of_python_sets(
     left: dict[tuple[int, int], int], right: dict[tuple[int, int], int]
 ) -> None:
-    one, other = parse(text_of(left)), parse(text_of(right))
+    first, second = parse(text_of(left)), parse(text_of(right))
     mine, theirs = members(left), members(right)
-    assert counted(one) == mine
-    assert counted(one | other) == mine | theirs
-    assert counted(one - other) == mine - theirs
-    assert counted(one & other) == mine & theirs
-    assert (one >= other) == (mine >= theirs)
-    assert bool(one) == bool(mine)
-    for found in (one, one - other, (one | other) - (one & other)):
+    assert enumerated(first) == mine
+    assert enumerated(first | second) == mine | theirs
+    assert enumerated(first - second) == mine - theirs
+    assert enumerated(first & second) == mine & theirs
+    assert (first >= second) == (mine >= theirs)
+    assert bool(first) == bool(mine)
+    for found in (first, first - second, (first | second) - (first & second)):
         assert parse(str(found)) == found, "what is printed is read again"
 
 
 @given(states(), states())
 @settings(deadline=None)
-def test_the_count_is_never_more_than_there_are(
+def test_the_count_is_a_lower_bound(
     left: dict[tuple[int, int], int], right: dict[tuple[int, int], int]
 ) -> None:
     difference = parse(text_of(left)) - parse(text_of(right))
     assert (difference.count > 0) == bool(difference)
-    assert difference.count <= len(counted(difference))
+    assert difference.count <= len(enumerated(difference))
 
 
 @st.composite
 def histories(draw: st.DrawFn) -> list[tuple[int, int, int]]:
-    """What one server has written, in order: in each domain the numbers grow, whoever gives them."""
+    """Generate a binary log history. Sequence numbers grow within each domain, across all servers."""
     next_number = {0: 1, 1: 1}
     written = []
     for domain, server in draw(st.lists(st.tuples(st.integers(0, 1), st.integers(1, 3)), max_size=12)):
@@ -78,26 +78,26 @@ def histories(draw: st.DrawFn) -> list[tuple[int, int, int]]:
 
 @given(histories(), st.integers(0, 12), st.integers(0, 12))
 @settings(max_examples=200, deadline=None)
-def test_a_position_in_a_known_history_tells_all_that_came_before_it(
+def test_a_position_in_a_known_history_implies_all_earlier_transactions(
     history: list[tuple[int, int, int]], at: int, seen: int
 ) -> None:
-    """However little of the history was seen, it never tells of what comes after the position."""
+    """However little of the history is known, a position never implies transactions that come after it."""
     has, known = history[:at], history[:seen]
     last = {domain: (domain, server, number) for domain, server, number in has}
     position = ",".join("-".join(map(str, gtid)) for gtid in last.values())
     state = {(domain, server): number for domain, server, number in known}
-    told = MariadbGtidSet.reached(position, parse(text_of(state)))
+    implied = MariadbGtidSet.reached(position, parse(text_of(state)))
     for gtid in has:
         if gtid in known and any(gtid[0] == d and (d, s) in state for d, s, _ in last.values()):
             domain = gtid[0]
             if (domain, last[domain][1]) in state:
-                assert told >= parse("{}-{}-{}".format(*gtid)), gtid
+                assert implied >= parse("{}-{}-{}".format(*gtid)), gtid
     for domain, server, number in history[at:]:
         slice_of_one = parse(f"{domain}-{server}-{number}..{number}")
-        assert not told >= slice_of_one, "it has not come so far"
+        assert not implied >= slice_of_one, "it has not come so far"
 
 
-def test_a_position_of_another_history_tells_of_itself_only() -> None:
+def test_a_position_outside_the_known_history_implies_only_itself() -> None:
     history = parse("0-1-100,0-2-150")
     assert str(MariadbGtidSet.reached("0-2-150", history)) == "0-1-100,0-2-150"
     assert str(MariadbGtidSet.reached("0-2-120", history)) == "0-1-100,0-2-120"
@@ -108,7 +108,7 @@ def test_a_position_of_another_history_tells_of_itself_only() -> None:
     assert MariadbGtidSet.reached("", history) == MariadbGtidSet.EMPTY
 
 
-def test_what_is_written_and_what_is_not() -> None:
+def test_valid_texts_are_normalized_and_malformed_ones_rejected() -> None:
     assert str(parse(" 1-2-3 ,0-10-4,\n0-2-5")) == "0-2-5,0-10-4,1-2-3", "by number, not by text"
     assert parse("0-1-0") == parse("") == MariadbGtidSet.EMPTY
     assert str(parse("0-1-9") - parse("0-1-4")) == "0-1-5..9"
@@ -127,6 +127,6 @@ def test_what_is_written_and_what_is_not() -> None:
             parse(wrong)
 
 
-def test_the_flavours_do_not_mix() -> None:
+def test_mariadb_and_mysql_sets_cannot_be_combined() -> None:
     with pytest.raises(TypeError, match="cannot combine"):
         parse("0-1-1") | GtidSet.EMPTY  # type: ignore[operator]

@@ -1,4 +1,4 @@
-"""What one more check of a server does to what is known of it."""
+"""Merging the result of a poll into the known state of a server."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ LOSSLESS = Instance(
 )
 
 
-def seen(instance: Instance, age: float = 0.0) -> Observation:
+def successful_poll(instance: Instance, age: float = 0.0) -> Observation:
     return Observation(key=KEY, outcome=CheckOutcome.OK, age_seconds=age, instance=instance)
 
 
@@ -31,7 +31,7 @@ def merged(known: Instance | None, observation: Observation, now: float) -> Inst
 
 
 def test_a_failed_poll_keeps_the_fields_and_adds_its_outcome() -> None:
-    known = merged(None, seen(replace(LOSSLESS, version="9.7.4")), 100.0)
+    known = merged(None, successful_poll(replace(LOSSLESS, version="9.7.4")), 100.0)
     lost = Observation(key=KEY, outcome=CheckOutcome.REFUSED, error="nothing listens there", age_seconds=0.5)
     after = merged(known, lost, 110.0)
     assert (after.version, after.seen_at, after.checked_at) == ("9.7.4", 100.0, 109.5)
@@ -42,33 +42,33 @@ def test_a_failed_poll_keeps_the_fields_and_adds_its_outcome() -> None:
 
 
 def test_registrations_survive_a_check() -> None:
-    known = replace(merged(None, seen(LOSSLESS), 1.0), promotion_rule="prefer", data_center="x")
-    after = merged(known, seen(LOSSLESS), 2.0)
+    known = replace(merged(None, successful_poll(LOSSLESS), 1.0), promotion_rule="prefer", data_center="x")
+    after = merged(known, successful_poll(LOSSLESS), 2.0)
     assert (after.promotion_rule, after.data_center) == ("prefer", "x")
 
 
-def test_an_observation_that_overtook_an_older_one_is_not_undone_by_it() -> None:
-    known = merged(None, seen(LOSSLESS), 100.0)
-    late = merged(known, seen(LOSSLESS, age=30.0), 101.0)
+def test_a_late_observation_does_not_move_the_poll_times_back() -> None:
+    known = merged(None, successful_poll(LOSSLESS), 100.0)
+    late = merged(known, successful_poll(LOSSLESS, age=30.0), 101.0)
     assert (late.seen_at, late.checked_at) == (100.0, 100.0)
 
 
-def test_the_time_that_the_binary_log_stands_still_adds_up_and_ends() -> None:
+def test_binlog_stale_time_accumulates_and_resets_when_the_position_moves() -> None:
     here, there = BinlogCoordinates("b.000001", 10), BinlogCoordinates("b.000001", 11)
-    known = merged(None, seen(replace(LOSSLESS, self_coordinates=here)), 100.0)
-    known = merged(known, seen(replace(LOSSLESS, self_coordinates=here)), 105.0)
-    known = merged(known, seen(replace(LOSSLESS, self_coordinates=here)), 111.0)
+    known = merged(None, successful_poll(replace(LOSSLESS, self_coordinates=here)), 100.0)
+    known = merged(known, successful_poll(replace(LOSSLESS, self_coordinates=here)), 105.0)
+    known = merged(known, successful_poll(replace(LOSSLESS, self_coordinates=here)), 111.0)
     assert known.binlog_coordinates_stale_seconds == 11.0
-    known = merged(known, seen(replace(LOSSLESS, self_coordinates=there)), 112.0)
+    known = merged(known, successful_poll(replace(LOSSLESS, self_coordinates=there)), 112.0)
     assert known.binlog_coordinates_stale_seconds == 0.0
 
 
-def test_that_time_begins_again_with_a_promotion() -> None:
+def test_binlog_stale_time_resets_on_promotion() -> None:
     replica = replace(LOSSLESS, read_only=True)
-    known = merged(merged(None, seen(replica), 100.0), seen(replica), 200.0)
+    known = merged(merged(None, successful_poll(replica), 100.0), successful_poll(replica), 200.0)
     assert known.binlog_coordinates_stale_seconds == 100.0
     assert as_promoted(known, None).binlog_coordinates_stale_seconds == 0.0
-    assert merged(known, seen(LOSSLESS), 201.0).binlog_coordinates_stale_seconds == 0.0
+    assert merged(known, successful_poll(LOSSLESS), 201.0).binlog_coordinates_stale_seconds == 0.0
 
 
 @pytest.mark.parametrize(
@@ -80,30 +80,32 @@ def test_that_time_begins_again_with_a_promotion() -> None:
         {"semi_sync_master_enabled": False},
     ],
 )
-def test_rule_3_lossless_once_lapsed_is_not_lossless_for_the_rest_of_the_run(
+def test_a_semi_sync_lapse_is_remembered_until_the_server_restarts(
     lapse: dict[str, object],
 ) -> None:
-    known = merged(None, seen(LOSSLESS), 100.0)
+    known = merged(None, successful_poll(LOSSLESS), 100.0)
     assert known.semi_sync_unbroken
-    known = merged(known, seen(replace(LOSSLESS, **lapse)), 105.0)  # type: ignore[arg-type]
+    known = merged(known, successful_poll(replace(LOSSLESS, **lapse)), 105.0)  # type: ignore[arg-type]
     assert not known.semi_sync_unbroken
-    known = merged(known, seen(replace(LOSSLESS, uptime_seconds=110)), 110.0)
+    known = merged(known, successful_poll(replace(LOSSLESS, uptime_seconds=110)), 110.0)
     assert not known.semi_sync_unbroken
-    known = merged(known, seen(replace(LOSSLESS, uptime_seconds=1)), 115.0)  # restarted: a new run
+    known = merged(known, successful_poll(replace(LOSSLESS, uptime_seconds=1)), 115.0)  # restarted: a new run
     assert known.semi_sync_unbroken
 
 
-def test_rule_3_the_servers_counter_shows_a_lapse_between_two_polls() -> None:
-    known = merged(None, seen(LOSSLESS), 100.0)
-    known = merged(known, seen(replace(LOSSLESS, semi_sync_master_no_tx=1)), 105.0)
+def test_the_no_tx_counter_reveals_a_semi_sync_lapse_between_polls() -> None:
+    known = merged(None, successful_poll(LOSSLESS), 100.0)
+    known = merged(known, successful_poll(replace(LOSSLESS, semi_sync_master_no_tx=1)), 105.0)
     assert not known.semi_sync_unbroken
 
 
-def test_rule_3_a_server_first_seen_after_a_lapse_promises_nothing() -> None:
-    assert not merged(None, seen(replace(LOSSLESS, semi_sync_master_no_tx=3)), 100.0).semi_sync_unbroken
+def test_a_lapse_before_the_first_poll_counts() -> None:
+    assert not merged(
+        None, successful_poll(replace(LOSSLESS, semi_sync_master_no_tx=3)), 100.0
+    ).semi_sync_unbroken
 
 
-def test_rule_3_a_promoted_server_begins_again() -> None:
+def test_a_promotion_clears_earlier_semi_sync_lapses() -> None:
     replica = replace(LOSSLESS, read_only=True, semi_sync_master_status=False, semi_sync_master_enabled=False)
-    known = merged(None, seen(replica), 100.0)
-    assert merged(known, seen(LOSSLESS), 101.0).semi_sync_unbroken
+    known = merged(None, successful_poll(replica), 100.0)
+    assert merged(known, successful_poll(LOSSLESS), 101.0).semi_sync_unbroken

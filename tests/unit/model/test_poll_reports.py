@@ -1,4 +1,4 @@
-"""Polls sent as differences: Topology knows what was seen, whatever is lost, repeated or restarted."""
+"""Polls sent as deltas: the Topology actor gets the last state despite losses, repeats and restarts."""
 
 from __future__ import annotations
 
@@ -61,17 +61,17 @@ _EVENTS = st.lists(
 )  # fmt: skip
 
 
-def timeless(observation: Observation) -> Observation:
+def without_times(observation: Observation) -> Observation:
     return replace(observation, age_seconds=0.0, latency_seconds=0.0)
 
 
-def arrived(reports: list[tuple[InstanceKey, Report]]) -> Any:
+def pickled_copy(reports: list[tuple[InstanceKey, Report]]) -> Any:
     return pickle.loads(pickle.dumps(reports))
 
 
 def read_into(known: dict[InstanceKey, Observation], read: ReceivedReports) -> None:
-    """As the inventory does it: a difference is applied to what is known."""
-    known |= {observation.key: timeless(observation) for observation in read.whole}
+    """Apply received reports to the known observations, as the inventory does."""
+    known |= {observation.key: without_times(observation) for observation in read.whole}
     for key, report in read.differences:
         instance = known[key].instance
         if instance is not None:
@@ -82,7 +82,7 @@ def read_into(known: dict[InstanceKey, Observation], read: ReceivedReports) -> N
 
 
 class Exchange:
-    """A probe and Topology, either of which may be restarted."""
+    """A probe and the Topology actor, either of which may be restarted."""
 
     def __init__(self) -> None:
         self.sender, self.reader = ReportSender(), ReportReader()
@@ -94,7 +94,7 @@ class Exchange:
         self.sender.add(observation, 0.0)
 
     def read(self, reports: Any) -> tuple[InstanceKey, ...]:
-        read = self.reader.read(arrived(reports))
+        read = self.reader.read(pickled_copy(reports))
         read_into(self.known, read)
         return read.lacking
 
@@ -111,12 +111,12 @@ class Exchange:
             return True
         return self.sender.confirm_delivery(lacking)
 
-    def happens(self, event: str) -> None:
+    def apply_event(self, event: str) -> None:
         if event == "topology restarts":
             self.reader, self.known = ReportReader(), {}
         elif event == "the probe restarts":
             self.sender = ReportSender()
-            for observation in self.seen.values():  # it polls all of them at once
+            for observation in self.seen.values():  # it polls all its servers at once
                 self.sender.add(observation, 0.0)
         elif event == "a is forgotten":
             self.reader.forget([A])
@@ -126,13 +126,15 @@ class Exchange:
 
 
 @given(_EVENTS)
-def test_in_the_end_topology_knows_what_was_seen_last(events: list[Observation | str]) -> None:
+def test_topology_eventually_has_the_last_observation_of_every_server(
+    events: list[Observation | str],
+) -> None:
     exchange = Exchange()
     for event in events:
         if isinstance(event, Observation):
             exchange.observe(event)
         else:
-            exchange.happens(event)
+            exchange.apply_event(event)
         for key, known in exchange.known.items():
             if known.instance is not None:
                 assert known.instance.key == key
@@ -146,12 +148,12 @@ def test_in_the_end_topology_knows_what_was_seen_last(events: list[Observation |
 
 
 @given(st.lists(_POLLS, min_size=1, max_size=10))
-def test_every_poll_arrives_as_it_was(polls: list[Observation]) -> None:
+def test_every_poll_is_reconstructed_exactly(polls: list[Observation]) -> None:
     exchange = Exchange()
-    for each in polls:
-        exchange.observe(each)
+    for poll in polls:
+        exchange.observe(poll)
         assert not exchange.send()
-        assert exchange.known[each.key] == each
+        assert exchange.known[poll.key] == poll
 
 
 def sent_after(first: Observation, second: Observation) -> tuple[ChangeLevel, Report]:
@@ -159,15 +161,15 @@ def sent_after(first: Observation, second: Observation) -> tuple[ChangeLevel, Re
     sender.add(first, 0.0)
     read_into(known, reader.read(sender.take(0.0)))
     sender.confirm_delivery(())
-    news = sender.add(second, 10.0)
+    level = sender.add(second, 10.0)
     ((key, report),) = sender.take(10.5)
     read = reader.read([(key, report)])
     read_into(known, read)
     assert read.lacking == ()
-    assert known == {first.key: timeless(second)}
+    assert known == {first.key: without_times(second)}
     poll = report.observation if isinstance(report, FullReport) else report
     assert poll.age_seconds == second.age_seconds + 0.5
-    return news, report
+    return level, report
 
 
 EAST = Channel(name="east", receiver_state=ThreadState.RUNNING)
@@ -186,16 +188,16 @@ EAST = Channel(name="east", receiver_state=ThreadState.RUNNING)
         ({"channels": (EAST,)}, {"channels": (EAST, replace(EAST, name="west"))}, ChangeLevel.STATE, None),
     ],
 )
-def test_how_much_a_poll_has_found(
+def test_the_change_level_and_delta_size_reflect_the_changed_fields(
     before: dict[str, Any], after: dict[str, Any], wanted: ChangeLevel, number_of_changes: int | None
 ) -> None:
-    news, report = sent_after(polled(**before), polled(**after))
-    assert news is wanted
+    level, report = sent_after(polled(**before), polled(**after))
+    assert level is wanted
     changes = report.changes if isinstance(report, DeltaReport) else None
     assert (None if changes is None else len(changes)) == number_of_changes
 
 
-def test_a_restart_is_news_after_many_polls_without_any() -> None:
+def test_a_restart_is_detected_after_polls_that_changed_only_the_uptime() -> None:
     sender = ReportSender()
     for uptime in (5, 3600):
         sender.add(polled(uptime_seconds=uptime), 0.0)
@@ -214,24 +216,24 @@ def test_a_restart_is_news_after_many_polls_without_any() -> None:
         (polled(), replace(polled(), own_key=B)),
     ],
 )
-def test_a_poll_that_ended_otherwise_is_sent_whole(before: Observation, after: Observation) -> None:
-    news, report = sent_after(before, after)
+def test_a_poll_with_a_different_outcome_is_sent_in_full(before: Observation, after: Observation) -> None:
+    level, report = sent_after(before, after)
     assert isinstance(report, FullReport)
-    assert news is ChangeLevel.STATE
+    assert level is ChangeLevel.STATE
 
 
-def test_a_server_that_stays_dead_is_no_news() -> None:
-    news, report = sent_after(refused(), refused())
+def test_a_repeated_failure_is_sent_as_an_unchanged_delta() -> None:
+    level, report = sent_after(refused(), refused())
     assert isinstance(report, DeltaReport)
-    assert news is ChangeLevel.NOTHING
+    assert level is ChangeLevel.NOTHING
 
 
-def test_a_poll_without_news_is_small() -> None:
+def test_the_report_of_an_unchanged_poll_is_small() -> None:
     _, report = sent_after(polled(executed_gtid_set="u:1-5" * 1000), polled(executed_gtid_set="u:1-5" * 1000))
     assert len(pickle.dumps([(A, report)] * 100)) < 100 * 100
 
 
-def test_what_is_not_watched_any_more_is_not_kept() -> None:
+def test_the_sender_drops_the_state_of_servers_that_it_no_longer_watches() -> None:
     reader, sender = ReportReader(), ReportSender()
     for _ in range(2):
         for key in KEYS:

@@ -1,4 +1,4 @@
-"""The text forms of a topology, to the byte."""
+"""The text renderings of a topology, compared byte for byte."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ REFERENCE_CLUSTER = (
 )
 
 
-def test_text_is_the_example_of_the_reference() -> None:
+def test_the_text_form_matches_orchestrators_example() -> None:
     assert topology_text(REFERENCE_CLUSTER, POLICY).split("\n") == [
         "10.0.0.1:3306     [0s,ok,8.0.36,rw,ROW,>>,GTID]",
         "+ 10.0.0.2:3306   [0s,ok,8.0.36,ro,ROW,>>,GTID]",
@@ -79,7 +79,7 @@ def test_text_is_the_example_of_the_reference() -> None:
     ]
 
 
-def test_tags_stand_behind_the_lines_by_name() -> None:
+def test_tags_are_appended_to_each_line_sorted_by_name() -> None:
     tags = {key(1): [("role", "primary"), ("backup", "")], key(4): [("rack", "7")]}
     assert topology_tags(REFERENCE_CLUSTER, POLICY, tags).split("\n") == [
         "10.0.0.1:3306     [0s,ok,8.0.36,rw,ROW,>>,GTID] [backup,role=primary]",
@@ -89,7 +89,7 @@ def test_tags_stand_behind_the_lines_by_name() -> None:
     ]
 
 
-def test_tabulated_is_the_example_of_the_reference() -> None:
+def test_the_tabulated_form_matches_orchestrators_example() -> None:
     cluster = (
         master(1),
         replica(2),
@@ -102,7 +102,7 @@ def test_tabulated_is_the_example_of_the_reference() -> None:
     ]
 
 
-def test_nothing_known_prints_nothing() -> None:
+def test_an_empty_topology_prints_nothing() -> None:
     assert topology_text((), POLICY) == ""
     assert topology_tabulated((), POLICY) == ""
 
@@ -113,7 +113,7 @@ def test_an_empty_last_cell_still_has_its_column() -> None:
     assert topology_text([bare], POLICY) == "10.0.0.1:3306 [0s,ok,8.4.0,rw,nobinlog]"
 
 
-def test_alias_stands_behind_the_name() -> None:
+def test_an_instance_alias_follows_the_name() -> None:
     assert topology_text([replace(master(1), instance_alias="first")], POLICY).startswith(
         "10.0.0.1:3306 (first) ["
     )
@@ -143,7 +143,7 @@ def test_widths_are_bytes_so_a_group_marker_shifts_its_row_by_two() -> None:
     assert len({len(cell.encode()) for cell in first_cells}) == 1
 
 
-def test_a_group_primary_that_does_not_replicate_is_a_top() -> None:
+def test_a_group_primary_that_does_not_replicate_is_a_root() -> None:
     primary = replace(
         master(2),
         replication_group_name="g",
@@ -160,7 +160,7 @@ def test_a_group_primary_that_does_not_replicate_is_a_top() -> None:
     ]
 
 
-def test_every_top_is_shown_not_only_the_last() -> None:
+def test_every_root_is_shown_not_only_the_last() -> None:
     """orchestrator shows the last one only."""
     lines = topology_text([master(3), replica(4, of=3), master(1), replica(2, of=1)], POLICY).split("\n")
     assert [line.split(" [")[0].rstrip() for line in lines] == [
@@ -171,7 +171,7 @@ def test_every_top_is_shown_not_only_the_last() -> None:
     ]
 
 
-def test_co_masters_are_branches_of_their_own() -> None:
+def test_each_co_master_is_shown_as_its_own_branch() -> None:
     first = replace(replica(1, of=2), is_co_master=True, read_only=False)
     second = replace(replica(2, of=1), is_co_master=True)
     lines = topology_text([second, replica(4, of=2), first, replica(3, of=1)], POLICY).split("\n")
@@ -183,7 +183,7 @@ def test_co_masters_are_branches_of_their_own() -> None:
     ]
 
 
-def test_a_ring_of_three_is_shown_and_ends() -> None:
+def test_a_ring_of_three_shows_each_server_once() -> None:
     ring = [replica(1, of=3), replica(2, of=1), replica(3, of=2)]
     lines = topology_text(ring, POLICY).split("\n")
     assert [line.split(" [")[0].rstrip() for line in lines] == [
@@ -199,7 +199,7 @@ def test_siblings_are_sorted_by_host_then_port_not_by_arrival() -> None:
     assert [line.split()[1] for line in lines[1:]] == ["10.0.0.2:3306", "10.0.0.2:3307"]
 
 
-def test_lag_token() -> None:
+def test_the_lag_token_shows_seconds_or_why_the_lag_is_missing() -> None:
     def lag(instance: Instance) -> str:
         return tokens(instance, POLICY)[0]
 
@@ -213,7 +213,7 @@ def test_lag_token() -> None:
     assert lag(replace(detached, is_last_check_valid=False)) == "detached"
 
 
-def test_status_token() -> None:
+def test_the_status_token_shows_the_most_serious_condition() -> None:
     def status(instance: Instance) -> str:
         return tokens(instance, POLICY)[1]
 
@@ -229,7 +229,7 @@ def test_status_token() -> None:
     assert status(replace(master(), seconds_behind_master=99)) == "ok"
 
 
-def test_extras_stand_in_the_order_of_the_reference() -> None:
+def test_extra_tokens_are_in_orchestrators_order() -> None:
     everything = replace(
         replica(2),
         using_pseudo_gtid=True,
@@ -248,7 +248,7 @@ def test_extras_stand_in_the_order_of_the_reference() -> None:
     st.lists(st.booleans(), min_size=8, max_size=8),
     st.lists(st.sampled_from(["", "PRIMARY", "SECONDARY"]), min_size=8, max_size=8),
 )
-def test_every_server_is_shown_once_however_they_hang_together(
+def test_every_server_is_shown_exactly_once_in_any_topology(
     masters: list[int], co_masters: list[bool], roles: list[str]
 ) -> None:
     cluster = [
@@ -268,6 +268,6 @@ def test_every_server_is_shown_once_however_they_hang_together(
     assert len(topology_tabulated(cluster, POLICY).split("\n")) == len(cluster)
 
 
-def test_a_chain_longer_than_python_recursion() -> None:
+def test_a_chain_deeper_than_the_recursion_limit_is_rendered() -> None:
     chain = [master(0), *(replica(number, of=number - 1) for number in range(1, 2000))]
     assert len(topology_text(chain, POLICY).split("\n")) == 2000

@@ -1,4 +1,4 @@
-"""Tags as people write them, and which servers an expression means."""
+"""Parsing tags and tag expressions, and matching servers against them."""
 
 from __future__ import annotations
 
@@ -31,12 +31,12 @@ TAGS = [
         ("role=~web", TagTerm("role", "~web")),
     ],
 )
-def test_a_term(text: str, term: TagTerm) -> None:
+def test_a_valid_term_is_parsed(text: str, term: TagTerm) -> None:
     assert parse_term(text) == term
 
 
 @pytest.mark.parametrize("text", ["", "  ", "=web", "~", "~=web", "!~role", "~~role"])
-def test_what_is_no_term(text: str) -> None:
+def test_an_invalid_term_is_rejected(text: str) -> None:
     with pytest.raises(InvalidTagError, match=r"Unable to parse tag: .*; write name or name=value"):
         parse_term(text)
 
@@ -62,11 +62,11 @@ def test_what_is_no_term(text: str) -> None:
         ("Role", []),
     ],
 )
-def test_an_expression(expression: str, meant: list[InstanceKey]) -> None:
+def test_an_expression_matches_the_expected_servers(expression: str, meant: list[InstanceKey]) -> None:
     assert matching_servers(TAGS, parse_expression(expression)) == tuple(meant)
 
 
 @pytest.mark.parametrize("text", ["", "a,", ",a", "a,,b", "a,~"])
-def test_what_is_no_expression(text: str) -> None:
+def test_an_invalid_expression_is_rejected(text: str) -> None:
     with pytest.raises(InvalidTagError):
         parse_expression(text)

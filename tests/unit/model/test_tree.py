@@ -23,7 +23,7 @@ def key(name: str) -> InstanceKey:
 
 
 def server(name: str, source: str = "", **facts: Any) -> Instance:
-    """A healthy server that was checked a second ago; a replica of ``source`` if one is named."""
+    """Build a healthy server that was checked a second ago, as a replica of ``source`` if that is given."""
     replication: dict[str, Any] = {}
     if source:
         replication = {
@@ -51,24 +51,24 @@ def tree(*instances: Instance, identities: tuple[ClusterIdentity, ...] = ()) -> 
 
 
 def shape(topology: Topology) -> dict[str, tuple[str, int]]:
-    """Name of each server -> name of its cluster's top, depth."""
+    """Map the name of each server to the name of its cluster's root and its replication depth."""
     return {
         found.key.hostname: (found.cluster_name.partition(":")[0], found.replication_depth)
         for found in topology.instances.values()
     }
 
 
-# Places
+# Placement in trees
 
 
-def test_a_tree_is_placed_at_once_however_deep() -> None:
+def test_a_deep_chain_is_placed_in_one_derivation() -> None:
     chain = [server("s0")] + [server(f"s{depth}", f"s{depth - 1}") for depth in range(1, 30)]
     topology = tree(*reversed(chain))
     assert shape(topology) == {f"s{depth}": ("s0", depth) for depth in range(30)}
     assert [cluster.master_key for cluster in topology.clusters] == [key("s0")]
 
 
-def test_a_server_without_source_row_is_the_top_of_its_own_cluster() -> None:
+def test_a_server_with_an_unknown_source_is_the_root_of_its_own_cluster() -> None:
     topology = tree(server("a"), server("b", "nobody-knows"), server("c", "b"))
     assert shape(topology) == {"a": ("a", 0), "b": ("b", 0), "c": ("b", 1)}
 
@@ -82,7 +82,7 @@ def test_replicas_of_one_unknown_master_are_one_cluster_named_after_it() -> None
     assert cluster.instance_keys == (key("b"), key("c"), key("d"))
 
 
-def test_a_server_that_was_never_polled_is_shown_with_the_one_that_lists_it() -> None:
+def test_a_never_polled_server_is_shown_under_the_source_that_lists_it() -> None:
     unread = Instance(key=key("x"), last_check_outcome=CheckOutcome.REFUSED, checked_at=NOW)
     topology = tree(server("a", replicas=(key("b"), key("x"))), server("b", "a"), unread)
     assert shape(topology) == {"a": ("a", 0), "b": ("a", 1), "x": ("a", 1)}
@@ -95,7 +95,7 @@ def test_a_server_that_was_never_polled_is_shown_with_the_one_that_lists_it() ->
     ]
 
 
-def test_a_master_that_was_never_read_keeps_its_cluster() -> None:
+def test_a_never_polled_master_keeps_its_own_cluster() -> None:
     unread = Instance(key=key("x"), last_check_outcome=CheckOutcome.REFUSED, checked_at=NOW)
     lists_it = server("a", replicas=(key("x"),))
     assert shape(tree(unread, server("b", "x"), lists_it)) == {"a": ("a", 0), "x": ("x", 0), "b": ("x", 1)}
@@ -130,7 +130,7 @@ def test_co_masters_are_named_after_the_master_of_their_identity() -> None:
 
 
 @pytest.mark.parametrize("size", [1, 3, 7])
-def test_rings_end_and_stay_the_same(size: int) -> None:
+def test_a_replication_ring_gets_a_stable_root_and_depths(size: int) -> None:
     ring = [server(f"m{i}", f"m{(i + 1) % size}") for i in range(size)]
     topology = tree(*ring, server("r", f"m{size - 1}"))
     depths = {found.key.hostname: found.replication_depth for found in topology.instances.values()}
@@ -141,7 +141,7 @@ def test_rings_end_and_stay_the_same(size: int) -> None:
     assert shape(derive(topology.instances.values(), (), POLICY, NOW)) == shape(topology)
 
 
-def test_a_member_that_was_expelled_stands_below_the_primary_that_the_others_see() -> None:
+def test_an_expelled_group_member_is_placed_under_the_groups_primary() -> None:
     group: dict[str, Any] = {"replication_group_name": "g"}
     primary = server(
         "p", replication_group_member_role="PRIMARY", replication_group_member_state="ONLINE", **group
@@ -153,7 +153,7 @@ def test_a_member_that_was_expelled_stands_below_the_primary_that_the_others_see
     assert shape(tree(lost)) == {"l": ("l", 0)}, "nobody knows a primary"
 
 
-def test_a_group_secondary_stands_below_its_primary() -> None:
+def test_a_group_secondary_is_placed_under_its_primary() -> None:
     group: dict[str, Any] = {"replication_group_name": "g", "replication_group_member_state": "ONLINE"}
     primary = server("p", replication_group_member_role="PRIMARY", **group)
     secondary = server(
@@ -164,7 +164,7 @@ def test_a_group_secondary_stands_below_its_primary() -> None:
     assert topology.instances[key("s")].ancestry_uuid == f"{uuid('p')},g,{uuid('s')},g"
 
 
-def test_lookups() -> None:
+def test_replicas_and_clusters_can_be_looked_up_by_key_and_name() -> None:
     topology = tree(server("a"), server("c", "a"), server("b", "a"), server("z"))
     assert [found.key.hostname for found in topology.replicas_of(key("a"))] == ["b", "c"]
     assert topology.replicas_of(NO_KEY) == ()
@@ -176,7 +176,7 @@ def test_lookups() -> None:
     assert topology.cluster_by_name("b:3306") is None
 
 
-def test_a_topology_travels_between_processes() -> None:
+def test_a_topology_survives_pickling() -> None:
     topology = tree(server("a"), server("b", "a"))
     copy = pickle.loads(pickle.dumps(topology))
     assert copy == topology
@@ -197,7 +197,7 @@ def test_a_new_cluster_asks_for_an_identity_once() -> None:
     assert second.instances[key("y")].cluster_id == "id-dead:3306"
 
 
-def test_the_identity_goes_with_the_promoted_master_and_what_stays_behind_is_a_fragment() -> None:
+def test_the_identity_follows_the_promoted_master_and_the_old_tree_is_a_fragment() -> None:
     identity = ClusterIdentity(id="one", master_key=key("new"), deposed=frozenset({key("old")}))
     topology = tree(
         server("new"), server("r", "new"), server("old"), server("lost", "old"), identities=(identity,)
@@ -214,19 +214,19 @@ def test_replicas_left_behind_under_a_forgotten_deposed_master_are_a_fragment() 
     assert [cluster.is_fragment for cluster in topology.clusters] == [False, True]
 
 
-def test_a_deposed_master_that_rejoined_is_a_replica_as_any_other() -> None:
+def test_a_deposed_master_that_rejoined_is_an_ordinary_replica() -> None:
     identity = ClusterIdentity(id="one", master_key=key("new"), deposed=frozenset({key("old")}))
     topology = tree(server("new"), server("old", "new"), identities=(identity,))
     assert [(cluster.name, cluster.is_fragment) for cluster in topology.clusters] == [("new:3306", False)]
 
 
-def test_a_master_that_was_put_below_another_takes_its_identity_along() -> None:
+def test_a_master_that_became_a_replica_passes_its_identity_to_the_new_root() -> None:
     identity = ClusterIdentity(id="one", master_key=key("m"))
     topology = tree(server("above"), server("m", "above"), identities=(identity,))
     assert [(cluster.name, cluster.id) for cluster in topology.clusters] == [("above:3306", "one")]
 
 
-def test_below_a_deposed_master_even_the_promoted_one_is_in_a_fragment() -> None:
+def test_a_tree_rooted_at_a_deposed_master_is_a_fragment_even_with_the_successor() -> None:
     identity = ClusterIdentity(id="one", master_key=key("new"), deposed=frozenset({key("old")}))
     topology = tree(server("old"), server("new", "old"), identities=(identity,))
     assert [(cluster.id, cluster.is_fragment) for cluster in topology.clusters] == [("one", True)]
@@ -240,7 +240,7 @@ def test_the_alias_is_the_name_until_a_server_suggests_one() -> None:
     assert tree(server("a"), server("b", "a", suggested_cluster_alias="shop")).clusters[0].alias == "shop"
 
 
-def test_an_alias_that_a_person_gave_goes_first() -> None:
+def test_an_alias_set_by_an_operator_takes_precedence() -> None:
     identity = ClusterIdentity(id="one", master_key=key("a"), alias="till", domain="till.example")
     cluster = tree(server("a", suggested_cluster_alias="shop"), identities=(identity,)).clusters[0]
     assert (cluster.alias, cluster.domain) == ("till", "till.example")
@@ -278,7 +278,7 @@ def test_a_fragment_does_not_take_the_alias_of_its_cluster() -> None:
 # Ancestry and errant transactions
 
 
-def test_ancestry_lists_the_uuids_from_the_top() -> None:
+def test_ancestry_lists_the_uuids_from_the_root_down() -> None:
     topology = tree(server("a"), server("b", "a"), server("c", "b"))
     assert topology.instances[key("c")].ancestry_uuid == ",".join(map(uuid, "abc"))
 
@@ -291,7 +291,7 @@ def test_ancestry_of_co_masters_is_source_and_self() -> None:
 
 def errant(*instances: Instance) -> dict[str, str]:
     found = tree(*instances).instances.values()
-    return {each.key.hostname: each.gtid_errant for each in found if each.gtid_errant}
+    return {instance.key.hostname: instance.gtid_errant for instance in found if instance.gtid_errant}
 
 
 def test_own_writes_of_a_plain_replica_are_errant() -> None:
@@ -306,7 +306,7 @@ def test_writes_of_a_former_master_that_the_source_has_are_not_errant() -> None:
     assert errant(master, replica) == {}
 
 
-def test_transactions_of_a_stranger_are_errant() -> None:
+def test_transactions_of_an_unknown_server_are_errant() -> None:
     master = server("a", executed_gtid_set=f"{uuid('a')}:1-10")
     replica = server("b", "a", executed_gtid_set=f"{uuid('a')}:1-10,{uuid('x')}:7")
     assert errant(master, replica) == {"b": f"{uuid('x')}:7"}
@@ -319,7 +319,7 @@ def test_own_writes_of_a_co_master_are_not_errant() -> None:
 
 
 @pytest.mark.parametrize("executed", ["", "0-1-100", "not a set"])
-def test_what_does_not_read_as_a_gtid_set_gives_no_errant_transactions(executed: str) -> None:
+def test_an_empty_or_unparsable_gtid_set_gives_no_errant_transactions(executed: str) -> None:
     assert (
         errant(server("a", executed_gtid_set=f"{uuid('a')}:1"), server("b", "a", executed_gtid_set=executed))
         == {}
@@ -337,7 +337,9 @@ def test_what_does_not_read_as_a_gtid_set_gives_no_errant_transactions(executed:
     ("seconds_ago", "up_to_date", "recently"),
     [(0, True, True), (5.9, True, True), (6, False, True), (25.9, False, True), (26, False, False)],
 )
-def test_freshness(seconds_ago: float, up_to_date: bool, recently: bool) -> None:
+def test_the_freshness_flags_depend_on_the_age_of_the_last_check(
+    seconds_ago: float, up_to_date: bool, recently: bool
+) -> None:
     found = tree(server("a", checked_at=NOW - seconds_ago, seen_at=NOW - 40)).instances[key("a")]
     assert (found.is_up_to_date, found.is_recently_checked) == (up_to_date, recently)
 
@@ -372,24 +374,26 @@ def test_only_a_check_that_succeeded_is_valid(outcome: CheckOutcome) -> None:
         ),
     ],
 )
-def test_problems(facts: dict[str, Any], problems: tuple[str, ...]) -> None:
+def test_each_unhealthy_state_is_listed_as_a_problem(
+    facts: dict[str, Any], problems: tuple[str, ...]
+) -> None:
     assert tree(server("a"), server("b", "a", **facts)).instances[key("b")].problems == problems
 
 
-def test_errant_transactions_are_a_problem_beside_others() -> None:
+def test_errant_transactions_are_listed_in_addition_to_other_problems() -> None:
     master = server("a", executed_gtid_set=f"{uuid('a')}:1")
     replica = server("b", "a", executed_gtid_set=f"{uuid('b')}:1", replication_lag_seconds=60)
     assert tree(master, replica).instances[key("b")].problems == ("replication_lag", "errant_gtid")
 
 
-# What queries and the configuration suggest
+# Aliases and domains from queries and the configuration
 
 
 def aliases(topology: Topology) -> dict[str, str]:
     return {found.key.hostname: found.suggested_cluster_alias for found in topology.instances.values()}
 
 
-def test_a_suggested_alias_is_that_of_the_source_whatever_a_replica_has() -> None:
+def test_a_replica_inherits_the_suggested_alias_of_its_source() -> None:
     topology = tree(
         server("a", suggested_cluster_alias="shop"),
         server("b", "a", suggested_cluster_alias="other"),
@@ -400,13 +404,13 @@ def test_a_suggested_alias_is_that_of_the_source_whatever_a_replica_has() -> Non
     assert [cluster.alias for cluster in topology.clusters] == ["shop", "z"]
 
 
-def test_an_alias_that_a_person_gave_is_suggested_by_all_of_the_cluster() -> None:
+def test_an_operators_alias_becomes_the_suggested_alias_of_every_member() -> None:
     identity = ClusterIdentity(id="one", master_key=key("a"), alias="till")
     topology = tree(server("a", suggested_cluster_alias="shop"), server("b", "a"), identities=(identity,))
     assert aliases(topology) == {"a": "till", "b": "till"}
 
 
-def test_a_clusters_name_tells_its_alias_where_nothing_else_does() -> None:
+def test_name_patterns_supply_an_alias_only_if_none_is_suggested() -> None:
     policy = TreePolicy(aliases_by_name=(("^a", "by-name"), ("^b", "never")))
     servers = (server("a1"), server("r1", "a1"), server("a2", suggested_cluster_alias="told"), server("x"))
     topology = derive(servers, (), policy, NOW)
@@ -418,7 +422,7 @@ def test_a_clusters_name_tells_its_alias_where_nothing_else_does() -> None:
     }
 
 
-def test_the_domain_is_that_of_the_master_unless_a_person_gave_one() -> None:
+def test_the_domain_comes_from_the_master_unless_an_operator_set_one() -> None:
     servers = (
         server("a", detected_cluster_domain="a.example"),
         server("b", "a", detected_cluster_domain="b"),

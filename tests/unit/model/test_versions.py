@@ -1,4 +1,4 @@
-"""Versions are compared as numbers; flavours follow the texts of real servers."""
+"""Parsing and comparing server versions, and detecting the flavor from real servers' version strings."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from services.model.versions import Version, flavor
         ("8.0.36-28.1", (8, 0, 36), "8.0"),
         ("5.7.44-48-log", (5, 7, 44), "5.7"),
         ("10.11.6-MariaDB-0+deb12u1", (10, 11, 6), "10.11"),
-        ("5.5.5-10.11.6-MariaDB-0+deb12u1", (10, 11, 6), "10.11"),  # as a handshake says it
+        ("5.5.5-10.11.6-MariaDB-0+deb12u1", (10, 11, 6), "10.11"),  # as sent in the handshake
         ("8.0.mysql_aurora.3.05.2", (8, 0), "8.0"),
         ("8.0.33-ndb-8.0.33", (8, 0, 33), "8.0"),
         (" 8.4.3 ", (8, 4, 3), "8.4"),
@@ -30,7 +30,7 @@ from services.model.versions import Version, flavor
         ("\u0668.4", (), ""),  # a digit to Python, not to a server
     ],
 )
-def test_reading(text: str, numbers: tuple[int, ...], major: str) -> None:
+def test_a_version_string_is_parsed_into_numbers(text: str, numbers: tuple[int, ...], major: str) -> None:
     version = Version.parse(text)
     assert version.numbers == numbers
     assert version.major == major
@@ -45,7 +45,7 @@ def test_order_is_by_number_not_by_text() -> None:
     assert Version.parse("10.0.0") >= Version.parse("8.4")
 
 
-def test_what_follows_the_numbers_does_not_count() -> None:
+def test_a_suffix_or_trailing_zero_does_not_affect_comparison() -> None:
     assert Version.parse("9.7.4-2") == Version.parse("9.7.4")
     assert hash(Version.parse("9.7.4-2")) == hash(Version.parse("9.7.4"))
     assert Version.parse("8.4") == Version.parse("8.4.0")
@@ -54,7 +54,7 @@ def test_what_follows_the_numbers_does_not_count() -> None:
 
 
 @given(st.text())
-def test_no_text_is_an_error(text: str) -> None:
+def test_parsing_never_raises_on_arbitrary_text(text: str) -> None:
     version = Version.parse(text)
     assert version == Version.parse(text)
     assert flavor(text, text) in {"MySQL", "Percona", "MariaDB", "MaxScale", "unknown"}
@@ -75,7 +75,9 @@ def test_no_text_is_an_error(text: str) -> None:
         ("", "", "unknown"),
     ],
 )
-def test_flavor(version: str, comment: str, expected: str) -> None:
+def test_the_flavor_is_detected_from_the_version_and_its_comment(
+    version: str, comment: str, expected: str
+) -> None:
     assert flavor(version, comment) == expected
 
 
