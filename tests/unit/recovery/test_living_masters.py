@@ -1,4 +1,4 @@
-"""A master that lives is replaced only if the configuration has its failure, and is closed once for it."""
+"""A master that is up but unusable is replaced only if configured, and is set read-only once per failure."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     return clock
 
 
-def cut_off(master_has: str = "u:1-9", replica_has: str = "u:1-9") -> ClusterView:
+def cut_off_view(master_has: str = "u:1-9", replica_has: str = "u:1-9") -> ClusterView:
     uuid = "3e11fa47-71ca-11e1-9e33-c80aa9429562"
     master = server("m", uptime_seconds=999, executed_gtid_set=master_has.replace("u", uuid))
     replica = server("a", "m", CANNOT_CONNECT, executed_gtid_set=replica_has.replace("u", uuid))
@@ -38,48 +38,50 @@ def cut_off(master_has: str = "u:1-9", replica_has: str = "u:1-9") -> ClusterVie
 def _view(*servers: Instance) -> ClusterView:
     topology = derive(servers, [ClusterIdentity(id="c1", master_key=key("m"))], TreePolicy(), NOW)
     (cluster,) = topology.clusters
-    findings = tuple(one for one in analyze(topology, AnalysisPolicy()) if one.analysis.value == CODE)
+    findings = tuple(
+        finding for finding in analyze(topology, AnalysisPolicy()) if finding.analysis.value == CODE
+    )
     return ClusterView(cluster=cluster, instances=topology.instances_of(cluster), findings=findings)
 
 
-def after(checks: Preconditions, clock: Clock, seconds: float) -> str:
+def why_not_after(checks: Preconditions, clock: Clock, seconds: float) -> str:
     clock.now += seconds
-    return why_not(checks, cut_off())
+    return why_not(checks, cut_off_view())
 
 
-def test_without_the_key_its_failure_is_only_reported(clock: Clock) -> None:
-    assert f'add "{CODE}" to ReplaceLivingMasterAfterSeconds' in after(checks_with(), clock, 99)
+def test_an_unconfigured_failure_is_only_reported(clock: Clock) -> None:
+    assert f'add "{CODE}" to ReplaceLivingMasterAfterSeconds' in why_not_after(checks_with(), clock, 99)
     other = checks_with(ReplaceLivingMasterAfterSeconds={"MasterWithStuckCommits": 1})
-    assert "only reported" in after(other, clock, 99)
+    assert "only reported" in why_not_after(other, clock, 99)
 
 
-def test_the_failure_has_to_last(clock: Clock) -> None:
+def test_the_failure_must_last_for_the_configured_time(clock: Clock) -> None:
     checks = checks_with(**WANTED)
-    assert "has not lasted 5 s yet" in after(checks, clock, 0)
-    assert "has not lasted 5 s yet" in after(checks, clock, 4)
-    assert after(checks, clock, 1) == ""
+    assert "has not lasted 5 s yet" in why_not_after(checks, clock, 0)
+    assert "has not lasted 5 s yet" in why_not_after(checks, clock, 4)
+    assert why_not_after(checks, clock, 1) == ""
 
 
-def test_it_is_closed_once_for_one_failure(clock: Clock) -> None:
-    checks, view = checks_with(**WANTED), cut_off()
+def test_only_one_replacement_is_attempted_per_failure(clock: Clock) -> None:
+    checks, view = checks_with(**WANTED), cut_off_view()
     why_not(checks, view)
-    assert after(checks, clock, 5) == ""
+    assert why_not_after(checks, clock, 5) == ""
     checks.begun(view.findings[0])
-    assert "orchestray -c recover -i m:3306" in after(checks, clock, 1)
+    assert "orchestray -c recover -i m:3306" in why_not_after(checks, clock, 1)
     checks.healthy({key("m")})
-    assert "has not lasted" in after(checks, clock, 0)
-    assert after(checks, clock, 5) == ""
+    assert "has not lasted" in why_not_after(checks, clock, 0)
+    assert why_not_after(checks, clock, 5) == ""
 
 
-def test_one_that_alone_has_transactions_is_not_even_closed(clock: Clock) -> None:
+def test_a_master_with_transactions_that_no_replica_has_is_not_replaced(clock: Clock) -> None:
     checks = checks_with(**WANTED)
-    why_not(checks, cut_off())
+    why_not(checks, cut_off_view())
     clock.now += 5
-    assert "transactions that no replica has" in why_not(checks, cut_off(master_has="u:1-10"))
-    assert why_not(checks, cut_off(replica_has="u:1-10")) == ""
+    assert "transactions that no replica has" in why_not(checks, cut_off_view(master_has="u:1-10"))
+    assert why_not(checks, cut_off_view(replica_has="u:1-10")) == ""
 
 
-def test_it_is_closed_while_its_replicas_still_receive() -> None:
+def test_the_master_is_set_read_only_before_the_io_threads_are_stopped() -> None:
     replicas = [server("a", "m"), replace(server("b", "m"), receiver_state=ThreadState.STOPPED)]
     plan = prepend_read_only_step(plan_freeze("c", server("m"), replicas))
     assert [(step.number, step.stage, step.kind) for step in plan.steps] == [

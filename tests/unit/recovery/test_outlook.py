@@ -1,4 +1,4 @@
-"""What would happen if a master died now, from a snapshot."""
+"""The outlook: a prediction, from a topology snapshot, of what would happen if a master failed now."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, re
 NOW = 100.0
 SEEN: dict[str, Any] = {"last_check_outcome": CheckOutcome.OK, "checked_at": 99.0, "seen_at": 99.0}
 RUNNING: dict[str, Any] = {**SEEN, "receiver_state": ThreadState.RUNNING, "seconds_behind_master": 0}
-ACTS = RecoveryBlockers(acting="node-1")
+NO_BLOCKERS = RecoveryBlockers(acting="node-1")
 
 
 def settings(**values: object) -> Settings:
@@ -43,14 +43,14 @@ def snapshot(*instances: Instance) -> Topology:
     return derive(instances, [ClusterIdentity(id="c1", master_key=key("m"))], TreePolicy(), NOW)
 
 
-def outlook_of(topology: Topology, holding: RecoveryBlockers = ACTS, **values: object) -> Outlook:
-    under = settings(**values)
+def outlook_of(topology: Topology, blockers: RecoveryBlockers = NO_BLOCKERS, **values: object) -> Outlook:
+    config = settings(**values)
     (cluster,) = topology.clusters
-    return build_outlook(simulate_master_failure(cluster, topology, under), under, holding)
+    return build_outlook(simulate_master_failure(cluster, topology, config), config, blockers)
 
 
-def held_back(outlook: Outlook) -> list[tuple[str, str]]:
-    return [(one.effect.value, one.why.kind) for one in outlook.hindrances]
+def hindrances_of(outlook: Outlook) -> list[tuple[str, str]]:
+    return [(hindrance.effect.value, hindrance.why.kind) for hindrance in outlook.hindrances]
 
 
 def healthy(**facts: object) -> Topology:
@@ -61,9 +61,9 @@ def healthy(**facts: object) -> Topology:
     )
 
 
-def test_a_healthy_cluster_has_a_successor_and_a_plan_from_the_first_stop_on() -> None:
+def test_a_healthy_cluster_has_a_successor_and_a_complete_plan() -> None:
     outlook = outlook_of(healthy())
-    assert held_back(outlook) == []
+    assert hindrances_of(outlook) == []
     assert outlook.successor == key("a")
     supposed = outlook.supposed
     assert supposed.finding is not None
@@ -84,16 +84,16 @@ def test_the_failure_of_an_old_master_with_indirect_replicas_can_be_predicted() 
     assert finding is not None and finding.analysis is AnalysisCode.DEAD_MASTER_AND_REPLICAS
 
 
-def test_what_a_setting_or_a_registration_prevents_is_listed_with_its_fix() -> None:
+def test_each_setting_or_registration_that_prevents_recovery_is_listed_with_its_fix() -> None:
     downtimed = healthy(is_downtimed=True, downtime_owner="ann")
     outlook = outlook_of(downtimed, RecoveryBlockers(enabled=False), RecoverMasterClusterFilters=[])
-    assert held_back(outlook) == [
+    assert hindrances_of(outlook) == [
         ("prevents", "no-acting-node"),
         ("prevents", "disabled"),
         ("prevents", "downtime"),
         ("prevents", "filter"),
     ]
-    assert all(one.why.fix for one in outlook.hindrances)
+    assert all(hindrance.why.fix for hindrance in outlook.hindrances)
     assert outlook.successor == key("a"), "who could take over is shown all the same"
 
 
@@ -117,15 +117,15 @@ def test_blocks_and_running_operations_hold_back_their_own_cluster_only() -> Non
         recovery_end_timestamp=ended, blocked_until="2099-01-01T00:00:00Z", successor_key=key("m")
     )
     running = recovery(type="graceful-master-takeover", recovery_type=OPERATION)
-    outlook = outlook_of(healthy(), replace(ACTS, recoveries=(blocking, running)))
-    assert held_back(outlook) == [("prevents", "blocked"), ("delays", "busy")]
+    outlook = outlook_of(healthy(), replace(NO_BLOCKERS, recoveries=(blocking, running)))
+    assert hindrances_of(outlook) == [("prevents", "blocked"), ("delays", "busy")]
     assert outlook.hindrances[0].until == "2099-01-01T00:00:00Z"
     assert "graceful-master-takeover" in outlook.hindrances[1].why.text
     elsewhere = replace(running, analysis_entry=replace(running.analysis_entry, cluster_id="c2"))
-    assert held_back(outlook_of(healthy(), replace(ACTS, recoveries=(elsewhere,)))) == []
+    assert hindrances_of(outlook_of(healthy(), replace(NO_BLOCKERS, recoveries=(elsewhere,)))) == []
 
 
-def test_the_block_of_a_recovery_without_a_promotion_is_no_masters() -> None:
+def test_the_block_of_an_intermediate_master_recovery_does_not_hinder_a_failover() -> None:
     moved = recovery(
         type="IntermediateMasterRecovery",
         recovery_type=NOT_MASTER_RECOVERY,
@@ -133,37 +133,37 @@ def test_the_block_of_a_recovery_without_a_promotion_is_no_masters() -> None:
         blocked_until="2099-01-01T00:00:00Z",
         successor_key=key("a"),
     )
-    assert held_back(outlook_of(healthy(), replace(ACTS, recoveries=(moved,)))) == []
+    assert hindrances_of(outlook_of(healthy(), replace(NO_BLOCKERS, recoveries=(moved,)))) == []
 
 
-def test_a_co_master_is_replaced_by_the_other_one() -> None:
+def test_a_co_master_is_replaced_by_its_peer() -> None:
     pair = snapshot(
         replace(master(**RUNNING), master_key=key("b"), using_oracle_gtid=True),
         replica("a", **RUNNING, promotion_rule="prefer"),
         replica("b", **RUNNING),
     )
     assert outlook_of(pair).successor == key("b")
-    assert held_back(outlook_of(pair)) == []
+    assert hindrances_of(outlook_of(pair)) == []
     assert outlook_of(pair, CoMasterRecoveryMustPromoteOtherCoMaster=False).successor == key("a")
 
 
-def test_a_hold_down_and_a_missing_privilege_are_no_reason_against_it() -> None:
+def test_a_hold_down_and_a_missing_privilege_do_not_prevent_a_recovery() -> None:
     lacking = acknowledging("a", **RUNNING, lacking_privileges="RELOAD: GRANT RELOAD ON *.* TO o")
     topology = snapshot(master(**SEEN, **LOSSLESS), lacking)
     outlook = outlook_of(topology, FailureHoldDownMillisecondsByCluster={"*": 2000})
-    assert held_back(outlook) == [("delays", "hold-down"), ("endangers", "privileges")]
+    assert hindrances_of(outlook) == [("delays", "hold-down"), ("endangers", "privileges")]
     assert outlook.prevented_by == ()
 
 
-def test_settings_of_the_cluster_go_before_those_of_all() -> None:
+def test_cluster_settings_override_global_settings() -> None:
     held = {"FailureHoldDownMilliseconds": 500, "PromotionIgnoreHostnameFilters": ["^a"]}
-    assert held_back(outlook_of(healthy(), ClusterSettings={"another": held})) == []
+    assert hindrances_of(outlook_of(healthy(), ClusterSettings={"another": held})) == []
     outlook = outlook_of(healthy(), ClusterSettings={"m:3306": held})
-    assert held_back(outlook) == [("delays", "hold-down")]
+    assert hindrances_of(outlook) == [("delays", "hold-down")]
     assert outlook.successor == key("b")
 
 
-def test_replicas_that_nobody_could_promote_are_a_refusal_with_the_reason() -> None:
+def test_without_an_eligible_replica_the_outlook_is_a_refusal_with_the_reason() -> None:
     outlook = outlook_of(snapshot(master(**SEEN), replica("a", **RUNNING, promotion_rule="must_not")))
     assert outlook.successor == NO_KEY
     rehearsal = outlook.supposed.rehearsal
@@ -172,20 +172,20 @@ def test_replicas_that_nobody_could_promote_are_a_refusal_with_the_reason() -> N
     assert "must_not" in rehearsal.decided.reason
 
 
-def test_stopped_receivers_would_not_notice_the_death() -> None:
+def test_stopped_io_threads_prevent_a_recovery_for_lack_of_evidence() -> None:
     outlook = outlook_of(snapshot(master(**SEEN), replica("a", **SEEN)))
-    assert ("prevents", "evidence") in held_back(outlook)
+    assert ("prevents", "evidence") in hindrances_of(outlook)
 
 
-def test_a_server_without_replicas_and_an_unknown_master() -> None:
-    assert held_back(outlook_of(snapshot(master(**SEEN)))) == [("prevents", "replicas")]
-    assert held_back(outlook_of(snapshot(replica("a", **RUNNING), replica("b", **RUNNING)))) == [
+def test_a_master_without_replicas_or_an_unknown_master_cannot_be_recovered() -> None:
+    assert hindrances_of(outlook_of(snapshot(master(**SEEN)))) == [("prevents", "replicas")]
+    assert hindrances_of(outlook_of(snapshot(replica("a", **RUNNING), replica("b", **RUNNING)))) == [
         ("prevents", "unknown")
     ]
 
 
-def test_polls_of_different_moments_do_not_decide_who_takes_over() -> None:
-    """b was polled 3 s later than a: a has received the same since."""
+def test_different_poll_times_do_not_decide_the_successor() -> None:
+    """Replica b was polled 3 s after a, so a is assumed to have received the same transactions since."""
     topology = snapshot(
         master("m:1-50", **SEEN),
         replica("a", "m:1-20", **{**RUNNING, "checked_at": 96.0}),
@@ -198,7 +198,7 @@ def test_polls_of_different_moments_do_not_decide_who_takes_over() -> None:
 
 
 @pytest.mark.parametrize("receiver", [ThreadState.RUNNING, ThreadState.STOPPED])
-def test_what_a_replica_lacked_long_after_others_had_it_is_a_loss(receiver: ThreadState) -> None:
+def test_transactions_that_a_replica_lacked_seconds_later_count_as_a_loss(receiver: ThreadState) -> None:
     behind = replica("a", "m:1-20", **{**RUNNING, "receiver_state": receiver})
     topology = snapshot(master("m:1-50", **{**SEEN, "checked_at": 95.0, "seen_at": 95.0}), behind)
     rehearsal = outlook_of(topology).supposed.rehearsal
@@ -206,41 +206,43 @@ def test_what_a_replica_lacked_long_after_others_had_it_is_a_loss(receiver: Thre
     assert rehearsal.loss.at_least == 30
 
 
-def test_what_is_missing_to_recover_from_a_failure_that_is_there() -> None:
+def test_the_obstacles_to_recovering_a_current_failure_are_listed_once() -> None:
     silent = {"last_check_outcome": CheckOutcome.REFUSED, "checked_at": 99.5, "seen_at": 98.0}
     still = snapshot(master(**silent), replica("a", **RUNNING))
     now = {key("m"): ["a:3306 still receives"], key("a"): ["of no interest"]}
-    assert held_back(outlook_of(still, replace(ACTS, not_acted_upon=now))) == [("delays", "now")]
+    assert hindrances_of(outlook_of(still, replace(NO_BLOCKERS, not_acted_upon=now))) == [("delays", "now")]
     reworded = NoRecoveryReason("downtime", "in other words").for_finding()
     downtimed = {key("m"): [pickle.loads(pickle.dumps(reworded))]}  # as between actors
-    outlook = outlook_of(healthy(is_downtimed=True), replace(ACTS, not_acted_upon=downtimed))
-    assert held_back(outlook) == [("prevents", "downtime")], "the same reason is listed once"
+    outlook = outlook_of(healthy(is_downtimed=True), replace(NO_BLOCKERS, not_acted_upon=downtimed))
+    assert hindrances_of(outlook) == [("prevents", "downtime")], "the same reason is listed once"
     failing = {**RUNNING, "receiver_state": ThreadState.OTHER, "last_io_errno": 2003}
-    assert held_back(outlook_of(snapshot(master(**silent), replica("a", **failing)))) == []
+    assert hindrances_of(outlook_of(snapshot(master(**silent), replica("a", **failing)))) == []
 
 
-async def test_an_outlook_is_kept_until_the_cluster_changes(monkeypatch: pytest.MonkeyPatch) -> None:
-    clock, made = [1000.0], []
+async def test_an_outlook_is_cached_until_the_cluster_or_settings_change_or_it_expires(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    clock, simulations = [1000.0], []
 
-    def supposing(*arguments: Any) -> Any:
-        made.append(arguments)
+    def counting_simulation(*arguments: Any) -> Any:
+        simulations.append(arguments)
         return simulate_master_failure(*arguments)
 
-    monkeypatch.setattr(outlooks_module, "simulate_master_failure", supposing)
+    monkeypatch.setattr(outlooks_module, "simulate_master_failure", counting_simulation)
     monkeypatch.setattr(outlooks_module.time, "monotonic", lambda: clock[0])
-    outlooks, under, before = OutlookCache(), settings(), healthy()
-    await outlooks.predict_all(before, under)
-    await outlooks.predict_all(before, under)
-    assert len(made) == 1
-    await outlooks.predict_all(healthy(executed_gtid_set=f"{master().server_uuid}:1-9"), under)
-    assert len(made) == 1, "it only writes"
-    await outlooks.predict_all(healthy(is_downtimed=True), under)
-    assert len(made) == 2
+    outlooks, config, before = OutlookCache(), settings(), healthy()
+    await outlooks.predict_all(before, config)
+    await outlooks.predict_all(before, config)
+    assert len(simulations) == 1
+    await outlooks.predict_all(healthy(executed_gtid_set=f"{master().server_uuid}:1-9"), config)
+    assert len(simulations) == 1, "it only writes"
+    await outlooks.predict_all(healthy(is_downtimed=True), config)
+    assert len(simulations) == 2
     clock[0] += 31.0
-    await outlooks.predict_all(healthy(is_downtimed=True), under)
-    assert len(made) == 3
+    await outlooks.predict_all(healthy(is_downtimed=True), config)
+    assert len(simulations) == 3
     (supposed,) = await outlooks.predict_all(healthy(), settings(PreventCrossRegionMasterFailover=True))
     decided = supposed.rehearsal
-    assert len(made) == 4
+    assert len(simulations) == 4
     assert decided is not None
     assert isinstance(decided.decided, FailoverPlan)

@@ -1,4 +1,4 @@
-"""What stands between a finding and an automatic recovery."""
+"""The preconditions that a finding must meet before an automatic recovery starts."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def why_not(checks: Preconditions, view: ClusterView) -> str:
     return str(why) if why is not None else ""
 
 
-def test_a_dead_master_of_a_cluster_that_the_filters_name_is_recovered(clock: Clock) -> None:
+def test_a_dead_master_is_recovered_if_the_filters_match_its_cluster(clock: Clock) -> None:
     assert why_not(checks_with(), view_of()) == ""
 
 
@@ -86,7 +86,7 @@ def test_without_filters_nothing_is_recovered(clock: Clock) -> None:
     assert "RecoverMasterClusterFilters" in why_not(checks_with(RecoverMasterClusterFilters=[]), view_of())
 
 
-def test_disabled_recoveries_are_not_begun_nor_before_the_store_has_said(clock: Clock) -> None:
+def test_no_recovery_starts_while_recoveries_are_disabled_or_the_switch_is_unread(clock: Clock) -> None:
     checks = checks_with()
     checks.recoveries_enabled = False
     assert why_not(checks, view_of()).endswith("`orchestray -c enable-global-recoveries`")
@@ -105,39 +105,39 @@ def test_recoveries_may_be_off_for_one_cluster(clock: Clock) -> None:
     assert checks.why_not_prepare(view_of()) == "its recoveries are disabled"
 
 
-def test_a_fragment_is_left_alone(clock: Clock) -> None:
+def test_a_fragment_is_not_recovered(clock: Clock) -> None:
     view = view_of()
     fragment = replace(view, cluster=replace(view.cluster, is_fragment=True))
     assert "fragment" in why_not(checks_with(), fragment)
 
 
-def later(view: ClusterView, at: float) -> ClusterView:
-    """The same, seen again by checks that began ``at``."""
+def rechecked_at(view: ClusterView, at: float) -> ClusterView:
+    """Return the same view, as seen by checks that began at the given time."""
     instances = tuple(replace(instance, checked_at=at) for instance in view.instances)
     return replace(view, instances=instances)
 
 
-def test_hold_down_counts_from_the_first_sight_of_this_failure(clock: Clock) -> None:
+def test_hold_down_counts_from_the_first_detection_of_the_current_failure(clock: Clock) -> None:
     checks = checks_with(FailureHoldDownMilliseconds=2000)
     assert "FailureHoldDownMilliseconds" in why_not(checks, view_of())
     clock.now += 1.9
-    assert "has not lasted 20" in why_not(checks, later(view_of(), clock.now))
+    assert "has not lasted 20" in why_not(checks, rechecked_at(view_of(), clock.now))
     checks.healthy({MASTER})
     clock.now += 0.2
-    assert "has not lasted 20" in why_not(checks, later(view_of(), clock.now))
+    assert "has not lasted 20" in why_not(checks, rechecked_at(view_of(), clock.now))
     clock.now += 2.0
-    assert why_not(checks, later(view_of(), clock.now)) == ""
+    assert why_not(checks, rechecked_at(view_of(), clock.now)) == ""
 
 
-def test_hold_down_without_a_time_does_not_ask_for_newer_evidence(clock: Clock) -> None:
+def test_without_a_hold_down_no_newer_evidence_is_needed(clock: Clock) -> None:
     checks = checks_with()
     assert checks.hold_down_remaining(view_of(), view_of().findings[0]) is None
     assert why_not(checks, view_of()) == ""
 
 
-def test_hold_down_ends_with_evidence_from_after_it(clock: Clock) -> None:
+def test_hold_down_ends_only_with_polls_made_after_it_elapsed(clock: Clock) -> None:
     checks = checks_with(FailureHoldDownMilliseconds=2000)
-    view = later(view_of(), clock.now)
+    view = rechecked_at(view_of(), clock.now)
     why_not(checks, view)
     assert checks.hold_down_remaining(view, view.findings[0]) == 2.0
     clock.now += 2.0
@@ -148,31 +148,31 @@ def test_hold_down_ends_with_evidence_from_after_it(clock: Clock) -> None:
     only_replica = replace(view, instances=(master, replace(replica, checked_at=clock.now)))
     assert "waiting for a new poll" in why_not(checks, only_master)
     assert "waiting for a new poll" in why_not(checks, only_replica)
-    assert why_not(checks, later(view, clock.now)) == ""
+    assert why_not(checks, rechecked_at(view, clock.now)) == ""
 
 
-def test_hold_down_goes_on_when_the_code_changes_to_another_that_is_recovered(clock: Clock) -> None:
+def test_hold_down_continues_when_the_code_changes_to_another_recoverable_one(clock: Clock) -> None:
     checks = checks_with(FailureHoldDownMilliseconds=2000)
     why_not(checks, view_of())
     clock.now += 1.0
     other = replace(view_of().findings[0], analysis=AnalysisCode.DEAD_MASTER_AND_SOME_REPLICAS)
     assert "has not lasted 20" in why_not(checks, replace(view_of(), findings=(other,)))
     clock.now += 1.0
-    assert why_not(checks, later(view_of(), clock.now)) == ""
+    assert why_not(checks, rechecked_at(view_of(), clock.now)) == ""
 
 
-def test_hold_down_begins_anew_after_a_silence_in_which_the_failure_may_have_gone(clock: Clock) -> None:
+def test_hold_down_restarts_after_a_gap_in_which_the_failure_may_have_ended(clock: Clock) -> None:
     checks = checks_with(FailureHoldDownMilliseconds=20_000)
     for _ in range(4):
         why_not(checks, view_of())
         clock.now += 4.9
     assert "has not lasted 20" in why_not(checks, view_of())
     clock.now += 5.1
-    assert "has not lasted 20" in why_not(checks, later(view_of(), clock.now))
+    assert "has not lasted 20" in why_not(checks, rechecked_at(view_of(), clock.now))
     assert checks.hold_down_remaining(view_of(), view_of().findings[0]) == 20.0
 
 
-def test_hold_down_begins_anew_with_a_term_and_not_when_somebody_acknowledges(clock: Clock) -> None:
+def test_hold_down_restarts_with_a_new_term_but_not_on_acknowledgement(clock: Clock) -> None:
     checks = checks_with(FailureHoldDownMilliseconds=2000)
     why_not(checks, view_of())
     clock.now += 1.5
@@ -184,7 +184,7 @@ def test_hold_down_begins_anew_with_a_term_and_not_when_somebody_acknowledges(cl
     assert checks.hold_down_remaining(view_of(), view_of().findings[0]) == 2.0
 
 
-def test_hold_down_of_a_cluster_goes_before_that_of_all(clock: Clock) -> None:
+def test_a_clusters_hold_down_overrides_the_global_one(clock: Clock) -> None:
     by_cluster = {"db1:3306": 500, "*": 9000}
     checks = checks_with(FailureHoldDownMilliseconds=2000, FailureHoldDownMillisecondsByCluster=by_cluster)
     why_not(checks, view_of())
@@ -196,13 +196,13 @@ DOWNTIMED = (
 )
 
 
-def test_what_is_downtimed_is_acted_upon_once_that_ends(clock: Clock) -> None:
+def test_a_downtimed_failure_is_recovered_once_the_downtime_ends(clock: Clock) -> None:
     checks = checks_with(FailureHoldDownMilliseconds=2000)
     down = replace(view_of().findings[0], skippable_due_to_downtime=True)
     assert why_not(checks, replace(view_of(), findings=(down,))) == DOWNTIMED
     clock.now += 2.0
-    assert why_not(checks, replace(later(view_of(), clock.now), findings=(down,))) == DOWNTIMED
-    assert why_not(checks, later(view_of(), clock.now)) == "", "the failure has lasted meanwhile"
+    assert why_not(checks, replace(rechecked_at(view_of(), clock.now), findings=(down,))) == DOWNTIMED
+    assert why_not(checks, rechecked_at(view_of(), clock.now)) == "", "the failure has lasted meanwhile"
 
 
 @pytest.mark.parametrize(
@@ -213,13 +213,15 @@ def test_what_is_downtimed_is_acted_upon_once_that_ends(clock: Clock) -> None:
         ({"maintenance": "me: new disk"}, "the master is under maintenance"),
     ],
 )
-def test_no_witness_is_asked_about_who_is_left_alone(changes: dict[str, object], reason: str) -> None:
+def test_no_witness_is_used_for_a_master_in_downtime_or_maintenance(
+    changes: dict[str, object], reason: str
+) -> None:
     view = view_of()
-    instances = [replace(one, **changes) if one.key == MASTER else one for one in view.instances]  # type: ignore[arg-type]
+    instances = [replace(server, **changes) if server.key == MASTER else server for server in view.instances]  # type: ignore[arg-type]
     assert checks_with().why_not_prepare(replace(view, instances=tuple(instances))) == reason
 
 
-def test_a_changed_configuration_decides_anew(clock: Clock) -> None:
+def test_a_configuration_change_clears_an_earlier_refusal(clock: Clock) -> None:
     values = {"BackendDB": "sqlite", "SQLite3DataFile": "/tmp/x.db", "RecoverMasterClusterFilters": ["*"]}
     in_force = [from_mapping(values).settings]
     checks = Preconditions(lambda: in_force[-1])
@@ -250,14 +252,16 @@ def test_a_changed_configuration_decides_anew(clock: Clock) -> None:
         (["other", "alias~=hop$"], True),
     ],
 )
-def test_cluster_filters_in_all_their_forms(clock: Clock, filters: list[str], matches: bool) -> None:
+def test_each_form_of_cluster_filter_matches_by_name_or_alias(
+    clock: Clock, filters: list[str], matches: bool
+) -> None:
     view = view_of()
     shop = replace(view, cluster=replace(view.cluster, alias="shop"))
     why = why_not(checks_with(RecoverMasterClusterFilters=filters), shop)
     assert (why == "") is matches
 
 
-def test_what_is_blocked_is_tried_when_the_block_ends(clock: Clock) -> None:
+def test_a_blocked_recovery_is_retried_when_the_block_ends(clock: Clock) -> None:
     checks = checks_with()
     for _ in range(4):
         checks.failed("c1")
@@ -268,7 +272,7 @@ def test_what_is_blocked_is_tried_when_the_block_ends(clock: Clock) -> None:
     assert why_not(checks, view_of()) == ""
 
 
-def test_failed_attempts_wait_1_2_4_seconds_up_to_the_longest(clock: Clock) -> None:
+def test_retries_back_off_exponentially_up_to_the_maximum(clock: Clock) -> None:
     checks = checks_with(RecoveryRetryMaxSeconds=3)
     for pause in (1.0, 2.0, 3.0, 3.0):
         checks.failed("c1")
@@ -291,7 +295,7 @@ def test_a_refusal_stands_until_something_changes(clock: Clock) -> None:
     assert why_not(checks, view_of(executed_gtid_set="more")) == ""
 
 
-def test_receivers_that_the_attempt_restarted_are_no_reason_for_another(clock: Clock) -> None:
+def test_io_threads_restarted_by_a_refused_attempt_do_not_trigger_a_retry(clock: Clock) -> None:
     checks = checks_with()
     checks.failed("c1")
     checks.refused(view_of(promotion_rule="must_not"))
@@ -313,31 +317,31 @@ def test_the_downtime_of_a_lost_master_counts_in_its_fragment_only() -> None:
     assert "lost-in-recovery" in str(downtimed(finding, failed, fragment))
 
 
-def test_servers_that_nobody_has_looked_at_are_awaited() -> None:
+def test_a_recovery_waits_for_servers_that_have_not_been_polled_yet() -> None:
     view = replace(view_of(), unread=(REPLICA,))
     assert why_not(checks_with(), view) == f"{REPLICA} has not been polled yet"
 
 
 def test_a_replica_that_was_seen_ahead_is_given_time_to_come_back(clock: Clock) -> None:
-    """After a power cut, the first that is back need not be the one that has most."""
+    """After a power failure, the first replica to return may not be the most advanced one."""
     other = InstanceKey("db3", 3306)
     uuid = "00000001-0000-0000-0000-000000000000"
     view = view_of(executed_gtid_set=f"{uuid}:1-5", master_uuid=uuid)
-    there = replace(view.instances[1], is_last_check_valid=True, checked_at=clock.now)
-    away = replace(there, key=other, executed_gtid_set=f"{uuid}:1-55", is_last_check_valid=False)
-    view = replace(view, instances=(view.instances[0], there, away))
+    reachable = replace(view.instances[1], is_last_check_valid=True, checked_at=clock.now)
+    unreachable = replace(reachable, key=other, executed_gtid_set=f"{uuid}:1-55", is_last_check_valid=False)
+    view = replace(view, instances=(view.instances[0], reachable, unreachable))
     checks = checks_with(AheadReplicaWaitSeconds=20)
-    stale = replace(there, checked_at=clock.now - 1)
-    before = replace(view, instances=(view.instances[0], stale, away))
+    stale = replace(reachable, checked_at=clock.now - 1)
+    before = replace(view, instances=(view.instances[0], stale, unreachable))
     assert why_not(checks, before) == "waiting for its replicas to be polled"
     why = why_not(checks, view)
     assert f"{other} was last seen with 50 transactions that no reachable replica has" in why
     assert "waiting up to 20 s for it (AheadReplicaWaitSeconds)" in why
     assert why.endswith(f"start it, or recover without it: `orchestray -c recover -i {MASTER}`")
-    back = replace(away, is_last_check_valid=True)
+    back = replace(unreachable, is_last_check_valid=True)
     assert why_not(checks, replace(view, instances=(*view.instances[:2], back))) == ""
     for _ in range(5):
         clock.now += 4.0
         checks.seen(MASTER)
-    assert why_not(checks, view) == "", "it had its time"
+    assert why_not(checks, view) == "", "the wait has expired"
     assert why_not(checks_with(AheadReplicaWaitSeconds=0), view) == ""

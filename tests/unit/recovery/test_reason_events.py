@@ -1,4 +1,4 @@
-"""Why nothing is done: said once for each reason and change, with what ends it."""
+"""Events that explain why a failure is not recovered: one per change of reason, each with its fix."""
 
 from __future__ import annotations
 
@@ -19,22 +19,26 @@ FILTER, DOWNTIME = (
 )
 
 
-def test_a_reason_is_said_once_and_again_when_it_changes_or_the_failure_is_a_new_one() -> None:
-    said: list[str] = []
-    events = ReasonEvents(lambda _kind, message, _key, _cluster: said.append(message))
+def test_a_reason_is_reported_once_and_again_after_a_change_or_a_new_failure() -> None:
+    messages: list[str] = []
+    events = ReasonEvents(lambda _kind, message, _key, _cluster: messages.append(message))
     view = view_of()
     finding = view.findings[0]
     for why in (FILTER, FILTER, DOWNTIME, FILTER, replace(FILTER, is_news=False)):
         events.report(view, finding, why)
-    filter_said = f"DeadMaster of {MASTER} is not recovered: no filter matches: add one"
-    assert said == [filter_said, f"DeadMaster of {MASTER} is not recovered: it is downtimed", filter_said]
+    filter_message = f"DeadMaster of {MASTER} is not recovered: no filter matches: add one"
+    assert messages == [
+        filter_message,
+        f"DeadMaster of {MASTER} is not recovered: it is downtimed",
+        filter_message,
+    ]
     events.healthy({MASTER})
     events.report(view, finding, FILTER)
-    assert said[3:] == [filter_said]
+    assert messages[3:] == [filter_message]
 
 
-def test_a_block_is_told_with_the_name_of_today_and_the_command_that_frees_it() -> None:
-    """The cluster was called after the master that died first."""
+def test_a_block_is_reported_with_the_current_cluster_name_and_the_ack_command() -> None:
+    """At the time of the recovery, the cluster was named after the master that failed."""
     first = InstanceKey("db0", 3306)
     entry = AnalysisEntry(
         analyzed_instance_key=first, analysis="DeadMaster", cluster_name=str(first), cluster_id="c1"
@@ -48,13 +52,17 @@ def test_a_block_is_told_with_the_name_of_today_and_the_command_that_frees_it() 
         blocked_until="2026-12-17T11:00:01Z",
         term=1,
     )
-    said = str(blocked_by(blocking, view_of().cluster))
-    assert said.startswith(f"cluster {MASTER} failed over from {first} to {MASTER} at 2026-12-17T10:00:01Z")
-    assert "until 2026-12-17T11:00:01Z (RecoveryPeriodBlockSeconds)" in said
-    assert said.endswith(f"unblock it now with `orchestray -c ack-cluster-recoveries -a {MASTER} -r REASON`")
+    message = str(blocked_by(blocking, view_of().cluster))
+    assert message.startswith(
+        f"cluster {MASTER} failed over from {first} to {MASTER} at 2026-12-17T10:00:01Z"
+    )
+    assert "until 2026-12-17T11:00:01Z (RecoveryPeriodBlockSeconds)" in message
+    assert message.endswith(
+        f"unblock it now with `orchestray -c ack-cluster-recoveries -a {MASTER} -r REASON`"
+    )
 
 
-def test_who_had_been_lost_and_is_the_master_again_is_watched_over() -> None:
+def test_a_lost_in_recovery_downtime_is_ignored_once_the_server_is_master_again() -> None:
     view = view_of()
     finding = replace(view.findings[0], skippable_due_to_downtime=True)
     lost = replace(view.instances[0], is_downtimed=True, downtime_reason="lost-in-recovery")
@@ -69,14 +77,14 @@ def test_who_had_been_lost_and_is_the_master_again_is_watched_over() -> None:
     assert downtimed(finding, lost, elsewhere) is not None
 
 
-async def test_what_takes_long_is_told_while_it_lasts() -> None:
-    told: list[str] = []
-    waits = WaitReporter(told.append, after=(0.02, 0.05))
+async def test_a_long_wait_is_reported_repeatedly_and_a_short_one_is_not() -> None:
+    messages: list[str] = []
+    waits = WaitReporter(messages.append, after=(0.02, 0.05))
     with waits.waiting_for("a lock"):
-        await wait_until_async(lambda: len(told) == 3)
-    assert told[0] == "still waiting after 0 s: a lock"
-    number = len(told)
+        await wait_until_async(lambda: len(messages) == 3)
+    assert messages[0] == "still waiting after 0 s: a lock"
+    number = len(messages)
     with waits.waiting_for("what is over at once"):
         pass
     await asyncio.sleep(0.1)
-    assert len(told) == number
+    assert len(messages) == number

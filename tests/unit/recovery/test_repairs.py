@@ -1,4 +1,4 @@
-"""When a recovery that promotes no server begins, and what holds it back. No server can be reached."""
+"""When a recovery that promotes no server starts, and what blocks it. No server is reachable."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from services.recovery.coordinator import Coordinator
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from tests.support.changes.recovery_world import FakeMandate
-from tests.unit.operations.test_operations import Observer
+from tests.unit.operations.test_operations import FakeObserver
 from tests.unit.planning.stories import key, master, replica
 
 _WAITING: dict[str, Any] = {
@@ -40,15 +40,17 @@ async def store(tmp_path: Path) -> AsyncIterator[Store]:
 
 
 def view_of(*instances: Instance) -> ClusterView:
-    seen = [replace(one, checked_at=99.0, last_check_outcome=_outcome(one)) for one in instances]
+    seen = [
+        replace(instance, checked_at=99.0, last_check_outcome=_outcome(instance)) for instance in instances
+    ]
     topology = derive(seen, [ClusterIdentity(id="c1", master_key=key("m"))], TreePolicy(), 100.0)
     [cluster] = topology.clusters
     findings = analyze(topology, AnalysisPolicy(enforce_exact_semi_sync=True), 100.0)  # type: ignore[arg-type]
     return ClusterView(cluster=cluster, instances=topology.instances_of(cluster), findings=findings)
 
 
-def _outcome(one: Instance) -> CheckOutcome:
-    return CheckOutcome.REFUSED if one.last_check_error else CheckOutcome.OK
+def _outcome(instance: Instance) -> CheckOutcome:
+    return CheckOutcome.REFUSED if instance.last_check_error else CheckOutcome.OK
 
 
 DEAD: dict[str, Any] = {"last_check_error": "connection refused", "seen_at": 90.0}
@@ -58,9 +60,9 @@ def orphan(name: str, source: str) -> Instance:
     return replica(name, master_key=key(source), receiver_state=ThreadState.OTHER, last_io_errno=2003)
 
 
-async def coordinator_on(store: Store, tmp_path: Path, **settings: Any) -> tuple[Coordinator, Observer]:
+async def coordinator_on(store: Store, tmp_path: Path, **settings: Any) -> tuple[Coordinator, FakeObserver]:
     loaded = settings_for_demo(tmp_path / "o.db", overrides=settings).settings
-    observer = Observer()
+    observer = FakeObserver()
     coordinator = Coordinator(store, lambda: loaded, FakeMandate, observer, ("host", "token"))
     await coordinator.synchronise()
     return coordinator, observer
@@ -70,7 +72,9 @@ def code_of(view: ClusterView, name: str) -> tuple[AnalysisCode, RecoveryKind]:
     return next((f.analysis, f.recovery) for f in view.findings if f.analyzed_instance_key == key(name))
 
 
-async def test_locked_semi_sync_with_its_switch_off_registers_nothing(store: Store, tmp_path: Path) -> None:
+async def test_a_locked_semi_sync_master_is_not_recovered_if_the_setting_is_off(
+    store: Store, tmp_path: Path
+) -> None:
     coordinator, _ = await coordinator_on(store, tmp_path)
     view = view_of(master(**_WAITING), replica("a", receiver_state=ThreadState.RUNNING, semi_sync_priority=1))
     assert code_of(view, "m") == (AnalysisCode.LOCKED_SEMI_SYNC_MASTER, RecoveryKind.LOCKED_SEMI_SYNC)
@@ -79,13 +83,13 @@ async def test_locked_semi_sync_with_its_switch_off_registers_nothing(store: Sto
     await coordinator.stop()
 
 
-def test_a_mariadb_master_waits_for_one_replica_though_no_setting_says_so() -> None:
+def test_a_mariadb_master_has_an_implicit_wait_count_of_one() -> None:
     mariadb = {"version": "11.8.2-MariaDB", "semi_sync_master_wait_count": 0}
     view = view_of(master(**{**_WAITING, **mariadb}), replica("a", receiver_state=ThreadState.RUNNING))
     assert code_of(view, "m")[0] is AnalysisCode.LOCKED_SEMI_SYNC_MASTER
 
 
-async def test_an_intermediate_master_has_a_filter_of_its_own(store: Store, tmp_path: Path) -> None:
+async def test_intermediate_master_recovery_has_its_own_cluster_filter(store: Store, tmp_path: Path) -> None:
     coordinator, _ = await coordinator_on(store, tmp_path, RecoverMasterClusterFilters=["*"])
     view = view_of(master(), replica("x", **DEAD), orphan("a", "x"), orphan("b", "x"))
     assert code_of(view, "x") == (
@@ -97,20 +101,22 @@ async def test_an_intermediate_master_has_a_filter_of_its_own(store: Store, tmp_
     await coordinator.stop()
 
 
-async def test_the_recovery_of_the_master_goes_first(store: Store, tmp_path: Path) -> None:
+async def test_the_master_is_recovered_before_an_intermediate_master(store: Store, tmp_path: Path) -> None:
     filters = {"RecoverIntermediateMasterClusterFilters": ["*"], "RecoverMasterClusterFilters": ["*"]}
     coordinator, _ = await coordinator_on(store, tmp_path, **filters)
     family = replica("x", **DEAD), orphan("a", "x"), orphan("b", "x"), orphan("c", "m")
     view = view_of(master(**DEAD), *family)
     assert code_of(view, "m")[0] is AnalysisCode.DEAD_MASTER_AND_SOME_REPLICAS
     with coordinator.runner.locks.hold("c1", "the recovery of x:3306") as repair:
-        whys = dict(coordinator.consider(view))
-        assert whys[key("x")] == "the cluster's master must be recovered first"
+        reasons = dict(coordinator.consider(view))
+        assert reasons[key("x")] == "the cluster's master must be recovered first"
         assert repair.stop_reason() == "a recovery of the cluster is pending"
     await coordinator.stop()
 
 
-async def test_a_request_is_refused_while_the_cluster_is_held(store: Store, tmp_path: Path) -> None:
+async def test_a_requested_recovery_is_refused_while_the_cluster_is_locked(
+    store: Store, tmp_path: Path
+) -> None:
     coordinator, _ = await coordinator_on(store, tmp_path)
     view = view_of(master(), replica("x", **DEAD), orphan("a", "x"), orphan("b", "x"))
     finding = next(f for f in view.findings if f.analyzed_instance_key == key("x"))

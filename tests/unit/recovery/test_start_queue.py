@@ -1,4 +1,4 @@
-"""Which recovery begins when many are due: a few at a time, the most urgent first; none waits long."""
+"""The queue of pending recoveries: a few start at a time, the most urgent first, and none waits long."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ import pytest
 from services.recovery.start_queue import StartQueue, Urgency
 
 
-class Work:
-    """Recoveries that run until they are told to end."""
+class FakeRecoveries:
+    """Fake recoveries that run until the test ends them."""
 
     def __init__(self, turns: StartQueue) -> None:
         self.turns = turns
@@ -41,48 +41,48 @@ class Work:
 
 
 @pytest.fixture
-def work() -> Work:
-    return Work(StartQueue(at_once=2, turn_seconds=60.0))
+def recoveries() -> FakeRecoveries:
+    return FakeRecoveries(StartQueue(at_once=2, turn_seconds=60.0))
 
 
-async def test_the_most_urgent_goes_first_and_then_the_one_that_failed_first(work: Work) -> None:
+async def test_recoveries_start_in_order_of_urgency_then_arrival(recoveries: FakeRecoveries) -> None:
     for name in "ab":
-        work.start(name, Urgency.NO_PROMOTION)
-    await work.settled()
+        recoveries.start(name, Urgency.NO_PROMOTION)
+    await recoveries.settled()
     for name, urgency in (("c", 3), ("d", 2), ("e", 1), ("f", 1)):
-        work.start(name, Urgency(urgency))
-    assert await work.settled() == ["a", "b"]
+        recoveries.start(name, Urgency(urgency))
+    assert await recoveries.settled() == ["a", "b"]
     for name, expected in (("a", "e"), ("b", "f"), ("e", "d"), ("f", "c")):
-        work.ends[name].set()
-        assert (await work.settled())[-1] == expected
-    await work.end()
+        recoveries.ends[name].set()
+        assert (await recoveries.settled())[-1] == expected
+    await recoveries.end()
 
 
-async def test_one_that_hangs_holds_up_the_others_for_a_moment_only() -> None:
-    work = Work(StartQueue(at_once=2, turn_seconds=0.05))
+async def test_a_hung_recovery_delays_the_others_only_briefly() -> None:
+    recoveries = FakeRecoveries(StartQueue(at_once=2, turn_seconds=0.05))
     began = time.monotonic()
     for number in range(8):
-        work.start(str(number), Urgency.SAFE_SUCCESSOR)
-    while len(work.began) < 8:
+        recoveries.start(str(number), Urgency.SAFE_SUCCESSOR)
+    while len(recoveries.began) < 8:
         await asyncio.sleep(0.01)
         assert time.monotonic() - began < 2
     assert time.monotonic() - began >= 0.15
-    await work.end()
-    for number in range(8, 10):  # a turn that was over is not given back twice
-        work.start(str(number), Urgency.SAFE_SUCCESSOR)
-    work.start("late", Urgency.SAFE_SUCCESSOR)
-    assert "late" not in await work.settled()
-    await work.end()
+    await recoveries.end()
+    for number in range(8, 10):  # an expired slot is not released a second time
+        recoveries.start(str(number), Urgency.SAFE_SUCCESSOR)
+    recoveries.start("late", Urgency.SAFE_SUCCESSOR)
+    assert "late" not in await recoveries.settled()
+    await recoveries.end()
 
 
-async def test_one_that_is_cancelled_while_it_waits_takes_no_turn(work: Work) -> None:
+async def test_a_recovery_cancelled_while_waiting_does_not_use_a_slot(recoveries: FakeRecoveries) -> None:
     for name in "abcd":
-        work.start(name, Urgency.SAFE_SUCCESSOR)
-    await work.settled()
-    work.ends["a"].set()  # its turn goes to c, which is cancelled before it can begin
+        recoveries.start(name, Urgency.SAFE_SUCCESSOR)
+    await recoveries.settled()
+    recoveries.ends["a"].set()  # its slot goes to c, which is cancelled before it can start
     await asyncio.sleep(0)
-    work.tasks["c"].cancel()
+    recoveries.tasks["c"].cancel()
     with contextlib.suppress(asyncio.CancelledError):
-        await work.tasks["c"]
-    assert await work.settled() == ["a", "b", "d"]
-    await work.end()
+        await recoveries.tasks["c"]
+    assert await recoveries.settled() == ["a", "b", "d"]
+    await recoveries.end()
