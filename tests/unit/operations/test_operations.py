@@ -1,4 +1,4 @@
-"""An operation that holds a cluster, and a recovery or a witness that would run beside another activity."""
+"""Mutual exclusion on a cluster between operations, recoveries and the restoring of a witness."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.unit.recovery.test_preconditions import MASTER, REPLICA, view_of
 TAKEOVER = "graceful-master-takeover of db1:3306"
 
 
-class Observer:
+class FakeObserver:
     def __init__(self) -> None:
         self.events: list[str] = []
         self.polled: list[InstanceKey] = []
@@ -50,8 +50,8 @@ class Observer:
 
 
 @pytest.fixture(autouse=True)
-def dialled(monkeypatch: pytest.MonkeyPatch) -> list[InstanceKey]:
-    """No server is dialled here: each connection is noted, and hangs."""
+def connection_attempts(monkeypatch: pytest.MonkeyPatch) -> list[InstanceKey]:
+    """Record each connection attempt and make it hang, so that no server is contacted."""
     keys: list[InstanceKey] = []
 
     async def hang(key: InstanceKey, *_: object, **__: object) -> None:
@@ -71,7 +71,7 @@ async def store(tmp_path: Path) -> AsyncIterator[Store]:
 
 async def test_a_recovery_waits_for_an_operation_that_holds_its_cluster(store: Store, tmp_path: Path) -> None:
     settings = settings_for_demo(tmp_path / "o.db").settings
-    observer = Observer()
+    observer = FakeObserver()
     coordinator = Coordinator(store, lambda: settings, FakeMandate, observer, ("host", "token"))
     await coordinator.synchronise()
     view = view_of()
@@ -106,7 +106,7 @@ async def test_without_a_failure_the_end_of_an_operation_changes_nothing(
     store: Store, tmp_path: Path
 ) -> None:
     settings = settings_for_demo(tmp_path / "o.db").settings
-    observer = Observer()
+    observer = FakeObserver()
     coordinator = Coordinator(store, lambda: settings, FakeMandate, observer, ("host", "token"))
     with pytest.raises(ZeroDivisionError), coordinator.runner.locks.hold("c1", TAKEOVER):
         raise ZeroDivisionError
@@ -116,31 +116,31 @@ async def test_without_a_failure_the_end_of_an_operation_changes_nothing(
 
 
 async def test_a_witness_whose_test_has_just_ended_is_not_restored(
-    store: Store, tmp_path: Path, dialled: list[InstanceKey]
+    store: Store, tmp_path: Path, connection_attempts: list[InstanceKey]
 ) -> None:
     settings = settings_for_demo(tmp_path / "o.db").settings
-    witnesses = Witnesses(store, lambda: settings, FakeMandate, Observer(), ClusterStates())
+    witnesses = Witnesses(store, lambda: settings, FakeMandate, FakeObserver(), ClusterStates())
     await store.witnesses.begin("c1", REPLICA, 60, term=7)
     left = await store.witnesses.open()
     await store.witnesses.end("c1")
     await asyncio.wait_for(witnesses.restore(left), 5)
-    assert dialled == []
+    assert connection_attempts == []
 
 
-async def test_a_witness_is_not_restored_beside_a_recovery(
-    store: Store, tmp_path: Path, dialled: list[InstanceKey]
+async def test_a_witness_is_not_restored_during_a_recovery(
+    store: Store, tmp_path: Path, connection_attempts: list[InstanceKey]
 ) -> None:
-    """The recovery has stopped that receiver: started again, it could acknowledge transactions."""
+    """The recovery has stopped that IO thread. If restarted, it could acknowledge transactions."""
     settings = settings_for_demo(tmp_path / "o.db").settings
     states = ClusterStates()
-    witnesses = Witnesses(store, lambda: settings, FakeMandate, Observer(), states)
+    witnesses = Witnesses(store, lambda: settings, FakeMandate, FakeObserver(), states)
     await store.witnesses.begin("c1", REPLICA, 60, term=7)
     recovery = states.enter("c1", State.CONFIRMING)
     await witnesses.restore(await store.witnesses.open())
-    assert dialled == []
+    assert connection_attempts == []
     recovery.end()
     restoring = asyncio.ensure_future(witnesses.restore(await store.witnesses.open()))
-    await wait_until_async(lambda: dialled == [REPLICA], 5)
+    await wait_until_async(lambda: connection_attempts == [REPLICA], 5)
     assert states.of("c1") is State.RESTORING_WITNESS
     restoring.cancel()
     await asyncio.wait({restoring})

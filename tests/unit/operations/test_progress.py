@@ -1,4 +1,4 @@
-"""The progress of an operation is read from its journal, whatever has been written there so far."""
+"""The progress of an operation is read from its journal, however much of it has been written."""
 
 from __future__ import annotations
 
@@ -48,18 +48,18 @@ def states(*journal: JournalEntry) -> list[tuple[StepState, str]]:
     return [(step.state, step.message) for step in found.steps]
 
 
-def test_before_it_is_registered_with_its_steps_nothing_is_known() -> None:
+def test_an_operation_with_an_empty_journal_has_no_steps() -> None:
     assert progress_of(OpenRecovery(RECOVERY, ())).steps == ()
 
 
-def test_a_request_shows_who_made_it_and_its_steps() -> None:
+def test_a_request_shows_its_requester_and_its_steps() -> None:
     found = progress_of(OpenRecovery(RECOVERY, (REQUEST,)))
     assert found.requested_by == "somebody"
     assert [step.step for step in found.steps] == list(STEPS)
     assert {step.state for step in found.steps} == {StepState.WAITING}
 
 
-def test_each_step_is_as_its_last_entry() -> None:
+def test_the_state_of_each_step_comes_from_its_last_entry() -> None:
     first, second = STEPS
     begun = entry(first, JournalPhase.INTENT)
     assert states(REQUEST, begun) == [(StepState.RUNNING, "move db2:3306"), (StepState.WAITING, second.what)]
@@ -67,8 +67,8 @@ def test_each_step_is_as_its_last_entry() -> None:
     assert states(REQUEST, begun, *ended) == [(StepState.DONE, first.what), (StepState.FAILED, "it is gone")]
 
 
-def test_the_plan_that_is_carried_out_counts_not_the_one_before_the_hooks() -> None:
+def test_the_executed_plan_replaces_the_plan_made_before_the_hooks() -> None:
     other = replace(STEPS[0], what="another way")
     detail = json.dumps({"steps": encode_steps([other])})
-    carried_out = replace(REQUEST, kind=OPERATION_KIND, detail=detail)
-    assert states(REQUEST, carried_out) == [(StepState.WAITING, "another way")]
+    executed = replace(REQUEST, kind=OPERATION_KIND, detail=detail)
+    assert states(REQUEST, executed) == [(StepState.WAITING, "another way")]
