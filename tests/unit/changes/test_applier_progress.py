@@ -1,4 +1,4 @@
-"""Whether an applier moves, where positions stand still and rows change."""
+"""Detecting whether an SQL thread makes progress while its position is unchanged but rows are changing."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from services.changes.steps.applier_progress import Progress
 PATIENCE = 0.05
 
 
-class Busy:
-    """A session on a server with a busy applier. A hanging disk cannot be had from a real one."""
+class BusyApplierSession:
+    """A fake session on a server with a busy SQL thread. A real server cannot simulate a hanging disk."""
 
     def __init__(self, *, several_sources: bool, step: int) -> None:
         self.several_sources = several_sources
@@ -27,10 +27,10 @@ class Busy:
 
 
 @pytest.mark.parametrize(("several", "step", "ends"), [(False, 1, False), (True, 1, True), (False, 0, True)])
-async def test_a_thread_that_may_hang_or_be_another_channels_counts_for_some_time_only(
+async def test_a_busy_thread_counts_only_briefly_if_it_may_hang_or_serve_another_channel(
     several: bool, step: int, ends: bool
 ) -> None:
-    progress = Progress(Busy(several_sources=several, step=step), PATIENCE)
+    progress = Progress(BusyApplierSession(several_sources=several, step=step), PATIENCE)
     began, ended = time.monotonic(), False
     while not ended and time.monotonic() - began < PATIENCE * 20:
         ended = await progress.has_ended("binlog.000001:4")

@@ -12,11 +12,11 @@ from services.model.keys import InstanceKey
 from services.model.topology.tree import Cluster
 
 CLUSTER = "c"
-BEGINNINGS = frozenset(TRANSITIONS[State.WATCHED])
+ENTRY_STATES = frozenset(TRANSITIONS[State.WATCHED])
 
 
 def sequences(state: State = State.WATCHED, before: tuple[State, ...] = ()) -> Iterator[tuple[State, ...]]:
-    """Every way from WATCHED through the table until a state comes again; each prefix is one, too."""
+    """Yield every path from WATCHED through the table that repeats no state, including each prefix."""
     path = (*before, state)
     yield path
     for following in TRANSITIONS[state]:
@@ -27,7 +27,7 @@ def sequences(state: State = State.WATCHED, before: tuple[State, ...] = ()) -> I
 def replay(path: tuple[State, ...]) -> tuple[ClusterStates, Hold | None]:
     states, hold = ClusterStates(), None
     for state in path[1:]:
-        if state in BEGINNINGS:
+        if state in ENTRY_STATES:
             assert states.may_enter(CLUSTER, state)
             hold = states.enter(CLUSTER, state)
         else:
@@ -44,7 +44,7 @@ def test_the_table_reaches_every_state() -> None:
 
 
 @pytest.mark.parametrize("path", SEQUENCES, ids=lambda path: "-".join(state.name for state in path))
-def test_wherever_an_activity_is_interrupted_the_cluster_is_free_for_every_other(
+def test_ending_an_activity_in_any_state_frees_the_cluster(
     path: tuple[State, ...],
 ) -> None:
     states, hold = replay(path)
@@ -54,38 +54,36 @@ def test_wherever_an_activity_is_interrupted_the_cluster_is_free_for_every_other
         hold.end()
     assert states.of(CLUSTER) is State.WATCHED
     assert states.recovering() == frozenset()
-    for state in BEGINNINGS:
+    for state in ENTRY_STATES:
         assert states.may_enter(CLUSTER, state)
 
 
 @pytest.mark.parametrize("path", SEQUENCES, ids=lambda path: "-".join(state.name for state in path))
-def test_what_the_table_does_not_list_is_refused_and_changes_nothing(path: tuple[State, ...]) -> None:
+def test_an_unlisted_transition_is_refused_and_changes_nothing(path: tuple[State, ...]) -> None:
     states, hold = replay(path)
     for state in State:
-        if state not in TRANSITIONS[path[-1]] or state not in BEGINNINGS:
+        if state not in TRANSITIONS[path[-1]] or state not in ENTRY_STATES:
             assert not states.may_enter(CLUSTER, state)
             with pytest.raises(AssertionError):
                 states.enter(CLUSTER, state)
-        if hold is not None and (state not in TRANSITIONS[path[-1]] or state in BEGINNINGS):
+        if hold is not None and (state not in TRANSITIONS[path[-1]] or state in ENTRY_STATES):
             with pytest.raises(AssertionError):
                 hold.move_to(state)
         assert states.of(CLUSTER) is path[-1]
 
 
-def test_a_server_is_changed_by_a_recovery_only_after_its_registration() -> None:
-    """Invariant 2."""
+def test_a_recovery_changes_servers_only_after_confirming_and_preparing() -> None:
     for path in SEQUENCES:
         if State.CHANGING in path:
             assert path[path.index(State.CHANGING) - 2 :][:2] == (State.CONFIRMING, State.PREPARING)
 
 
-def test_only_a_scheduled_poll_and_the_restoring_of_a_witness_yield() -> None:
-    """Invariant 3."""
-    yielding = {state for state in State if BEGINNINGS & set(TRANSITIONS[state])}
+def test_only_a_hold_down_and_the_restoring_of_a_witness_can_be_preempted() -> None:
+    yielding = {state for state in State if ENTRY_STATES & set(TRANSITIONS[state])}
     assert yielding == {State.WATCHED, State.HELD_DOWN, State.RESTORING_WITNESS}
 
 
-def test_who_has_yielded_ends_nothing_and_goes_on_with_nothing() -> None:
+def test_a_preempted_hold_can_no_longer_change_the_clusters_state() -> None:
     states = ClusterStates()
     restoring = states.enter(CLUSTER, State.RESTORING_WITNESS)
     recovery = states.enter(CLUSTER, State.CONFIRMING)
@@ -98,7 +96,7 @@ def test_who_has_yielded_ends_nothing_and_goes_on_with_nothing() -> None:
     assert states.of("another") is State.WATCHED
 
 
-def test_a_cluster_without_an_id_is_known_by_its_master() -> None:
+def test_a_cluster_without_an_id_is_keyed_by_its_master() -> None:
     master = InstanceKey("db1", 3306)
     cluster = Cluster(id="", name="a", master_key=master, alias="", domain="", instance_keys=(master,))
     assert cluster_state_key(cluster) == "db1:3306"

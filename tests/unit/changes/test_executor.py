@@ -1,4 +1,4 @@
-"""The order that makes a crash survivable: intent, act, outcome; and what a failure does to the rest."""
+"""The executor journals the intent, acts, then journals the outcome. A failed step may stop the rest."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ from tests.support.changes.recovery_world import FakeMandate
 A, B = InstanceKey("a", 3306), InstanceKey("b", 3306)
 
 
-class Stage:
-    """Steps that do what a test says, and one list of all that happened, in order."""
+class ExecutorHarness:
+    """An executor with scripted steps, and an ordered log of its actions and journal writes."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.happened: list[str] = []
+        self.log: list[str] = []
         self.fails: dict[InstanceKey, Callable[[Step], BaseException]] = {}
-        self.once: set[InstanceKey] = set()
+        self.fails_once: set[InstanceKey] = set()
         self.journal_error: Exception | None = None
         self.mandate = FakeMandate()
         actions = dict.fromkeys(StepKind, self._act)
@@ -42,18 +42,18 @@ class Stage:
         self.executor = Executor(self._environment())
 
     async def _act(self, step: Step, _env: Environment) -> None:
-        self.happened.append(f"{step.kind.value} {step.instance.hostname}")
+        self.log.append(f"{step.kind.value} {step.instance.hostname}")
         failure = self.fails.get(step.instance)
         if failure is not None:
-            if step.instance in self.once:
+            if step.instance in self.fails_once:
                 del self.fails[step.instance]
             raise failure(step)
 
     async def write(self, entries: Sequence[JournalEntry]) -> None:
         if self.journal_error is not None:
             raise self.journal_error
-        said = ", ".join(f"{entry.phase.value} {entry.step_no}" for entry in entries)
-        self.happened.append(f"[{said}]")
+        summary = ", ".join(f"{entry.phase.value} {entry.step_no}" for entry in entries)
+        self.log.append(f"[{summary}]")
 
     async def note(self, message: str) -> None:
         pass
@@ -72,24 +72,26 @@ class Stage:
 
 
 @pytest.fixture
-def stage(monkeypatch: pytest.MonkeyPatch) -> Stage:
-    return Stage(monkeypatch)
+def harness(monkeypatch: pytest.MonkeyPatch) -> ExecutorHarness:
+    return ExecutorHarness(monkeypatch)
 
 
 def step(number: int, stage: int, kind: StepKind, instance: InstanceKey, **more: Any) -> Step:
     return Step(number=number, stage=stage, kind=kind, instance=instance, **more)
 
 
-async def test_intents_are_durable_before_and_outcomes_with_the_next_intents(stage: Stage) -> None:
+async def test_intents_are_journaled_first_and_outcomes_with_the_next_intents(
+    harness: ExecutorHarness,
+) -> None:
     steps = [
         step(1, 1, StepKind.STOP_RECEIVER, A),
         step(2, 1, StepKind.STOP_RECEIVER, B),
         step(3, 2, StepKind.OPEN, A),
         step(4, 3, StepKind.VERIFY, A),
     ]
-    assert await stage.executor.run(steps) == {}
-    await stage.executor.flush()
-    assert stage.happened == [
+    assert await harness.executor.run(steps) == {}
+    await harness.executor.flush()
+    assert harness.log == [
         "[intent 1, intent 2]",
         "stop-receiver a",
         "stop-receiver b",
@@ -100,61 +102,69 @@ async def test_intents_are_durable_before_and_outcomes_with_the_next_intents(sta
     ]
 
 
-async def test_a_required_step_that_fails_ends_it_and_the_others_of_its_stage_are_told(stage: Stage) -> None:
-    stage.fails[A] = lambda step: StepFailedError(step, "no")
-    stage.fails[B] = lambda _: LostError(B, "gone", timed_out=False)
+async def test_a_failed_required_step_ends_the_run_and_parallel_failures_are_recorded(
+    harness: ExecutorHarness,
+) -> None:
+    harness.fails[A] = lambda step: StepFailedError(step, "no")
+    harness.fails[B] = lambda _: LostError(B, "gone", timed_out=False)
     steps = [
         step(1, 1, StepKind.DEPOSE, A),
         step(2, 1, StepKind.REPOINT, B, required=False),
         step(3, 2, StepKind.VERIFY, A),
     ]
     with pytest.raises(StepFailedError, match="depose a:3306: no"):
-        await stage.executor.run(steps)
-    assert "verify a" not in stage.happened
-    assert stage.happened[-1] == "[failed 1, failed 2]"
-    assert set(stage.executor.failures) == {B}, "the replica that was lost beside it is not forgotten"
+        await harness.executor.run(steps)
+    assert "verify a" not in harness.log
+    assert harness.log[-1] == "[failed 1, failed 2]"
+    assert set(harness.executor.failures) == {B}, "the replica that was lost beside it is not forgotten"
 
 
-async def test_an_optional_step_that_fails_keeps_nobody(stage: Stage) -> None:
-    stage.fails[B] = lambda step: StepFailedError(step, "it does not receive")
+async def test_a_failed_optional_step_does_not_stop_later_steps(harness: ExecutorHarness) -> None:
+    harness.fails[B] = lambda step: StepFailedError(step, "it does not receive")
     steps = [step(1, 1, StepKind.REPOINT, B, required=False), step(2, 2, StepKind.VERIFY, A)]
-    assert await stage.executor.run(steps) == {B: "it does not receive"}
-    assert "verify a" in stage.happened
+    assert await harness.executor.run(steps) == {B: "it does not receive"}
+    assert "verify a" in harness.log
 
 
-async def test_an_optional_step_may_not_outlive_the_mandate(stage: Stage) -> None:
-    stage.fails[B] = lambda _: MandateOverError("the leader's lease has ended")
+async def test_an_expired_mandate_ends_the_run_even_in_an_optional_step(harness: ExecutorHarness) -> None:
+    harness.fails[B] = lambda _: MandateOverError("the leader's lease has ended")
     with pytest.raises(MandateOverError):
-        await stage.executor.run([step(1, 1, StepKind.REPOINT, B, required=False)])
+        await harness.executor.run([step(1, 1, StepKind.REPOINT, B, required=False)])
 
 
-async def test_nothing_is_done_that_is_not_journalled(stage: Stage) -> None:
-    stage.journal_error = StaleTermError(7, 8)
+async def test_no_step_runs_if_its_intent_cannot_be_journaled(harness: ExecutorHarness) -> None:
+    harness.journal_error = StaleTermError(7, 8)
     with pytest.raises(StaleTermError):
-        await stage.executor.run([step(1, 1, StepKind.OPEN, A)])
-    assert stage.happened == []
+        await harness.executor.run([step(1, 1, StepKind.OPEN, A)])
+    assert harness.log == []
 
 
-async def test_a_lost_session_is_tried_once_more_but_never_to_open(stage: Stage) -> None:
-    stage.fails[A] = lambda _: LostError(A, "the session ended", timed_out=False)
-    stage.once = {A}
-    await stage.executor.run([step(1, 1, StepKind.STOP_RECEIVER, A)])
-    assert stage.happened.count("stop-receiver a") == 2
-    stage.fails[A] = lambda _: LostError(A, "the session ended", timed_out=False)
+async def test_a_lost_connection_is_retried_once_except_when_making_a_server_writable(
+    harness: ExecutorHarness,
+) -> None:
+    harness.fails[A] = lambda _: LostError(A, "the session ended", timed_out=False)
+    harness.fails_once = {A}
+    await harness.executor.run([step(1, 1, StepKind.STOP_RECEIVER, A)])
+    assert harness.log.count("stop-receiver a") == 2
+    harness.fails[A] = lambda _: LostError(A, "the session ended", timed_out=False)
     with pytest.raises(StepFailedError):
-        await stage.executor.run([step(2, 1, StepKind.OPEN, A)])
-    assert stage.happened.count("open a") == 1
+        await harness.executor.run([step(2, 1, StepKind.OPEN, A)])
+    assert harness.log.count("open a") == 1
 
 
-async def test_a_lost_session_is_not_tried_again_after_the_mandate(stage: Stage) -> None:
-    stage.fails[A] = lambda _: LostError(A, "the session ended", timed_out=False)
-    stage.mandate.seconds = 0.0
+async def test_a_lost_connection_is_not_retried_after_the_mandate_has_expired(
+    harness: ExecutorHarness,
+) -> None:
+    harness.fails[A] = lambda _: LostError(A, "the session ended", timed_out=False)
+    harness.mandate.seconds = 0.0
     with pytest.raises(StepFailedError):
-        await stage.executor.run([step(1, 1, StepKind.STOP_RECEIVER, A)])
-    assert stage.happened.count("stop-receiver a") == 1
+        await harness.executor.run([step(1, 1, StepKind.STOP_RECEIVER, A)])
+    assert harness.log.count("stop-receiver a") == 1
 
 
-async def test_the_steps_of_a_stage_run_side_by_side(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_steps_of_a_stage_run_concurrently(
+    harness: ExecutorHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     waiting: list[str] = []
     both = asyncio.Event()
 
@@ -166,5 +176,5 @@ async def test_the_steps_of_a_stage_run_side_by_side(stage: Stage, monkeypatch: 
 
     actions: dict[StepKind, Callable[[Step, Environment], Awaitable[None]]] = dict.fromkeys(StepKind, meet)
     monkeypatch.setattr(executor_module, "ALL_ACTIONS", actions)
-    await stage.executor.run([step(1, 1, StepKind.REPOINT, A), step(2, 1, StepKind.REPOINT, B)])
+    await harness.executor.run([step(1, 1, StepKind.REPOINT, A), step(2, 1, StepKind.REPOINT, B)])
     assert sorted(waiting) == ["a", "b"]

@@ -1,4 +1,4 @@
-"""What is recorded of a recovery leads to the same decision again."""
+"""The stored record of a recovery can be replayed, and leads to the same decision."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from services.planning.step_kinds import StepKind
 from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, plan_of, replica
 
 UNFIT = PromotionPolicy(
-    ignores=lambda one: one == key("b"),
+    ignores=lambda server: server == key("b"),
     undrainable=frozenset({key("a")}),
     unfit={key("a"): "it could not be prepared"},
     lag_limit_seconds=60,
@@ -82,7 +82,7 @@ def recorded(frozen: FrozenCluster, policy: PromotionPolicy) -> str:
         (master(), [replica("a", **BY_POSITION)], [], PromotionPolicy(drained=frozenset({key("a")}))),
     ],
 )
-def test_the_same_is_decided_on_what_was_recorded(
+def test_replaying_a_recorded_decision_gives_the_same_result(
     failed: Instance, reachable: list[Instance], gone: list[Instance], policy: PromotionPolicy
 ) -> None:
     frozen = FrozenCluster(
@@ -91,7 +91,7 @@ def test_the_same_is_decided_on_what_was_recorded(
         reachable=tuple(reachable),
         unreachable=tuple(gone),
         seen=tuple(reachable),
-        why={one.key: "it did not answer" for one in gone},
+        why={server.key: "it did not answer" for server in gone},
     )
     (decision,) = read_explanation([entry(recorded(frozen, policy))]).decisions
     assert decision.frozen == frozen
@@ -102,17 +102,21 @@ def test_the_same_is_decided_on_what_was_recorded(
     assert replay(replace(decision, frozen=others))[1] != ""
 
 
-def test_steps_have_their_times_and_what_they_saw() -> None:
+def test_recorded_steps_have_their_times_remarks_and_errors() -> None:
     record, step = RecoveryRecord(), plan_of(master(), replica("a")).steps[0]
     with record.running(step):
         remark("unreachable: refused")
     remark("outside of a step")
     with pytest.raises(OSError, match="gone"), record.running(step):
         raise OSError("gone")
-    well, failed = read_explanation([entry(record_to_json(record))]).steps
-    assert (well.step.kind, well.saw, well.error) == (StepKind.DIAL_OLD_MASTER, ("unreachable: refused",), "")
+    succeeded, failed = read_explanation([entry(record_to_json(record))]).steps
+    assert (succeeded.step.kind, succeeded.saw, succeeded.error) == (
+        StepKind.DIAL_OLD_MASTER,
+        ("unreachable: refused",),
+        "",
+    )
     assert (failed.saw, failed.error) == ((), "gone")
-    assert 0 <= well.began <= failed.began
+    assert 0 <= succeeded.began <= failed.began
 
 
 def test_a_journal_without_a_record_explains_nothing() -> None:
@@ -120,7 +124,7 @@ def test_a_journal_without_a_record_explains_nothing() -> None:
     assert read_explanation([other]) == StoredExplanation()
 
 
-def test_a_record_that_is_too_long_for_the_journal_keeps_the_steps() -> None:
+def test_a_record_that_is_too_long_for_the_journal_drops_its_decisions() -> None:
     long = ",".join(f"{number:08x}-0000-0000-0000-000000000000:1" for number in range(9000))
     frozen = FrozenCluster(
         cluster_id="c", failed=replace(master(), executed_gtid_set=long), reachable=(), unreachable=()

@@ -1,4 +1,4 @@
-"""Hooks that follow a recovery, when the next term finds that they were not run to their end."""
+"""Post-recovery hooks, and how the leader of the next term runs those that did not finish."""
 
 from __future__ import annotations
 
@@ -20,33 +20,36 @@ from tests.support.mysql.servers import wait_until_async
 from tests.unit.integrations.publish.samples import facts, promoted
 
 
-class World:
-    """A store with recoveries whose hooks are to be run, and hooks that note what they are told."""
+class HookHarness:
+    """A store of recoveries with pending hooks, and hooks that write their arguments to a file."""
 
     def __init__(self, store: Store, folder: Path) -> None:
         self.store = store
-        self.noted = folder / "noted"
-        self.go = folder / "go"
-        self.told: list[str] = []
+        self.output_file = folder / "noted"
+        self.release_file = folder / "go"
+        self.events: list[str] = []
 
     def hooks(self) -> RecoveryHooks:
         note = "echo {recoveryUID} {successorHost}"
         policy = HookPolicy(
             commands={
-                HookKind.POST_MASTER_FAILOVER: (f"until test -e {self.go}; do sleep 0.02; done", "exit 3"),
-                HookKind.POST_FAILOVER: (f"{note} >>{self.noted}",),
-                HookKind.POST_UNSUCCESSFUL_FAILOVER: (f"{note} >>{self.noted}",),
+                HookKind.POST_MASTER_FAILOVER: (
+                    f"until test -e {self.release_file}; do sleep 0.02; done",
+                    "exit 3",
+                ),
+                HookKind.POST_FAILOVER: (f"{note} >>{self.output_file}",),
+                HookKind.POST_UNSUCCESSFUL_FAILOVER: (f"{note} >>{self.output_file}",),
             }
         )
         return RecoveryHooks(self.store, lambda *_: policy, self._event)
 
     def _event(self, kind: str, message: str, _key: InstanceKey, _cluster: str) -> None:
-        self.told.append(f"{kind}: {message}")
+        self.events.append(f"{kind}: {message}")
 
-    async def ended(
+    async def add_finished_recovery(
         self, uid: str, *, cluster: str = "c1", age_seconds: float = 0, ok: bool = True
     ) -> Recovery:
-        """A recovery that has ended, with the intent to run its hooks."""
+        """Store a finished recovery, with a journaled intent to run its hooks."""
         at = add_seconds(utc_now(), -age_seconds)
         entry = AnalysisEntry(
             analyzed_instance_key=InstanceKey("db1", 3306),
@@ -56,7 +59,7 @@ class World:
         )
         recovery = Recovery(uid=uid, analysis_entry=entry, recovery_start_timestamp=at, term=1)
         recovery = await self.store.recoveries.begin(recovery, automatic=False)
-        told = promoted(recovery_uid=uid) if ok else facts(recovery_uid=uid)
+        hook_facts = promoted(recovery_uid=uid) if ok else facts(recovery_uid=uid)
         await self.store.journal.write(
             JournalEntry(
                 recovery_uid=uid,
@@ -64,7 +67,7 @@ class World:
                 step_no=0,
                 kind="post-hooks",
                 phase=JournalPhase.INTENT,
-                detail=told.to_json(),
+                detail=hook_facts.to_json(),
                 at=at,
             )
         )
@@ -77,9 +80,9 @@ class World:
         await hooks.catch_up(term)
 
     def lines(self) -> list[str]:
-        return self.noted.read_text().splitlines() if self.noted.exists() else []
+        return self.output_file.read_text().splitlines() if self.output_file.exists() else []
 
-    async def all_done(self) -> None:
+    async def wait_for_hooks(self) -> None:
         await wait_until_async(self._nothing_left, 15)
 
     async def _nothing_left(self) -> bool:
@@ -87,72 +90,82 @@ class World:
 
 
 @pytest.fixture
-async def world(tmp_path: Path) -> AsyncIterator[World]:
+async def harness(tmp_path: Path) -> AsyncIterator[HookHarness]:
     store = await Store.open(tmp_path / "orchestray.db")
-    yield World(store, tmp_path)
+    yield HookHarness(store, tmp_path)
     await store.close()
 
 
-async def test_the_next_term_runs_them_once_with_what_they_were_to_be_told(world: World) -> None:
-    await world.ended("1:a")
-    await world.ended("2:b", cluster="c2", ok=False)
-    world.go.touch()
-    hooks = world.hooks()
-    await world.catch_up(hooks, 2)
-    await world.catch_up(hooks, 2)
-    await world.all_done()
-    assert sorted(world.lines()) == ["1:a db2", "2:b {successorHost}"]
-    await world.catch_up(world.hooks(), 3)
-    assert sorted(world.lines()) == ["1:a db2", "2:b {successorHost}"]
-    assert world.told == ["hook: PostMasterFailoverProcesses 2 of 2: exit code 3 (failure of db1:3306)"]
-    said = [step.message for step in await world.store.journal.steps("1:a")]
-    assert said[0] == "the node stopped before the hooks finished: running them again in term 2"
+async def test_the_next_term_runs_unfinished_hooks_once_with_their_stored_arguments(
+    harness: HookHarness,
+) -> None:
+    await harness.add_finished_recovery("1:a")
+    await harness.add_finished_recovery("2:b", cluster="c2", ok=False)
+    harness.release_file.touch()
+    hooks = harness.hooks()
+    await harness.catch_up(hooks, 2)
+    await harness.catch_up(hooks, 2)
+    await harness.wait_for_hooks()
+    assert sorted(harness.lines()) == ["1:a db2", "2:b {successorHost}"]
+    await harness.catch_up(harness.hooks(), 3)
+    assert sorted(harness.lines()) == ["1:a db2", "2:b {successorHost}"]
+    assert harness.events == ["hook: PostMasterFailoverProcesses 2 of 2: exit code 3 (failure of db1:3306)"]
+    messages = [step.message for step in await harness.store.journal.steps("1:a")]
+    assert messages[0] == "the node stopped before the hooks finished: running them again in term 2"
 
 
-async def test_of_one_cluster_only_the_newest_and_nothing_that_is_old(world: World) -> None:
-    """A hook that points the service to a server that was replaced since would do harm."""
-    await world.ended("1:a")
-    await world.ended("2:b")
-    await world.ended("3:c", cluster="c3", age_seconds=3700)
-    world.go.touch()
-    await world.catch_up(world.hooks(), 2)
-    await world.all_done()
-    assert world.lines() == ["2:b db2"]
+async def test_only_the_hooks_of_a_clusters_newest_recovery_run_and_only_if_recent(
+    harness: HookHarness,
+) -> None:
+    """A hook that points clients to a server that has since been replaced would do harm."""
+    await harness.add_finished_recovery("1:a")
+    await harness.add_finished_recovery("2:b")
+    await harness.add_finished_recovery("3:c", cluster="c3", age_seconds=3700)
+    harness.release_file.touch()
+    await harness.catch_up(harness.hooks(), 2)
+    await harness.wait_for_hooks()
+    assert harness.lines() == ["2:b db2"]
     for uid in ("1:a", "3:c"):
-        (step,) = await world.store.journal.steps(uid)
+        (step,) = await harness.store.journal.steps(uid)
         assert "too late" in step.message
 
 
-async def test_those_of_two_recoveries_of_a_cluster_run_one_after_another(world: World) -> None:
-    hooks = world.hooks()
+async def test_hooks_of_two_recoveries_of_one_cluster_run_in_sequence(harness: HookHarness) -> None:
+    hooks = harness.hooks()
     for uid in ("1:a", "2:b"):
-        recovery = await world.ended(uid)
+        recovery = await harness.add_finished_recovery(uid)
         hooks.start(
-            recovery, promoted(recovery_uid=uid), 1, StoreJournal.for_ended_recovery(world.store, uid, 1).note
+            recovery,
+            promoted(recovery_uid=uid),
+            1,
+            StoreJournal.for_ended_recovery(harness.store, uid, 1).note,
         )
-    other = await world.ended("3:c", cluster="c3", ok=False)
+    other = await harness.add_finished_recovery("3:c", cluster="c3", ok=False)
     hooks.start(
-        other, facts(recovery_uid="3:c"), 1, StoreJournal.for_ended_recovery(world.store, "3:c", 1).note
+        other, facts(recovery_uid="3:c"), 1, StoreJournal.for_ended_recovery(harness.store, "3:c", 1).note
     )
-    await wait_until_async(lambda: world.lines() == ["3:c {successorHost}"], 10, "another cluster's")
-    world.go.touch()
-    await world.all_done()
-    assert world.lines()[1:] == ["1:a db2", "2:b db2"]
-    begins = [step for step in await world.store.journal.steps("2:b") if "started" in step.message]
-    ends = [step for step in await world.store.journal.steps("1:a") if "ended" in step.message]
+    await wait_until_async(lambda: harness.lines() == ["3:c {successorHost}"], 10, "another cluster's")
+    harness.release_file.touch()
+    await harness.wait_for_hooks()
+    assert harness.lines()[1:] == ["1:a db2", "2:b db2"]
+    begins = [step for step in await harness.store.journal.steps("2:b") if "started" in step.message]
+    ends = [step for step in await harness.store.journal.steps("1:a") if "ended" in step.message]
     assert begins[0].id > ends[-1].id
 
 
-async def test_stopped_in_the_middle_they_are_left_to_the_next_term(world: World) -> None:
-    hooks = world.hooks()
-    recovery = await world.ended("1:a")
+async def test_interrupted_hooks_are_run_again_in_the_next_term(harness: HookHarness) -> None:
+    hooks = harness.hooks()
+    recovery = await harness.add_finished_recovery("1:a")
     hooks.start(
-        recovery, promoted(recovery_uid="1:a"), 1, StoreJournal.for_ended_recovery(world.store, "1:a", 1).note
+        recovery,
+        promoted(recovery_uid="1:a"),
+        1,
+        StoreJournal.for_ended_recovery(harness.store, "1:a", 1).note,
     )
-    await wait_until_async(lambda: world.store.journal.steps("1:a"), 10)
+    await wait_until_async(lambda: harness.store.journal.steps("1:a"), 10)
     await asyncio.wait_for(hooks.stop(), 5)
-    assert not await world._nothing_left()
-    world.go.touch()
-    await world.catch_up(world.hooks(), 2)
-    await world.all_done()
-    assert world.lines() == ["1:a db2"]
+    assert not await harness._nothing_left()
+    harness.release_file.touch()
+    await harness.catch_up(harness.hooks(), 2)
+    await harness.wait_for_hooks()
+    assert harness.lines() == ["1:a db2"]

@@ -1,4 +1,4 @@
-"""What a later term reads in the journal: plans, and servers as they were."""
+"""Plans and saved server states, as the leader of a later term reads them from the journal."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.changes.recovery_world import FakeMandate
 from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, plan_of, transactions
 
 
-def test_a_plan_comes_back_as_it_was_written() -> None:
+def test_plan_steps_survive_encoding_and_decoding() -> None:
     plan = plan_of(
         master("m:1-7", **LOSSLESS),
         acknowledging("a", "m:1-5", promotion_rule="must"),
@@ -30,7 +30,7 @@ def test_a_plan_comes_back_as_it_was_written() -> None:
     assert isinstance(semi_sync, SemiSync)
 
 
-def test_a_server_comes_back_as_it_was() -> None:
+def test_a_saved_server_state_survives_json() -> None:
     before = Instance(
         key=InstanceKey("::1", 3307),
         read_only=True,
@@ -46,7 +46,7 @@ def test_a_server_comes_back_as_it_was() -> None:
     assert state_from_json(state_to_json([before])) == {before.key: before}
 
 
-def test_the_channel_that_was_spoken_of_is_known_to_a_later_term() -> None:
+def test_the_saved_state_keeps_the_name_of_the_replication_channel() -> None:
     several = (Channel(name="east"), Channel(name="west"))
     before = Instance(key=InstanceKey("r", 3306), channel_name="west", channels=several)
     read = state_from_json(state_to_json([before]))[before.key]
@@ -58,7 +58,7 @@ def test_the_channel_that_was_spoken_of_is_known_to_a_later_term() -> None:
     assert not state_from_json(json.dumps(earlier))[before.key].needs_channel_name
 
 
-def test_lost_replicas_and_the_masters_last_position_survive_their_leader() -> None:
+def test_a_plan_entry_keeps_lost_replicas_and_the_masters_last_position() -> None:
     lost = {InstanceKey("::1", 3307): "it hangs", InstanceKey("db1", 3306): "its disk is full"}
     plan, executed = replace(plan_of(master(), acknowledging("a")), left_out=lost), transactions("m:1-9")
     entry = plan_entry(dry_run_environment(Settings(), FakeMandate()), plan, executed=executed)

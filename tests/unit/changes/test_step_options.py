@@ -1,4 +1,4 @@
-"""Typed step options keep the released journal format, and no kind of step is incomplete."""
+"""Typed step options keep the released journal format, and every kind of step has options and an action."""
 
 import pytest
 
@@ -59,7 +59,7 @@ RELEASED_ARGUMENTS = [
 
 
 @pytest.mark.parametrize(("kind", "typed", "argument"), RELEASED_ARGUMENTS)
-def test_options_are_journalled_as_released(kind, typed, argument):
+def test_options_are_journaled_in_the_released_format(kind, typed, argument):
     step = Step(number=1, stage=1, kind=kind, instance=A, options=typed)
     (encoded,) = encode_steps([step])
     assert (encoded.keys(), encoded["argument"]) == (RELEASED_FIELDS, argument)

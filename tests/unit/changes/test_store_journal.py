@@ -46,24 +46,24 @@ def entry(number: int, term: int = 1) -> JournalEntry:
     )
 
 
-async def test_intents_are_there_when_the_call_returns(store: Store) -> None:
+async def test_intents_are_stored_when_write_returns(store: Store) -> None:
     journal = StoreJournal(store, UID, 1)
     await journal.write([entry(1), entry(2)])
     assert [found.step_no for found in await store.journal.entries(UID)] == [1, 2]
     await journal.close()
 
 
-async def test_lines_for_people_are_kept_in_order_and_by_the_end(store: Store) -> None:
+async def test_notes_are_stored_in_order_by_the_time_the_journal_is_closed(store: Store) -> None:
     journal = StoreJournal(store, UID, 1)
     for number in range(30):
         await journal.note(f"line {number}")
     await journal.close()
-    said = [step.message.partition(" [+")[0] for step in await store.journal.steps(UID)]
-    assert said == [f"line {number}" for number in range(30)]
+    messages = [step.message.partition(" [+")[0] for step in await store.journal.steps(UID)]
+    assert messages == [f"line {number}" for number in range(30)]
 
 
-async def test_a_line_tells_how_long_after_the_beginning_it_was_said(store: Store) -> None:
-    """Its time has whole seconds. Below the first line stands what a hook printed."""
+async def test_the_first_line_of_a_note_shows_the_time_since_the_start(store: Store) -> None:
+    """The stored timestamp has only whole seconds. Further lines of a note hold the output of a hook."""
     journal = StoreJournal(store, UID, 1)
     await journal.note("first\nprinted")
     await journal.close()
@@ -71,7 +71,7 @@ async def test_a_line_tells_how_long_after_the_beginning_it_was_said(store: Stor
     assert re.fullmatch(r"first \[\+0\.\d{3} s\]\nprinted", step.message)
 
 
-async def test_lines_are_there_when_they_are_asked_to_be_kept(store: Store) -> None:
+async def test_keep_stores_pending_notes(store: Store) -> None:
     journal = StoreJournal(store, UID, 1)
     for turn in range(2):
         await journal.note(f"line {turn}")
@@ -80,7 +80,7 @@ async def test_lines_are_there_when_they_are_asked_to_be_kept(store: Store) -> N
     await journal.close()
 
 
-async def test_a_store_that_takes_no_lines_stops_nothing(
+async def test_a_full_store_does_not_block_notes_or_closing_the_journal(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def full(*_: Any) -> None:
@@ -94,8 +94,8 @@ async def test_a_store_that_takes_no_lines_stops_nothing(
     assert time.monotonic() - began < 2
 
 
-async def test_a_term_that_is_over_writes_nothing(store: Store) -> None:
-    for _ in range(2):  # the same node again: its second life has the higher term
+async def test_a_write_with_a_stale_term_is_refused(store: Store) -> None:
+    for _ in range(2):  # the same node restarts, and gets a higher term
         election = LeaseElection(store.database, "n", holds_node_lock=True)
         await election.step()
     journal = StoreJournal(store, UID, 1)
@@ -105,8 +105,8 @@ async def test_a_term_that_is_over_writes_nothing(store: Store) -> None:
     await journal.close()
 
 
-async def test_what_is_said_after_the_end_is_kept_too(store: Store) -> None:
-    """A hook that nobody waits for ends when it ends."""
+async def test_a_note_added_after_closing_is_also_stored(store: Store) -> None:
+    """A background hook may finish after the journal was closed."""
     journal = StoreJournal(store, UID, 1)
     await journal.note("in time")
     await journal.close()
@@ -116,7 +116,7 @@ async def test_what_is_said_after_the_end_is_kept_too(store: Store) -> None:
     assert late == "late"
 
 
-async def test_the_facts_of_a_note_are_read_back_whatever_its_sentence(store: Store) -> None:
+async def test_the_facts_of_a_note_are_read_back_regardless_of_its_wording(store: Store) -> None:
     journal = StoreJournal(store, UID, 1)
     await journal.note(Note.of(NoteCode.EVIDENCE, "any wording", text="connection refused"))
     await journal.note("candidate db2 is a plain line")
