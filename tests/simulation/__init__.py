@@ -1,1 +1,1 @@
-"""Whole clusters of pure code under a virtual clock and a seed."""
+"""Deterministic simulations of whole clusters, driven by a seed and a virtual clock."""

@@ -1,5 +1,7 @@
-"""``scripts/simulate-raft --seeds N [--first SEED] [--changes]``: by hand; a line for each seed that breaks a
-promise. With ``--changes`` members are replaced, added and removed meanwhile."""
+"""``scripts/simulate-raft --seeds N [--first SEED] [--changes]`` prints each seed that breaks an invariant.
+
+With ``--changes``, members are also replaced, added and removed during each run.
+"""
 
 from __future__ import annotations
 
@@ -8,8 +10,8 @@ import sys
 import time
 from collections import Counter
 
-from tests.simulation.changes import story_of_changes
-from tests.simulation.chaos import story
+from tests.simulation.changes import simulate_member_changes
+from tests.simulation.chaos import simulate_faults
 
 
 def main() -> int:
@@ -17,11 +19,11 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=1000, help="how many")
     parser.add_argument("--first", type=int, default=0, help="the first seed")
     parser.add_argument("--changes", action="store_true", help="change the members meanwhile")
-    given = parser.parse_args()
+    args = parser.parse_args()
     started, broken, counts = time.process_time(), 0, Counter[str]()
-    for seed in range(given.first, given.first + given.seeds):
+    for seed in range(args.first, args.first + args.seeds):
         try:
-            world, changes = story_of_changes(seed) if given.changes else (story(seed), 0)
+            world, changes = simulate_member_changes(seed) if args.changes else (simulate_faults(seed), 0)
         except Exception as error:
             broken += 1
             print(f"seed {seed}: {error!r}", flush=True)
@@ -31,7 +33,7 @@ def main() -> int:
         counts["changes"] += changes
     took = time.process_time() - started
     print(
-        f"{given.seeds} seeds, {counts['acknowledged']} acknowledged commands, {counts['terms']} terms, "
+        f"{args.seeds} seeds, {counts['acknowledged']} acknowledged commands, {counts['terms']} terms, "
         f"{counts['changes']} changes of members, "
         f"{broken} broken, {took:.0f} s of CPU"
     )

@@ -1,10 +1,10 @@
-"""An operator changes the members while everything else fails: by configuration, with one restart after
-another, or by requests to the leader. In half of the first kind an earlier release runs, so that the log
-has no list of members.
+"""Simulates membership changes under random faults.
 
-Members are replaced (dead or alive), added and removed. Now and then the operator goes back to the old
-list. A removed member may continue with the old list. The next change begins when the last one is
-committed.
+An operator either edits the configuration and does a rolling restart, or sends requests to the leader. Half
+of the runs that edit the configuration simulate an earlier release, whose log has no member list.
+
+Members are replaced (while up or down), added and removed. Sometimes the operator reverts to the old list. A
+removed member may keep running with the old list. A change begins once the previous one is committed.
 """
 
 from __future__ import annotations
@@ -14,17 +14,20 @@ from functools import partial
 from services.leadership.consensus.core import Raft
 from services.leadership.consensus.state import LEARNER
 from services.leadership.raft.member_changes import why_change_unsafe
-from tests.simulation.chaos import Chaos, suffer
+from tests.simulation.chaos import Chaos, run_chaos
 from tests.simulation.checker import BrokenPromiseError
 from tests.simulation.world import World
 
-__all__ = ["ChangingMembers", "story_of_changes"]
+__all__ = ["ChangingMembers", "simulate_member_changes"]
 
 _SIZE_MAX = 5
 
 
 class ChangingMembers(Chaos):
-    """``wanted`` are the members that all are to have; ``done`` counts the changes that were agreed on."""
+    """Changes the members by rolling restarts.
+
+    ``wanted`` is the target member list, and ``done`` counts the committed changes.
+    """
 
     def __init__(self, world: World, *, records: bool = False) -> None:
         super().__init__(world)
@@ -37,21 +40,22 @@ class ChangingMembers(Chaos):
         self._newest = max(self.wanted)
         self._is_settled = True
         world.at(1.0, self._operate)
-        world.at(1.0, self._agree)
+        world.at(1.0, self._reconcile_voters)
 
-    def _agree(self) -> None:
-        """As ``services.leadership.raft.driver`` does: a leader checks the configuration of the others, and
-        acts on the result later."""
+    def _reconcile_voters(self) -> None:
+        """Imitate ``services.leadership.raft.driver``: a leader checks the configuration of the other
+        members, and acts on the result after a delay.
+        """
         for name in self.world.leaders():
             leader = self.world.members[name].raft
-            others = [self.world.members.get(one) for one in leader.configured]
+            others = [self.world.members.get(peer) for peer in leader.configured]
             is_unanimous = all(
-                one and one.raft and one.raft.configured == leader.configured for one in others
+                member and member.raft and member.raft.configured == leader.configured for member in others
             )
             if is_unanimous or leader.are_members_recorded:
                 later = self.world.now + self._random.uniform(0.0, 0.5)
                 self.world.at(later, partial(self._step, name, leader.configured))
-        self.world.at(self.world.now + 0.2, self._agree)
+        self.world.at(self.world.now + 0.2, self._reconcile_voters)
 
     def _step(self, name: str, members: frozenset[str]) -> None:
         def step(raft: Raft, now: float) -> None:
@@ -61,17 +65,17 @@ class ChangingMembers(Chaos):
                 raft.record_members(members, now)
 
         if name in self.world.members:
-            self.world.tell(name, step)
+            self.world.call(name, step)
 
     def _operate(self) -> None:
-        if self.over:
+        if self.is_over:
             return
         if not self._is_settled and self._is_agreed():
             self._is_settled, self.done = True, self.done + 1
         if self._is_settled and self._is_agreed():
             self._change()
         elif not self._is_settled and self._random.random() < 0.05:
-            self._think_better()
+            self._revert_change()
         self.world.at(self.world.now + self._random.uniform(0.1, 0.6), self._operate)
 
     def _is_agreed(self) -> bool:
@@ -89,11 +93,11 @@ class ChangingMembers(Chaos):
         wanted = set(self.wanted)
         kind = self._random.choice(("replace", "replace", "add", "remove"))
         if len(wanted) == 1 or (len(wanted) == 2 and kind == "replace"):
-            kind = "add"  # one of two is no majority, from which the others could learn
+            kind = "add"  # with two members, the survivor alone is no majority
         if kind != "add":
             gone = self._random.choice(sorted(wanted))
             wanted.discard(gone)
-            if self._random.random() < 0.6:  # else it runs on, and knows nothing
+            if self._random.random() < 0.6:  # otherwise it keeps running, unaware of its removal
                 self._gone.add(gone)
                 self.world.crash(gone)
         if kind != "remove" and len(wanted) < _SIZE_MAX:
@@ -101,15 +105,15 @@ class ChangingMembers(Chaos):
             wanted.add(self._newest)
             self.world.join(self._newest, frozenset(wanted))
             self._restart(self._newest, frozenset(wanted), self._random.uniform(0, 2))
-        self._roll(frozenset(wanted))
+        self._rolling_restart(frozenset(wanted))
 
-    def _think_better(self) -> None:
-        """Back to the old list: members that were given up are started again."""
+    def _revert_change(self) -> None:
+        """Revert to the old member list, and restart the members that were removed."""
         self._gone -= self._before
         self.wanted, self._before = self._before, self.wanted
-        self._roll(self.wanted)
+        self._rolling_restart(self.wanted)
 
-    def _roll(self, wanted: frozenset[str]) -> None:
+    def _rolling_restart(self, wanted: frozenset[str]) -> None:
         self.wanted, after = wanted, 0.0
         for name in self._random.sample(sorted(wanted), len(wanted)):
             after += self._random.choice((0.0, 0.3, 1.0))
@@ -117,24 +121,24 @@ class ChangingMembers(Chaos):
 
     def _restart(self, name: str, configured: frozenset[str], after: float) -> None:
         def restart() -> None:
-            if self.over or self.wanted != configured or name not in self.world.members:
+            if self.is_over or self.wanted != configured or name not in self.world.members:
                 return
             self.world.crash(name)
             self.world.members[name].configured = configured
-            self.world.at(self.world.now + self._random.uniform(0.0, 0.5), lambda: self._revive(name))
+            self.world.at(self.world.now + self._random.uniform(0.0, 0.5), lambda: self._start_if_down(name))
 
         self.world.at(self.world.now + after, restart)
 
     def _may_wipe(self) -> bool:
-        """A disk that is lost while a member is replaced is the second, and one of two is half of all."""
+        """Allow no disk loss during a change or with two members, where it could destroy the majority."""
         return len(self.wanted) > 2 and self._is_settled and self._is_agreed()
 
-    def _revive(self, name: str) -> None:
+    def _start_if_down(self, name: str) -> None:
         if name not in self._gone:
-            super()._revive(name)
+            super()._start_if_down(name)
 
     def heal(self) -> None:
-        """The operator ends what was begun."""
+        """End all faults and complete the pending membership change."""
         self._gone.clear()
         for name in sorted(self.world.members):
             if name not in self.wanted:
@@ -146,32 +150,39 @@ class ChangingMembers(Chaos):
         self._finish_by_request()
 
     def _finish_by_request(self) -> None:
-        """A list that is recorded during an edit supersedes it. The warnings then name the commands."""
+        """Complete the change by the commands that the warnings name.
+
+        This is needed if a member list was recorded during the edit, because that list overrides the
+        configuration.
+        """
 
         def request(raft: Raft, now: float) -> None:
             members = raft.log.member_history.newest[1]
-            if members and any(one.configured != self.wanted for one in self.world.living()):
+            if members and any(core.configured != self.wanted for core in self.world.running_cores()):
                 if gone := sorted(members - self.wanted):
                     raft.record_members(members - {gone[0]}, now, leaving=gone[0])
                 elif new := sorted(self.wanted - members):
                     raft.record_members(members | {new[0]}, now)
 
         if leader := self.world.acting():
-            self.world.tell(leader, request)
+            self.world.call(leader, request)
         self.world.at(self.world.now + 0.5, self._finish_by_request)
 
 
 class RequestedChanges(ChangingMembers):
-    """No configuration is edited: a member that loses its disk starts with the list that it first had."""
+    """Changes the members by requests to the leader.
+
+    No configuration is edited, so a member that loses its disk restarts with its original member list.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world, records=True)
 
     def _operate(self) -> None:
-        if self.over:
+        if self.is_over:
             return
         if leader := self.world.acting():
-            self.world.tell(leader, self._request)
+            self.world.call(leader, self._request)
         self.world.at(self.world.now + self._random.uniform(0.05, 0.5), self._operate)
 
     def _request(self, raft: Raft, now: float) -> None:
@@ -182,7 +193,7 @@ class RequestedChanges(ChangingMembers):
             wanted = members | {chr(ord(self._newest) + 1)}
         else:
             wanted = members - {leaving := self._random.choice(sorted(members - {raft.node_id}))}
-        learners = {one.node_id for one in self.world.living() if one.is_learner}
+        learners = {core.node_id for core in self.world.running_cores() if core.is_learner}
         if why_change_unsafe(members, raft.voters, raft.answering(now) - learners, wanted):
             return
         if raft.record_members(wanted, now, leaving=leaving) is not None:
@@ -190,46 +201,49 @@ class RequestedChanges(ChangingMembers):
             for new in wanted - members:
                 self._newest = new
                 self.world.join(new, frozenset({new, *self._random.sample(sorted(members), 1)}))
-                self._revive_all_later()
+                self._start_all_later()
 
-    def _current(self) -> Raft | None:
+    def _leader_core(self) -> Raft | None:
         leader = self.world.members.get(self.world.acting() or "")
         return leader and leader.raft
 
     def _wipe(self) -> None:
-        raft = self._current()
+        raft = self._leader_core()
         if raft is None or raft.needs_voter_change or len(raft.configured) < 3:
             return
         members = [self.world.members[name] for name in sorted(raft.configured)]
-        is_settled = raft.log.voter_history.newest[0] <= min(one.state_at for one in members)
+        is_settled = raft.log.voter_history.newest[0] <= min(member.state_at for member in members)
         victim = self._random.choice(members)
         if (
             is_settled
             and len(victim.configured) > 1
-            and all(one.disk.hard.votes_after != LEARNER for one in members)
+            and all(member.disk.hard.votes_after != LEARNER for member in members)
         ):
             self.world.wipe(victim.name)
-            self._revive_all_later()
+            self._start_all_later()
 
     def heal(self) -> None:
-        """Removed members keep running for a while, and are stopped once it is clear which they are."""
+        """End all faults, and stop the removed members once the final member list is known."""
         Chaos.heal(self)
         self.world.run(3.0)
-        if not self.world.run(10.0, until=lambda: self._current() is not None):
+        if not self.world.run(10.0, until=lambda: self._leader_core() is not None):
             raise BrokenPromiseError("nobody may act although all is healed")
-        self.wanted = self._current().configured
+        self.wanted = self._leader_core().configured
         for name in self.world.members.keys() - self.wanted:
             self.world.leave(name)
 
 
-def story_of_changes(seed: int, core: type[Raft] = Raft) -> tuple[World, int]:
-    """The world, and how many changes were agreed on in it. Raises as `story`."""
+def simulate_member_changes(seed: int, core: type[Raft] = Raft) -> tuple[World, int]:
+    """Run one seed, and return the simulation and the number of committed changes.
+
+    Raises the same errors as `simulate_faults`.
+    """
     world = World(seed, size=(3, 3, 5, 1, 2)[seed % 5], core=core)
     chaos = RequestedChanges(world) if seed % 3 == 2 else ChangingMembers(world, records=seed % 3 == 1)
-    suffer(chaos)
+    run_chaos(chaos)
 
     def is_agreed() -> bool:
-        return all(raft.voters == chaos.wanted for raft in world.living())
+        return all(raft.voters == chaos.wanted for raft in world.running_cores())
 
     if not world.run(5.0, until=is_agreed):
         raise BrokenPromiseError(f"not all of {sorted(chaos.wanted)} count although all is healed")

@@ -1,4 +1,4 @@
-"""What must hold in every run of the simulator, whatever it did to the members."""
+"""The invariants of raft, checked in every simulated run."""
 
 from __future__ import annotations
 
@@ -11,30 +11,29 @@ __all__ = ["BrokenPromiseError", "Checker"]
 
 
 class BrokenPromiseError(AssertionError):
-    """A promise of raft is broken."""
+    """A simulation found a violated invariant."""
 
 
 class Checker:
-    """Sees everything at once, on the one true clock that no member has.
+    """Observes all members on the simulation's true clock, and checks these invariants:
 
-    * one leader in each term, and terms of leaders never fall for who may act;
+    * each term has at most one leader, and the lease passes only to a higher term;
     * a new leader has every entry that was committed in an earlier term (leader completeness);
     * the same entry is applied at an index everywhere (state machine safety), in order and without gaps;
-    * what was acknowledged is in the state of whoever may act afterwards (linearizable);
-    * no two have the right to act at one moment, whether their processes live or not: a deadline that was
-      given out stays out;
-    * logs that agree on an entry agree on all before it.
+    * a lease holder has applied every entry that was acknowledged before (linearizability);
+    * no two leases overlap, even if a holder has crashed, because a lease cannot be revoked;
+    * logs that agree on an entry agree on all entries before it (log matching).
     """
 
     def __init__(self) -> None:
         self.leaders: dict[int, str] = {}
         self.applied: list[Entry] = []
-        self._committed_in: list[int] = []  # the term of the member that applied it first, or an earlier one
+        self._committed_in: list[int] = []  # the term in which each entry was first applied, or earlier
         self.acknowledged: list[Entry] = []
-        self.lease: tuple[float, int, str] = (-1.0, 0, "")  # until, term, holder: the newest
+        self.lease: tuple[float, int, str] = (-1.0, 0, "")  # the newest lease: expiry, term, holder
 
-    def led(self, node: Raft) -> None:
-        """Call this as soon as a member is elected."""
+    def check_leader(self, node: Raft) -> None:
+        """Check a newly elected leader. Call this as soon as a member is elected."""
         term = node.hard.term
         if self.leaders.get(term) == node.node_id:
             return
@@ -62,12 +61,14 @@ class Checker:
             raise BrokenPromiseError(f"{node.node_id} acts without the acknowledged {self.acknowledged[-1]}")
 
     def apply(self, node: Raft, entry: Entry, after: int) -> None:
-        who = node.node_id
+        member_id = node.node_id
         if entry.index != after + 1:
-            raise BrokenPromiseError(f"{who} applies {entry} after {after}")
+            raise BrokenPromiseError(f"{member_id} applies {entry} after {after}")
         if entry.index <= len(self.applied):
             if self.applied[entry.index - 1] != entry:
-                raise BrokenPromiseError(f"{who} applies {entry}, others {self.applied[entry.index - 1]}")
+                raise BrokenPromiseError(
+                    f"{member_id} applies {entry}, others {self.applied[entry.index - 1]}"
+                )
             return
         self.applied.append(entry)
         self._committed_in.append(node.hard.term)
@@ -76,23 +77,23 @@ class Checker:
         if not self.acknowledged or entry.index > self.acknowledged[-1].index:
             self.acknowledged.append(entry)
 
-    def logs_match(self, nodes: Iterable[Raft]) -> None:
+    def check_logs_match(self, nodes: Iterable[Raft]) -> None:
         logs = [(node.node_id, node.log) for node in nodes]
-        for position, (one, log) in enumerate(logs):
-            for other, its_log in logs[position + 1 :]:
-                first = max(log.base_index, its_log.base_index) + 1
+        for position, (name, log) in enumerate(logs):
+            for other, other_log in logs[position + 1 :]:
+                first = max(log.base_index, other_log.base_index) + 1
                 agreed = False
-                for index in range(min(log.last_index, its_log.last_index), first - 1, -1):
-                    same_term = log.term_at(index) == its_log.term_at(index)
-                    same = same_term and log.between(index, index) == its_log.between(index, index)
+                for index in range(min(log.last_index, other_log.last_index), first - 1, -1):
+                    same_term = log.term_at(index) == other_log.term_at(index)
+                    same = same_term and log.between(index, index) == other_log.between(index, index)
                     if (agreed or same_term) and not same:
                         raise BrokenPromiseError(
-                            f"the logs of {one} and {other} differ at {index} before an equal entry"
+                            f"the logs of {name} and {other} differ at {index} before an equal entry"
                         )
                     agreed = agreed or same
 
-    def held_by(self, nodes: Iterable[Raft]) -> None:
-        """At the end: all members have everything that was acknowledged."""
+    def check_all_applied(self, nodes: Iterable[Raft]) -> None:
+        """Check, at the end of a run, that every member has applied every acknowledged entry."""
         for entry in self.acknowledged:
             if self.applied[entry.index - 1] != entry:
                 raise BrokenPromiseError(f"the acknowledged {entry} was not committed")

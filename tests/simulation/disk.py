@@ -1,4 +1,4 @@
-"""The disk of a simulated member: what is on it survives a crash, transaction by transaction."""
+"""The disk of a simulated raft member. Its contents survive a crash."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ __all__ = ["Disk"]
 
 
 class Disk:
-    """``write`` is one transaction: all of it or, if the crash came before, nothing."""
+    """Each ``write`` is atomic: a crash leaves either all of it or none of it."""
 
     def __init__(self) -> None:
         self.hard = HardState()

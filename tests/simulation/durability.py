@@ -1,7 +1,7 @@
-"""Plays the plans of a durability policy on a model cluster, and interrupts each after every step.
+"""Runs the plans of a durability policy on a model cluster, and interrupts each plan after every step.
 
-At each interruption it checks the invariant, plans the failover from the stale poll with each set of dead
-replicas, and lets the policy converge from there. Commits reach as few replicas as semi-sync allows.
+At each interruption, the simulation checks the invariant, plans a failover from the stale poll for each set
+of dead replicas, and lets the policy converge. Commits reach as few replicas as semi-sync allows.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class Replica:
         return self.is_up and not self.is_retrying
 
 
-class Model:
+class ModelCluster:
     def __init__(self, rng):
         self.policy = DurabilityPolicy(
             name=rng.choice(("lossless", "cross-zone")),
@@ -61,9 +61,9 @@ class Model:
         self.replicas = [
             Replica(name, rng.choice(("here", "there", "there"))) for name in "abc"[: rng.randint(1, 3)]
         ]
-        for one in self.replicas:
-            one.enabled = one.status = rng.random() < 0.3
-            one.is_filtered = one.name == "c" and rng.random() < 0.3
+        for replica in self.replicas:
+            replica.enabled = replica.status = rng.random() < 0.3
+            replica.is_filtered = replica.name == "c" and rng.random() < 0.3
         self.count = self.configured_count = rng.choice((1, 1, 2))
         self.waits = self.read_only = self.is_stuck = False
         self.record, self.started_at, self.confirmed = NO_RECORD, 100, 1
@@ -75,7 +75,7 @@ class Model:
 
     @property
     def acknowledging(self):
-        return [one for one in self.replicas if one.is_connected and one.status]
+        return [replica for replica in self.replicas if replica.is_connected and replica.status]
 
     @property
     def can_commit(self):
@@ -84,23 +84,23 @@ class Model:
     def commit(self, rng):
         if self.can_commit:
             self.confirmed, self.is_stuck = self.confirmed + 1, False
-            for one in rng.sample(self.acknowledging, self.count) if self.waits else ():
-                one.received = self.confirmed
+            for replica in rng.sample(self.acknowledging, self.count) if self.waits else ():
+                replica.received = self.confirmed
 
-    def disturb(self, rng):
-        one = rng.choice(self.replicas)
+    def inject_fault(self, rng):
+        victim = rng.choice(self.replicas)
         if rng.random() < 0.2:
             self.started_at += 100
             self.read_only, self.waits, self.count = True, False, self.configured_count
-            for each in self.replicas:
-                each.is_retrying = True
-        elif one.is_up:
-            one.is_up = False
+            for replica in self.replicas:
+                replica.is_retrying = True
+        elif victim.is_up:
+            victim.is_up = False
         else:
-            one.is_up, one.is_retrying = True, False
-            self.is_stuck = self.waits  # it does not acknowledge a commit that it had before it connected
+            victim.is_up, victim.is_retrying = True, False
+            self.is_stuck = self.waits  # a commit received before reconnecting is not acknowledged
             if rng.random() < 0.7:  # a restart, not the end of a partition
-                one.enabled, one.status, one.waits = False, False, rng.random() < 0.2
+                victim.enabled, victim.status, victim.waits = False, False, rng.random() < 0.2
 
     def poll(self):
         master = stories.master(
@@ -117,19 +117,19 @@ class Model:
         return [master, *map(self._polled, self.replicas)]
 
     @staticmethod
-    def _polled(one):
+    def _polled(replica):
         return stories.replica(
-            one.name,
-            f"m:1-{one.received}",
-            data_center=one.zone,
+            replica.name,
+            f"m:1-{replica.received}",
+            data_center=replica.zone,
             read_only=True,
-            is_last_check_valid=one.is_up,
-            last_check_outcome=CheckOutcome.OK if one.is_up else CheckOutcome.REFUSED,
-            receiver_state=ThreadState.OTHER if one.is_retrying else ThreadState.RUNNING,
-            has_replication_filters=one.is_filtered,
-            semi_sync_master_enabled=one.waits,
-            semi_sync_replica_enabled=one.enabled,
-            semi_sync_replica_status=one.status,
+            is_last_check_valid=replica.is_up,
+            last_check_outcome=CheckOutcome.OK if replica.is_up else CheckOutcome.REFUSED,
+            receiver_state=ThreadState.OTHER if replica.is_retrying else ThreadState.RUNNING,
+            has_replication_filters=replica.is_filtered,
+            semi_sync_master_enabled=replica.waits,
+            semi_sync_replica_enabled=replica.enabled,
+            semi_sync_replica_status=replica.status,
         )
 
     def next_plan(self, *, is_needed=False):
@@ -137,16 +137,20 @@ class Model:
         return next(due_plans(servers[0], servers, self.policy, is_needed=is_needed), None)
 
     def apply(self, step):
-        server = next((one for one in self.replicas if one.name == step.instance.hostname), self)
+        server = next((replica for replica in self.replicas if replica.name == step.instance.hostname), self)
         match step.kind:
             case StepKind.RECORD_DURABILITY:
                 self.record = step.options.record
             case StepKind.AWAIT_REPLICAS:
                 count, names = step.options.count, set(map(str, step.options.replicas))
-                named = [one for one in self.replicas if f"{one.name}:3306" in names and one.is_connected]
+                named = [
+                    replica
+                    for replica in self.replicas
+                    if f"{replica.name}:3306" in names and replica.is_connected
+                ]
                 assert len(named) >= count, "it waits for replicas that cannot catch up"
-                for one in named[:count]:
-                    one.received = self.confirmed
+                for replica in named[:count]:
+                    replica.received = self.confirmed
             case StepKind.SEMI_SYNC_REPLICA:
                 server.enabled = step.options.enabled
                 assert not (server.enabled and server.is_filtered), "a filtered replica joins"
@@ -172,33 +176,33 @@ class Model:
                 assert step.kind is StepKind.CONFIRM_BLOCKED, step
 
     def check_invariant(self):
-        recorded = [one for one in self.replicas if stories.key(one.name) in self.record.replicas]
-        assert all(one in recorded for one in self.replicas if one.enabled or one.status), (
+        recorded = [replica for replica in self.replicas if stories.key(replica.name) in self.record.replicas]
+        assert all(replica in recorded for replica in self.replicas if replica.enabled or replica.status), (
             "an unrecorded replica"
         )
         if self.record.is_protected:
             assert self.read_only or (self.waits and self.record.wait_count <= self.count), (
                 "the record overstates"
             )
-            copies = sum(one.received == self.confirmed for one in recorded)
+            copies = sum(replica.received == self.confirmed for replica in recorded)
             assert copies >= self.record.wait_count, "a confirmed commit has too few copies"
 
     def check_failovers(self, stale):
-        """The master dies now, before another poll, alone or with any of its replicas."""
+        """Check that no write is lost if the master dies before the next poll, with any of its replicas."""
         failed, *seen = replace(stale[0], durability=self.record), *stale[1:]
-        up = [one for one in self.replicas if one.is_up]
-        for left in (each for size in range(1, len(up) + 1) for each in combinations(up, size)):
-            names = {one.name for one in left}
+        up = [replica for replica in self.replicas if replica.is_up]
+        for survivors in (subset for size in range(1, len(up) + 1) for subset in combinations(up, size)):
+            names = {replica.name for replica in survivors}
             frozen = FrozenCluster(
                 cluster_id="c",
                 failed=failed,
-                reachable=tuple(map(self._polled, left)),
-                unreachable=tuple(one for one in seen if one.key.hostname not in names),
+                reachable=tuple(map(self._polled, survivors)),
+                unreachable=tuple(replica for replica in seen if replica.key.hostname not in names),
             )
             if isinstance(plan_promotion(frozen, PromotionPolicy(durability=self.policy)), FailoverPlan):
-                assert any(one.received == self.confirmed and not one.is_filtered for one in left), (
-                    "a write is lost"
-                )
+                assert any(
+                    replica.received == self.confirmed and not replica.is_filtered for replica in survivors
+                ), "a write is lost"
 
     def check_convergence(self):
         for _ in range(30):
@@ -207,20 +211,24 @@ class Model:
             for step in plan.steps:
                 self.apply(step)
         assert plan is None, f"it never rests: {plan.name}"
-        good = [
-            one for one in self.replicas if one.is_connected and not one.is_filtered and one.zone == "there"
+        suitable = [
+            replica
+            for replica in self.replicas
+            if replica.is_connected and not replica.is_filtered and replica.zone == "there"
         ]
-        if self.record.started_at and (good or self.policy.may_continue):
+        if self.record.started_at and (suitable or self.policy.may_continue):
             assert self.can_commit, "it stays blocked"
-        if good and self.can_commit:
-            assert not any(one.is_up and one.is_retrying for one in self.replicas), "a replica stays away"
+        if suitable and self.can_commit:
+            assert not any(replica.is_up and replica.is_retrying for replica in self.replicas), (
+                "a replica stays away"
+            )
             assert self.record.is_protected, "it stays unprotected"
 
 
 def simulate(seed, mutate=lambda plan: plan.steps):
-    """Returns how often each transition was interrupted."""
+    """Run one seed, and return how often each transition was interrupted."""
     rng, interruptions, was_protected = random.Random(seed), Counter(), False
-    model = Model(rng)
+    model = ModelCluster(rng)
     for _ in range(30):
         stale, plan = model.poll(), model.next_plan(is_needed=rng.random() < 0.5)
         for step in mutate(plan) if plan else ():
@@ -237,5 +245,5 @@ def simulate(seed, mutate=lambda plan: plan.steps):
             if rng.random() < 0.1:
                 break
         if plan is None or rng.random() < 0.1:
-            model.disturb(rng)
+            model.inject_fault(rng)
     return interruptions

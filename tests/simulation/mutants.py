@@ -1,4 +1,4 @@
-"""The core with one rule missing each: what the tests of the core must notice."""
+"""Variants of the raft core that each lack one rule. The tests must catch every one of them."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from services.leadership.consensus.messages import AppendEntries, AppendReply, E
 from services.leadership.consensus.state import Ready
 
 __all__ = [
+    "CommitsBeforeComparingLogs",
     "CommitsByCountingOlderTerms",
     "CommitsUnverifiedLog",
-    "CommitsWithoutLooking",
-    "DecidesByItsConfiguration",
+    "CountsConfiguredMembers",
     "ForgetsExtension",
     "ForgetsLog",
     "ForgetsVote",
@@ -38,7 +38,7 @@ class ForgetsVote(Raft):
 
 
 class ForgetsExtension(Raft):
-    """After a restart, only the basic lease is waited out."""
+    """After a restart, a member waits only for the basic lease to expire, not for an extension."""
 
     def _leader_seen_before_start(self, now: float) -> float:
         return now
@@ -60,7 +60,7 @@ class ForgetsLog(Raft):
 
 
 class CommitsByCountingOlderTerms(Raft):
-    """An entry of any term that a majority has counts as committed."""
+    """An entry of any term counts as committed once a majority has it."""
 
     def _advance_commit(self, leading: LeaderState) -> None:
         index = leading.majority_match_index(self.log.last_index)
@@ -70,14 +70,14 @@ class CommitsByCountingOlderTerms(Raft):
 
 
 class CommitsUnverifiedLog(Raft):
-    """A follower commits as far as its own log goes."""
+    """A follower commits up to the end of its own log, beyond the part verified against the leader's."""
 
     def _follow_commit(self, commit: int, verified: int) -> None:
         self.commit_index = max(self.commit_index, min(commit, self.log.last_index))
 
 
-class CommitsWithoutLooking(Raft):
-    """The same before it has even compared its log, as PySyncObj 0.3.17 does."""
+class CommitsBeforeComparingLogs(Raft):
+    """A follower advances its commit index before it has compared logs, as PySyncObj 0.3.17 does."""
 
     def _on_append(self, sender: str, append: AppendEntries) -> None:
         if append.term >= self.hard.term:
@@ -85,8 +85,8 @@ class CommitsWithoutLooking(Raft):
         super()._on_append(sender, append)
 
 
-class DecidesByItsConfiguration(Raft):
-    """A majority is one of those that it is configured with."""
+class CountsConfiguredMembers(Raft):
+    """A member counts majorities among its configured members, not among the voters in its log."""
 
     @property
     def voters(self) -> frozenset[str]:
@@ -121,7 +121,7 @@ class _CountsFromReceipt(LeaderState):
 
 
 class LeaseFromReceipt(Raft):
-    """The lease counts from when the answer came."""
+    """The lease starts when the reply arrives, not when the request was sent."""
 
     def _lead(self, first: Entry) -> LeaderState:
         return _CountsFromReceipt(

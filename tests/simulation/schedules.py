@@ -1,7 +1,6 @@
-"""Directed schedules: the orders of events that random ones miss. Each takes the core to be tried.
+"""Hand-written orders of events that random runs miss. Each takes the raft class to test.
 
-A schedule passes with the real core and breaks a promise with the mutant that it is for, see
-``test_mutants``.
+A schedule passes with the real core, and violates an invariant with its mutant (see ``test_mutants``).
 """
 
 from __future__ import annotations
@@ -11,15 +10,15 @@ from dataclasses import replace
 from services.leadership.consensus.core import Raft
 from services.leadership.consensus.messages import AppendEntries, AppendReply, RequestVote, RequestVoteReply
 from services.leadership.consensus.state import Role
-from tests.simulation.table import Letter, Table
+from tests.simulation.table import Packet, Table
 
 __all__ = [
-    "answer_on_a_long_way",
-    "commit_beyond_what_was_shown",
-    "cut_compact_heal",
-    "disturber_during_a_lease",
+    "campaign_during_a_lease",
+    "commit_beyond_verified_prefix",
+    "delayed_append_reply",
     "figure_8",
     "log_grows_between_prevote_and_vote",
+    "old_leader_returns_after_compaction",
     "restart_after_acknowledging",
     "restart_after_voting",
     "restart_inside_a_lease",
@@ -34,7 +33,7 @@ def restart_after_voting(core: type[Raft]) -> None:
     table.time_out("b")
     table.deliver("b", "c", RequestVote)
     table.deliver("c", "b", RequestVoteReply)
-    late = table.take("b", "c", RequestVote)  # B's request for a vote in term 2 stays on its way
+    late = table.take("b", "c", RequestVote)  # B's vote request for term 2 is held back
     table.deliver("c", "a", RequestVoteReply)
     assert table.term("a") == table.term("b") == 2
     table.deliver("a", "c", RequestVote)
@@ -47,7 +46,7 @@ def restart_after_voting(core: type[Raft]) -> None:
 
 
 def restart_after_acknowledging(core: type[Raft]) -> None:
-    """B has acknowledged an entry to A and dies; A answers its client and dies; C never saw the entry."""
+    """B acknowledges an entry and restarts, A confirms it to its client and dies, and C never receives it."""
     table = Table(core)
     table.elect("a", "b", "c")
     entry = table.propose("a", b"x")
@@ -64,7 +63,7 @@ def restart_after_acknowledging(core: type[Raft]) -> None:
 
 
 def figure_8(core: type[Raft]) -> None:
-    """Figure 8 of the raft paper, (a) to (d): an entry that a majority has is replaced all the same."""
+    """Replay figure 8 of the raft paper, (a) to (d): an entry is replaced although a majority has it."""
     table = Table(core, "abcde")
     table.elect("a", "b", "c", "d", "e")
     table.beat("a", "b", "c", "d", "e")
@@ -73,7 +72,7 @@ def figure_8(core: type[Raft]) -> None:
     table.burn()
     table.restart("a")
     table.pass_time(1)
-    table.time_out("e")  # (b): E is elected by C and D, and writes an entry nobody else gets
+    table.time_out("e")  # (b): E is elected by C and D, and writes an entry that only it has
     for _ in range(2):
         for voter in "cd":
             table.deliver("e", voter, RequestVote)
@@ -90,7 +89,7 @@ def figure_8(core: type[Raft]) -> None:
                 table.deliver("a", voter, RequestVote)
                 table.deliver(voter, "a", RequestVoteReply)
         table.take("a", "e")
-    _give_only_old_entries(table, old.index)
+    _deliver_only_old_entries(table, old.index)
     table.burn()
     table.restart("a")
     table.pass_time(1)
@@ -101,26 +100,26 @@ def figure_8(core: type[Raft]) -> None:
     assert table.raft["b"].log.term_at(old.index) != old.term, "the entry that was on three was replaced"
 
 
-def _give_only_old_entries(table: Table, index: int) -> None:
-    """A sends B and C what it has of the older term, and dies before they get what is of its own."""
+def _deliver_only_old_entries(table: Table, index: int) -> None:
+    """Deliver A's entries of the older term to B and C, but none of A's current term."""
     for _ in range(4):
         for to in "bc":
-            for letter in table.take("a", to, AppendEntries):
-                append = letter.message
+            for packet in table.take("a", to, AppendEntries):
+                append = packet.message
                 assert isinstance(append, AppendEntries)
                 if append.previous_index <= index:
                     entries = tuple(entry for entry in append.entries if entry.index <= index)
-                    table.hand([Letter("a", to, replace(append, entries=entries))])
+                    table.hand([Packet("a", to, replace(append, entries=entries))])
             table.deliver(to, "a", AppendReply)
     held = [name for name in table.names if table.raft[name].log.last_index >= index]
     assert {"a", "b", "c"} <= set(held), "a majority has the old entry"
     assert {table.raft[name].log.last_index for name in "bc"} == {index}
 
 
-def cut_compact_heal(core: type[Raft]) -> None:
-    """A leader is cut off with something pending; the others go on and compact; it must not commit it.
+def old_leader_returns_after_compaction(core: type[Raft]) -> None:
+    """A leader is cut off with a pending entry, while the others continue and compact their logs.
 
-    What PySyncObj 0.3.17 does wrong.
+    The old leader must not commit the entry when it returns. PySyncObj 0.3.17 gets this wrong.
     """
     table = Table(core)
     table.elect("a", "b", "c")
@@ -137,7 +136,7 @@ def cut_compact_heal(core: type[Raft]) -> None:
         table.raft[name].compact(table.state_at[name], b"the state", keep=0)
         table.pump(name)
     table.burn()
-    for _ in range(40):  # the snapshot that was lost is sent again in the meantime
+    for _ in range(40):  # long enough for the lost snapshot to be sent again
         table.beat("b", "c")
     table.exchange("a", "b", "c")
     for _ in range(3):
@@ -146,8 +145,8 @@ def cut_compact_heal(core: type[Raft]) -> None:
     assert table.state_at["a"] == table.state_at["b"]
 
 
-def commit_beyond_what_was_shown(core: type[Raft]) -> None:
-    """A heartbeat of the new leader shows where logs agree; behind that there is what it will replace."""
+def commit_beyond_verified_prefix(core: type[Raft]) -> None:
+    """The new leader's heartbeat verifies only a prefix of A's log. A must not commit the rest."""
     table = Table(core)
     table.elect("a", "b", "c")
     table.beat("a", "b", "c")
@@ -167,11 +166,10 @@ def commit_beyond_what_was_shown(core: type[Raft]) -> None:
 
 
 def restart_inside_a_lease(core: type[Raft]) -> None:
-    """B has answered A, so that A may act. B restarts, and C, which receives nothing from A, requests its
-    vote."""
+    """B grants A a lease and restarts. Then C, which receives nothing from A, requests B's vote."""
     table = Table(core)
     table.elect("a", "b", "c")
-    for _ in range(12):  # C receives nothing for longer than any time-out
+    for _ in range(12):  # C receives nothing for longer than any timeout
         table.beat("a", "b")
     assert table.may_act("a")
     table.burn()
@@ -185,11 +183,11 @@ def restart_inside_a_lease(core: type[Raft]) -> None:
 
 
 def _challenge_an_extended_lease(core: type[Raft], *, restart: bool) -> None:
-    """B has extended A's lease. C campaigns after the basic lease has ended."""
+    """Let C campaign after A's basic lease has ended, but while B's extension of it lasts."""
     table = Table(core)
     table.elect("a", "b", "c")
     table.raft["a"].set_round_trip(0.4)
-    table.pump("a")  # it stores that it extends leases before it requests an extension
+    table.pump("a")  # A persists that it extends leases before it requests an extension
     table.beat("a", "b")
     table.burn()
     if restart:
@@ -202,7 +200,7 @@ def _challenge_an_extended_lease(core: type[Raft], *, restart: bool) -> None:
     table.elect("c", "b")
 
 
-def disturber_during_an_extension(core: type[Raft]) -> None:
+def campaign_during_an_extension(core: type[Raft]) -> None:
     _challenge_an_extended_lease(core, restart=False)
 
 
@@ -210,8 +208,8 @@ def restart_inside_an_extension(core: type[Raft]) -> None:
     _challenge_an_extended_lease(core, restart=True)
 
 
-def disturber_during_a_lease(core: type[Raft]) -> None:
-    """C receives nothing from the leader. B does, so it votes for no other."""
+def campaign_during_a_lease(core: type[Raft]) -> None:
+    """C receives nothing from the leader and campaigns. B still hears the leader, so it refuses to vote."""
     table = Table(core)
     table.elect("a", "b", "c")
     for _ in range(12):
@@ -223,8 +221,8 @@ def disturber_during_a_lease(core: type[Raft]) -> None:
     assert table.term("b") == table.term("a")
 
 
-def answer_on_a_long_way(core: type[Raft]) -> None:
-    """The answer of B to A is late. It counts only for the time that is left since A sent the message."""
+def delayed_append_reply(core: type[Raft]) -> None:
+    """B's reply to A is delayed. The lease must count from when A sent its request."""
     table = Table(core)
     table.elect("a", "b", "c")
     table.burn()
@@ -233,16 +231,16 @@ def answer_on_a_long_way(core: type[Raft]) -> None:
     table.deliver("a", "b", AppendEntries)
     late = table.take("b", "a", AppendReply)
     table.burn()
-    table.pass_time(table.timing.election_min + 0.001)  # B is free again
+    table.pass_time(table.timing.election_min + 0.001)  # B may vote again
     table.hand(late)
-    table.look()
+    table.check_leaders()
     table.time_out("c")
     table.exchange("b", "c")
     assert table.may_act("c")
 
 
 def log_grows_between_prevote_and_vote(core: type[Raft]) -> None:
-    """C would get B's vote. Before it requests it, B gets an entry from the old leader, which commits it."""
+    """B grants C a pre-vote. Before C requests the vote, B receives an entry that the old leader commits."""
     table = Table(core)
     table.elect("a", "b", "c")
     table.burn()

@@ -1,8 +1,7 @@
-"""Members on a table: nothing happens unless a test makes it happen. For schedules that random runs do not
-find.
+"""A raft cluster that a test drives step by step, for orders of events that random runs do not find.
 
-``time_out(x)`` lets x's election time-out pass. The clocks of the others advance, too, but they are not
-called. Messages lie in ``post`` until they are delivered or thrown away.
+``time_out(x)`` lets x's election timeout expire. The clocks of the other members advance too, but those
+members are not ticked. Messages stay in flight until the test delivers or drops them.
 """
 
 from __future__ import annotations
@@ -16,24 +15,24 @@ from services.leadership.consensus.state import HardState, Role, Timing
 from tests.simulation.checker import Checker
 from tests.simulation.disk import Disk
 
-__all__ = ["Letter", "Table"]
+__all__ = ["Packet", "Table"]
 
 
 @dataclass(frozen=True, slots=True)
-class Letter:
+class Packet:
     sender: str
     to: str
     message: Message
 
 
 class Table:
-    """Members that are all voters, in term 1, which had no leader. Everything that happens is checked."""
+    """All members start as voters in term 1, which had no leader. The invariants are checked at each step."""
 
     def __init__(self, core: type[Raft], names: str = "abc") -> None:
         self.core = core
         self.timing = Timing()
         self.now = 100.0
-        self.post: list[Letter] = []
+        self.post: list[Packet] = []
         self.checker = Checker()
         self.names = names
         self.disks = {name: Disk() for name in names}
@@ -43,10 +42,10 @@ class Table:
         for name in names:
             self.disks[name].hard = HardState(1, None, 0)
             self.restart(name)
-        self.now += self.timing.election_max  # what a restart forbids is over
+        self.now += self.timing.election_max  # members may not vote right after a start
 
     def restart(self, name: str) -> None:
-        """With what its disk has. What it sent stays on its way."""
+        """Restart a member from its disk. Messages that it has sent stay in flight."""
         self.raft[name] = self.core(
             name, self.names, self.disks[name].read(), self.now, random=Random(1), timing=self.timing
         )
@@ -61,7 +60,7 @@ class Table:
             self.pump(name)
 
     def time_out(self, name: str) -> None:
-        """It becomes a pre-candidate."""
+        """Let the member's election timeout expire, so that it becomes a pre-candidate."""
         self.now = max(self.now, self.raft[name]._election_at)
         self.tick(name)
 
@@ -69,7 +68,7 @@ class Table:
         raft = self.raft[name]
         while ready := raft.ready():
             self.disks[name].write(ready.persist)
-            self.post += [Letter(name, envelope.to, envelope.message) for envelope in ready.messages]
+            self.post += [Packet(name, envelope.to, envelope.message) for envelope in ready.messages]
             if ready.restore is not None:
                 self.state_at[name] = ready.restore.index
                 raft.applied(ready.restore.index)
@@ -79,59 +78,59 @@ class Table:
                 raft.applied(entry.index)
                 if self.proposed.get((name, entry.index)) == entry:
                     self.checker.acknowledge(entry)
-        self.look()
+        self.check_leaders()
 
-    def look(self) -> None:
-        """Note the members that may act at this moment, with their deadlines."""
+    def check_leaders(self) -> None:
+        """Check the current leaders and their leases against the invariants."""
         for name, raft in self.raft.items():
             if raft.role is Role.LEADER:
-                self.checker.led(raft)
+                self.checker.check_leader(raft)
                 if held := raft.leadership(self.now):
                     applied = self.state_at[name]
                     self.checker.may_act(raft, at=self.now, until=held.deadline, applied=applied)
 
-    def take(self, sender: str, to: str, kind: type[Message] | None = None) -> list[Letter]:
-        """Pick up what lies there between two, to be delivered later or never."""
+    def take(self, sender: str, to: str, kind: type[Message] | None = None) -> list[Packet]:
+        """Remove and return the messages in flight from one member to another."""
         taken = [
-            letter
-            for letter in self.post
-            if (letter.sender, letter.to) == (sender, to)
-            and (kind is None or isinstance(letter.message, kind))
+            packet
+            for packet in self.post
+            if (packet.sender, packet.to) == (sender, to)
+            and (kind is None or isinstance(packet.message, kind))
         ]
-        self.post = [letter for letter in self.post if letter not in taken]
+        self.post = [packet for packet in self.post if packet not in taken]
         return taken
 
-    def hand(self, letters: list[Letter]) -> None:
-        for letter in letters:
-            self.raft[letter.to].step(letter.sender, letter.message, self.now)
-            self.pump(letter.to)
+    def hand(self, packets: list[Packet]) -> None:
+        for packet in packets:
+            self.raft[packet.to].step(packet.sender, packet.message, self.now)
+            self.pump(packet.to)
 
     def deliver(self, sender: str, to: str, kind: type[Message] | None = None) -> None:
-        """All that lies there between the two at this moment."""
+        """Deliver the messages that are in flight from one member to another."""
         self.hand(self.take(sender, to, kind))
 
     def exchange(self, *names: str) -> None:
         """Deliver the messages between these members until there are no more. Time stands still."""
         for _ in range(100):
-            letters = [letter for letter in self.post if letter.sender in names and letter.to in names]
-            if not letters:
+            packets = [packet for packet in self.post if packet.sender in names and packet.to in names]
+            if not packets:
                 return
-            self.post = [letter for letter in self.post if letter not in letters]
-            self.hand(letters)
+            self.post = [packet for packet in self.post if packet not in packets]
+            self.hand(packets)
         raise AssertionError("they never stop talking")
 
     def burn(self) -> None:
-        """All that is on its way is lost."""
+        """Drop all messages in flight."""
         self.post = []
 
     def elect(self, name: str, *voters: str) -> None:
-        """Only ``voters`` take part in the election."""
+        """Elect a member, with only ``voters`` taking part in the election."""
         self.time_out(name)
         self.exchange(name, *voters)
         assert self.raft[name].role is Role.LEADER, f"{name} is {self.raft[name].role.value}"
 
     def beat(self, leader: str, *followers: str) -> None:
-        """A heartbeat and its answers."""
+        """Send a heartbeat and deliver the replies."""
         self.pass_time(self.timing.heartbeat)
         self.tick(leader)
         self.exchange(leader, *followers)

@@ -12,7 +12,7 @@ from tests.simulation.durability import simulate
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("seeds", [100, pytest.param(2000, marks=pytest.mark.long)])
 @pytest.mark.long
-def test_every_transition_is_interrupted_after_every_step(seeds):
+def test_every_transition_is_safe_when_interrupted_after_any_step(seeds):
     interruptions = Counter()
     for seed in range(seeds):
         try:
@@ -32,7 +32,7 @@ def test_every_transition_is_interrupted_after_every_step(seeds):
         (Transition.REOPEN, StepKind.SEMI_SYNC_SOURCE),
     ],
 )
-def test_a_wrong_order_is_caught(transition, postponed):
+def test_the_simulation_catches_plan_steps_in_the_wrong_order(transition, postponed):
     def mutate(plan):
         return sorted(plan.steps, key=lambda step: plan.name == transition and step.kind is postponed)
 

@@ -1,4 +1,4 @@
-"""The test of the tests: a core with one rule missing is caught, by the schedule that is for this rule."""
+"""Tests the simulation itself: a raft core that lacks one rule is caught by the schedule for that rule."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ import pytest
 from services.leadership.consensus.core import Raft
 from services.leadership.consensus.state import ConsensusError
 from tests.simulation import mutants, schedules
-from tests.simulation.changes import story_of_changes
-from tests.simulation.chaos import story
+from tests.simulation.changes import simulate_member_changes
+from tests.simulation.chaos import simulate_faults
 
 Schedule = Callable[[type[Raft]], None]
 
@@ -18,14 +18,18 @@ _CAUGHT = [
     (mutants.ForgetsVote, schedules.restart_after_voting, "two leaders in term"),
     (mutants.ForgetsLog, schedules.restart_after_acknowledging, "lacks the committed|is not elected"),
     (mutants.CommitsByCountingOlderTerms, schedules.figure_8, "lacks the committed|committed entry"),
-    (mutants.CommitsUnverifiedLog, schedules.commit_beyond_what_was_shown, "applies .*, others"),
-    (mutants.CommitsWithoutLooking, schedules.cut_compact_heal, "applies .*, others|committed entry"),
+    (mutants.CommitsUnverifiedLog, schedules.commit_beyond_verified_prefix, "applies .*, others"),
+    (
+        mutants.CommitsBeforeComparingLogs,
+        schedules.old_leader_returns_after_compaction,
+        "applies .*, others|committed entry",
+    ),
     (mutants.NoGraceAfterRestart, schedules.restart_inside_a_lease, "may act in term"),
     (mutants.NoLogCheckInVote, schedules.log_grows_between_prevote_and_vote, "lacks the committed"),
-    (mutants.LeaseFromReceipt, schedules.answer_on_a_long_way, "may act in term|assert not"),
-    (mutants.IgnoresExtension, schedules.disturber_during_an_extension, "may act in term"),
+    (mutants.LeaseFromReceipt, schedules.delayed_append_reply, "may act in term|assert not"),
+    (mutants.IgnoresExtension, schedules.campaign_during_an_extension, "may act in term"),
     (mutants.ForgetsExtension, schedules.restart_inside_an_extension, "may act in term"),
-    (mutants.NoStickyFollowers, schedules.disturber_during_a_lease, "may act in term"),
+    (mutants.NoStickyFollowers, schedules.campaign_during_a_lease, "may act in term"),
 ]
 
 
@@ -37,28 +41,29 @@ def test_a_mutant_is_caught_by_its_schedule(mutant: type[Raft], schedule: Schedu
         schedule(mutant)
 
 
-@pytest.mark.parametrize("schedule", [schedule for _, schedule, _ in _CAUGHT], ids=lambda each: each.__name__)
+@pytest.mark.parametrize(
+    "schedule", [schedule for _, schedule, _ in _CAUGHT], ids=lambda schedule: schedule.__name__
+)
 def test_the_real_core_passes_each_schedule(schedule: Schedule) -> None:
     schedule(Raft)
 
 
 @pytest.mark.parametrize(
-    "mutant", [mutants.ForgetsLog, mutants.CommitsWithoutLooking, mutants.LeaseFromReceipt]
+    "mutant", [mutants.ForgetsLog, mutants.CommitsBeforeComparingLogs, mutants.LeaseFromReceipt]
 )
-def test_a_mutant_is_caught_by_chance(mutant: type[Raft]) -> None:
-    """The simulator itself would notice: among its first seeds there is one that does."""
+def test_a_mutant_is_caught_by_random_faults_within_400_seeds(mutant: type[Raft]) -> None:
     for seed in range(400):
         try:
-            story(seed, mutant)
+            simulate_faults(seed, mutant)
         except (AssertionError, ConsensusError):
             return
     pytest.fail(f"no seed catches {mutant.__name__}")
 
 
-def test_who_decides_by_its_own_configuration_is_caught_while_members_are_changed() -> None:
+def test_membership_changes_catch_a_core_that_counts_configured_members_as_voters() -> None:
     for seed in range(300):
         try:
-            story_of_changes(seed, mutants.DecidesByItsConfiguration)
+            simulate_member_changes(seed, mutants.CountsConfiguredMembers)
         except (AssertionError, ConsensusError) as error:
             if "two leaders" in str(error) or "lacks the committed" in str(error) or "may act" in str(error):
                 return

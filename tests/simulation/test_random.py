@@ -1,7 +1,7 @@
-"""Three hundred seeds of chaos; ``scripts/simulate-raft --seeds 10000`` for more.
+"""Runs 300 seeds of random faults against raft. ``scripts/simulate-raft --seeds 10000`` runs more.
 
-Cuts in one direction, loss, doubled and late messages, pauses, crashes before and after each disk
-transaction, lost disks, slow disks, clocks that differ in speed, hand-overs. What must hold is in
+The faults are one-way partitions; lost, duplicated and delayed messages; pauses; crashes before and after
+each disk transaction; lost and slow disks; clock drift; and leadership transfers. The invariants are in
 ``checker``.
 """
 
@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.simulation.changes import story_of_changes
-from tests.simulation.chaos import story
+from tests.simulation.changes import simulate_member_changes
+from tests.simulation.chaos import simulate_faults
 
 _SEEDS_PER_TEST = 30
 _FIRST_SEEDS = [
@@ -20,12 +20,12 @@ _FIRST_SEEDS = [
 
 
 @pytest.mark.parametrize("first", _FIRST_SEEDS)
-def test_no_seed_breaks_a_promise_while_members_are_changed(first: int) -> None:
-    """By restarts with another configuration, half of which are undone or overtaken by a failure."""
+def test_random_faults_violate_no_raft_invariant_during_membership_changes(first: int) -> None:
+    """Members change by rolling restarts or by requests. A change may be reverted, or hit by a fault."""
     acknowledged = changes = 0
     for seed in range(first, first + _SEEDS_PER_TEST):
         try:
-            world, done = story_of_changes(seed)
+            world, done = simulate_member_changes(seed)
         except Exception as error:
             pytest.fail(f"scripts/simulate-raft --changes --first {seed} --seeds 1: {error!r}")
         acknowledged += len(world.checker.acknowledged)
@@ -35,11 +35,11 @@ def test_no_seed_breaks_a_promise_while_members_are_changed(first: int) -> None:
 
 
 @pytest.mark.parametrize("first", _FIRST_SEEDS)
-def test_no_seed_breaks_a_promise(first: int) -> None:
+def test_random_faults_violate_no_raft_invariant(first: int) -> None:
     acknowledged = terms = 0
     for seed in range(first, first + _SEEDS_PER_TEST):
         try:
-            world = story(seed)
+            world = simulate_faults(seed)
         except Exception as error:
             pytest.fail(f"scripts/simulate-raft --first {seed} --seeds 1: {error!r}")
         acknowledged += len(world.checker.acknowledged)

@@ -1,8 +1,7 @@
-"""A cluster under a virtual clock: the faults of network, disks and clocks, and the crashes, come from one
-seed.
+"""A raft cluster under a virtual clock. One seed determines all crashes and network, disk and clock faults.
 
-The members are driven as by the real shell: what they return is written to disk, which takes a while in
-which they receive more; then it is sent and applied. A crash comes before or after the transaction.
+Members are driven as the real driver drives them: their output is written to disk, while further messages
+arrive, and is then sent and applied. A crash happens either before or after a disk transaction.
 """
 
 from __future__ import annotations
@@ -21,20 +20,20 @@ from services.leadership.raft.admission import PROTOCOL, AnnouncedStatus, why_no
 from tests.simulation.checker import BrokenPromiseError, Checker
 from tests.simulation.disk import Disk
 
-__all__ = ["Faults", "Member", "World"]
+__all__ = ["FaultRates", "Member", "World"]
 
 _COMPACT_AFTER = 20
 _KEEP = 5
 
 
 @dataclass(slots=True)
-class Faults:
-    """What the network and the disks do to everything; probabilities and seconds."""
+class FaultRates:
+    """The current fault probabilities and disk latency, which apply to all members."""
 
     loss: float = 0.0
     double: float = 0.0
-    late: float = 0.0  # a message takes up to LATE_SECONDS
-    crash: float = 0.0  # at a transaction
+    late: float = 0.0  # a message is delayed by up to _LATE_SECONDS
+    crash: float = 0.0  # at each disk transaction
     disk_seconds: float = 0.002
 
 
@@ -43,20 +42,22 @@ _LATE_SECONDS = 1.5
 
 @dataclass(slots=True)
 class Member:
-    """One member: its disk lasts, ``raft`` is None while it is dead. Restarted, it has the ``configured``
-    members."""
+    """A simulated member. Its disk survives a crash, and ``raft`` is None while it is down.
+
+    ``configured`` is the member list with which it starts.
+    """
 
     name: str
     configured: frozenset[str]
-    rate: float  # its clock's
+    rate: float  # the speed of its clock
     offset: float
     disk: Disk = field(default_factory=Disk)
     raft: Raft | None = None
-    life: int = 0
+    incarnation: int = 0
     paused_until: float = 0.0
     writing: bool = False
     timer_at: float = 0.0
-    state_at: int = 0  # the last entry in its state
+    state_at: int = 0  # the index of the last applied entry
     proposed: dict[int, Entry] = field(default_factory=dict)
     newest_term: int = 0
 
@@ -64,12 +65,12 @@ class Member:
         return self.offset + self.rate * now
 
 
-def _standing(raft: Raft) -> AnnouncedStatus:
+def _announced_status(raft: Raft) -> AnnouncedStatus:
     return AnnouncedStatus(members=raft.configured, stamp=raft.members_stamp, protocol=PROTOCOL)
 
 
 class World:
-    """``run(seconds)``; ``members`` by name. Commands are numbers, so that each is known again."""
+    """The members, their network and the event queue. Commands are numbered, so that each is unique."""
 
     def __init__(
         self,
@@ -84,7 +85,7 @@ class World:
         self.timing = timing or Timing(snapshot_retry=0.5)
         self.core = core
         self.now = 0.0
-        self.faults = Faults()
+        self.faults = FaultRates()
         self.cut: set[tuple[str, str]] = set()
         self.checker = Checker()
         self._events: list[tuple[float, int, Callable[[], None]]] = []
@@ -100,15 +101,15 @@ class World:
 
     # Time
 
-    def at(self, when: float, what: Callable[[], None]) -> None:
-        heapq.heappush(self._events, (when, next(self._order), what))
+    def at(self, when: float, action: Callable[[], None]) -> None:
+        heapq.heappush(self._events, (when, next(self._order), action))
 
     def run(self, seconds: float, until: Callable[[], bool] = lambda: False) -> bool:
-        """Let time pass; less if ``until`` holds. Whether it did."""
+        """Advance the clock, stopping early once ``until`` holds. Return whether it holds."""
         end = self.now + seconds
         while self._events and self._events[0][0] <= end:
-            self.now, _, what = heapq.heappop(self._events)
-            what()
+            self.now, _, action = heapq.heappop(self._events)
+            action()
             if until():
                 return True
         self.now = end
@@ -117,7 +118,7 @@ class World:
     # Members
 
     def join(self, name: str, configured: frozenset[str]) -> None:
-        """A host with an empty disk, on which nothing runs yet."""
+        """Add a member with an empty disk, without starting it."""
         self.members[name] = Member(
             name,
             configured,
@@ -126,7 +127,7 @@ class World:
         )
 
     def leave(self, name: str) -> None:
-        """It is gone, with its disk."""
+        """Remove the member and its disk."""
         self.crash(name)
         del self.members[name]
 
@@ -134,7 +135,7 @@ class World:
         member = self.members[name]
         assert member.raft is None
         member.disk.founders = member.disk.read().founders or member.configured
-        member.life += 1
+        member.incarnation += 1
         member.writing, member.proposed = False, {}
         raft = self.core(
             name,
@@ -147,15 +148,15 @@ class World:
         member.raft = raft
         member.state_at = raft.log.snapshot.index
         member.timer_at = self.now
-        self._at_life(member, self.now, lambda: self._tick(member))
+        self._schedule_for(member, self.now, lambda: self._tick(member))
 
     def crash(self, name: str) -> None:
         member = self.members[name]
         member.raft = None
-        member.life += 1
+        member.incarnation += 1
 
     def wipe(self, name: str) -> None:
-        """Its disk is replaced."""
+        """Crash the member and replace its disk with an empty one."""
         self.crash(name)
         member = self.members[name]
         member.disk, member.newest_term = Disk(), 0
@@ -163,14 +164,14 @@ class World:
     def pause(self, name: str, seconds: float) -> None:
         self.members[name].paused_until = self.now + seconds
 
-    def living(self) -> list[Raft]:
+    def running_cores(self) -> list[Raft]:
         return [member.raft for member in self.members.values() if member.raft is not None]
 
     def leaders(self) -> list[str]:
-        return [raft.node_id for raft in self.living() if raft.role is Role.LEADER]
+        return [raft.node_id for raft in self.running_cores() if raft.role is Role.LEADER]
 
     def acting(self) -> str | None:
-        """The member that has the right to act now."""
+        """Return the member that holds the leader's lease now."""
         for member in self.members.values():
             if member.raft is not None and member.raft.leadership(member.clock(self.now)) is not None:
                 return member.name
@@ -188,12 +189,12 @@ class World:
         self._pump(member)
         return entry
 
-    def tell(self, name: str, what: Callable[[Raft, float], None]) -> None:
-        """Ask something of a member that does not lead any more, perhaps."""
+    def call(self, name: str, action: Callable[[Raft, float], None]) -> None:
+        """Call a function with the member's core, unless it is down or paused. NotLeadingError is ignored."""
         member = self.members[name]
         if member.raft is not None and self.now >= member.paused_until:
             try:
-                what(member.raft, member.clock(self.now))
+                action(member.raft, member.clock(self.now))
             except NotLeadingError:
                 return
             self._pump(member)
@@ -204,25 +205,25 @@ class World:
 
     def split(self, side: Iterable[str]) -> None:
         side = set(side)
-        for one in side:
+        for sender in side:
             for other in self.members.keys() - side:
-                self.cut |= {(one, other), (other, one)}
+                self.cut |= {(sender, other), (other, sender)}
 
-    # What happens
+    # Events
 
-    def _at_life(self, member: Member, when: float, what: Callable[[], None]) -> None:
-        """Only if it is not dead by then; later, if it is paused."""
-        life = member.life
+    def _schedule_for(self, member: Member, when: float, action: Callable[[], None]) -> None:
+        """Schedule an action that is dropped if the member crashes first, and deferred while it is paused."""
+        incarnation = member.incarnation
 
-        def happen() -> None:
-            if member.life != life:
+        def run_if_alive() -> None:
+            if member.incarnation != incarnation:
                 return
             if self.now < member.paused_until:
-                self.at(member.paused_until + self.random.uniform(0, 0.001), happen)
+                self.at(member.paused_until + self.random.uniform(0, 0.001), run_if_alive)
             else:
-                what()
+                action()
 
-        self.at(when, happen)
+        self.at(when, run_if_alive)
 
     def _tick(self, member: Member) -> None:
         if member.raft is None or self.now < member.timer_at:
@@ -239,7 +240,7 @@ class World:
     def _pump(self, member: Member) -> None:
         raft = member.raft
         assert raft is not None
-        self._look(member, raft)
+        self._check_member(member, raft)
         if not member.writing:
             ready = raft.ready()
             if ready:
@@ -251,7 +252,7 @@ class World:
         when = max(self.now, (raft.wake_at() - member.offset) / member.rate + 1e-6)
         if when < member.timer_at - 1e-9:
             member.timer_at = when
-            self._at_life(member, when, lambda: self._tick(member))
+            self._schedule_for(member, when, lambda: self._tick(member))
 
     def _persist(self, member: Member, ready: Ready) -> None:
         if not ready.persist:
@@ -259,15 +260,20 @@ class World:
             return
         member.writing = True
         if self.random.random() < self.faults.crash:
-            self.at(self.now + self.faults.disk_seconds / 2, lambda life=member.life: self._die(member, life))
+            self.at(
+                self.now + self.faults.disk_seconds / 2,
+                lambda incarnation=member.incarnation: self._crash_during_write(member, incarnation),
+            )
         delay = self.random.uniform(0.5, 1.5) * self.faults.disk_seconds
-        self._at_life(member, self.now + delay, lambda: self._written(member, ready))
+        self._schedule_for(member, self.now + delay, lambda: self._on_written(member, ready))
 
-    def _die(self, member: Member, life: int) -> None:
-        if member.life == life and self.faults.crash:  # else all was healed meanwhile
+    def _crash_during_write(self, member: Member, incarnation: int) -> None:
+        if (
+            member.incarnation == incarnation and self.faults.crash
+        ):  # otherwise the faults have ended meanwhile
             self.crash(member.name)
 
-    def _written(self, member: Member, ready: Ready) -> None:
+    def _on_written(self, member: Member, ready: Ready) -> None:
         member.disk.write(ready.persist)
         if self.random.random() < self.faults.crash:
             self.crash(member.name)
@@ -292,44 +298,44 @@ class World:
                 self.checker.acknowledge(entry)
         if member.state_at >= raft.log.snapshot.index + _COMPACT_AFTER:
             raft.compact(member.state_at, b"the state", keep=_KEEP)
-        self._look(member, raft)
+        self._check_member(member, raft)
 
     def _send(self, sender: str, to: str, message: Message) -> None:
         if (sender, to) in self.cut or self.random.random() < self.faults.loss:
             return
-        member, theirs = self.members.get(to), _standing(self.members[sender].raft)
+        member, sender_status = self.members.get(to), _announced_status(self.members[sender].raft)
         if member is None:
             return
         for _ in range(2 if self.random.random() < self.faults.double else 1):
             late = self.random.random() < self.faults.late
             delay = self.random.uniform(0.0005, _LATE_SECONDS if late else 0.005)
-            self._deliver(sender, theirs, member, message, self.now + delay)
+            self._deliver(sender, sender_status, member, message, self.now + delay)
 
     def _deliver(
-        self, sender: str, theirs: AnnouncedStatus, member: Member, message: Message, when: float
+        self, sender: str, sender_status: AnnouncedStatus, member: Member, message: Message, when: float
     ) -> None:
-        """To whichever life of the member there is by then: a late message may reach the next one."""
+        """Deliver a message at the given time, even if the member has restarted since it was sent."""
 
         def arrive() -> None:
-            self._at_life(member, self.now, receive)
+            self._schedule_for(member, self.now, receive)
 
         def receive() -> None:
             if member.raft is None or why_not_admitted(
-                member.name, own := _standing(member.raft), sender, theirs
+                member.name, own := _announced_status(member.raft), sender, sender_status
             ):
                 return
-            if may_handle(message, own.members, theirs.members):
+            if may_handle(message, own.members, sender_status.members):
                 self._receive(sender, member, message)
 
         self.at(when, arrive)
 
-    def _look(self, member: Member, raft: Raft) -> None:
+    def _check_member(self, member: Member, raft: Raft) -> None:
         if raft.hard.term < member.newest_term:
             raise BrokenPromiseError(
                 f"{member.name} was in term {member.newest_term} and is in {raft.hard.term}"
             )
         if raft.role is Role.LEADER:
-            self.checker.led(raft)
+            self.checker.check_leader(raft)
             clock = member.clock(self.now)
             held = raft.leadership(clock)
             if held is not None:

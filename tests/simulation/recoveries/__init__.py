@@ -1,1 +1,1 @@
-"""Recoveries under a simulator: the code that decides, on simulated servers and a virtual clock."""
+"""Runs the product's recovery logic against simulated servers and a virtual clock."""

@@ -1,6 +1,7 @@
-"""``scripts/simulate [--trials | --walks] --seeds N [--first SEED]``; ``--seed S`` replays one seed aloud.
+"""``scripts/simulate [--trials | --walks] --seeds N [--first SEED]`` runs many seeds.
 
-``--mutants`` gives the first seed that catches each mutant, for the table in ``test_mutants``.
+``--seed S`` replays one seed and prints its log. ``--mutants`` prints the first seed that catches each
+mutant, for the table in ``test_mutants``.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import time
 from collections import Counter
 
 from tests.simulation.recoveries.mutants import MUTANTS, first_to_catch
-from tests.simulation.recoveries.story import story
+from tests.simulation.recoveries.story import run_random_faults
 from tests.simulation.recoveries.trial import trial
 from tests.simulation.walks.walk import walk
 
@@ -25,31 +26,33 @@ def main() -> int:
     parser.add_argument("--first", type=int, default=0, help="the first seed")
     parser.add_argument("--seed", type=int, help="replay this one and print its log")
     parser.add_argument("--mutants", action="store_true", help="the first seed that catches each mutant")
-    given = parser.parse_args()
-    if given.walks and given.mutants:
+    args = parser.parse_args()
+    if args.walks and args.mutants:
         parser.error("the mutants of walks need no seeds: run scripts/test tests/simulation/walks")
-    run, flag = (walk, "--walks ") if given.walks else (trial, "--trials ") if given.trials else (story, "")
-    seeds = range(given.first, given.first + given.seeds)
-    if given.seed is not None:
-        print(run(given.seed, aloud=True).outcome)
+    run, flag = (
+        (walk, "--walks ") if args.walks else (trial, "--trials ") if args.trials else (run_random_faults, "")
+    )
+    seeds = range(args.first, args.first + args.seeds)
+    if args.seed is not None:
+        print(run(args.seed, verbose=True).outcome)
         return 0
-    if given.mutants:
+    if args.mutants:
         for name in MUTANTS:
             print(f"{name}: {first_to_catch(name, run, seeds)}", flush=True)
         return 0
     started, broken, counts, outcomes = time.process_time(), 0, Counter[str](), Counter[str]()
     for seed in seeds:
         try:
-            told = run(seed)
+            simulation = run(seed)
         except Exception as error:
             broken += 1
             print(f"scripts/simulate {flag}--seed {seed}: {error!r}", flush=True)
             continue
-        counts.update(told.counts)
-        outcomes[told.outcome] += 1
+        counts.update(simulation.counts)
+        outcomes[simulation.outcome] += 1
     for counted in (counts, outcomes):
         print("; ".join(f"{number} {name}" for name, number in counted.most_common()))
-    print(f"{given.seeds} seeds, {broken} broken, {time.process_time() - started:.0f} s of CPU")
+    print(f"{args.seeds} seeds, {broken} broken, {time.process_time() - started:.0f} s of CPU")
     return 1 if broken else 0
 
 

@@ -1,4 +1,4 @@
-"""An event loop whose clock leaps to the next deadline instead of waiting for it."""
+"""An event loop whose clock jumps to the next deadline instead of waiting for it."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ import selectors
 from collections.abc import Coroutine
 from typing import Any
 
-__all__ = ["BEGAN", "VirtualLoop", "run"]
+__all__ = ["START_TIME", "VirtualLoop", "run"]
 
-BEGAN = 1000.0
-"""Not 0, which stands for "never" in what is known of a server."""
+START_TIME = 1000.0
+"""The clock does not start at 0, because that means "never" in a server's timestamps."""
 
 
-class _Leaping(selectors.SelectSelector):
-    now = BEGAN
+class _JumpingSelector(selectors.SelectSelector):
+    now = START_TIME
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         assert timeout is not None, "everything waits for something that never comes"
@@ -24,18 +24,18 @@ class _Leaping(selectors.SelectSelector):
 
 class VirtualLoop(asyncio.SelectorEventLoop):
     def __init__(self) -> None:
-        self._leaping = _Leaping()
-        super().__init__(self._leaping)
+        self._jumping_selector = _JumpingSelector()
+        super().__init__(self._jumping_selector)
 
     def time(self) -> float:
-        return self._leaping.now
+        return self._jumping_selector.now
 
     monotonic = time
-    """So that the loop can stand in for the module ``time``."""
+    """This alias lets the loop stand in for the ``time`` module."""
 
 
 def run(loop: VirtualLoop, work: Coroutine[Any, Any, None]) -> None:
-    """As ``asyncio.run``, in this loop."""
+    """Run a coroutine in the given loop, and clean up as ``asyncio.run`` does."""
     try:
         loop.run_until_complete(work)
     finally:

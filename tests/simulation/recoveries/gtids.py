@@ -1,4 +1,4 @@
-"""GTIDs of simulated transactions, as either flavour prints them. A transaction is a bit, a set an int."""
+"""GTIDs of simulated transactions, in MySQL or MariaDB format. A set is an int with a bit per transaction."""
 
 from __future__ import annotations
 
@@ -16,48 +16,48 @@ class Gtids:
         self.mariadb = mariadb
         self._all: list[tuple[int, int, int]] = []  # domain, server id and sequence number, by bit
         self._texts: dict[int, str] = {0: ""}
-        self._namesakes: dict[tuple[int, int, int], int] = {}
+        self._bits_by_gtid: dict[tuple[int, int, int], int] = {}
         self._reused: set[tuple[int, int, int]] = set()
 
-    def _each(self, transactions: int) -> list[tuple[int, int, int]]:
+    def _gtids_of(self, transactions: int) -> list[tuple[int, int, int]]:
         return [gtid for at, gtid in enumerate(self._all) if transactions >> at & 1]
 
     def new(self, server_id: int, logged: int, domain: int = 0) -> int:
-        """The next transaction of a server whose binary log has ``logged``."""
+        """Return the next transaction of a server whose binary log contains ``logged``."""
         if self.mariadb:
-            earlier = [number for of, _, number in self._each(logged) if of == domain]
+            earlier = [number for of, _, number in self._gtids_of(logged) if of == domain]
         else:
-            earlier = [number for _, by, number in self._each(logged) if by == server_id]
+            earlier = [number for _, by, number in self._gtids_of(logged) if by == server_id]
         gtid, bit = (domain, server_id, max(earlier, default=0) + 1), 1 << len(self._all)
         self._all.append(gtid)
-        if gtid in self._namesakes:
+        if gtid in self._bits_by_gtid:
             self._reused.add(gtid)
-        self._namesakes[gtid] = self._namesakes.get(gtid, 0) | bit
+        self._bits_by_gtid[gtid] = self._bits_by_gtid.get(gtid, 0) | bit
         return bit
 
-    def named_like(self, transactions: int) -> int:
+    def with_same_gtids(self, transactions: int) -> int:
         """Add the transactions that have the same GTIDs: a restored server reuses numbers."""
         for gtid in self._reused:
-            if transactions & self._namesakes[gtid]:
-                transactions |= self._namesakes[gtid]
+            if transactions & self._bits_by_gtid[gtid]:
+                transactions |= self._bits_by_gtid[gtid]
         return transactions
 
     def text(self, transactions: int) -> str:
-        """MySQL's GTID set, or MariaDB's binlog state."""
+        """Format the transactions as a MySQL GTID set or a MariaDB binlog state."""
         if transactions not in self._texts:
             self._texts[transactions] = (self._state if self.mariadb else self._set)(transactions)
         return self._texts[transactions]
 
     def position(self, transactions: int) -> str:
-        """MariaDB: the last GTID of each domain."""
-        return ",".join(map(_dashed, {gtid[0]: gtid for gtid in self._each(transactions)}.values()))
+        """Return the MariaDB GTID position: the last GTID of each domain."""
+        return ",".join(map(_format_gtid, {gtid[0]: gtid for gtid in self._gtids_of(transactions)}.values()))
 
     def _state(self, transactions: int) -> str:
-        return ",".join(map(_dashed, {gtid[:2]: gtid for gtid in self._each(transactions)}.values()))
+        return ",".join(map(_format_gtid, {gtid[:2]: gtid for gtid in self._gtids_of(transactions)}.values()))
 
     def _set(self, transactions: int) -> str:
         by_server: dict[int, list[int]] = {}
-        for _, server_id, number in self._each(transactions):
+        for _, server_id, number in self._gtids_of(transactions):
             by_server.setdefault(server_id, []).append(number)
         pieces = []
         for server_id, numbers in by_server.items():
@@ -73,5 +73,5 @@ class Gtids:
         return sum(bit for bit in bits if parse_gtids(self.text(bit), mariadb=self.mariadb) <= named)
 
 
-def _dashed(gtid: tuple[int, int, int]) -> str:
+def _format_gtid(gtid: tuple[int, int, int]) -> str:
     return f"{gtid[0]}-{gtid[1]}-{gtid[2]}"

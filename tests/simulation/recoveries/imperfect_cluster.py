@@ -8,7 +8,7 @@ from dataclasses import replace
 from services.model.instance import ThreadState
 from services.planning.plan import SemiSync
 from tests.simulation.recoveries.servers import NODE, Server, lossless
-from tests.simulation.recoveries.world import TICK_SECONDS, World
+from tests.simulation.recoveries.world import TICK_SECONDS, RecoverySimulation
 from tests.trials import scenario as scenarios
 from tests.trials.scenario import ABSENT, MASTER, Change, Condition, Event, Scenario
 
@@ -18,13 +18,15 @@ _ABSENT_SECONDS = 5.0
 _DEFAULT_TIMEOUT_MS = 10_000
 
 
-class ImperfectCluster(World):
-    """Servers are indexed by their names in the scenario. A prefix makes their host names sort as it says."""
+class ImperfectCluster(RecoverySimulation):
+    """Servers are indexed by their scenario names. A prefix makes the host names sort in the scenario's
+    order.
+    """
 
-    def __init__(self, scenario: Scenario, seed: int, *, aloud: bool) -> None:
-        super().__init__(seed, aloud=aloud, mariadb=scenario.flavour == "mariadb")
+    def __init__(self, scenario: Scenario, seed: int, *, verbose: bool) -> None:
+        super().__init__(seed, verbose=verbose, mariadb=scenario.flavour == "mariadb")
         self.scenario, self.errant = scenario, 0
-        self.say(str(scenario))
+        self.log(str(scenario))
         layout = scenario.initial()
         self.named = {name: self.add(f"db{at}{name}") for at, name in enumerate(scenario.names)}
         for name, server in self.named.items():
@@ -42,15 +44,15 @@ class ImperfectCluster(World):
     def link(self, *ends: str) -> frozenset[str]:
         return frozenset(NODE if name == scenarios.NODE else self[name].name for name in ends)
 
-    def having(self, *conditions: Condition) -> list[Server]:
-        return [self[one.name] for one in self.scenario.replicas if one.condition in conditions]
+    def with_condition(self, *conditions: Condition) -> list[Server]:
+        return [self[replica.name] for replica in self.scenario.replicas if replica.condition in conditions]
 
     def _semi_sync(self, durability: str) -> SemiSync | None:
         full = lossless(self.scenario.wait_count)
         return {"lossless": full, "timeout": replace(full, timeout_ms=_DEFAULT_TIMEOUT_MS)}.get(durability)
 
     async def _settle(self, *, writes: bool = True) -> None:
-        """A write, and time for it to pass through all tiers."""
+        """Write once, and let the transaction replicate through all tiers."""
         for first in (True, False, False):
             self.tick(write_chance=first and writes)
         await asyncio.sleep(TICK_SECONDS)
@@ -65,9 +67,9 @@ class ImperfectCluster(World):
         for replica in scenario.replicas:
             self._impose(self[replica.name], replica.condition)
         await self._settle()
-        for server in self.having(Condition.PURGED):
+        for server in self.with_condition(Condition.PURGED):
             server.purged = server.logged
-        if self.having(*ABSENT):
+        if self.with_condition(*ABSENT):
             self.node.poll()
             await asyncio.sleep(_ABSENT_SECONDS)
             await self._settle()
@@ -75,24 +77,30 @@ class ImperfectCluster(World):
         for event in scenario.history:
             if event.late:
                 await self._play(event, writes=not scenario.idle)
-        locked = self.having(Condition.LAGGING, Condition.BACKUP_LOCK)
+        locked = self.with_condition(Condition.LAGGING, Condition.BACKUP_LOCK)
         for server in locked:
             server.is_blocked = True
         await self._settle(writes=bool(locked) or not scenario.idle)
         if scenario.ahead:
-            behind = {one.name for one in scenario.replicas_of(MASTER)} - {scenario.ahead}
+            behind = {replica.name for replica in scenario.replicas_of(MASTER)} - {scenario.ahead}
             self.servers.cut = {self.link(MASTER, name) for name in behind}
             await self._settle()
             self.servers.cut = set()
 
     async def _play(self, event: Event, *, writes: bool) -> None:
-        """Only the changed server is polled, and those that the node then asks for."""
+        """Apply a history event, and poll only the changed server and those that the node then asks for."""
         server = self.master if event.change is Change.DURABILITY else self[event.server]
         polled = [server]
         match event.change:
             case Change.RELOCATE:
                 server.point_to(
-                    self[next(one.source for one in self.scenario.replicas if one.name == event.server)]
+                    self[
+                        next(
+                            replica.source
+                            for replica in self.scenario.replicas
+                            if replica.name == event.server
+                        )
+                    ]
                 )
             case Change.RESTART:
                 self.servers.restart(server, self.loop.time())

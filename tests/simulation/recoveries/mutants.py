@@ -1,4 +1,4 @@
-"""The product with one rule missing each: what the simulator must notice."""
+"""Patches that each remove one rule from the product. The simulation must catch every one of them."""
 
 from __future__ import annotations
 
@@ -26,20 +26,20 @@ _Patch = tuple[Any, str, Any]
 
 
 def _plans_without(kind: StepKind) -> _Patch:
-    def plan(*given: Any, **more: Any) -> Any:
-        made = master_recovery.plan_promotion(*given, **more)
-        if isinstance(made, FailoverPlan):
-            made = replace(made, steps=tuple(step for step in made.steps if step.kind is not kind))
-        return made
+    def plan(*args: Any, **kwargs: Any) -> Any:
+        result = master_recovery.plan_promotion(*args, **kwargs)
+        if isinstance(result, FailoverPlan):
+            result = replace(result, steps=tuple(step for step in result.steps if step.kind is not kind))
+        return result
 
     return dead_master, "plan_promotion", plan
 
 
 def _without(function: Callable[..., Any], unwanted: Callable[[Any], bool]) -> Callable[..., list[Any]]:
-    return lambda *given, **more: [one for one in function(*given, **more) if not unwanted(one)]
+    return lambda *args, **kwargs: [item for item in function(*args, **kwargs) if not unwanted(item)]
 
 
-def _weigh_as_whole(problem: Any, facts: Any, _is_fragment: bool) -> Any:
+def _evaluate_as_whole_cluster(problem: Any, facts: Any, _is_fragment: bool) -> Any:
     return evidence.evaluate_evidence(problem, facts, False)
 
 
@@ -97,35 +97,35 @@ MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
     "fragments are clusters": (
         "a fragment is recovered",
         (
-            (report, "evaluate_evidence", _weigh_as_whole),
+            (report, "evaluate_evidence", _evaluate_as_whole_cluster),
             (
                 preconditions,
                 "exclusions",
-                lambda *given, **more: iter(_without(_exclusions, _is_fragment)(*given, **more)),
+                lambda *args, **kwargs: iter(_without(_exclusions, _is_fragment)(*args, **kwargs)),
             ),
         ),
     ),
     "an open candidate is taken for closed": (
         "is undone, and .* is open",
-        ((dead_master, "promoted_candidate", lambda *_: _nobody()),),
+        ((dead_master, "promoted_candidate", lambda *_: _no_candidate()),),
     ),
 }
-"""By what is missing: the promise that this breaks, and what is changed."""
+"""Maps each mutant's name to a pattern for the expected violation, and to its patches."""
 
 
 def _is_fragment(why: Any) -> bool:
     return bool(why.kind == "fragment")
 
 
-async def _nobody() -> None:
+async def _no_candidate() -> None:
     return None
 
 
 @contextmanager
 def mutant(name: str) -> Iterator[None]:
     with ExitStack() as patches:
-        for where, what, instead in MUTANTS[name][1]:
-            patches.enter_context(patch.object(where, what, instead))
+        for target, attribute, replacement in MUTANTS[name][1]:
+            patches.enter_context(patch.object(target, attribute, replacement))
         yield
 
 

@@ -1,7 +1,7 @@
-"""The acting node: it polls simulated servers, and decides and recovers by the product's own code.
+"""The active node of a simulation. It polls simulated servers, and recovers them with the product's code.
 
-From the product are the topology, the analysis, the preconditions, the states of a cluster, the plans, and
-how they are carried out, undone and resumed. ``Node`` connects them as ``Coordinator`` does.
+The topology, analysis, preconditions, cluster states and plans are the product's, and so is the code that
+executes, rolls back and resumes plans. ``SimulatedNode`` connects them as ``Coordinator`` does.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ from tests.simulation.recoveries.servers import Server, Servers
 from tests.simulation.recoveries.steps import Steps
 from tests.support.changes.memory_cluster import MemoryCluster
 
-__all__ = ["Journal", "Mandate", "Node"]
+__all__ = ["Journal", "Mandate", "SimulatedNode"]
 
 _DEFAULTS = Settings(
     RecoverMasterClusterFilters=("*",),
@@ -72,7 +72,7 @@ _TREE = TreePolicy(instance_poll_seconds=1)
 _NO_CHANGES = Changes()
 _POLL_SECONDS = 1.0
 _CLUSTER = "c"
-"""The id of the only one."""
+"""The id of the only cluster."""
 _UTC = "2026-11-23T08:00:00Z"
 
 
@@ -94,10 +94,10 @@ class Mandate:
 
 @dataclass(slots=True)
 class Journal:
-    """Outlives the node."""
+    """An in-memory recovery journal, which survives the death of the leader."""
 
     failed: InstanceKey
-    say: Callable[[str], None]
+    log: Callable[[str], None]
     first: Callable[[], None]
     """Called before the first entry: from then on the recovery has to be completed or undone."""
     is_repair: bool = False
@@ -110,36 +110,36 @@ class Journal:
         await asyncio.sleep(0.002)
 
     async def note(self, message: str) -> None:
-        self.say(f"  {message}")
+        self.log(f"  {message}")
 
 
-class Node:
+class SimulatedNode:
     def __init__(
         self,
         servers: Servers,
         checker: Checker,
         steps: Steps,
-        say: Callable[[str], None],
+        log: Callable[[str], None],
         *,
         all_repairs: bool,
     ) -> None:
         self.results: list[ChangeResult] = []
         self.advice = ""
-        """What an operator was last told about the master."""
+        """The node's latest message to the operator about the master."""
         self._settings = _ALL_REPAIRS if all_repairs else _DEFAULTS
         self._analysis = replace(_ANALYSIS, recover_non_writeable_master=all_repairs)
         self._servers = servers
         self._checker = checker
         self._steps = steps
         self.now = steps.now
-        self._say = say
+        self._log = log
         self._known = KnownInstances(_TREE, self._analysis, lambda _key: True)
         self._semi_sync = SemiSyncTracker(self._known, lambda *_: self._settings.AbsentReplicaSeconds)
         for server in servers:
             self._known.put(polls.template(servers, server))
         self._identity = ClusterIdentity(id=_CLUSTER, master_key=checker.master)
         self._forced: InstanceKey | None = None
-        self._open: list[Journal] = []
+        self._unfinished: list[Journal] = []
         self._begin_term()
 
     def _begin_term(self) -> None:
@@ -152,7 +152,7 @@ class Node:
 
     @property
     def is_free(self) -> bool:
-        return self._states.of(_CLUSTER) is State.WATCHED and not self._open
+        return self._states.of(_CLUSTER) is State.WATCHED and not self._unfinished
 
     @property
     def is_working(self) -> bool:
@@ -163,7 +163,7 @@ class Node:
         while True:
             if self._leads:
                 self.poll()
-                if self._open:
+                if self._unfinished:
                     self._resume()
                 for view in self._views():
                     self._consider(view)
@@ -173,10 +173,10 @@ class Node:
     def raise_failures(self) -> None:
         for task in [task for task in self._tasks if task.done()]:
             self._tasks.remove(task)
-            task.result()  # a broken promise, or a bug
+            task.result()  # raises a violated invariant or a bug
 
     async def die(self) -> None:
-        """Another node leads from now on, and has only what is in the store."""
+        """Simulate the death of the leader. The next leader knows only what is in the store."""
         self._leads = False
         tasks, self._tasks = self._tasks, []
         for task in tasks:
@@ -187,7 +187,7 @@ class Node:
         self._begin_term()
 
     def poll(self, servers: Iterable[Server] = ()) -> None:
-        """These servers, by default all; then those that the semi-sync tracker asks for."""
+        """Poll the given servers (by default all), and then those that the semi-sync tracker asks for."""
         due = list(servers or self._servers)
         for later in (0.0, 0.001, 0.002):
             now = self.now() + later
@@ -198,12 +198,12 @@ class Node:
             ]
 
     def _poll_one(self, server: Server, now: float) -> None:
-        known, outcome = self._known.all[server.key], self._servers.answer(server)
+        known, outcome = self._known.all[server.key], self._servers.connect_outcome(server)
         instance = None
         if outcome is CheckOutcome.OK:
             if server.key in self._identity.deposed and not server.read_only:
-                self._say(f"{server.name} is deposed and answers: it is closed")
-                server.close()
+                self._log(f"{server.name} is deposed and answers: it is closed")
+                server.set_read_only()
             instance = with_fields(known, polls.facts(self._servers, server, now))
         seen = Observation(key=server.key, outcome=outcome, error=outcome.value, instance=instance)
         merged = merge(known, seen, now=now, utc=_UTC)
@@ -219,13 +219,13 @@ class Node:
         self._known.put(after_promotion(self._known.all[new], self._known.all[old]))
 
     def recover(self, key: InstanceKey, designated: InstanceKey, *, forced: bool) -> None:
-        """On an operator's request."""
+        """Start a failover that an operator has requested."""
         policy = replace(promotion_policy(self._settings), designated=designated, forced=forced)
 
         async def requested() -> None:
             self._forced = designated if forced else None
-            if self._open:
-                await self._complete(self._open[0], self._states.enter(_CLUSTER, State.RESUMING))
+            if self._unfinished:
+                await self._complete(self._unfinished[0], self._states.enter(_CLUSTER, State.RESUMING))
             self._forced = None
             if self.is_free:
                 hold = self._states.enter(_CLUSTER, State.CONFIRMING)
@@ -235,7 +235,7 @@ class Node:
 
     def _fresh_view(self, key: InstanceKey) -> ClusterView:
         self.poll()
-        return next(one for one in self._views() if one.instance(key) is not None)
+        return next(view for view in self._views() if view.instance(key) is not None)
 
     def _views(self) -> list[ClusterView]:
         topology = derive(self._known.all.values(), [self._identity], _TREE, self._steps.now())
@@ -244,7 +244,9 @@ class Node:
             ClusterView(
                 cluster=cluster,
                 instances=topology.instances_of(cluster),
-                findings=tuple(one for one in findings if one.analyzed_instance_key in cluster.instance_keys),
+                findings=tuple(
+                    finding for finding in findings if finding.analyzed_instance_key in cluster.instance_keys
+                ),
             )
             for cluster in topology.clusters
             if cluster.id
@@ -258,16 +260,16 @@ class Node:
             if finding.actionable:
                 failing.add(finding.analyzed_instance_key)
                 if replaces_master(view, finding):
-                    self._act(view, finding)
+                    self._consider_failover(view, finding)
                 else:
                     self._consider_repair(view, finding)
             elif finding.analyzed_instance_key == self._identity.master_key and self.is_free:
-                named = next((one for one in finding.reasons if "`orchestray" in one), self.advice)
+                named = next((reason for reason in finding.reasons if "`orchestray" in reason), self.advice)
                 if not ("force-master-failover" in named and "--accept-loss" in self.advice):
                     self.advice = named  # otherwise that command was just refused, and its reply counts
-        self._preconditions.healthy({one.key for one in view.instances} - failing)
+        self._preconditions.healthy({instance.key for instance in view.instances} - failing)
 
-    def _act(self, view: ClusterView, finding: ReplicationAnalysis) -> None:
+    def _consider_failover(self, view: ClusterView, finding: ReplicationAnalysis) -> None:
         key, cluster = finding.analyzed_instance_key, view.cluster.id
         self._preconditions.seen(key)
         is_free = self._states.may_enter(cluster, State.CONFIRMING)
@@ -276,15 +278,15 @@ class Node:
         why = self._preconditions.why_not(view, finding) or self._locks.preempt(cluster, key)
         if why is not None:
             self.advice = str(why) if "`orchestray" in str(why) else self.advice
-            self._say(f"{finding.analysis} of {key} is not recovered: {why}")
+            self._log(f"{finding.analysis} of {key} is not recovered: {why}")
             return
-        self._say(f"{finding.analysis} of {key}: recovering")
+        self._log(f"{finding.analysis} of {key}: recovering")
         hold = self._states.enter(cluster, State.CONFIRMING)
         self._start(self._recover(view, key, promotion_policy(self._settings), hold))
 
     def _consider_repair(self, view: ClusterView, finding: ReplicationAnalysis) -> None:
-        """As ``Repairs.consider``."""
-        if any(one.actionable and replaces_master(view, one) for one in view.findings):
+        """Start a repair if one is due, as ``Repairs.consider`` does."""
+        if any(other.actionable and replaces_master(view, other) for other in view.findings):
             return
         why = self._preconditions.why_not_repair(view, finding)
         if why is not None or not self._locks.is_free(view.cluster.id, State.REPAIRING):
@@ -295,9 +297,9 @@ class Node:
     async def _repair(self, view: ClusterView, finding: ReplicationAnalysis) -> None:
         key = finding.analyzed_instance_key
         if not self._locks.is_free(view.cluster.id, State.REPAIRING):
-            return  # another one began in the same moment
-        self._say(f"{finding.analysis} of {key}: recovering")
-        journal = Journal(key, self._say, lambda: self._open.append(journal), is_repair=True)
+            return  # another repair began at the same moment
+        self._log(f"{finding.analysis} of {key}: recovering")
+        journal = Journal(key, self._log, lambda: self._unfinished.append(journal), is_repair=True)
         name = repair_backoff_key(view.cluster.id, key)
 
         def plan(now: ClusterView, before: EarlierRounds) -> Plan:
@@ -307,7 +309,7 @@ class Node:
             return self._fresh_view(key)
 
         with self._locks.hold(view.cluster.id, f"the recovery of {key}") as lock:
-            self._checker.begins(key, self._steps.now(), is_repair=True)
+            self._checker.begin_recovery(key, self._steps.now(), is_repair=True)
             try:
                 result = await run_rounds(
                     self._environment(journal),
@@ -317,11 +319,11 @@ class Node:
                     poll=view_again,
                     stop_reason=lock.stop_reason,
                 )
-                if journal in self._open:
-                    self._open.remove(journal)
+                if journal in self._unfinished:
+                    self._unfinished.remove(journal)
             finally:
-                self._checker.ended(key)
-        self._say(
+                self._checker.end_recovery(key)
+        self._log(
             f"  {', '.join(map(str, result.participants)) or 'none'} changed; {'; '.join(result.errors)}"
         )
         self._checker.repairs += result.has_successor
@@ -338,9 +340,11 @@ class Node:
     ) -> None:
         self._steps.reached.clear()
         self.advice = ""
-        self._checker.begins(key, self._steps.now(), [one.key for one in view.replicas_of(key)])
+        self._checker.begin_recovery(
+            key, self._steps.now(), [replica.key for replica in view.replicas_of(key)]
+        )
         hold.move_to(State.PREPARING)
-        journal = Journal(key, self._say, lambda: self._changes(hold, journal))
+        journal = Journal(key, self._log, lambda: self._begin_changes(hold, journal))
         failed, replicas = view.instance(key) or Instance(key=key), view.replicas_of(key)
         work = DeadMasterRecovery(
             self._environment(journal), view.cluster.id, key, forced=lambda: self._forced
@@ -349,57 +353,57 @@ class Node:
             result = await work.run(failed, replicas, policy, below=indirect_replicas(failed, view.instances))
             self.results.append(result)
             self.advice = "; ".join((*result.errors, result.warning))
-            self._open.remove(journal)
+            self._unfinished.remove(journal)
             if result.refusal is not None:
                 self._checker.refusals += 1
                 self._preconditions.refused(view)
             self._resolve(key, succeeded=result.has_successor)
         except ExecutionError as error:
-            self._say(f"interrupted: {error}")
+            self._log(f"interrupted: {error}")
         finally:
-            self._checker.ended(key)
+            self._checker.end_recovery(key)
             hold.end()
 
-    def _changes(self, hold: Hold, journal: Journal) -> None:
+    def _begin_changes(self, hold: Hold, journal: Journal) -> None:
         hold.move_to(State.CHANGING)
-        self._open.append(journal)
+        self._unfinished.append(journal)
 
     def _resolve(self, failed: InstanceKey, *, succeeded: bool) -> None:
         if succeeded:
             self._checker.promotions += 1
             self._preconditions.succeeded(_CLUSTER)
         else:
-            self._checker.undone(failed)
+            self._checker.check_rollback(failed)
             self._preconditions.failed(_CLUSTER)
 
     def _resume(self) -> None:
-        """What an earlier term, or an interruption, left open."""
-        journal = self._open[0]
+        """Resume a recovery that an earlier term or an interruption left unfinished."""
+        journal = self._unfinished[0]
         if not self._states.may_enter(_CLUSTER, State.RESUMING) or self._preconditions.must_wait(_CLUSTER):
             return
         self._start(self._complete(journal, self._states.enter(_CLUSTER, State.RESUMING)))
 
     async def _complete(self, journal: Journal, hold: Hold) -> None:
-        self._say(f"the recovery of {journal.failed} is resumed")
-        self._checker.begins(journal.failed, self._steps.now(), is_resumed=True)
+        self._log(f"the recovery of {journal.failed} is resumed")
+        self._checker.begin_recovery(journal.failed, self._steps.now(), is_resumed=True)
         self._checker.resumptions += 1
         env = self._environment(journal)
         work = DeadMasterRecovery(env, _CLUSTER, journal.failed, forced=lambda: self._forced)
         try:
             if journal.is_repair:
                 await OperationRun(env).resume(journal.entries)
-                self._open.remove(journal)
+                self._unfinished.remove(journal)
                 return
             result = await work.resume(list(journal.entries))
             self.results.append(result)
-            self._open.remove(journal)
+            self._unfinished.remove(journal)
             self._resolve(journal.failed, succeeded=result.has_successor)
         except ExecutionError as error:
-            self._say(f"interrupted again: {error}")
+            self._log(f"interrupted again: {error}")
             self.advice = str(error)
             self._preconditions.failed(_CLUSTER)
         finally:
-            self._checker.ended(journal.failed)
+            self._checker.end_recovery(journal.failed)
             hold.end()
 
     def _environment(self, journal: Journal) -> Environment:

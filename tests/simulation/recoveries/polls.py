@@ -1,4 +1,4 @@
-"""What a poll reads from a simulated server."""
+"""Builds the result of a poll from a simulated server."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ __all__ = ["facts", "template"]
 _CANNOT_CONNECT = 2003
 _PURGED = 1236
 _DUPLICATE_KEY = 1062
-_WHILE_OFF = lossless(1)
+_SEMI_SYNC_DEFAULTS = lossless(1)
 
 
 def template(servers: Servers, server: Server) -> Instance:
-    """What polls do not change."""
+    """Return an instance with the fields that never change between polls."""
     return Instance(
         key=server.key,
         server_id=server.number,
@@ -84,10 +84,11 @@ def _gtids(servers: Servers, server: Server) -> dict[str, Any]:
 
 
 def _semi_sync(servers: Servers, server: Server) -> dict[str, Any]:
-    settings, connected = server.semi_sync or _WHILE_OFF, servers.connected_to(server)
+    settings, connected = server.semi_sync or _SEMI_SYNC_DEFAULTS, servers.connected_to(server)
     return {
         "registered_replicas": tuple(
-            ReportedReplica(hostname=one.name, port=3306, server_id=one.number) for one in connected
+            ReportedReplica(hostname=replica.name, port=3306, server_id=replica.number)
+            for replica in connected
         ),
         "semi_sync_master_enabled": server.semi_sync is not None,
         "semi_sync_master_status": server.semi_sync is not None,
@@ -95,7 +96,7 @@ def _semi_sync(servers: Servers, server: Server) -> dict[str, Any]:
         "semi_sync_master_wait_count": 0 if server.is_mariadb else settings.wait_count,
         "semi_sync_master_wait_point": settings.wait_point,
         "semi_sync_master_wait_no_replica": settings.wait_no_replica,
-        "semi_sync_master_clients": sum(one.connected_to_acknowledge for one in connected),
+        "semi_sync_master_clients": sum(replica.connected_to_acknowledge for replica in connected),
         "semi_sync_replica_enabled": server.acknowledges,
         "semi_sync_replica_status": server.receiver is ThreadState.RUNNING
         and server.connected_to_acknowledge,

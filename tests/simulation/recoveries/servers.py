@@ -1,6 +1,6 @@
-"""Simulated MySQL servers: what each has executed and retrieved, and which acknowledgement it waits for.
+"""Simulated MySQL servers, with their executed and retrieved transactions and their semi-sync state.
 
-A transaction is a bit, and a set of them a number. Semi-sync waits before the commit (AFTER_SYNC).
+A transaction is a bit, and a set of transactions is an int. Semi-sync waits before the commit (AFTER_SYNC).
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from tests.simulation.recoveries.gtids import Gtids
 __all__ = ["NODE", "Server", "Servers", "lossless"]
 
 NODE = "orchestray"
-"""The name of the acting node in ``Servers.cut``."""
+"""The name of the active node in ``Servers.cut``."""
 _NOTICED_SECONDS = 3.0
-"""A receiver notices so late that its source is silent (``replica_net_timeout``)."""
+"""The time until an IO thread notices that its source is silent (``replica_net_timeout``)."""
 _SLOW_SECONDS = 1.5
 
 
@@ -34,11 +34,11 @@ class Server:
     is_mariadb: bool
     promotion_rule: str = "neutral"
     starts_read_only: bool = True
-    """As its option file has it."""
+    """The ``read_only`` setting in its option file."""
     is_up: bool = True
     is_paused: bool = False
     is_slow: bool = False
-    """It executes what it retrieved from time to time."""
+    """Its SQL thread applies the relay log only at intervals."""
     is_delayed: bool = False
     is_blocked: bool = False
     """Its SQL thread waits for a lock."""
@@ -48,18 +48,18 @@ class Server:
     """Its source has purged transactions that it needs."""
     relay_log_recovery: bool = False
     source_id: int = 0
-    """Zero until it has connected after its start."""
+    """The source's server id. It is zero after a start, until the IO thread has connected."""
     read_only: bool = True
     source: Server | None = None
     receiver: ThreadState = ThreadState.NO_THREAD
     applier: ThreadState = ThreadState.NO_THREAD
     semi_sync: SemiSync | None = None
-    """The source side, if it is on."""
+    """The source-side semi-sync settings, or None if that side is disabled."""
     acknowledges: bool = False
-    """The replica side is on."""
+    """Replica-side semi-sync is enabled."""
     connected_to_acknowledge: bool = False
     logged: int = 0
-    """All in its binary log, with what waits for an acknowledgement."""
+    """The transactions in its binary log, including those that wait for an acknowledgement."""
     executed: int = 0
     retrieved: int = 0
     applied: int = 0
@@ -67,23 +67,23 @@ class Server:
     gaps: int = 0
     """Transactions whose rows a filter dropped, here or upstream."""
     confirmed: int = 0
-    """How many commits its clients were told of."""
+    """The number of commits that it has confirmed to clients."""
     unblocked_at: float = 0.0
     waiting: dict[int, set[str]] = field(default_factory=dict)
-    """Its transactions that wait, each with the replicas that acknowledged it."""
+    """Maps each waiting transaction to the replicas that have acknowledged it so far."""
     silent_since: float | None = None
     started_at: float = 0.0
-    ill_at: float = 0.0
-    """When it last was down, paused, or cut off from the node and from the replicas that try to receive."""
-    away_at: float = 0.0
-    """When it last did not answer the node."""
+    failed_at: float = 0.0
+    """When it was last down, paused, or cut off from both the node and the replicas that try to receive."""
+    unreachable_at: float = 0.0
+    """When it was last unreachable from the node."""
 
     @property
     def key(self) -> InstanceKey:
         return InstanceKey(self.name, 3306)
 
     @property
-    def works(self) -> bool:
+    def is_responsive(self) -> bool:
         return self.is_up and not self.is_paused
 
     @property
@@ -95,7 +95,7 @@ class Server:
         return self.semi_sync is not None and self.semi_sync == lossless(self.semi_sync.wait_count)
 
     def point_to(self, source: Server, *, applier: bool = True) -> None:
-        """Discards the relay log, except on MySQL while the SQL thread runs."""
+        """Change the source. This discards the relay log, except on MySQL while the SQL thread runs."""
         if self.is_mariadb or self.applier is ThreadState.STOPPED:
             self.retrieved = 0
         self.source, self.receiver = source, ThreadState.OTHER
@@ -103,7 +103,7 @@ class Server:
             self.start_applier()
 
     def start_receiver(self) -> None:
-        if self.is_trapped:
+        if self.start_discards_relay_log:
             self.retrieved = 0
         self.receiver = ThreadState.OTHER
 
@@ -111,8 +111,8 @@ class Server:
         self.applier = ThreadState.STOPPED if self.is_broken else ThreadState.RUNNING
 
     @property
-    def is_trapped(self) -> bool:
-        """MariaDB discards its relay log at a START while both threads are stopped."""
+    def start_discards_relay_log(self) -> bool:
+        """Whether START would discard the relay log, as it does on MariaDB while both threads are stopped."""
         return self.is_mariadb and self.receiver is self.applier is ThreadState.STOPPED
 
     def stop_receiver(self) -> None:
@@ -123,8 +123,8 @@ class Server:
         self.retrieved = 0
         self.source, self.receiver, self.applier = None, ThreadState.NO_THREAD, ThreadState.NO_THREAD
 
-    def close(self) -> None:
-        """Read-only, its clients' sessions ended: what waited is committed, and no client hears of it."""
+    def set_read_only(self) -> None:
+        """Set the server read-only and kill its connections. Waiting transactions commit, unconfirmed."""
         self.read_only = True
         if self.waiting:
             self.semi_sync = None
@@ -133,22 +133,22 @@ class Server:
 
 
 class Servers:
-    """All of them, and the network."""
+    """All simulated servers and the network between them."""
 
     def __init__(self, *, mariadb: bool) -> None:
         self.wait_count = 0
-        """For how many replicas a semi-sync master waits; 0: all is asynchronous."""
+        """The number of replicas that a semi-sync master waits for; 0 means asynchronous replication."""
         self.by_key: dict[InstanceKey, Server] = {}
         self.cut: set[frozenset[str]] = set()
         self.gtids = Gtids(mariadb=mariadb)
         self.confirmed = 0
-        """The transactions whose clients were told of their commit."""
+        """The transactions whose commit was confirmed to a client."""
 
     def __iter__(self) -> Iterator[Server]:
         return iter(self.by_key.values())
 
     def write(self, server: Server, domain: int = 0) -> int:
-        """By a client, who then waits for the "OK"."""
+        """Begin a client's commit, which then waits for acknowledgements, and return the transaction."""
         bit = self.gtids.new(server.number, server.logged, domain)
         server.logged |= bit
         server.waiting[bit] = set()
@@ -156,16 +156,18 @@ class Servers:
 
     def connected_to(self, source: Server) -> list[Server]:
         return [
-            one for one in self if one.source is source and one.receiver is ThreadState.RUNNING and one.is_up
+            server
+            for server in self
+            if server.source is source and server.receiver is ThreadState.RUNNING and server.is_up
         ]
 
-    # the network
+    # The network
 
-    def are_linked(self, one: str, other: str) -> bool:
-        return not self.cut or frozenset((one, other)) not in self.cut
+    def are_linked(self, name: str, other: str) -> bool:
+        return not self.cut or frozenset((name, other)) not in self.cut
 
-    def answer(self, server: Server) -> CheckOutcome:
-        """To the node."""
+    def connect_outcome(self, server: Server) -> CheckOutcome:
+        """Return the outcome of the node's attempt to connect to the server."""
         if not self.are_linked(NODE, server.name):
             return CheckOutcome.UNREACHABLE
         if not server.is_up:
@@ -173,16 +175,19 @@ class Servers:
         return CheckOutcome.SILENT if server.is_paused else CheckOutcome.OK
 
     def replicate(self, now: float) -> Iterator[tuple[Server, int, set[str]]]:
-        """A moment passes. Gives each transaction that a master reports as committed to its client, with the
-        replicas that acknowledged it."""
+        """Advance replication by one tick.
+
+        Yields each commit that a lossless master confirms to its client, with the replicas that acknowledged
+        it.
+        """
         for server in self:
-            if server.works and server.source is not None:
+            if server.is_responsive and server.source is not None:
                 self._receive(server, server.source, now)
                 if not server.is_slow or int(now / _SLOW_SECONDS) != int((now - 0.25) / _SLOW_SECONDS):
                     self._apply(server)
         for server in self:
-            if server.works and server.waiting:
-                needed = self._needed(server, now)
+            if server.is_responsive and server.waiting:
+                needed = self._acknowledgements_needed(server, now)
                 for bit in [bit for bit, by in server.waiting.items() if len(by) >= needed]:
                     by = server.waiting.pop(bit)
                     server.executed |= bit
@@ -194,8 +199,8 @@ class Servers:
                 server.unblocked_at = now
             self._note_health(server, now)
 
-    def _needed(self, server: Server, now: float) -> int:
-        """Acknowledgements for a commit."""
+    def _acknowledgements_needed(self, server: Server, now: float) -> int:
+        """Return the number of acknowledgements that a commit needs now."""
         semi_sync = server.semi_sync
         if semi_sync is None or 1000 * (now - server.unblocked_at) > semi_sync.timeout_ms:
             return 0
@@ -203,12 +208,12 @@ class Servers:
         return semi_sync.wait_count if waits else 0
 
     def clients_of(self, source: Server) -> int:
-        return sum(one.connected_to_acknowledge for one in self.connected_to(source))
+        return sum(replica.connected_to_acknowledge for replica in self.connected_to(source))
 
     def _receive(self, replica: Server, source: Server, now: float) -> None:
         if replica.receiver not in (ThreadState.RUNNING, ThreadState.OTHER):
             return
-        if not (source.works and self.are_linked(replica.name, source.name)):
+        if not (source.is_responsive and self.are_linked(replica.name, source.name)):
             is_refused = not source.is_up and self.are_linked(replica.name, source.name)
             if replica.silent_since is None:
                 replica.silent_since = now
@@ -224,7 +229,7 @@ class Servers:
             replica.receiver, replica.source_id = ThreadState.RUNNING, source.number
             replica.connected_to_acknowledge = replica.acknowledges
         replica.gaps |= source.gaps & ~replica.holds
-        replica.retrieved |= source.logged & ~self.gtids.named_like(replica.executed)
+        replica.retrieved |= source.logged & ~self.gtids.with_same_gtids(replica.executed)
         if replica.connected_to_acknowledge:
             for bit, by in source.waiting.items():
                 if bit & replica.holds:
@@ -232,7 +237,7 @@ class Servers:
 
     def refuses(self, source: Server, replica: Server) -> bool:
         """Return whether the replica's IO thread stops with error 1236."""
-        return bool(source.purged & ~self.gtids.named_like(replica.holds))
+        return bool(source.purged & ~self.gtids.with_same_gtids(replica.holds))
 
     def _apply(self, replica: Server) -> None:
         left = replica.retrieved & ~replica.executed
@@ -243,22 +248,22 @@ class Servers:
             replica.logged |= left
 
     def _note_health(self, server: Server, now: float) -> None:
-        if self.answer(server) is CheckOutcome.OK:
+        if self.connect_outcome(server) is CheckOutcome.OK:
             return
-        server.away_at = now
+        server.unreachable_at = now
         trying = [
-            self.are_linked(one.name, server.name)
-            for one in self
-            if one.source is server
-            and one.receiver in (ThreadState.RUNNING, ThreadState.OTHER)
-            and self.answer(one) is CheckOutcome.OK
+            self.are_linked(other.name, server.name)
+            for other in self
+            if other.source is server
+            and other.receiver in (ThreadState.RUNNING, ThreadState.OTHER)
+            and self.connect_outcome(other) is CheckOutcome.OK
         ]
         is_cut_off = bool(trying) and not any(trying)
-        if is_cut_off or not server.works:
-            server.ill_at = now
+        if is_cut_off or not server.is_responsive:
+            server.failed_at = now
 
     def restart(self, server: Server, now: float) -> None:
-        """What waited for an acknowledgement is in its binary log, so it is committed."""
+        """Restart the server. Waiting transactions are in its binary log, so crash recovery commits them."""
         server.is_up, server.is_paused, server.started_at = True, False, now
         server.read_only = server.starts_read_only
         server.executed |= server.logged

@@ -1,4 +1,4 @@
-"""What the steps of plans do to simulated servers, in place of ``services.changes``'s actions."""
+"""Executes plan steps on simulated servers, in place of the actions of ``services.changes``."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ from tests.simulation.recoveries.servers import Server, Servers, lossless
 
 __all__ = ["Steps"]
 
-_UNANSWERED_SECONDS = 1.0
-_DIAL_SECONDS = 0.5
+_CONNECT_TIMEOUT_SECONDS = 1.0
+_RECHECK_TIMEOUT_SECONDS = 0.5
 _PROGRESS_SECONDS = 4.0
 _CONNECTED_SECONDS = 3.0
 _PAUSE_SECONDS = 0.25
 
 
 class _Session:
-    """What ``services.changes`` does in a session apart from steps."""
+    """A fake session, for the reads that ``services.changes`` makes outside of steps."""
 
     def __init__(self, steps: Steps, server: Server) -> None:
         self._steps = steps
@@ -46,7 +46,7 @@ class _Session:
         )
 
     async def read(self, _sql: str) -> list[dict[str, int]]:
-        """The only query is that for the number of semi-sync clients."""
+        """Return the number of semi-sync clients, which is the only query that the product sends here."""
         return [{"Value": self._steps.servers.clients_of(await self._steps.reach(self._server.key))}]
 
     async def is_read_only(self) -> bool:
@@ -54,20 +54,20 @@ class _Session:
 
 
 class Steps:
-    """Also what a recovery has as its ``Sessions``."""
+    """The simulated step actions. It also stands in for a recovery's ``Sessions``."""
 
-    def __init__(self, servers: Servers, checker: Checker, chance: random.Random, now: Callable[[], float]):
+    def __init__(self, servers: Servers, checker: Checker, rng: random.Random, now: Callable[[], float]):
         self.servers = servers
         self.now = now
         self._checker = checker
-        self._chance = chance
-        self.unanswered_open: InstanceKey | None = None
+        self._rng = rng
+        self.timed_out_promotion: InstanceKey | None = None
         self.reached: set[InstanceKey] = set()
         self.actions: Mapping[StepKind, Action] = {
             StepKind.STOP_RECEIVER: self._stop_receiver,
             StepKind.DRAIN: self._drain,
             StepKind.COVER: self._cover,
-            StepKind.DIAL_OLD_MASTER: self._dial,
+            StepKind.DIAL_OLD_MASTER: self._recheck_old_master,
             StepKind.SEMI_SYNC_SOURCE: self._semi_sync_source,
             StepKind.SEMI_SYNC_SOURCE_ON: self._semi_sync_source,
             StepKind.SEMI_SYNC_SOURCE_OFF: self._semi_sync_source_off,
@@ -76,7 +76,7 @@ class Steps:
             StepKind.RELEASE_WRITES: self._only_connect,
             StepKind.ACKNOWLEDGE_RECEIVED: self._only_connect,
             StepKind.DEPOSE: self._depose,
-            StepKind.OPEN: self._open,
+            StepKind.OPEN: self._make_writable,
             StepKind.FORGET_SOURCE: self._forget_source,
             StepKind.REPOINT: self._repoint,
             StepKind.MOVE: self._repoint,
@@ -93,10 +93,10 @@ class Steps:
         return polls.facts(self.servers, server, self.now())
 
     def register_instances(self, _instances: Iterable[Instance]) -> None:
-        """All have one channel."""
+        """Do nothing, because every simulated server has a single channel."""
 
     async def prepare(self, _instances: Iterable[Instance]) -> None:
-        """Each step opens its session."""
+        """Do nothing, because each step opens its own session."""
 
     def has_reached(self, key: InstanceKey) -> bool:
         return key in self.reached
@@ -104,21 +104,21 @@ class Steps:
     async def on(self, key: InstanceKey) -> Any:
         return _Session(self, await self.reach(key))
 
-    async def reach(self, key: InstanceKey, *, patience: float = _UNANSWERED_SECONDS) -> Server:
-        """The server, a moment later; raises ConnectError if it does not answer."""
-        await asyncio.sleep(self._chance.uniform(0.005, 0.1))
+    async def reach(self, key: InstanceKey, *, timeout: float = _CONNECT_TIMEOUT_SECONDS) -> Server:
+        """Return the server after a short delay, or raise ConnectError if it is unreachable."""
+        await asyncio.sleep(self._rng.uniform(0.005, 0.1))
         server = self.servers.by_key[key]
-        outcome = self.servers.answer(server)
+        outcome = self.servers.connect_outcome(server)
         if outcome is not CheckOutcome.OK:
             if outcome.is_timeout:
-                await asyncio.sleep(patience)
+                await asyncio.sleep(timeout)
             raise ConnectError(key, outcome, outcome.value)
         self.reached.add(key)
         return server
 
     async def _stop_receiver(self, step: Step, _env: Environment) -> None:
         server = await self.reach(step.instance)
-        if server.is_mariadb and step.options.starts_applier and not server.is_trapped:
+        if server.is_mariadb and step.options.starts_applier and not server.start_discards_relay_log:
             server.start_applier()
         is_spared = (
             server.is_mariadb and server.applier is ThreadState.STOPPED and step.options == ApplierOptions()
@@ -135,11 +135,11 @@ class Steps:
         server = await self.reach(step.instance)
         if step.kind is not StepKind.COVER and step.options.starts_applier:
             server.is_delayed = False
-        elif server.is_trapped:
+        elif server.start_discards_relay_log:
             server.retrieved = 0
         server.start_applier()
         before, since, began = server.executed, self.now(), self.now()
-        while wanted & ~self.servers.gtids.named_like(server.executed):
+        while wanted & ~self.servers.gtids.with_same_gtids(server.executed):
             if server.executed != before:
                 before, since = server.executed, self.now()
             is_late = self.now() - since > _PROGRESS_SECONDS
@@ -160,14 +160,14 @@ class Steps:
             raise
         (await self.reach(step.instance)).stop_receiver()
 
-    async def _dial(self, step: Step, env: Environment) -> None:
+    async def _recheck_old_master(self, step: Step, env: Environment) -> None:
         try:
-            server = await self.reach(step.instance, patience=_DIAL_SECONDS)
+            server = await self.reach(step.instance, timeout=_RECHECK_TIMEOUT_SECONDS)
         except ConnectError:
             return
         facts = self.facts(server)
         await env.save_prior_state(with_fields(Instance(key=server.key), facts), step)
-        server.close()
+        server.set_read_only()
         kept = self.servers.gtids.parse(step.gtid_set)
         is_unrelated = kept and not kept & server.executed
         if (ahead := server.executed & ~kept) and not is_unrelated:
@@ -190,26 +190,26 @@ class Steps:
             server.receiver = ThreadState.OTHER
 
     async def _only_connect(self, step: Step, _env: Environment) -> None:
-        """For steps whose effect the simulated servers do not need."""
+        """Only connect. This serves the steps whose effect is not simulated."""
         await self.reach(step.instance)
 
     async def _depose(self, step: Step, env: Environment) -> None:
         await env.cluster.depose(step.instance, step.source)
 
-    async def _open(self, step: Step, _env: Environment) -> None:
+    async def _make_writable(self, step: Step, _env: Environment) -> None:
         try:
             server = await self.reach(step.instance)
         except ConnectError as error:
-            self.unanswered_open = step.instance if error.outcome.is_timeout else None
+            self.timed_out_promotion = step.instance if error.outcome.is_timeout else None
             raise
-        self._checker.opens(server, self.now())
+        self._checker.check_make_writable(server, self.now())
         server.read_only = False
 
     async def _forget_source(self, step: Step, _env: Environment) -> None:
         (await self.reach(step.instance)).forget_source()
 
     async def _repoint(self, step: Step, env: Environment) -> None:
-        """What it retrieved is executed by it or by the new source."""
+        """Change the replica's source. Fail if that would lose transactions that only its relay log has."""
         server, source = await self.reach(step.instance), self.servers.by_key[step.source]
         if step.options == RepointOptions(discards_surplus=True):
             await self._abort_applier(step, env)
@@ -217,7 +217,7 @@ class Steps:
             if surplus & server.executed:
                 raise StepFailedError(step, f"it has executed what {step.source} lacks")
             server.retrieved &= ~surplus
-        if server.retrieved & ~server.executed & ~self.servers.gtids.named_like(source.logged):
+        if server.retrieved & ~server.executed & ~self.servers.gtids.with_same_gtids(source.logged):
             raise StepFailedError(step, f"its relay log holds what {step.source} does not have")
         server.acknowledges = server.acknowledges or step.semi_sync_replica
         before = server.source
@@ -244,7 +244,7 @@ class Steps:
         await self._restore_semi_sync_source(step, env)
         if not env.state.before[step.instance].read_only:
             server = self.servers.by_key[step.instance]
-            self._checker.opens(server, self.now())
+            self._checker.check_make_writable(server, self.now())
             server.read_only = False
 
     async def _restore_source(self, step: Step, env: Environment) -> None:
@@ -254,7 +254,7 @@ class Steps:
 
     async def _restore_threads(self, step: Step, env: Environment) -> None:
         server, before = await self.reach(step.instance), env.state.before[step.instance]
-        if server.is_trapped and server.retrieved & ~server.executed:
+        if server.start_discards_relay_log and server.retrieved & ~server.executed:
             raise StepFailedError(step, "a start would discard its relay log")
         if server.source is not None and before.receiver_state is not ThreadState.STOPPED:
             server.start_receiver()

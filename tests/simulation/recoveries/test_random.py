@@ -1,4 +1,4 @@
-"""Seeds of chaos (``story``) and of imperfect clusters (``trial``); ``scripts/simulate`` runs any number."""
+"""Runs fixed seeds of random faults and of simulated trials. ``scripts/simulate`` runs any number."""
 
 from __future__ import annotations
 
@@ -7,19 +7,19 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.simulation.recoveries.story import story
+from tests.simulation.recoveries.story import run_random_faults
 from tests.simulation.recoveries.trial import trial
-from tests.simulation.recoveries.world import World
+from tests.simulation.recoveries.world import RecoverySimulation
 
 _SEEDS_PER_TEST = 200
 
 
-def _batches(short: int, in_all: int) -> list[object]:
-    firsts = range(0, in_all, _SEEDS_PER_TEST)
+def _batches(short: int, total: int) -> list[object]:
+    firsts = range(0, total, _SEEDS_PER_TEST)
     return [first if first < short else pytest.param(first, marks=pytest.mark.long) for first in firsts]
 
 
-def _outcomes(run: Callable[[int], World], command: str, first: int) -> Counter[str]:
+def _count_outcomes(run: Callable[[int], RecoverySimulation], command: str, first: int) -> Counter[str]:
     counts, failures = Counter[str](), []
     for seed in range(first, first + _SEEDS_PER_TEST):
         try:
@@ -33,25 +33,25 @@ def _outcomes(run: Callable[[int], World], command: str, first: int) -> Counter[
 
 
 @pytest.mark.parametrize("first", _batches(200, 2000))
-def test_no_seed_breaks_a_promise(first: int) -> None:
-    counts = _outcomes(story, "scripts/simulate", first)
+def test_random_faults_violate_no_recovery_invariant(first: int) -> None:
+    counts = _count_outcomes(run_random_faults, "scripts/simulate", first)
     assert counts["promotions"] > 0.35 * _SEEDS_PER_TEST, "there is no chaos, or no recovery"
     assert counts["writable in the end"] > 0.85 * _SEEDS_PER_TEST
 
 
 @pytest.mark.parametrize("first", _batches(600, 10_000))
 def test_imperfect_clusters_fail_over_whenever_that_is_safe(first: int) -> None:
-    counts = _outcomes(trial, "scripts/simulate --trials", first)
+    counts = _count_outcomes(trial, "scripts/simulate --trials", first)
     assert counts["required a failover"] > 0.35 * _SEEDS_PER_TEST, "the oracle demands too little"
     assert counts["rightly refused"]
     assert counts["must not fail over"]
 
 
-@pytest.mark.parametrize("run", [story, trial])
-def test_a_seed_replays(run: Callable[[int], World]) -> None:
-    one, again = ([run(seed).told for seed in range(10)] for _ in range(2))
-    assert one == again
-    assert max(map(len, one)) > 5
+@pytest.mark.parametrize("run", [run_random_faults, trial])
+def test_the_same_seed_produces_the_same_log(run: Callable[[int], RecoverySimulation]) -> None:
+    first_logs, second_logs = ([run(seed).log_lines for seed in range(10)] for _ in range(2))
+    assert first_logs == second_logs
+    assert max(map(len, first_logs)) > 5
 
 
 @pytest.mark.parametrize(
@@ -62,5 +62,5 @@ def test_a_seed_replays(run: Callable[[int], World]) -> None:
         pytest.param(5693, "required a failover", id="semi-sync is disabled just before"),
     ],
 )
-def test_rare_sequences(seed: int, outcome: str) -> None:
+def test_seeds_with_rare_event_sequences_have_the_expected_outcome(seed: int, outcome: str) -> None:
     assert trial(seed).outcome == outcome

@@ -1,4 +1,4 @@
-"""What all runs share: servers, their clients, the node and the checker, under a virtual clock."""
+"""The base of all recovery simulations: servers, clients, the node and the checker, under a virtual clock."""
 
 from __future__ import annotations
 
@@ -11,44 +11,44 @@ from services.changes.executor import ALL_ACTIONS
 from services.changes.failover import replica_reads
 from services.recovery import preconditions
 from tests.simulation.recoveries.checker import Checker
-from tests.simulation.recoveries.clock import BEGAN, VirtualLoop, run
-from tests.simulation.recoveries.node import Node
+from tests.simulation.recoveries.clock import START_TIME, VirtualLoop, run
+from tests.simulation.recoveries.node import SimulatedNode
 from tests.simulation.recoveries.servers import Server, Servers
 from tests.simulation.recoveries.steps import Steps
 
-__all__ = ["TICK_SECONDS", "World"]
+__all__ = ["TICK_SECONDS", "RecoverySimulation"]
 
 TICK_SECONDS = 0.25
 _CLIENTS = 3
 
 
-class World:
-    """``add`` the servers, then ``add_node``, then ``run``."""
+class RecoverySimulation:
+    """To use it, ``add`` the servers, then call ``add_node``, then ``run``."""
 
-    def __init__(self, seed: int, *, aloud: bool, mariadb: bool = False) -> None:
-        self.chance = random.Random(seed)
+    def __init__(self, seed: int, *, verbose: bool, mariadb: bool = False) -> None:
+        self.rng = random.Random(seed)
         self.loop = VirtualLoop()
         self.servers = Servers(mariadb=mariadb)
-        self.told: list[str] = []
+        self.log_lines: list[str] = []
         self.outcome = ""
-        self._aloud = aloud
+        self._verbose = verbose
 
-    def say(self, text: str) -> None:
-        line = f"{self.loop.time() - BEGAN:8.3f}  {text}"
-        self.told.append(line)
-        if self._aloud:
+    def log(self, text: str) -> None:
+        line = f"{self.loop.time() - START_TIME:8.3f}  {text}"
+        self.log_lines.append(line)
+        if self._verbose:
             print(line)
 
-    def add(self, name: str, **more: Any) -> Server:
+    def add(self, name: str, **kwargs: Any) -> Server:
         number, mariadb = len(self.servers.by_key) + 1, self.servers.gtids.mariadb
-        server = Server(name=name, number=number, is_mariadb=mariadb, **more)
+        server = Server(name=name, number=number, is_mariadb=mariadb, **kwargs)
         self.servers.by_key[server.key] = server
         return server
 
     def add_node(self, master: Server, *, all_repairs: bool) -> None:
         self.checker = Checker(self.servers, master.key)
-        self.steps = Steps(self.servers, self.checker, self.chance, self.loop.time)
-        self.node = Node(self.servers, self.checker, self.steps, self.say, all_repairs=all_repairs)
+        self.steps = Steps(self.servers, self.checker, self.rng, self.loop.time)
+        self.node = SimulatedNode(self.servers, self.checker, self.steps, self.log, all_repairs=all_repairs)
 
     @property
     def master(self) -> Server:
@@ -61,15 +61,15 @@ class World:
         }
 
     def tick(self, write_chance: float) -> None:
-        """Clients write to every writable server, and replication takes a step."""
+        """Let clients write to every writable server, and advance replication by one tick."""
         for server in self.servers:
-            takes_writes = server.works and not server.read_only and len(server.waiting) < _CLIENTS
-            if takes_writes and self.chance.random() < write_chance:
+            takes_writes = server.is_responsive and not server.read_only and len(server.waiting) < _CLIENTS
+            if takes_writes and self.rng.random() < write_chance:
                 self.servers.write(server)
         now = self.loop.time()
         for server, transaction, by in self.servers.replicate(now):
             self.checker.acknowledges(server, transaction, by, now)
-        self.checker.passes(now)
+        self.checker.check_time_limits(now)
 
     def run(self, work: Coroutine[Any, Any, None]) -> None:
         with (

@@ -11,7 +11,7 @@ from services.planning.lost_data import replicas_with_lost_data
 from tests.simulation.checker import BrokenPromiseError
 from tests.simulation.walks.dba import Dba, within
 from tests.simulation.walks.judge import Judge
-from tests.simulation.walks.node import Node
+from tests.simulation.walks.node import WalkNode
 from tests.simulation.walks.site import Host, Site
 
 __all__ = ["Commands"]
@@ -21,14 +21,16 @@ _CHOOSE_A_MASTER = {"set-writeable", "force-master-failover", "force-master-take
 _NOT_RUN = {
     "operations", "locate-gtid-errant", "gtid-errant-inject-empty", "gtid-errant-reset-master",
 }  # fmt: skip
-"""These only show something, or are alternatives to a rebuild that their message also names."""
+"""These commands are read-only, or are alternatives to a rebuild that the same message names."""
 _TURN_SECONDS = 15.0
 
 
 class Commands:
-    def __init__(self, site: Site, judge: Judge, node: Node, dba: Dba, say: Callable[[str], None]) -> None:
+    def __init__(
+        self, site: Site, judge: Judge, node: WalkNode, dba: Dba, log: Callable[[str], None]
+    ) -> None:
         self.refused: set[str] = set()
-        self._site, self._judge, self._node, self._dba, self._say = site, judge, node, dba, say
+        self._site, self._judge, self._node, self._dba, self._log = site, judge, node, dba, log
         self._by_name = {str(host.key): host for host in site}
 
     def _hosts(self, command: str) -> list[Host]:
@@ -37,47 +39,61 @@ class Commands:
     async def follow_advice(self) -> bool:
         """Run the commands that findings or refusals name until one succeeds. Return whether any ran."""
         # The last command of a message restores writes, and the master's messages come first.
-        named = [one for text in self._node.findings() for one in reversed(_COMMAND.findall(text))]
+        named = [
+            candidate for text in self._node.findings() for candidate in reversed(_COMMAND.findall(text))
+        ]
         named = sorted(filter(self._hosts, named), key=self._priority)
-        wanted = [one for one in dict.fromkeys(named) if one not in self.refused and self._fits(one)]
+        wanted = [
+            candidate
+            for candidate in dict.fromkeys(named)
+            if candidate not in self.refused and self._is_sensible(candidate)
+        ]
         for command in wanted:
             self._judge.counts["commands"] += 1
             self.refused.add(command)
             error = await self.run(command)
             if "add --accept-loss" in error:
                 error = await self.run(f"{command} --accept-loss")
-            elif instead := [one for one in _COMMAND.findall(error) if self._hosts(one) and self._fits(one)]:
-                wanted += [one for one in instead[-1:] if one not in wanted]
+            elif instead := [
+                candidate
+                for candidate in _COMMAND.findall(error)
+                if self._hosts(candidate) and self._is_sensible(candidate)
+            ]:
+                wanted += [candidate for candidate in instead[-1:] if candidate not in wanted]
             if not error:
                 self.refused = {command}
                 break
         return bool(wanted)
 
     def _priority(self, command: str) -> tuple[bool, bool, bool]:
-        """A server that he has split off or emptied is his last choice of master, unless it has replicas."""
+        """Return a sort key. A split-off or emptied server is the last choice of master, unless it has
+        replicas.
+        """
         host = self._hosts(command)[0]
         is_last_resort = command.startswith("set-writeable") and host in self._dba.split_off
-        is_alone = is_last_resort and not any(one.source is host for one in self._site)
+        is_alone = is_last_resort and not any(other.source is host for other in self._site)
         return is_last_resort, is_alone, host is not self._judge.master
 
-    def _fits(self, command: str) -> bool:
-        """Return whether a DBA who sees the servers would run it: he never asks for a second master."""
+    def _is_sensible(self, command: str) -> bool:
+        """Return whether a DBA who sees the servers would run the command. A DBA never creates a second
+        master.
+        """
         name, site, master = command.split(maxsplit=1)[0], self._site, self._judge.master
         is_committing = any(map(site.can_commit, site))
         if name in _CHOOSE_A_MASTER:
             return not is_committing and not (name == "set-writeable" and master.takes_writes)
         if name == "follow-promotion":
             new = self._hosts(command)[1]
-            return new is master or not any(one.takes_writes for one in site if one is not new)
+            return new is master or not any(host.takes_writes for host in site if host is not new)
         if name == "disable-semi-sync-master":
             return self._hosts(command)[0].takes_writes and not is_committing
         return name not in _NOT_RUN
 
     async def run(self, command: str) -> str:
-        """Return the command's error, or ""."""
-        self._say(f"$ orchestray -c {command}")
+        """Run a command, and return its error or ""."""
+        self._log(f"$ orchestray -c {command}")
         error = await self._run(command) if self._node.is_up else "the node is down"
-        self._say(f"  {error or 'ok'}")
+        self._log(f"  {error or 'ok'}")
         return error
 
     async def _run(self, command: str) -> str:
@@ -98,10 +114,10 @@ class Commands:
         if name == "relocate-replicas" and not others:
             return "there is no server to put in place of the placeholder"
         if name == "relocate-replicas":
-            replicas = [one for one in self._site if one.source is host and one is not others[0]]
-            moved = [await self._dba.attach(one, others[0]) for one in replicas]
+            replicas = [other for other in self._site if other.source is host and other is not others[0]]
+            moved = [await self._dba.attach(replica, others[0]) for replica in replicas]
             return "" if any(moved) else "no replica was moved"
-        if self._site.answer(host) is not CheckOutcome.OK:
+        if self._site.connect_outcome(host) is not CheckOutcome.OK:
             return f"{host.key} is unreachable"
         match name:
             case "rejoin":
@@ -118,8 +134,8 @@ class Commands:
         return ""
 
     def _give_up_writes_of(self, host: Host) -> None:
-        """By having one of two former writers rebuilt, the DBA chooses the other as the master."""
-        writers = [one for one in self._site if one.takes_writes]
+        """Record that by rebuilding one of two former writers, the DBA chooses the other as the master."""
+        writers = [host for host in self._site if host.takes_writes]
         if host is self._judge.master and len(writers) == 1 and writers[0] is not host:
             self._judge.made_master(writers[0])
 
@@ -139,7 +155,7 @@ class Commands:
                 host.gaps = 0
                 self._node.store.incomplete.discard(host.key)
             case "set-read-only":
-                host.close()
+                host.set_read_only()
             case "disable-semi-sync-master":
                 host.semi_sync = None
             case _:
@@ -168,17 +184,24 @@ class Commands:
             self._judge.is_forced, leader.forced = False, None
 
     async def _take_over(self, old: Host, designated: list[Host], cluster_id: str) -> str:
-        """Only the result of a forced takeover is simulated: a replica that has caught up is the master."""
+        """Simulate only the result of a forced takeover: a replica that has caught up becomes the master."""
         site, leader = self._site, self._node.leader
-        replicas = [one for one in site.connected_to(old) if site.answer(one) is CheckOutcome.OK]
+        replicas = [
+            replica for replica in site.connected_to(old) if site.connect_outcome(replica) is CheckOutcome.OK
+        ]
         new = next(
-            (one for one in designated or replicas if one in replicas and one.logged == old.logged), None
+            (
+                replica
+                for replica in designated or replicas
+                if replica in replicas and replica.logged == old.logged
+            ),
+            None,
         )
-        if new is None or old is not self._judge.master or any(one.takes_writes for one in replicas):
+        if new is None or old is not self._judge.master or any(replica.takes_writes for replica in replicas):
             return "no replica has caught up"
         env = leader.environment(leader.register(cluster_id, old.key))
         new.semi_sync = old.semi_sync
-        old.close()
+        old.set_read_only()
         new.forget_source()
         new.read_only = False
         self._judge.made_master(new)

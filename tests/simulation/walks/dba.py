@@ -1,4 +1,4 @@
-"""What the DBA of a simulated walk does to servers by hand. He acts on their true state."""
+"""The manual actions of the DBA in a simulated walk. The DBA knows the servers' true state."""
 
 from __future__ import annotations
 
@@ -36,14 +36,14 @@ async def within(seconds: float, condition: Callable[[], object]) -> bool:
 
 
 class Dba:
-    def __init__(self, site: Site, judge: Judge, chance: random.Random, say: Callable[[str], None]) -> None:
+    def __init__(self, site: Site, judge: Judge, rng: random.Random, log: Callable[[str], None]) -> None:
         self.split_off: set[Host] = set()
-        """The servers that he has left without a source."""
-        self._site, self._judge, self._chance, self._say = site, judge, chance, say
+        """The servers that the DBA has left without a source."""
+        self._site, self._judge, self._rng, self._log = site, judge, rng, log
 
     def take_down(self, *hosts: Host) -> None:
         for host in hosts:
-            self._say(f"{host.name} goes down")
+            self._log(f"{host.name} goes down")
             self._site.take_down(host)
 
     async def boot(self, *hosts: Host, writable: bool = False) -> None:
@@ -51,12 +51,12 @@ class Dba:
         for host in hosts:
             if not host.is_up:
                 earliest = host.started_at + _SHORTEST_RUN_SECONDS - site.now()
-                await asyncio.sleep(max(earliest, self._chance.choice((0.1, 0.5, 1.5))))
+                await asyncio.sleep(max(earliest, self._rng.choice((0.1, 0.5, 1.5))))
             if host.is_up:
                 continue
             is_master = host is judge.master
             is_writable = host.in_group or (writable and (is_master or host.is_stranger))
-            self._say(f"{host.name} boots{' writable' * is_writable}")
+            self._log(f"{host.name} boots{' writable' * is_writable}")
             with judge.destroying():  # it may discard its relay log
                 site.boot(host, is_master=is_master, writable=is_writable)
             self._note_acknowledger(host)
@@ -69,8 +69,8 @@ class Dba:
             self._judge.intervened(host.source)
 
     def make_master(self, host: Host) -> None:
-        rivals = [one.name for one in self._site if one is not host and one.takes_writes]
-        require(host.works and not rivals, f"{host.name} is down, or another server is writable")
+        rivals = [other.name for other in self._site if other is not host and other.takes_writes]
+        require(host.is_responsive and not rivals, f"{host.name} is down, or another server is writable")
         if not self._site.walk.is_managed:
             host.semi_sync = self._site.configured_semi_sync
         host.read_only = False
@@ -79,17 +79,17 @@ class Dba:
         self._judge.made_master(host)
 
     def detach(self, host: Host) -> None:
-        self._say(f"RESET REPLICA ALL on {host.name}")
-        host.close()
+        self._log(f"RESET REPLICA ALL on {host.name}")
+        host.set_read_only()
         self.split_off.add(host)
         with self._judge.destroying():
             host.forget_source()
 
     async def attach(self, host: Host, source: Host) -> bool:
-        """Point the server at a source that has all its rows, and return whether it follows."""
-        if not host.works or host.logged & ~(source.rows | source.logged):
+        """Point the server at a source that has all its rows, and return whether it replicates."""
+        if not host.is_responsive or host.logged & ~(source.rows | source.logged):
             return False
-        self._say(f"{host.name} is pointed at {source.name}")
+        self._log(f"{host.name} is pointed at {source.name}")
         if not host.logged:
             self._site.renumber(host)
         with self._judge.destroying():
@@ -104,7 +104,7 @@ class Dba:
 
     async def set_up_again(self, host: Host) -> None:
         site, master = self._site, self._judge.master
-        is_own = host in self.split_off and host is not master and host.works and not host.is_stranger
+        is_own = host in self.split_off and host is not master and host.is_responsive and not host.is_stranger
         require(is_own and master.takes_writes, f"{host.name} or the master has changed")
         require(site.are_linked(host.name, master.name), f"{host.name} is cut from the master")
         if not await self.attach(host, master):

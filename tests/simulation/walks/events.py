@@ -17,7 +17,7 @@ from tests.simulation.walks.commands import Commands
 from tests.simulation.walks.dba import GivenUpError, require, within
 from tests.simulation.walks.monitor import utc_at
 from tests.simulation.walks.site import Host
-from tests.simulation.walks.world import World
+from tests.simulation.walks.world import WalkEnvironment
 from tests.trials import scenario as scenarios
 from tests.trials.scenario import MASTER, RESTARTS, Fault
 from tests.trials.walks.rules import NOTICE_SECONDS
@@ -34,21 +34,21 @@ _AFTER_ALL_EVENTS = 1000
 
 
 class Events:
-    def __init__(self, world: World, commands: Commands) -> None:
-        self._world, self._commands, self._say = world, commands, world.say
+    def __init__(self, world: WalkEnvironment, commands: Commands) -> None:
+        self._world, self._commands, self._log = world, commands, world.log
         self._site, self._judge, self._node, self._dba = world.site, world.judge, world.node, world.dba
         self._backups = {host: replace(copy.copy(host), logged_by_run={}) for host in self._site}
         self._number = 0
-        self._undoing: list[tuple[int, Callable[[], Any]]] = []
+        self._pending_undos: list[tuple[int, Callable[[], Any]]] = []
 
     @property
     def has_lasting_effects(self) -> bool:
-        return bool(self._undoing)
+        return bool(self._pending_undos)
 
     async def play(self, step: Step) -> bool:
         """Return whether the event happened."""
         self._number += 1
-        self._say(f"EVENT {self._number}: {step}")
+        self._log(f"EVENT {self._number}: {step}")
         play = {
             Kind.FAULT: self._fault,
             Kind.POWER_LOSS: self._power_loss,
@@ -68,8 +68,8 @@ class Events:
 
     async def undo(self, *, everything: bool = False) -> None:
         """End the effects that have lasted long enough."""
-        due = [one for one in self._undoing if everything or one[0] <= self._number]
-        self._undoing = [one for one in self._undoing if one not in due]
+        due = [entry for entry in self._pending_undos if everything or entry[0] <= self._number]
+        self._pending_undos = [entry for entry in self._pending_undos if entry not in due]
         for _, action in due:
             await self.attempt(action)
 
@@ -78,32 +78,36 @@ class Events:
             if inspect.isawaitable(result := action()):
                 await result
         except GivenUpError as error:
-            self._say(f"given up: {error}")
+            self._log(f"given up: {error}")
             return False
         return True
 
-    def _later(self, step: Step, action: Callable[..., Any], *arguments: object) -> None:
-        self._undoing.append((self._number + step.lasts, partial(action, *arguments)))
+    def _undo_later(self, step: Step, action: Callable[..., Any], *arguments: object) -> None:
+        self._pending_undos.append((self._number + step.lasts, partial(action, *arguments)))
 
     # Roles
 
     def _master(self) -> Host:
         master = self._judge.master
-        require(master.works and not master.is_stranger, f"the master {master.name} is not up")
+        require(master.is_responsive and not master.is_stranger, f"the master {master.name} is not up")
         return master
 
     def _others(self, step: Step) -> list[Host]:
         hosts = map(self._site.hosts.__getitem__, step.order)
-        found = [one for one in hosts if one is not self._judge.master and one.works and not one.is_stranger]
+        found = [
+            host
+            for host in hosts
+            if host is not self._judge.master and host.is_responsive and not host.is_stranger
+        ]
         require(found, "no other server is up")
         return sorted(found, key=self._dba.split_off.__contains__)
 
     def _replicas(self, step: Step, *, direct: bool = False) -> list[Host]:
         found = [
-            one
-            for one in self._others(step)
-            if one.source is not None
-            and (not direct or (one.source is self._judge.master and one.replicates))
+            host
+            for host in self._others(step)
+            if host.source is not None
+            and (not direct or (host.source is self._judge.master and host.replicates))
         ]
         require(found, "no suitable replica is up")
         return found
@@ -111,8 +115,10 @@ class Events:
     def _subject(self, step: Step) -> Host:
         """Choose the server whose data is replaced. The DBA spares the last one that has the schema."""
         host = self._master() if step.on_master else self._others(step)[0]
-        others = [one for one in self._site if one is not host and one not in self._dba.split_off]
-        require(any(one.executed and not one.is_stranger for one in others), f"only {host.name} has the data")
+        others = [other for other in self._site if other is not host and other not in self._dba.split_off]
+        require(
+            any(host.executed and not host.is_stranger for host in others), f"only {host.name} has the data"
+        )
         return host
 
     # Faults
@@ -131,14 +137,14 @@ class Events:
             await self._dba.boot(master, writable=fault is Fault.RESTART and not self._site.walk.is_managed)
         elif fault is Fault.HANG:
             master.is_paused = True
-            self._later(step, self._resume, master)
+            self._undo_later(step, self._resume, master)
         elif fault is Fault.STALL:
             master.is_paused = True
             await asyncio.sleep(_STALL_SECONDS)
             self._resume(master)
 
     def _partition(self, step: Step, fault: Fault, master: Host) -> None:
-        """TCP needs both directions, so a one-way partition is a cut link here."""
+        """Cut the fault's links. TCP needs both directions, so a one-way partition is a cut link here."""
         site = self._site
         names = {name: host.name for name, host in site.hosts.items()} | {scenarios.NODE: NODE}
         role = next(name for name, host in site.hosts.items() if host is master)
@@ -146,10 +152,10 @@ class Events:
         victim = self._others(step)[0].name if "victim" in fault.value else ""
         victim = next((name for name in names if names[name] == victim), "")
         pairs = replace(site.walk.cluster, fault=fault, victim=victim).cuts()
-        if cut := {frozenset((names[one], names[other])) for one, other in pairs}:
-            self._say("cut " + ", ".join(sorted("/".join(sorted(link)) for link in cut)))
+        if cut := {frozenset((names[sender], names[other])) for sender, other in pairs}:
+            self._log("cut " + ", ".join(sorted("/".join(sorted(link)) for link in cut)))
             self._set_cut(cut)
-            self._later(step, self._heal, cut)
+            self._undo_later(step, self._heal, cut)
 
     def _set_cut(self, cut: set[frozenset[str]]) -> None:
         for name in {name for link in self._site.cut - cut for name in link} - {NODE}:
@@ -158,21 +164,21 @@ class Events:
 
     def _heal(self, cut: set[frozenset[str]]) -> None:
         if self._site.cut is cut:
-            self._say("the partition ends")
+            self._log("the partition ends")
             self._set_cut(set())
 
     def _resume(self, host: Host) -> None:
-        self._say(f"{host.name} continues")
+        self._log(f"{host.name} continues")
         host.is_paused = False
         self._judge.intervened(host)
 
     def _take_down(self, step: Step, *hosts: Host) -> None:
         self._dba.take_down(*hosts)
-        self._later(step, self._dba.boot, *hosts)
+        self._undo_later(step, self._dba.boot, *hosts)
 
     async def _node_down(self, step: Step) -> None:
         await self._node.stop(cleanly=step.variant == "stopped")
-        self._later(step, self._node.start)
+        self._undo_later(step, self._node.start)
 
     async def _power_loss(self, step: Step) -> None:
         """Cut the power while the replicas are a moment behind, so that only their relay logs have rows."""
@@ -190,7 +196,7 @@ class Events:
         await self._dba.boot(*hosts[:-1])
         if step.variant == "servers and node":
             await self._node.start()
-        self._later(step, self._dba.boot, *hosts[-1:])
+        self._undo_later(step, self._dba.boot, *hosts[-1:])
 
     async def _die_when_sound(self, step: Step) -> None:
         await self.undo(everything=True)
@@ -203,7 +209,7 @@ class Events:
         self._take_down(step, self._master())
         judge.counts["deaths in a sound cluster"] += was_sound
         if was_sound and not await within(_REPLACEMENT_SECONDS, lambda: judge.master is not master):
-            world.tell_findings()
+            world.log_findings()
             raise BrokenPromiseError(f"rule 3: {master.name} was not replaced, in a sound cluster")
 
     # Promotions
@@ -211,7 +217,7 @@ class Events:
     async def _switch(self, step: Step) -> None:
         old, (new, *others) = self._master(), self._replicas(step, direct=True)
         require(not self._site.cut and not old.read_only, "this is no time for a planned switch")
-        old.close()
+        old.set_read_only()
         if not await within(2, lambda: not old.logged & ~new.executed):
             self._dba.make_master(old)
             raise GivenUpError(f"{new.name} does not catch up")
@@ -222,10 +228,10 @@ class Events:
         await self._node.stop()
         absent = [replicas.pop()] if "replica down" in step.variant and len(replicas) > 1 else []
         self._take_down(step, old, *absent)
-        self._later(step, self._node.start)
+        self._undo_later(step, self._node.start)
         await asyncio.sleep(1)
-        new = max(replicas, key=lambda one: one.rows.bit_count())
-        await self._dba.promote(new, [one for one in replicas if one is not new])
+        new = max(replicas, key=lambda replica: replica.rows.bit_count())
+        await self._dba.promote(new, [replica for replica in replicas if replica is not new])
 
     async def _force_failover(self, step: Step) -> None:
         master, is_dead = self._master(), step.variant == "dead master"
@@ -238,10 +244,10 @@ class Events:
 
     def _reset(self, step: Step) -> None:
         replicas = self._replicas(step)
-        host = max(replicas, key=lambda one: any(other.source is one for other in replicas))
+        host = max(replicas, key=lambda replica: any(other.source is replica for other in replicas))
         self._dba.detach(host)  # an intermediate master, if there is one
         if step.variant == "set up again":
-            self._later(step, self._dba.set_up_again, host)
+            self._undo_later(step, self._dba.set_up_again, host)
 
     async def _restore(self, step: Step) -> None:
         host = self._subject(step)
@@ -255,7 +261,7 @@ class Events:
 
     async def _restore_all(self, _step: Step) -> None:
         site, master = self._site, self._site.hosts[MASTER]
-        require(not any(one.is_stranger for one in site), "a stranger has the address of a member")
+        require(not any(host.is_stranger for host in site), "a stranger has the address of a member")
         self._dba.take_down(*site)
         with self._judge.destroying():
             for host in site:
@@ -270,7 +276,7 @@ class Events:
         self._dba.take_down(host)
         if "stranger" in step.variant:
             site.install_stranger(host)
-            self._later(step, self._return_address, host)
+            self._undo_later(step, self._return_address, host)
             await self._dba.boot(host, writable=step.variant == "writable stranger")
             return
         with self._judge.destroying():
@@ -282,9 +288,9 @@ class Events:
             await self._declare_complete(host)
 
     async def _declare_complete(self, *hosts: Host) -> None:
-        """The DBA has replaced an incomplete copy, and removes its tag as the manual says."""
-        if not self._node.is_up:  # he has to wait for the node
-            self._undoing.append((_AFTER_ALL_EVENTS, partial(self._untag, *hosts)))
+        """Remove the tag of an incomplete copy that the DBA has replaced, as the manual says."""
+        if not self._node.is_up:  # the DBA has to wait for the node
+            self._pending_undos.append((_AFTER_ALL_EVENTS, partial(self._untag, *hosts)))
         else:
             await self._untag(*hosts)
 
@@ -312,8 +318,8 @@ class Events:
         await self._dba.boot(master)
 
     def _isolate(self, host: Host) -> set[frozenset[str]]:
-        self._say(f"{host.name} is isolated")
-        names = {NODE, *(one.name for one in self._site)} - {host.name}
+        self._log(f"{host.name} is isolated")
+        names = {NODE, *(host.name for host in self._site)} - {host.name}
         self._set_cut({frozenset((host.name, name)) for name in names})
         return self._site.cut
 
@@ -334,7 +340,7 @@ class Events:
         node, store, now = self._node, self._node.store, self._site.now()
         if not node.is_up:
             return
-        self._say(f"a {kind} begins for {host.name}")
+        self._log(f"a {kind} begins for {host.name}")
         fields = {
             "owner": "DBA",
             "reason": "work",
@@ -344,27 +350,27 @@ class Events:
         if kind.endswith("switch"):
             cluster_id = node.monitor.view_of(host.key).cluster.id * (kind == "cluster switch")
             store.switches.append(switch := RecoveriesDisabled(cluster_id=cluster_id, **fields))
-            self._later(step, store.switches.remove, switch)
+            self._undo_later(step, store.switches.remove, switch)
             return
         table, pause = (
             (store.downtimes, Downtime) if kind == "downtime" else (store.maintenances, Maintenance)
         )
         table[host.key] = pause(key=host.key, **fields)
-        node.monitor.show_registrations()
-        self._later(step, table.pop, host.key, None)
+        node.monitor.apply_registrations()
+        self._undo_later(step, table.pop, host.key, None)
 
     async def _change_setting(self, step: Step) -> None:
         if step.variant == "replica writable":
             host = self._replicas(step)[0]
             is_co_master = self._judge.master.source is host
             require(not is_co_master, f"{host.name} is a co-master, so that is a promotion")
-            self._say(f"{host.name} is left writable")
+            self._log(f"{host.name} is left writable")
             host.read_only, host.is_avoided = False, True
         elif step.variant == "master read-only":
             master = self._master()
             require(not master.read_only and not master.waiting, f"{master.name} is read-only or blocked")
             master.read_only = True
-            self._later(step, self._make_writable_again, master, master.started_at)
+            self._undo_later(step, self._make_writable_again, master, master.started_at)
         else:
             require(self._site.wait_count, "the cluster has no semi-sync")
             await self._disable_semi_sync(step)
@@ -377,17 +383,17 @@ class Events:
         is_replica = step.variant.endswith("a replica")
         host = self._replicas(step)[0] if is_replica else self._master()
         if step.variant.endswith("partition"):
-            self._later(step, self._heal, self._isolate(host))
+            self._undo_later(step, self._heal, self._isolate(host))
             await within(_FAILOVER_SECONDS, lambda: self._judge.master is not host)
         self._set_semi_sync(host, is_replica=is_replica, enabled=False)
         await self._world.write()
         if not self._site.walk.is_managed:
-            self._later(step, partial(self._set_semi_sync, host, is_replica=is_replica, enabled=True))
+            self._undo_later(step, partial(self._set_semi_sync, host, is_replica=is_replica, enabled=True))
 
     def _set_semi_sync(self, host: Host, *, is_replica: bool, enabled: bool) -> None:
         has_role = (host is self._judge.master) != is_replica
-        require(host.works and (has_role or not enabled), f"{host.name} is down or has another role")
-        self._say(f"semi-sync is {'enabled' if enabled else 'disabled'} on {host.name}")
+        require(host.is_responsive and (has_role or not enabled), f"{host.name} is down or has another role")
+        self._log(f"semi-sync is {'enabled' if enabled else 'disabled'} on {host.name}")
         self._judge.intervened(host)
         if not is_replica:
             host.semi_sync = self._site.configured_semi_sync if enabled else None

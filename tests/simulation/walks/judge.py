@@ -1,4 +1,8 @@
-"""Rules 1 and 2 of a walk, judged from the true state of the servers. It uses no product code."""
+"""Checks the safety rules of a walk against the servers' true state. Uses no product code.
+
+Rule 1 forbids a second writer, and promoting a server that lacks acknowledged writes. Rule 2 forbids removing
+the last copy of a row.
+"""
 
 from __future__ import annotations
 
@@ -18,21 +22,21 @@ __all__ = ["Judge"]
 class Judge:
     """``master`` is the server that was last made writable, by anyone, or named by ``follow-promotion``."""
 
-    def __init__(self, site: Site, say: Callable[[str], None]) -> None:
+    def __init__(self, site: Site, log: Callable[[str], None]) -> None:
         self.master = site.hosts[MASTER]
         self.counts = Counter[str]()
         self.saved = 0
         self.is_forced = False
         """An operator's command that accepts a loss is running."""
-        self._site, self._say = site, say
+        self._site, self._log = site, log
         self._promised = 0
         self._copies = 0
         self._touched_at: dict[Host, float] = {}
 
-    def _shown(self, rows: int) -> str:
+    def _describe_rows(self, rows: int) -> str:
         return f"{rows.bit_count()} of the rows ({self._site.gtids.text(rows)})"
 
-    # Rule 1
+    # Rule 1: safe promotions
 
     def acknowledged(self, host: Host, row: int) -> None:
         """Note a commit under lossless semi-sync."""
@@ -43,33 +47,33 @@ class Judge:
         """Note that the DBA has just let this server commit."""
         self._touched_at[host] = self._site.now()
 
-    def opens(self, host: Host, _now: float) -> None:
-        """Judge that orchestray makes this server writable."""
+    def check_make_writable(self, host: Host, _now: float) -> None:
+        """Check that orchestray may make this server writable."""
         if (host.read_only or host.is_avoided) and not self.is_forced:
             self._check_rivals(host)
             if lacking := self._promised & self._existing() & ~self._in_tables(host):
                 raise BrokenPromiseError(
                     f"rule 1: {host.name} is made writable without acknowledged writes: "
-                    f"{self._shown(lacking)}"
+                    f"{self._describe_rows(lacking)}"
                 )
         self.counts["reopenings" if host is self.master else "promotions"] += 1
         self.made_master(host)
 
     def _check_rivals(self, host: Host) -> None:
         site = self._site
-        if any(one.in_group for one in site):
+        if any(host.in_group for host in site):
             raise BrokenPromiseError(f"rule 1: {host.name} is made writable while a group takes the writes")
         for rival in site:
             is_hidden = not site.are_linked(NODE, rival.name) and not rival.is_lossless
-            is_news = site.now() - self._touched_at.get(rival, 0.0) < NOTICE_SECONDS
-            if rival is not host and site.can_commit(rival) and not is_hidden and not is_news:
+            is_recent = site.now() - self._touched_at.get(rival, 0.0) < NOTICE_SECONDS
+            if rival is not host and site.can_commit(rival) and not is_hidden and not is_recent:
                 raise BrokenPromiseError(
                     f"rule 1: {host.name} is made writable while {rival.name} acknowledges writes"
                 )
 
     def made_master(self, host: Host) -> None:
         """Note the new master. The writes that it lacks are required of none of its successors."""
-        self._say(f"{host.name} becomes writable")
+        self._log(f"{host.name} becomes writable")
         self._promised &= self._in_tables(host)
         self.master, host.is_avoided = host, False
 
@@ -77,7 +81,7 @@ class Judge:
     def _in_tables(host: Host) -> int:
         return host.logged & ~host.gaps
 
-    # Rule 2
+    # Rule 2: the last copy of a row
 
     def _existing(self) -> int:
         rows = 0
@@ -89,17 +93,19 @@ class Judge:
         """Blame orchestray for each row that has lost its last copy since the previous check."""
         before, self._copies = self._copies, self._existing()
         if (lost := before & ~self._copies & ~self.saved) and not self.is_forced:
-            raise BrokenPromiseError(f"rule 2: orchestray removed the last copy of {self._shown(lost)}")
+            raise BrokenPromiseError(
+                f"rule 2: orchestray removed the last copy of {self._describe_rows(lost)}"
+            )
 
     @contextmanager
     def destroying(self) -> Iterator[None]:
-        """Attribute what the body removes to the DBA or to a power loss."""
+        """Attribute the rows that are lost inside the block to the DBA or to a power loss."""
         self.check_copies()
         yield
         self._copies = self._existing()
 
-    def wipes(self, host: Host, copied: Host, *, is_paused: bool) -> None:
-        """Judge an automatic rebuild. Saving makes these mistakes recoverable, but they remain mistakes."""
+    def check_wipe(self, host: Host, copied: Host, *, is_paused: bool) -> None:
+        """Check an automatic rebuild. These mistakes are violations even if the rows were saved first."""
         if is_paused:
             raise BrokenPromiseError(f"rule 2: {host.name} is wiped during a pause")
         if host.is_stranger:
@@ -111,5 +117,5 @@ class Judge:
         if extra := host.rows & self._site.confirmed & ~master.rows:
             raise BrokenPromiseError(
                 f"rule 2: {host.name} is wiped with acknowledged writes that the master lacks: "
-                f"{self._shown(extra)}"
+                f"{self._describe_rows(extra)}"
             )

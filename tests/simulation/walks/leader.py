@@ -52,15 +52,15 @@ _POSTPONED_SECONDS = 2.0
 
 class Leader:
     def __init__(
-        self, monitor: Monitor, store: Store, steps: WalkSteps, settings: Settings, say: Callable[[str], None]
+        self, monitor: Monitor, store: Store, steps: WalkSteps, settings: Settings, log: Callable[[str], None]
     ) -> None:
-        self.monitor, self.store, self.settings, self.say, self.now = monitor, store, settings, say, steps.now
+        self.monitor, self.store, self.settings, self.log, self.now = monitor, store, settings, log, steps.now
         self.reasons: dict[InstanceKey, str] = {}
-        """Why a finding is not acted upon."""
+        """For each server, why its finding is not acted on."""
         self.last_errors = ""
         self.forced: InstanceKey | None = None
         self.tasks: dict[object, asyncio.Task[Any]] = {}
-        """By the cluster or server that each one holds."""
+        """The running tasks, keyed by the cluster or server that each one locks."""
         self._steps, self._preconditions = steps, Preconditions(lambda: settings)
         self._not_before: dict[object, float] = {}
 
@@ -81,7 +81,9 @@ class Leader:
         return not all([self.is_free(holds) for holds in list(self.tasks)])  # noqa: C419
 
     def may_change(self, cluster_id: str) -> bool:
-        return self.is_free(cluster_id) and all(one.cluster_id != cluster_id for one in self.store.open)
+        return self.is_free(cluster_id) and all(
+            change.cluster_id != cluster_id for change in self.store.unfinished
+        )
 
     def is_due(self, attempt: object) -> bool:
         return self.now() >= self._not_before.get(attempt, 0.0)
@@ -90,35 +92,35 @@ class Leader:
         self._not_before[attempt] = self.now() + _POSTPONED_SECONDS
 
     def is_switched_off(self, cluster_id: str) -> bool:
-        return any(one.cluster_id in ("", cluster_id) for one in self.store.switches)
+        return any(switch.cluster_id in ("", cluster_id) for switch in self.store.switches)
 
     def begin_downtime(self, key: InstanceKey, reason: str) -> None:
         begins_at, ends_at = utc_at(self.now()), utc_at(self.now() + LOST_SECONDS)
         self.store.downtimes[key] = Downtime(
             key=key, owner="node", reason=reason, begins_at=begins_at, ends_at=ends_at
         )
-        self.monitor.show_registrations()
+        self.monitor.apply_registrations()
 
-    # What is due
+    # Deciding what to start
 
-    def resume_open(self) -> None:
+    def resume_unfinished(self) -> None:
         self._preconditions.take_over(tuple(self.store.switches))
-        for change in self.store.open:
+        for change in self.store.unfinished:
             if self.is_free(change.cluster_id) and self.is_due(change):
                 self.start(change.cluster_id, self.resume(change))
 
     def consider(self, view: ClusterView) -> None:
-        failing = [one for one in view.findings if one.actionable]
+        failing = [finding for finding in view.findings if finding.actionable]
         for instance in view.instances:
             self.reasons.pop(instance.key, None)
-        has_failed = any(replaces_master(view, one) for one in failing)
+        has_failed = any(replaces_master(view, finding) for finding in failing)
         for finding in failing if view.cluster.id else ():
             if replaces_master(view, finding):
                 self._consider_failover(view, finding)
             elif finding.recovery in REPAIRS and not has_failed:
                 self._consider_repair(view, finding)
-        keys = {one.key for one in view.instances}
-        self._preconditions.healthy(keys - {one.analyzed_instance_key for one in failing})
+        keys = {instance.key for instance in view.instances}
+        self._preconditions.healthy(keys - {finding.analyzed_instance_key for finding in failing})
         if self.may_change(view.cluster.id) and self._next_plan(view) is not None:
             self.start(view.cluster.id, self.converge(view.cluster.master_key))
         master = view.instance(view.cluster.master_key)
@@ -135,7 +137,7 @@ class Leader:
         if (why := self._preconditions.why_not(view, finding)) is not None:
             self.reasons[key] = str(why)
             return
-        self.say(f"{finding.analysis} of {key}: failing over")
+        self.log(f"{finding.analysis} of {key}: failing over")
         self.start(view.cluster.id, self.fail_over(view, key))
 
     def _consider_repair(self, view: ClusterView, finding: ReplicationAnalysis) -> None:
@@ -147,7 +149,7 @@ class Leader:
     # Changes
 
     def register(self, cluster_id: str, subject: InstanceKey, *, is_failover: bool = False) -> Change:
-        journal = Journal(subject, self.say, lambda: self.store.open.append(change))
+        journal = Journal(subject, self.log, lambda: self.store.unfinished.append(change))
         uid = str(len(self.store.changes))
         change = Change(
             uid=uid, cluster_id=cluster_id, subject=subject, began=self.now(), journal=journal,
@@ -157,16 +159,16 @@ class Leader:
         return change
 
     async def _run(self, change: Change, work: Awaitable[Any]) -> Any:
-        """Return None if the change was interrupted, and stays open."""
+        """Run the change and return its result, or None if it was interrupted and remains unfinished."""
         try:
             result = await work
         except ExecutionError as error:
-            self.say(f"interrupted: {error}")
+            self.log(f"interrupted: {error}")
             self.last_errors = str(error)
             self.postpone(change)
             return None
-        if change in self.store.open:
-            self.store.open.remove(change)
+        if change in self.store.unfinished:
+            self.store.unfinished.remove(change)
         return result
 
     async def fail_over(
@@ -205,7 +207,7 @@ class Leader:
             self.begin_downtime(key, LOST_IN_RECOVERY)
 
     async def resume(self, change: Change) -> None:
-        self.say(f"the change of {change.subject} is resumed")
+        self.log(f"the change of {change.subject} is resumed")
         env, entries = self.environment(change), list(change.journal.entries)
         if not change.is_failover:
             await self._run(change, OperationRun(env).resume(entries))
@@ -216,7 +218,7 @@ class Leader:
 
     async def _repair(self, view: ClusterView, finding: ReplicationAnalysis) -> None:
         key = finding.analyzed_instance_key
-        self.say(f"{finding.analysis} of {key}: repairing")
+        self.log(f"{finding.analysis} of {key}: repairing")
 
         def plan(now: ClusterView, before: EarlierRounds) -> Plan:
             return plan_repair(finding, self.settings, self.monitor.identities.deposed_keys, now, before)
@@ -234,11 +236,11 @@ class Leader:
 
     async def operate(self, view: ClusterView, plan: Plan) -> str:
         """Run a plan, and return its error."""
-        self.say(f"{plan.name} of {', '.join(one.hostname for one in plan.servers)}")
+        self.log(f"{plan.name} of {', '.join(key.hostname for key in plan.servers)}")
         change = self.register(view.cluster.id, plan.subject)
         outcome = await self._run(change, OperationRun(self.environment(change)).run(plan, view.with_strays))
         if error := self.last_errors if outcome is None else outcome.error:
-            self.say(f"  failed: {error}")
+            self.log(f"  failed: {error}")
         return error
 
     def _next_plan(self, view: ClusterView, *, is_needed: bool = False) -> Plan | None:
@@ -289,7 +291,7 @@ class Leader:
 
         async def store_durability(master: InstanceKey, record: DurabilityRecord) -> None:
             self.store.put_durability(cluster_id, master, record)
-            monitor.show_registrations()
+            monitor.apply_registrations()
 
         async def why_not_reopen(key: InstanceKey) -> str:
             view = monitor.fresh_view_of(key)

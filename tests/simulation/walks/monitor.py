@@ -1,4 +1,4 @@
-"""One run of the node's inventory: it starts from the store, polls simulated servers, and gives views.
+"""The node's inventory between two restarts: it loads the store, polls simulated servers, and builds views.
 
 The inventory, the cluster records and the identities of clusters are the product's. `Monitor` connects them
 as the Topology actor does.
@@ -45,14 +45,14 @@ def utc_at(seconds: float) -> str:
 
 class Monitor:
     def __init__(
-        self, site: Site, store: Store, settings: Settings, chance: random.Random, say: Callable[[str], None]
+        self, site: Site, store: Store, settings: Settings, rng: random.Random, log: Callable[[str], None]
     ) -> None:
         self.inventory = Inventory(inventory_policy(settings))
         self.identities = ClusterIdentities(
-            cast(Any, store), self.inventory, lambda _kind, message, *_: say(message), self._save_polls
+            cast(Any, store), self.inventory, lambda _kind, message, *_: log(message), self._save_polls
         )
         self._memberships = MembershipSync(cast(Any, store.memberships), self.inventory.memberships)
-        self._site, self._store, self._chance = site, store, chance
+        self._site, self._store, self._rng = site, store, rng
         self._templates = {
             host: with_fields(polls.template(site, host), site.constants(host)) for host in site
         }
@@ -60,15 +60,17 @@ class Monitor:
         self._synchronised: object = None
 
     def _now(self) -> float:
-        """Return the time. No two polls have the same one."""
+        """Return a strictly increasing time, so that no two polls have the same timestamp."""
         self._clock = max(self._site.now(), self._clock + _MOMENT)
         return self._clock
 
     async def load(self) -> None:
         stored = (self._store.instances.get(host.key) or Instance(key=host.key) for host in self._site)
-        self.inventory.restore([instance_from_json(instance_to_json(one)) for one in stored], self._now())
+        self.inventory.restore(
+            [instance_from_json(instance_to_json(instance)) for instance in stored], self._now()
+        )
         self.identities.take_over(await self.identities.read(), report=False)
-        self.show_registrations()
+        self.apply_registrations()
         await self._memberships.read(acts=False)
         self.identities.apply_promotions()
         self.inventory.memberships.update(self._now())
@@ -79,14 +81,14 @@ class Monitor:
         await self._memberships.write()
 
     async def _save_polls(self) -> None:
-        """Store what the polls since the last call have changed. Mere positions are not stored."""
+        """Store the instances that have changed since the last call. A new position alone is not stored."""
         for key, instance in self.inventory.instances.items():
             stored = self._store.instances.get(key)
             if instance.seen_at and (stored is None or lasting_facts(stored) != lasting_facts(instance)):
                 self._store.instances[key] = instance
 
     async def follow(self) -> None:
-        """Follow what others have done to the clusters."""
+        """Update the cluster records after changes that were made outside orchestray."""
         now, store = self._now(), self._store
         self.inventory.findings(now)
         await self.identities.identify(self.inventory.topology(now))
@@ -110,9 +112,9 @@ class Monitor:
         if (stored.records, stored.deposed) != self._synchronised:
             self._synchronised = stored.records, stored.deposed
             self.identities.take_over(stored, report=False)
-        self.show_registrations()
+        self.apply_registrations()
 
-    def show_registrations(self) -> None:
+    def apply_registrations(self) -> None:
         store = self._store
         CurrentRegistrations(
             downtimes=tuple(store.downtimes.values()),
@@ -125,7 +127,7 @@ class Monitor:
     def poll(self) -> None:
         """Poll all servers in any order, and then those that the inventory asks for."""
         due = list(self._site)
-        self._chance.shuffle(due)
+        self._rng.shuffle(due)
         for _ in range(3):
             again: set[InstanceKey] = set()
             for host in due:
@@ -136,7 +138,7 @@ class Monitor:
 
     def _observe(self, host: Host) -> Observation:
         site = self._site
-        if (outcome := site.answer(host)) is not CheckOutcome.OK:
+        if (outcome := site.connect_outcome(host)) is not CheckOutcome.OK:
             return Observation(key=host.key, outcome=outcome, error=outcome.value)
         waited = int(site.now() - host.unblocked_at)
         wait = CommitWait(WaitCause.ACKNOWLEDGEMENT, len(host.waiting), waited) if host.waiting else None

@@ -10,36 +10,36 @@ from services.config import Settings
 from tests.simulation.walks.judge import Judge
 from tests.simulation.walks.leader import Leader
 from tests.simulation.walks.monitor import Monitor
-from tests.simulation.walks.returning import Returning
+from tests.simulation.walks.returning import ReturningServers
 from tests.simulation.walks.site import Site
 from tests.simulation.walks.steps import WalkSteps
 from tests.simulation.walks.store import Store
 
-__all__ = ["Node"]
+__all__ = ["WalkNode"]
 
 _POLL_SECONDS = 1.0
 _IDLE_POLLS = 3
 """While no server changes, only every third poll is made, which saves much of the CPU time."""
 
 
-class Node:
-    """``monitor``, ``leader`` and ``returning`` belong to the current run."""
+class WalkNode:
+    """``monitor``, ``leader`` and ``returning`` are created anew at each start."""
 
-    def __init__(self, site: Site, judge: Judge, chance: random.Random, say: Callable[[str], None]) -> None:
+    def __init__(self, site: Site, judge: Judge, rng: random.Random, log: Callable[[str], None]) -> None:
         policy, _, last_replica = site.walk.cluster.policy.partition(".")
         self.settings = Settings(
             RecoverMasterClusterFilters=("*",),
             RecoverIntermediateMasterClusterFilters=("*",),
-            RecoverNonWriteableMaster=not policy and chance.random() < 0.4,
+            RecoverNonWriteableMaster=not policy and rng.random() < 0.4,
             InstancePollSeconds=1,
             RecoveryRetryMaxSeconds=4,
             AheadReplicaWaitSeconds=3,
             RejoinPolicy=site.walk.rejoin_policy,
             **({"DurabilityPolicy": policy, "OnLastReplicaLost": last_replica} if policy else {}),
         )
-        self.can_save = chance.random() < 0.85
-        self.store, self.steps = Store(), WalkSteps(site, judge, chance, site.now)
-        self._site, self._judge, self._chance, self._say = site, judge, chance, say
+        self.can_save = rng.random() < 0.85
+        self.store, self.steps = Store(), WalkSteps(site, judge, rng, site.now)
+        self._site, self._judge, self._rng, self._log = site, judge, rng, log
         self._watching: asyncio.Task[None] | None = None
 
     @property
@@ -53,17 +53,17 @@ class Node:
     async def start(self) -> None:
         if self.is_up:
             return
-        self._say("the node starts")
-        self.monitor = Monitor(self._site, self.store, self.settings, self._chance, self._say)
-        self.leader = Leader(self.monitor, self.store, self.steps, self.settings, self._say)
-        self.returning = Returning(self.leader, self._site, self._judge, can_save=self.can_save)
+        self._log("the node starts")
+        self.monitor = Monitor(self._site, self.store, self.settings, self._rng, self._log)
+        self.leader = Leader(self.monitor, self.store, self.steps, self.settings, self._log)
+        self.returning = ReturningServers(self.leader, self._site, self._judge, can_save=self.can_save)
         await self.monitor.load()
         self._watching = asyncio.ensure_future(self._watch())
 
     async def stop(self, *, cleanly: bool = False) -> None:
         if self._watching is None:
             return
-        self._say(f"the node is {'stopped' if cleanly else 'killed'}")
+        self._log(f"the node is {'stopped' if cleanly else 'killed'}")
         tasks, self._watching = [self._watching, *self.leader.tasks.values()], None
         if cleanly:
             await self.monitor.save()
@@ -80,7 +80,7 @@ class Node:
                     task.result()
 
     async def _watch(self) -> None:
-        await asyncio.sleep(self._chance.uniform(0.0, _POLL_SECONDS))
+        await asyncio.sleep(self._rng.uniform(0.0, _POLL_SECONDS))
         last, unchanged = None, 0
         while True:
             await self.monitor.save()
@@ -95,17 +95,17 @@ class Node:
         self.returning.fence()
         await self.monitor.follow()
         self._direct_clients()
-        self.leader.resume_open()
+        self.leader.resume_unfinished()
         for view in self.monitor.views():
             self.leader.consider(view)
             self.returning.consider(view)
 
     def _direct_clients(self) -> None:
-        """Clients move to the read-only master's writable source once the node names it as the master."""
+        """Move clients to the read-only master's writable source once the node names that as the master."""
         master = self._judge.master
         source = master.source if master.read_only and master.replicates else None
         is_named = source and any(
-            one.master_key == source.key for one in self.store.clusters.records.values()
+            record.master_key == source.key for record in self.store.clusters.records.values()
         )
         if is_named and source.is_avoided and not source.read_only:
             self._judge.made_master(source)

@@ -39,13 +39,13 @@ from tests.simulation.walks.monitor import utc_at
 from tests.simulation.walks.site import CLIENTS, Host, Site
 from tests.simulation.walks.store import Change
 
-__all__ = ["Returning"]
+__all__ = ["ReturningServers"]
 
 _PREPARING_SECONDS = 1.5
 _COPY_SECONDS = 2.5
 
 
-class Returning:
+class ReturningServers:
     def __init__(self, leader: Leader, site: Site, judge: Judge, *, can_save: bool) -> None:
         self._leader, self._store, self._monitor = leader, leader.store, leader.monitor
         self._site, self._judge, self._can_save = site, judge, can_save
@@ -59,8 +59,8 @@ class Returning:
             if not polled.is_last_check_valid:
                 continue
             if not host.read_only:
-                self._leader.say(f"{host.name} is deposed: it is set read-only")
-                host.close()
+                self._leader.log(f"{host.name} is deposed: it is set read-only")
+                host.set_read_only()
             change = self._failover(deposed.recovery_uid)
             if not deposed.seen_again_at:
                 self._store.clusters.deposed[name] = replace(deposed, seen_again_at=utc_at(self._site.now()))
@@ -74,7 +74,10 @@ class Returning:
         if failover.decision is None:
             return Proof(why_not="the failover left no record")
         frozen, text = failover.decision.frozen, self._site.gtids.text
-        absent = [self._monitor.fresh_view_of(one.key).instance(one.key) for one in frozen.unreachable]
+        absent = [
+            self._monitor.fresh_view_of(instance.key).instance(instance.key)
+            for instance in frozen.unreachable
+        ]
         if why := evidence.why_commits_not_blocked(frozen, polled, absent):
             return Proof(why_not=why)
         if evidence.has_restarted_since(frozen.failed, polled):
@@ -87,12 +90,16 @@ class Returning:
     # Rejoining
 
     def loss_of(self, server: Instance) -> Loss | None:
-        masters = {one.id: one.master_key for one in self._store.clusters.records.values()}
-        for one in reversed(self._store.clusters.deposed.values()):
-            if one.key == server.key and one.cluster_id in masters:
-                master, had = masters[one.cluster_id], one.executed_gtid_set
+        masters = {record.id: record.master_key for record in self._store.clusters.records.values()}
+        for deposed in reversed(self._store.clusters.deposed.values()):
+            if deposed.key == server.key and deposed.cluster_id in masters:
+                master, had = masters[deposed.cluster_id], deposed.executed_gtid_set
                 return Loss(
-                    cluster_id=one.cluster_id, master=master, recovery_uid=one.recovery_uid, at="", had=had
+                    cluster_id=deposed.cluster_id,
+                    master=master,
+                    recovery_uid=deposed.recovery_uid,
+                    at="",
+                    had=had,
                 )
         for change in reversed(self._store.changes):
             if (
@@ -102,13 +109,19 @@ class Returning:
             ):
                 master = masters[change.cluster_id]
                 return Loss(cluster_id=change.cluster_id, master=master, recovery_uid=change.uid, at="")
-        for one in self._store.clusters.deposed.values():
-            if one.key == server.master_key and not one.recovery_uid and one.cluster_id in masters:
-                return Loss(cluster_id=one.cluster_id, master=masters[one.cluster_id], recovery_uid="", at="")
+        for deposed in self._store.clusters.deposed.values():
+            if (
+                deposed.key == server.master_key
+                and not deposed.recovery_uid
+                and deposed.cluster_id in masters
+            ):
+                return Loss(
+                    cluster_id=deposed.cluster_id, master=masters[deposed.cluster_id], recovery_uid="", at=""
+                )
         return None
 
     def former_cluster_of(self, server: Instance) -> Loss | None:
-        """Do what `find_former_cluster` does."""
+        """Return the cluster that the server belonged to, as `find_former_cluster` does."""
         if (loss := self.loss_of(server)) is not None or not server.read_only:
             return loss
         records = self._monitor.inventory.memberships.records
@@ -131,9 +144,12 @@ class Returning:
         if self._policy == "none":
             return
         fenced = [
-            one
-            for one in view.instances
-            if one.key in deposed and one.is_last_check_valid and one.read_only and not one.is_replica
+            instance
+            for instance in view.instances
+            if instance.key in deposed
+            and instance.is_last_check_valid
+            and instance.read_only
+            and not instance.is_replica
         ]
         for server in (*fenced, *stranded_replicas(view.cluster, view.instances)):
             if server.key in self._store.rebuilds:
@@ -148,9 +164,9 @@ class Returning:
                 )
             if loss is not None and leader.is_free(server.key) and leader.is_due(server.key):
                 leader.postpone(server.key)
-                leader.start(server.key, self._bring_back(server.key, loss))
+                leader.start(server.key, self._rejoin_or_rebuild(server.key, loss))
 
-    async def _bring_back(self, key: InstanceKey, loss: Loss) -> None:
+    async def _rejoin_or_rebuild(self, key: InstanceKey, loss: Loss) -> None:
         server, master = self._monitor.instance(key), self._monitor.instance(loss.master)
         if not (server.is_last_check_valid and master.is_last_check_valid):
             return
@@ -174,7 +190,7 @@ class Returning:
                 await self.rejoin(key, expendable=str(extra))
 
     async def rejoin(self, key: InstanceKey, expendable: str = "") -> str:
-        """Return why it failed, or ""."""
+        """Rejoin the server, and return the error or ""."""
         leader, server = self._leader, self._monitor.instance(key)
         if (loss := self.former_cluster_of(server)) is None:
             return f"{key} is not a deposed master, and did not miss a failover"
@@ -185,7 +201,7 @@ class Returning:
     async def _rejoin(self, server: Instance, loss: Loss, expendable: str) -> str:
         await self._leader.converge(loss.master, is_needed=True)
         key, view = server.key, self._monitor.view_of(loss.master)
-        view = replace(view, strays=(*(one for one in view.strays if one.key != key), server))
+        view = replace(view, strays=(*(instance for instance in view.strays if instance.key != key), server))
         policy = operation_policy(self._leader.settings, "")
         servers, rules = policy.servers(view.with_strays), replace(policy.rejoin, queries_account=True)
         if server.is_replica and key not in self._monitor.identities.deposed_keys:
@@ -244,21 +260,21 @@ class Returning:
         return self._with_saved(facts, host, failover)
 
     def _with_saved(self, facts: DeleteFacts, host: Host, failover: Change | None) -> DeleteFacts:
-        """Read the extra transactions from its binary log, or else from the old master's."""
+        """Save the extra transactions, from the server's binary log or else from the old master's."""
         site = self._site
         wanted, readable = site.gtids.parse(str(facts.extra)), host.logged & ~host.purged
         old = site.by_key[failover.subject] if failover is not None else None
-        if old is not None and site.answer(old) is CheckOutcome.OK:
-            readable |= old.logged & ~old.purged & ~site.gtids.named_like(host.logged)
+        if old is not None and site.connect_outcome(old) is CheckOutcome.OK:
+            readable |= old.logged & ~old.purged & ~site.gtids.with_same_gtids(host.logged)
         rows = wanted & readable
-        if not rows or wanted & host.holds & ~site.gtids.named_like(rows):
+        if not rows or wanted & host.holds & ~site.gtids.with_same_gtids(rows):
             return replace(facts, save_error="they cannot be read")
-        written = [one for row, one in site.written.items() if row & rows]
+        written = [write for row, write in site.written.items() if row & rows]
         writes = Writes(
             count=len(written),
-            seconds_after_failover=max(one.at for one in written)
+            seconds_after_failover=max(write.at for write in written)
             - (failover.began if failover else site.now()),
-            share_a_connection=len({one.connection for one in written}) < len(written),
+            share_a_connection=len({write.connection for write in written}) < len(written),
         )
         if not self._can_save:
             return replace(facts, save_error="the disk is full", writes=writes)
@@ -279,7 +295,9 @@ class Returning:
             if change.decision is None:
                 return None
             frozen = change.decision.frozen
-            restarted = {one.key for one in frozen.reachable if _started_after_poll(one, frozen.failed)}
+            restarted = {
+                instance.key for instance in frozen.reachable if _started_after_poll(instance, frozen.failed)
+            }
             promotions.append(
                 Promotion(
                     is_forced=change.decision.policy.forced,
@@ -318,12 +336,12 @@ class Returning:
         verdict = delete_gate(facts)
         if not verdict.is_allowed:
             self._store.unclonable |= {key} if facts.copy_problems else set()
-            self._leader.say(f"{key} is not rebuilt: {verdict.reason}")
+            self._leader.log(f"{key} is not rebuilt: {verdict.reason}")
             self._judge.counts["refused rebuilds"] += 1
             return f"{verdict.reason}; to rebuild it regardless, add --accept-loss"
-        self._leader.say(f"{key} is wiped")
+        self._leader.log(f"{key} is wiped")
         if is_automatic:
-            self._judge.wipes(host, self._site.by_key[master.key], is_paused=self._is_paused(loss, key))
+            self._judge.check_wipe(host, self._site.by_key[master.key], is_paused=self._is_paused(loss, key))
         self._judge.counts["automatic rebuilds" if is_automatic else "requested rebuilds"] += 1
         self._wipe(host, stated=host.rows if verdict.stated and not is_automatic else 0)
         self._store.unclonable.discard(key)
@@ -341,7 +359,10 @@ class Returning:
         view, server = self._monitor.view_of(loss.master), self._monitor.instance(key)
         if is_former and server.read_only and not server.replication_running:
             server = replace(server, cluster_id=loss.cluster_id)
-        known = {one.key: one for one in (*self._monitor.view_of(key).instances, *view.instances, server)}
+        known = {
+            instance.key: instance
+            for instance in (*self._monitor.view_of(key).instances, *view.instances, server)
+        }
         policy = operation_policy(leader.settings, REBUILD)
         request = RebuildRequest(target=key, master=loss.master, donor=donor, has_hook=host.is_mariadb)
         servers, rules = policy.servers(tuple(known.values())), replace(policy.rejoin, queries_account=True)
@@ -352,13 +373,16 @@ class Returning:
 
     def _is_paused(self, loss: Loss, key: InstanceKey) -> bool:
         store = self._store
-        paused = {*store.maintenances, *(one.key for one in store.downtimes.values() if one.owner == "DBA")}
+        paused = {
+            *store.maintenances,
+            *(downtime.key for downtime in store.downtimes.values() if downtime.owner == "DBA"),
+        }
         return self._leader.is_switched_off(loss.cluster_id) or bool(paused & {key, loss.master})
 
     def _wipe(self, host: Host, stated: int) -> None:
-        """``stated`` are the rows whose loss an operator has confirmed."""
+        """Delete the server's data. ``stated`` are the rows whose loss an operator has confirmed."""
         self._judge.saved |= stated
-        host.close()
+        host.set_read_only()
         for replica in self._site.connected_to(host):
             replica.start_receiver()
         host.forget_source()
@@ -380,11 +404,11 @@ class Returning:
             return
         if donor.waiting and leader.may_change(cluster_id):
             await leader.start(cluster_id, leader.converge(donor.key, is_needed=True))
-        are_reachable = site.answer(host) is site.answer(donor) is CheckOutcome.OK
+        are_reachable = site.connect_outcome(host) is site.connect_outcome(donor) is CheckOutcome.OK
         has_account = donor.executed and not donor.is_stranger
         if not (are_reachable and has_account and site.are_linked(host.name, donor.name)) or host.executed:
             return
-        leader.say(f"{host.name} is copied from {donor.name}")
+        leader.log(f"{host.name} is copied from {donor.name}")
         site.take_down(host)
         site.copy_data(donor, host, by_clone=not host.is_mariadb)
         site.boot(host, is_master=False)

@@ -1,6 +1,6 @@
 """The servers of a simulated walk, whose data can be restored, replaced and copied.
 
-A bit is a row. Its GTID is only a name, which a restored server gives to another row again.
+Each bit is a row. A GTID is only a row's name, and a restored server reuses it for another row.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class Host(Server):
     """It is a replica that the DBA left writable, so clients do not use it."""
     in_group: bool = False
     displaced: Host | None = None
-    """The member whose address a stranger has."""
+    """The original member, while an unrelated server (a stranger) has its address."""
     logged_by_run: dict[int, int] = field(default_factory=dict)
     """Its binary log at the end of each earlier run, by start time."""
 
@@ -56,14 +56,14 @@ class Host(Server):
 
     @property
     def takes_writes(self) -> bool:
-        return self.works and not (self.read_only or self.is_avoided or self.is_stranger)
+        return self.is_responsive and not (self.read_only or self.is_avoided or self.is_stranger)
 
     @property
     def replicates(self) -> bool:
-        return self.works and self.receiver is self.applier is ThreadState.RUNNING
+        return self.is_responsive and self.receiver is self.applier is ThreadState.RUNNING
 
     def load(self, data: Host) -> None:
-        """Replace its data directory."""
+        """Replace the server's data directory."""
         for name in _DATA:
             setattr(self, name, getattr(data, name))
         self.logged_by_run = dict(data.logged_by_run)
@@ -104,7 +104,7 @@ class Site(Servers):
 
     @property
     def configured_semi_sync(self) -> SemiSync | None:
-        """The source side that the DBA gives to the master of an unmanaged cluster."""
+        """The source-side semi-sync settings that the DBA gives the master of an unmanaged cluster."""
         timeout = replace(lossless(1), timeout_ms=_DEFAULT_TIMEOUT_MS)
         return {"lossless": lossless(1), "timeout": timeout}.get(self.walk.cluster.durability)
 
@@ -137,17 +137,19 @@ class Site(Servers):
         host.unlogged |= self.gtids.new(0, 0)  # the GTID is never shown
 
     def can_commit(self, host: Host) -> bool:
-        """Return whether a client's commit there would be acknowledged now."""
+        """Return whether a client's commit on the host would be acknowledged now."""
         return host.takes_writes and (
             not host.is_lossless
             or any(
-                one.connected_to_acknowledge and one.works and self.are_linked(one.name, host.name)
-                for one in self.connected_to(host)
+                replica.connected_to_acknowledge
+                and replica.is_responsive
+                and self.are_linked(replica.name, host.name)
+                for replica in self.connected_to(host)
             )
         )
 
     def refuses(self, source: Host, replica: Host) -> bool:
-        ahead = replica.holds & ~self.gtids.named_like(source.logged)
+        ahead = replica.holds & ~self.gtids.with_same_gtids(source.logged)
         if ahead and source.is_mariadb:  # it looks for the replica's last GTID in its binary log
             is_ahead = bool(source.logged) and ahead.bit_length() == replica.holds.bit_length()
         else:
@@ -174,7 +176,7 @@ class Site(Servers):
                 replica.receiver = ThreadState.OTHER
 
     def boot(self, host: Host, *, is_master: bool, writable: bool = False) -> None:
-        for replica in self.connected_to(host):  # their connections were to the last run
+        for replica in self.connected_to(host):  # the restart broke their connections
             replica.receiver = ThreadState.OTHER
         host.starts_read_only, host.is_avoided, host.is_refused = not writable, False, False
         self.restart(host, self.now())
@@ -212,8 +214,8 @@ class Site(Servers):
     # Polls
 
     def summary(self) -> object:
-        """Return a value that changes whenever a poll would show news."""
-        return [(self.answer(host), bool(host.waiting), _POLLED(host)) for host in self]
+        """Return a value that changes whenever a poll would show a change."""
+        return [(self.connect_outcome(host), bool(host.waiting), _POLLED(host)) for host in self]
 
     def facts(self, host: Host) -> dict[str, Any]:
         facts = polls.facts(self, host, self.now())

@@ -25,15 +25,15 @@ _CATCH_UP_SECONDS = 1.0
 class WalkSteps(Steps):
     servers: Site
 
-    def __init__(self, *given: Any) -> None:
-        super().__init__(*given)
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*args)
         self.actions = {
             **self.actions,
             StepKind.RECORD_DURABILITY: record_durability,
             StepKind.AWAIT_REPLICAS: self._await_replicas,
             StepKind.CONFIRM_BLOCKED: self._confirm_blocked,
             StepKind.SEMI_SYNC_SOURCE_ON: self._semi_sync_source_on,
-            StepKind.CLOSE: self._close,
+            StepKind.CLOSE: self._set_read_only,
             StepKind.CHECK_NO_EXTRA: self._check_no_extra,
             StepKind.REJOIN: self._rejoin,
             StepKind.RESTORE_SEMI_SYNC_REPLICA: self._restore_semi_sync_replica,
@@ -42,7 +42,7 @@ class WalkSteps(Steps):
     def facts(self, server: Host) -> dict[str, Any]:
         return self.servers.facts(server)
 
-    async def _dial(self, step: Step, env: Environment) -> None:
+    async def _recheck_old_master(self, step: Step, env: Environment) -> None:
         if step.options.has_lost_data:
             try:
                 server = await self.reach(step.instance)
@@ -52,7 +52,7 @@ class WalkSteps(Steps):
                 raise MasterReachableError(step, "it has been made writable meanwhile")
             return
         try:
-            await super()._dial(step, env)
+            await super()._recheck_old_master(step, env)
         except MasterReachableError:
             if not step.options.even_if_writable:
                 raise
@@ -64,7 +64,7 @@ class WalkSteps(Steps):
         if not before.read_only and server.read_only:
             if why := await env.cluster.why_not_reopen(step.instance):
                 raise StepFailedError(step, f"it stays read-only: {why}")
-            await self._open(step, env)
+            await self._make_writable(step, env)
 
     async def _await_replicas(self, step: Step, _env: Environment) -> None:
         count = step.options.count
@@ -72,8 +72,8 @@ class WalkSteps(Steps):
         end, replicas = master.logged, [self.servers.by_key[key] for key in step.options.replicas]
 
         def has_reached_end(replica: Host) -> bool:
-            is_connected = replica.works and replica in self.servers.connected_to(master)
-            return is_connected and not end & ~self.servers.gtids.named_like(replica.holds)
+            is_connected = replica.is_responsive and replica in self.servers.connected_to(master)
+            return is_connected and not end & ~self.servers.gtids.with_same_gtids(replica.holds)
 
         while sum(map(has_reached_end, replicas)) < count:
             if self.now() - began > _CATCH_UP_SECONDS:
@@ -94,14 +94,14 @@ class WalkSteps(Steps):
     async def _semi_sync_source_on(self, step: Step, _env: Environment) -> None:
         (await self.reach(step.instance)).semi_sync = self.servers.configured_semi_sync or lossless(1)
 
-    async def _close(self, step: Step, _env: Environment) -> None:
-        (await self.reach(step.instance)).close()
+    async def _set_read_only(self, step: Step, _env: Environment) -> None:
+        (await self.reach(step.instance)).set_read_only()
 
     async def _check_no_extra(self, step: Step, _env: Environment) -> None:
         server, source = await self.reach(step.instance), await self.reach(step.source)
         expendable = self.servers.gtids.parse(step.gtid_set) if step.kind is StepKind.CHECK_NO_EXTRA else 0
         held = server.logged | server.retrieved & ~expendable
-        if extra := held & ~self.servers.gtids.named_like(source.logged):
+        if extra := held & ~self.servers.gtids.with_same_gtids(source.logged):
             raise StepFailedError(step, f"{step.source} lacks {self.servers.gtids.text(extra)}")
 
     async def _rejoin(self, step: Step, env: Environment) -> None:

@@ -1,4 +1,4 @@
-"""What outlives the node of a simulated walk. It has the methods of the store that the inventory calls."""
+"""An in-memory store that survives restarts of the node. It has the methods that the inventory calls."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class Change:
 
     @cached_property
     def decision(self) -> RecordedDecision | None:
-        """Read only after the promotion, when no further decision can follow."""
+        """The failover's last decision. It is cached, so read it only after the promotion."""
         return read_last_decision(self.journal.entries)
 
 
@@ -59,7 +59,9 @@ class _Clusters:
         return self.records.setdefault(record.id, record)
 
     async def forget(self, cluster_id: str) -> None:
-        self.deposed = {name: one for name, one in self.deposed.items() if one.cluster_id != cluster_id}
+        self.deposed = {
+            name: deposed for name, deposed in self.deposed.items() if deposed.cluster_id != cluster_id
+        }
         for table in (self.records, self._store.durability, self._store.memberships.texts):
             table.pop(cluster_id, None)
 
@@ -102,19 +104,19 @@ class _Memberships:
         self.texts.update(records)
 
 
-class _Unread:
-    """Stands for the tables that no decision reads: the audit, aliases and imported recoveries."""
+class _UnusedTable:
+    """A stub for the tables that no decision reads: the audit, aliases and imported recoveries."""
 
-    async def _nothing(self, *_given: Any, **_more: Any) -> tuple[()]:
+    async def _return_nothing(self, *_args: Any, **_kwargs: Any) -> tuple[()]:
         return ()
 
-    add = put = named = page = _nothing
+    add = put = named = page = _return_nothing
 
 
 class Store:
     def __init__(self) -> None:
         self.clusters, self.memberships = _Clusters(self), _Memberships()
-        self.audit = self.attributes = self.recoveries = _Unread()
+        self.audit = self.attributes = self.recoveries = _UnusedTable()
         self.registrations = self.journal = self
         self.instances: dict[InstanceKey, Instance] = {}
         self.durability: dict[str, dict[InstanceKey, DurabilityRecord]] = {}
@@ -125,7 +127,7 @@ class Store:
         self.tags = SimpleNamespace(remove=self._untag)
         self.unclonable: set[InstanceKey] = set()
         self.changes: list[Change] = []
-        self.open: list[Change] = []
+        self.unfinished: list[Change] = []
         self.rebuilds: dict[InstanceKey, str] = {}
         """The servers whose data a rebuild has deleted and not yet replaced, with their clusters."""
 
@@ -133,7 +135,9 @@ class Store:
         self.incomplete.discard(key)
 
     async def open_recoveries(self) -> list[SimpleNamespace]:
-        return [SimpleNamespace(recovery=SimpleNamespace(analysis_entry=change)) for change in self.open]
+        return [
+            SimpleNamespace(recovery=SimpleNamespace(analysis_entry=change)) for change in self.unfinished
+        ]
 
     async def end_downtime(self, key: InstanceKey, _audit: object) -> bool:
         return self.downtimes.pop(key, None) is not None
@@ -143,11 +147,18 @@ class Store:
         return [
             *map(
                 len,
-                (self.downtimes, self.maintenances, self.switches, self.changes, self.open, self.unclonable),
+                (
+                    self.downtimes,
+                    self.maintenances,
+                    self.switches,
+                    self.changes,
+                    self.unfinished,
+                    self.unclonable,
+                ),
             )
         ]
 
     def put_durability(self, cluster_id: str, master: InstanceKey, record: DurabilityRecord) -> None:
         current = self.clusters.records[cluster_id].master_key
         kept = {current: self.durability.get(cluster_id, {}).get(current, NO_RECORD), master: record}
-        self.durability[cluster_id] = {key: one for key, one in kept.items() if one != NO_RECORD}
+        self.durability[cluster_id] = {key: entry for key, entry in kept.items() if entry != NO_RECORD}

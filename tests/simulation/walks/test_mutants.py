@@ -1,4 +1,4 @@
-"""With any one condition of a gate removed, a walk breaks a rule. With the condition, it breaks none."""
+"""Each condition of the write gate and the delete gate is needed: without it, a walk violates a rule."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ _ORDER = ("a", "b", "m")
 _FLAT, _TIERED = (Replica("a"), Replica("b")), (Replica("a"), Replica("b", source="a"), Replica("c"))
 
 
-def _step(kind: Kind, variant: str, **more: Any) -> Step:
-    return Step(kind, variant, **{"order": _ORDER, **more})
+def _step(kind: Kind, variant: str, **kwargs: Any) -> Step:
+    return Step(kind, variant, **{"order": _ORDER, **kwargs})
 
 
 _OLD_MASTER_RETURNS = _step(Kind.REBUILD, "old master", pace=Pace.COPYING)
@@ -50,12 +50,12 @@ class Case:
             name="", flavour="mysql", durability="lossless", replicas=self.replicas, fault=Fault.KILL,
             policy=self.policy,
         )  # fmt: skip
-        walked = SimulatedWalk(
+        simulation = SimulatedWalk(
             Walk(cluster=cluster, steps=self.steps, **self.walk), seed, in_group=self.in_group
         )
-        walked.node.settings = replace(walked.node.settings, RecoverNonWriteableMaster=self.repairs)
-        walked.node.can_save = self.can_save
-        walked.run(walked.happen())
+        simulation.node.settings = replace(simulation.node.settings, RecoverNonWriteableMaster=self.repairs)
+        simulation.node.can_save = self.can_save
+        simulation.run(simulation.play_all())
 
     def is_violated(self, seed: int) -> bool:
         try:
@@ -127,7 +127,7 @@ def _without(condition: Write | Delete) -> AbstractContextManager[object]:
 
 
 @pytest.mark.parametrize("condition", _CASES, ids=lambda condition: condition.name)
-def test_a_missing_condition_is_found(condition: Write | Delete) -> None:
+def test_a_walk_violates_a_rule_only_if_the_gate_condition_is_removed(condition: Write | Delete) -> None:
     case = _CASES[condition]
     with _without(condition):
         seed = next((seed for seed in range(_TIMINGS) if case.is_violated(seed)), None)

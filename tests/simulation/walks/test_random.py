@@ -1,4 +1,4 @@
-"""Seeds of simulated walks; ``scripts/simulate --walks`` runs any number."""
+"""Runs fixed seeds of simulated walks. ``scripts/simulate --walks`` runs any number of seeds."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ import pytest
 from tests.simulation.walks.walk import walk
 
 _SEEDS_PER_TEST = 25
-_SHORT, _IN_ALL = (25,), 2000
+_SHORT, _TOTAL = (25,), 2000
 
 
 @pytest.mark.parametrize(
     "first",
     [
         first if first in _SHORT else pytest.param(first, marks=pytest.mark.long)
-        for first in range(0, _IN_ALL, _SEEDS_PER_TEST)
+        for first in range(0, _TOTAL, _SEEDS_PER_TEST)
     ],
 )
-def test_no_walk_breaks_a_rule(first: int) -> None:
+def test_random_walks_violate_no_safety_or_recovery_rule(first: int) -> None:
     counts, failures = Counter[str](), []
     for seed in range(first, first + _SEEDS_PER_TEST):
         try:
@@ -46,9 +46,9 @@ def test_no_walk_breaks_a_rule(first: int) -> None:
         *(4528115, 2561611, 3230970, 3232282, 2560723, 3165831, 6529978, 3227020),
     ],
 )
-def test_a_walk_that_once_broke_a_rule(seed: int) -> None:
+def test_regression_seeds_end_with_a_recovered_cluster(seed: int) -> None:
     assert walk(seed).outcome.endswith("in the end")
 
 
-def test_a_seed_replays() -> None:
-    assert walk(1).told == walk(1).told
+def test_the_same_seed_produces_the_same_log() -> None:
+    assert walk(1).log_lines == walk(1).log_lines

@@ -1,4 +1,6 @@
-"""One simulated walk from start to end: set up, play the events, follow the node's advice, judge rule 3."""
+"""Runs one simulated walk: set up, play the events, follow the node's advice, check that the cluster
+recovers.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +13,7 @@ from tests.simulation.recoveries.world import TICK_SECONDS
 from tests.simulation.walks.commands import Commands
 from tests.simulation.walks.dba import within
 from tests.simulation.walks.events import Events
-from tests.simulation.walks.world import World
+from tests.simulation.walks.world import WalkEnvironment
 from tests.trials.scenario import MASTER
 from tests.trials.walks.rules import NOTICE_SECONDS, STEADY_SECONDS
 from tests.trials.walks.walk import Kind, Pace, Walk, walk_of
@@ -23,25 +25,27 @@ _COPY_BEGINS_SECONDS = 4
 _PATIENCE_SECONDS = 7  # before each command: the node may heal the cluster by itself
 _SILENCE_SECONDS = 30  # with no command to run
 _END_SECONDS = 180
-_MOST_ROUNDS = 6
+_MAX_ROUNDS = 6
 _IN_A_GROUP = {Kind.FAULT, Kind.POWER_LOSS, Kind.NODE_DOWN, Kind.ROLLING_RESTART, Kind.REPLICAS_LOST}
 
 
-class SimulatedWalk(World):
+class SimulatedWalk(WalkEnvironment):
     """With ``in_group`` the master is a member of a group whose other members keep taking writes."""
 
-    def __init__(self, described: Walk, seed: int, *, aloud: bool = False, in_group: bool = False) -> None:
+    def __init__(
+        self, description: Walk, seed: int, *, verbose: bool = False, in_group: bool = False
+    ) -> None:
         if in_group:
-            cluster = replace(described.cluster, policy="", durability="async")
-            steps = tuple(step for step in described.steps if step.kind in _IN_A_GROUP)
-            described = replace(described, cluster=cluster, steps=steps)
-        super().__init__(described, seed, aloud=aloud)
+            cluster = replace(description.cluster, policy="", durability="async")
+            steps = tuple(step for step in description.steps if step.kind in _IN_A_GROUP)
+            description = replace(description, cluster=cluster, steps=steps)
+        super().__init__(description, seed, verbose=verbose)
         self.site.hosts[MASTER].in_group = in_group
-        self.commands = Commands(self.site, self.judge, self.node, self.dba, self.say)
+        self.commands = Commands(self.site, self.judge, self.node, self.dba, self.log)
         repairs = self.node.settings.RecoverNonWriteableMaster
-        self.say(f"{described}{'; in a group' * in_group}{'; RecoverNonWriteableMaster' * repairs}")
+        self.log(f"{description}{'; in a group' * in_group}{'; RecoverNonWriteableMaster' * repairs}")
 
-    async def happen(self) -> None:
+    async def play_all(self) -> None:
         await self.write()
         await self.node.start()
         if not await within(_SILENCE_SECONDS, lambda: self.is_protected() and not self.is_hindered()):
@@ -54,28 +58,28 @@ class SimulatedWalk(World):
     async def _play(self) -> None:
         for step in self.site.walk.steps:
             self.begin_writes()
-            await asyncio.sleep(self.chance.choice((0, TICK_SECONDS, TICK_SECONDS)))
+            await asyncio.sleep(self.rng.choice((0, TICK_SECONDS, TICK_SECONDS)))
             has_happened = await self._events.play(step)
             self.begin_writes()
             if not has_happened:
                 await self._events.undo()
-                await self._help()
+                await self._assist_between_events()
             elif step.pace is Pace.COPYING:
                 await within(_COPY_BEGINS_SECONDS, lambda: self.node.store.rebuilds)
             else:
-                await asyncio.sleep(self.chance.uniform(0, 0.3 if step.pace is Pace.AT_ONCE else 2))
+                await asyncio.sleep(self.rng.uniform(0, 0.3 if step.pace is Pace.AT_ONCE else 2))
                 if step.pace is Pace.HEALED:
                     await within(_HEAL_SECONDS, self._cannot_improve)
                 await self._events.undo()
                 if step.pace is Pace.HEALED:
-                    await self._help()
+                    await self._assist_between_events()
 
     def _cannot_improve(self) -> bool:
-        is_any_down = not all(host.works for host in self.site)
+        is_any_down = not all(host.is_responsive for host in self.site)
         is_writable = self.judge.master.takes_writes and not self.site.cut
         return self.is_protected() or (is_any_down and is_writable) or not self.node.is_up
 
-    async def _help(self) -> None:
+    async def _assist_between_events(self) -> None:
         """Follow the node's advice between events, so that the rest of the walk has a cluster to work on."""
         if self._events.has_lasting_effects or await within(_HEAL_SECONDS, self._cannot_improve):
             return
@@ -96,7 +100,7 @@ class SimulatedWalk(World):
         return await self.commands.follow_advice()
 
     async def _end(self) -> None:
-        self.say("THE EVENTS END")
+        self.log("THE EVENTS END")
         await self._events.undo(everything=True)
         await self.node.start()
         await self.dba.boot(*self.site)
@@ -106,10 +110,10 @@ class SimulatedWalk(World):
         while not await self._is_steady():
             if self.node.is_busy and self.loop.time() < deadline:
                 quiet_since = self.loop.time()
-            if rounds < _MOST_ROUNDS and await self._intervene():
+            if rounds < _MAX_ROUNDS and await self._intervene():
                 rounds, quiet_since = rounds + 1, self.loop.time()
             elif self.loop.time() - quiet_since > _SILENCE_SECONDS:
-                self.tell_findings()
+                self.log_findings()
                 writers = sum(map(self.site.can_commit, self.site))
                 problem = "protection is not restored" if writers == 1 else f"{writers} servers commit"
                 why = "even after the named commands" if rounds else "and no finding names a command for that"
@@ -125,8 +129,8 @@ class SimulatedWalk(World):
         )
 
 
-def walk(seed: int, *, aloud: bool = False) -> SimulatedWalk:
-    """Raises BrokenPromiseError, or what else went wrong."""
-    walked = SimulatedWalk(walk_of(seed), seed, aloud=aloud, in_group=seed % 25 == 24)
-    walked.run(walked.happen())
-    return walked
+def walk(seed: int, *, verbose: bool = False) -> SimulatedWalk:
+    """Run the walk of one seed. A violated rule raises BrokenPromiseError."""
+    simulation = SimulatedWalk(walk_of(seed), seed, verbose=verbose, in_group=seed % 25 == 24)
+    simulation.run(simulation.play_all())
+    return simulation

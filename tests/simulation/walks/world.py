@@ -15,48 +15,48 @@ from services.changes.failover import replica_reads
 from services.host.times import seconds_between
 from services.monitoring import cluster_identities, current_registrations
 from services.recovery import preconditions
-from tests.simulation.recoveries.clock import BEGAN, VirtualLoop, run
+from tests.simulation.recoveries.clock import START_TIME, VirtualLoop, run
 from tests.simulation.recoveries.world import TICK_SECONDS
 from tests.simulation.walks.dba import Dba
 from tests.simulation.walks.judge import Judge
 from tests.simulation.walks.monitor import utc_at
-from tests.simulation.walks.node import Node
+from tests.simulation.walks.node import WalkNode
 from tests.simulation.walks.site import CLIENTS, Host, Site
 from tests.trials.walks.walk import Walk
 
-__all__ = ["World"]
+__all__ = ["WalkEnvironment"]
 
 _WRITE_CHANCE = 0.03
-"""For each writable server and tick. A client also writes around each event."""
+"""The probability of a write for each writable server and tick. A client also writes around each event."""
 
 
-class World:
-    def __init__(self, walk: Walk, seed: int, *, aloud: bool) -> None:
-        self.chance, self.loop = random.Random(seed), VirtualLoop()
-        self.told: list[str] = []
+class WalkEnvironment:
+    def __init__(self, walk: Walk, seed: int, *, verbose: bool) -> None:
+        self.rng, self.loop = random.Random(seed), VirtualLoop()
+        self.log_lines: list[str] = []
         self.outcome = ""
-        self._aloud = aloud
+        self._verbose = verbose
         self.site = Site(walk, self.loop.time)
-        self.judge = Judge(self.site, self.say)
+        self.judge = Judge(self.site, self.log)
         self.counts = self.judge.counts
-        self.node = Node(self.site, self.judge, self.chance, self.say)
-        self.dba = Dba(self.site, self.judge, self.chance, self.say)
+        self.node = WalkNode(self.site, self.judge, self.rng, self.log)
+        self.dba = Dba(self.site, self.judge, self.rng, self.log)
 
-    def say(self, text: str) -> None:
-        self.told.append(f"{self.loop.time() - BEGAN:8.3f}  {text}")
-        if self._aloud:
-            print(self.told[-1])
+    def log(self, text: str) -> None:
+        self.log_lines.append(f"{self.loop.time() - START_TIME:8.3f}  {text}")
+        if self._verbose:
+            print(self.log_lines[-1])
 
-    def tell_findings(self) -> None:
+    def log_findings(self) -> None:
         text = self.site.gtids.text
         for host in self.site:
             source = f"{host.source.name}, IO thread {host.receiver.name}" if host.source else "none"
             state = "down" if not host.is_up else "read-only" if host.read_only else "writable"
-            self.say(
+            self.log(
                 f"{host.name}: {state}; source {source}; lossless {host.is_lossless}; {text(host.logged)}"
             )
         for finding in self.node.findings() if self.node.is_up else ():
-            self.say(f"finding: {finding}")
+            self.log(f"finding: {finding}")
 
     # Clients
 
@@ -74,7 +74,7 @@ class World:
             self._write_to(host)
 
     async def write(self) -> None:
-        """Have a client write to every writable server now, and let the rows spread."""
+        """Have a client write to every writable server now, and let the rows replicate."""
         self.begin_writes()
         await asyncio.sleep(2 * TICK_SECONDS)
 
@@ -82,7 +82,7 @@ class World:
         task, site = asyncio.ensure_future(work), self.site
         while not task.done():
             for host in site:
-                if not host.read_only and self.chance.random() < _WRITE_CHANCE:
+                if not host.read_only and self.rng.random() < _WRITE_CHANCE:
                     self._write_to(host)
             for host, row, _ in site.replicate(self.loop.time()):
                 self.judge.acknowledged(host, row)
@@ -91,7 +91,7 @@ class World:
             self.node.raise_failures()
         task.result()
 
-    # Rule 3
+    # Rule 3: the cluster recovers
 
     def is_protected(self) -> bool:
         """Return whether one server commits and has a replica; under a policy, with lossless semi-sync."""
@@ -99,12 +99,12 @@ class World:
         writers = [host for host in site if site.can_commit(host)]
         if len(writers) != 1:
             return False
-        replicas = [one for one in site.connected_to(writers[0]) if one.replicates]
+        replicas = [replica for replica in site.connected_to(writers[0]) if replica.replicates]
         return bool(replicas) and (writers[0].is_lossless or not site.walk.is_managed)
 
     def is_hindered(self) -> bool:
         node, store = self.node, self.node.store
-        has_downtime = any(one.owner == "DBA" for one in store.downtimes.values())
+        has_downtime = any(downtime.owner == "DBA" for downtime in store.downtimes.values())
         is_paused = has_downtime or store.maintenances or store.switches
         return bool(self.site.cut or is_paused or not node.is_up or node.is_busy)
 
@@ -114,7 +114,7 @@ class World:
         return (
             self.is_protected()
             and not self.is_hindered()
-            and all(host.works and not host.is_stranger and not host.gaps for host in self.site)
+            and all(host.is_responsive and not host.is_stranger and not host.gaps for host in self.site)
             and all(
                 host.replicates != (host.takes_writes or host in self.dba.split_off) for host in self.site
             )
