@@ -39,30 +39,32 @@ Trial = Scenario | Walk | TopologyWalk
 
 
 def main() -> int:
-    given = _arguments()
-    scenarios = list({one.name: one for one in given.trials}.values())
-    if given.plain:
-        scenarios = [replace(one, surroundings=Surroundings()) for one in scenarios]
-    if given.operations:
-        scenarios = [one if one.operation else with_operation(one) for one in scenarios]
-    if given.managed:
-        scenarios = [one if one.policy else as_managed(one) for one in scenarios]
-    if given.list:
-        print("\n".join(f"{one.name}: {one}" for one in scenarios))
+    args = _arguments()
+    scenarios = list({scenario.name: scenario for scenario in args.trials}.values())
+    if args.plain:
+        scenarios = [replace(scenario, surroundings=Surroundings()) for scenario in scenarios]
+    if args.operations:
+        scenarios = [scenario if scenario.operation else with_operation(scenario) for scenario in scenarios]
+    if args.managed:
+        scenarios = [scenario if scenario.policy else as_managed(scenario) for scenario in scenarios]
+    if args.list:
+        print("\n".join(f"{scenario.name}: {scenario}" for scenario in scenarios))
         return 0
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    logs = given.logs or Path(tempfile.mkdtemp(prefix="trials-"))
+    logs = args.logs or Path(tempfile.mkdtemp(prefix="trials-"))
     logs.mkdir(parents=True, exist_ok=True)
     began = time.monotonic()
     try:
-        verdicts = _run(given, scenarios, logs)
+        verdicts = _run(args, scenarios, logs)
     except KeyboardInterrupt:
         return _INTERRUPTED
     except (AssertionError, SandboxError) as error:
         print(f"the trials could not be set up: {error}", file=sys.stderr)
         return _SETUP_ERROR
-    (logs / "verdicts.json").write_text(json.dumps({name: asdict(one) for name, one in verdicts.items()}))
-    totals = Counter(one.outcome for one in verdicts.values())
+    (logs / "verdicts.json").write_text(
+        json.dumps({name: asdict(verdict) for name, verdict in verdicts.items()})
+    )
+    totals = Counter(verdict.outcome for verdict in verdicts.values())
     print(f"\nTrials: {len(verdicts)} in {time.monotonic() - began:.0f} s. Logs: {logs}")
     for outcome in Outcome:
         if totals[outcome] or outcome in (Outcome.VIOLATION, Outcome.SETUP_ERROR):
@@ -72,47 +74,50 @@ def main() -> int:
     return _SETUP_ERROR if totals[Outcome.SETUP_ERROR] else 0
 
 
-def _run(given: argparse.Namespace, scenarios: list[Trial], logs: Path) -> dict[str, Verdict]:
+def _run(args: argparse.Namespace, scenarios: list[Trial], logs: Path) -> dict[str, Verdict]:
     verdicts = {}
-    with ExitStack() as endings:
+    with ExitStack() as cleanup:
         rig = Rig(
-            endings,
-            (one.flavour for one in scenarios),
-            checkout=given.checkout,
-            settings=dict(given.set),
-            versions={"mysql": given.mysql, "mariadb": given.mariadb},
+            cleanup,
+            (scenario.flavour for scenario in scenarios),
+            checkout=args.checkout,
+            settings=dict(args.set),
+            versions={"mysql": args.mysql, "mariadb": args.mariadb},
         )
-        if given.topologies:
+        if args.topologies:
             rig.prepare_topologies()
-        elif not given.walk:
+        elif not args.walk:
             if any(map(needs_keyring, scenarios)):
-                rig.prepare_keyrings(endings)
-            rig.start_shared_node(endings, is_managed=any(one.policy for one in scenarios))
-            endings.callback(lambda: (logs / "node.log").write_text(rig.node.said))
-        run = rig.topology_walk if given.topologies else rig.walk if given.walk else rig.run
-        pool = ThreadPoolExecutor(given.jobs)
-        endings.callback(pool.shutdown, cancel_futures=True)
-        running = {pool.submit(run, one, logs / one.name, keep=given.keep): one for one in scenarios}
+                rig.prepare_keyrings(cleanup)
+            rig.start_shared_node(cleanup, is_managed=any(scenario.policy for scenario in scenarios))
+            cleanup.callback(lambda: (logs / "node.log").write_text(rig.node.said))
+        run = rig.topology_walk if args.topologies else rig.walk if args.walk else rig.run
+        pool = ThreadPoolExecutor(args.jobs)
+        cleanup.callback(pool.shutdown, cancel_futures=True)
+        running = {
+            pool.submit(run, scenario, logs / scenario.name, keep=args.keep): scenario
+            for scenario in scenarios
+        }
         for done in as_completed(running):
             scenario = running[done]
             verdicts[scenario.name] = done.result()
-            print(_report(given, scenario, done.result(), logs / scenario.name), flush=True)
+            print(_report(args, scenario, done.result(), logs / scenario.name), flush=True)
     return verdicts
 
 
-def _report(given: argparse.Namespace, scenario: Trial, verdict: Verdict, logs: Path) -> str:
+def _report(args: argparse.Namespace, scenario: Trial, verdict: Verdict, logs: Path) -> str:
     if verdict.passed:
         return f"ok    {scenario.name}: {verdict.outcome.value} ({scenario})"
     replay = ["scripts/trials", scenario.name if scenario.name.isdigit() else str(logs / "scenario.json")]
-    replay += ["--operations"] if given.operations else []
-    replay += ["--plain"] if given.plain else []
-    replay += ["--walk"] if given.walk else []
-    replay += ["--topologies"] if given.topologies else []
-    replay += ["--managed"] if given.managed else []
-    replay += [f"--{name}={value}" for name in ("mysql", "mariadb") if (value := getattr(given, name))]
-    replay += [f"--checkout={given.checkout}"] if given.checkout else []
-    replay += [f"--set={key}={json.dumps(value)}" for key, value in given.set]
-    lines = [f"{one.rule}: {one.text}" for one in verdict.violations] or [verdict.why]
+    replay += ["--operations"] if args.operations else []
+    replay += ["--plain"] if args.plain else []
+    replay += ["--walk"] if args.walk else []
+    replay += ["--topologies"] if args.topologies else []
+    replay += ["--managed"] if args.managed else []
+    replay += [f"--{name}={value}" for name in ("mysql", "mariadb") if (value := getattr(args, name))]
+    replay += [f"--checkout={args.checkout}"] if args.checkout else []
+    replay += [f"--set={key}={json.dumps(value)}" for key, value in args.set]
+    lines = [f"{violation.rule}: {violation.text}" for violation in verdict.violations] or [verdict.why]
     head = f"{'FAIL ' if verdict.violations else 'ERROR'} {scenario.name}: {scenario}"
     return "\n      ".join([head, *lines, f"logs: {logs}  replay: {shlex.join(replay)}"])
 
@@ -137,19 +142,19 @@ def _arguments() -> argparse.Namespace:
     add("--list", action="store_true", help="only print the scenarios")
     add("--checkout", type=Path, metavar="FOLDER", help="judge the orchestray of another checkout")
     add("--set", type=_setting, action="append", default=[], metavar="KEY=JSON", help="a setting of the node")
-    given = parser.parse_args()
-    kind = TopologyWalk if given.topologies else Walk if given.walk else Scenario
+    args = parser.parse_args()
+    kind = TopologyWalk if args.topologies else Walk if args.walk else Scenario
     try:
-        given.trials = [one for word in given.trials for one in _scenarios(word, kind)]
+        args.trials = [scenario for word in args.trials for scenario in _scenarios(word, kind)]
     except argparse.ArgumentTypeError as error:
         parser.error(str(error))
-    if given.plain and kind is not Scenario:
+    if args.plain and kind is not Scenario:
         parser.error("--plain does not apply to walks")
-    if given.jobs < 1:
+    if args.jobs < 1:
         parser.error("--jobs must be at least 1")
-    if given.checkout and not (given.checkout / "orchestray" / "__init__.py").is_file():
-        parser.error(f"{given.checkout} is not a checkout of orchestray")
-    return given
+    if args.checkout and not (args.checkout / "orchestray" / "__init__.py").is_file():
+        parser.error(f"{args.checkout} is not a checkout of orchestray")
+    return args
 
 
 def _scenarios(word: str, kind: type[Trial]) -> list[Trial]:

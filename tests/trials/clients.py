@@ -22,7 +22,7 @@ _READ_ONLY = (1290, 1836)
 
 
 class Clients:
-    """Times are those of ``time.monotonic``. A thread that waits for a reply ends with its server."""
+    """Times come from ``time.monotonic``. A thread that waits for a reply ends when its server does."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.disconnects: list[tuple[str, float]] = []
@@ -46,7 +46,7 @@ class Clients:
         self._stopped.set()
 
     def pause(self) -> None:
-        """Returns when no write is under way on the master."""
+        """Pause the clients, and wait until no write is in progress on the master."""
         self.paused = True
         wait_until(lambda: self._cluster.master not in self._busy, SETUP_SECONDS, "a commit hangs")
 
@@ -58,10 +58,12 @@ class Clients:
         self.paused = before
 
     def committing(self, since: float) -> set[str]:
-        return {one.server for one in self.writes if one.sent >= since and one.acknowledged is not None}
+        return {
+            write.server for write in self.writes if write.sent >= since and write.acknowledged is not None
+        }
 
     def write_once(self, name: str) -> None:
-        """Does not wait: the commit may hang."""
+        """Write one row in the background, because the commit may hang."""
 
         def write() -> None:
             with suppress(pymysql.Error, OSError), self.connect(name) as connection:

@@ -51,7 +51,7 @@ class Cluster:
         self.servers: dict[str, TrialServer] = {}
         self.hosts: dict[str, Host] = {}
         self.program = mysqld
-        """The binary that runs. It may be a copy of the one whose template the data directories come from."""
+        """The binary that runs. It may be a copy of the binary that initialized the data directories."""
         self._mysqld, self._network = mysqld, network
         self._master_uuid = ""
 
@@ -65,15 +65,15 @@ class Cluster:
     def name_of(self, address: str) -> str:
         return next((name for name, host in self.hosts.items() if host.address == address), address)
 
-    def start(self, endings: ExitStack) -> None:
+    def start(self, cleanup: ExitStack) -> None:
         for name in self.scenario.names:
-            host = self.hosts[name] = self.add_host(name, endings)
+            host = self.hosts[name] = self.add_host(name, cleanup)
             server = TrialServer(self._mysqld, self.folder / name, self._options(name), die_with_parent=True)
             server.use(on_host(host, self.program))
             server.host, server.port = host.address, _PORT
             server.configure(self.scenario)
             self.servers[name] = server
-            endings.callback(server.kill)
+            cleanup.callback(server.kill)
         with ThreadPoolExecutor() as pool:
             list(pool.map(self._first_start, self.servers))
         if not self.is_mariadb:
@@ -89,13 +89,13 @@ class Cluster:
         )
         self.catch_up(self.servers)
 
-    def add_host(self, name: str, endings: ExitStack) -> Host:
+    def add_host(self, name: str, cleanup: ExitStack) -> Host:
         host = self._network.host(self._host_name(name))
-        endings.callback(self._network.remove_host, host.name)
+        cleanup.callback(self._network.remove_host, host.name)
         return host
 
     def connect(self, name: str, account: Account, origin: Host) -> pymysql.Connection:
-        """Connect to a server over TCP from this host."""
+        """Connect to a server over TCP from the host ``origin``."""
         with Namespace(Path(origin.within[-1]).name, origin.address).inside():
             stream = socket.create_connection((self[name].host, _PORT), _REPLY_SECONDS)
         stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -150,7 +150,7 @@ class Cluster:
     # Changes
 
     def dialect(self, text: str) -> str:
-        """MySQL's words as this flavour spells them."""
+        """Translate MySQL's terms in the text into those of this flavour."""
         return self.flavour.to_dialect(text)
 
     def execute(self, name: str, *statements: str) -> None:
@@ -212,10 +212,10 @@ class Cluster:
         self.wait_connected(name)
 
     def cut(self, pairs: Iterable[tuple[str, str]]) -> None:
-        self._network.cut([(self._host_name(one), self._host_name(other)) for one, other in pairs])
+        self._network.cut([(self._host_name(sender), self._host_name(other)) for sender, other in pairs])
 
     def heal(self, pairs: Iterable[tuple[str, str]]) -> None:
-        self._network.heal([(self._host_name(one), self._host_name(other)) for one, other in pairs])
+        self._network.heal([(self._host_name(sender), self._host_name(other)) for sender, other in pairs])
 
     def _host_name(self, name: str) -> str:
         return name if name == NODE else f"{self.folder.name}{name}"
@@ -249,17 +249,19 @@ class Cluster:
         )
 
     def _read(self, name: str) -> dict[str, Any]:
-        """Replica status and variables, under MySQL's names in lower case."""
+        """Return the replica status and variables, keyed by their MySQL names in lower case."""
         variables = ["read_only", "gtid_binlog_state" if self.is_mariadb else "gtid_executed"]
         variables += [
-            f"rpl_semi_sync_{one}"
-            for one in ("replica_enabled", "source_enabled", "source_wait_point", "source_timeout")
+            f"rpl_semi_sync_{suffix}"
+            for suffix in ("replica_enabled", "source_enabled", "source_wait_point", "source_timeout")
         ]
         with self[name].root() as connection, connection.cursor() as cursor:
             cursor.execute(self.dialect("SHOW REPLICA STATUS"))
             values = dict(cursor.fetchone() or {})
             cursor.execute(
-                self.dialect("SELECT " + ", ".join(f"@@global.{one} AS {one}" for one in variables))
+                self.dialect(
+                    "SELECT " + ", ".join(f"@@global.{variable} AS {variable}" for variable in variables)
+                )
             )
             values |= cursor.fetchone()
         return {

@@ -29,26 +29,29 @@ def named_commands(text: str) -> list[str]:
 
 
 def named_command(text: str) -> str:
-    """The last command in a message is the one that restores writes."""
+    """Return the last command in a message, which is the one that restores writes."""
     return "".join(named_commands(text)[-1:])
 
 
 def _text_of(value: Any) -> str:
-    """Join the strings in a JSON value. Field names are left out, because they are there in any case."""
+    """Join the strings in a JSON value. Field names are left out, because they are always present."""
     if isinstance(value, dict | list):
         return " ".join(filter(None, map(_text_of, value.values() if isinstance(value, dict) else value)))
     return value if isinstance(value, str) else ""
 
 
 def give_cpu_share(node: Node) -> None:
-    """The scheduler shares CPU time by session, so all actors together would get as much as one server."""
+    """Raise the node's CPU share.
+
+    The scheduler shares CPU time by session, so all actors together would get as much as one server.
+    """
     for pid in node.marked.processes():
         with suppress(OSError):
             Path(f"/proc/{pid}/autogroup").write_text("-8")
 
 
 class Console:
-    """For one cluster. Servers go by their names in the scenario."""
+    """An operator's access to the node for one cluster. Servers go by their names in the scenario."""
 
     def __init__(self, node: Node, cluster: Cluster) -> None:
         self.replies: dict[str, Any] = {}
@@ -75,7 +78,9 @@ class Console:
 
     def instances(self) -> dict[str, dict[str, Any]]:
         """Return the servers of all trials, by address."""
-        return {key_of(one["Key"]): one for one in self._node.api("all-instances", SETUP_SECONDS)}
+        return {
+            key_of(instance["Key"]): instance for instance in self._node.api("all-instances", SETUP_SECONDS)
+        }
 
     def discover(self) -> None:
         for name in self._cluster.servers:
@@ -96,18 +101,18 @@ class Console:
         self.call(f"set-cluster-alias/{key}?alias={policy}.{cluster.scenario.flavour}.{cluster.folder.name}")
 
         def state() -> tuple[Any, ...]:
-            acknowledging = [one.acknowledges for one in cluster.states().values()]
+            acknowledging = [state.acknowledges for state in cluster.states().values()]
             return self.call(f"v2/clusters/{key}/rehearsal")["Durability"], acknowledging
 
-        def rests() -> bool:
+        def is_stable() -> bool:
             before = state()
             time.sleep(3)
             return before == state() and before[0]["Protection"] != "unrecorded"
 
-        wait_until(rests, SETUP_SECONDS, "the policy is not applied")
+        wait_until(is_stable, SETUP_SECONDS, "the policy is not applied")
 
     def with_findings(self) -> set[str]:
-        return {self._name(one["AnalyzedInstanceKey"]) for one in self.call("replication-analysis")}
+        return {self._name(entry["AnalyzedInstanceKey"]) for entry in self.call("replication-analysis")}
 
     def is_rebuilding(self, name: str) -> bool:
         return self.call("instance", name)["DowntimeReason"] == "rebuild-incomplete"
@@ -133,45 +138,45 @@ class Console:
         return done.returncode == 0, (done.stdout + done.stderr).strip()
 
     def rehearsal(self) -> Rehearsal:
-        said = self.call(f"v2/clusters/{self._cluster[MASTER].key}/rehearsal")
+        reply = self.call(f"v2/clusters/{self._cluster[MASTER].key}/rehearsal")
         prevented = any(  # the block after an earlier failover ends within seconds
-            one["Effect"] == "prevents" and (not one["EndsAt"] or one["SecondsLeft"] > 5)
-            for one in said["HeldBackBy"]
+            obstacle["Effect"] == "prevents" and (not obstacle["EndsAt"] or obstacle["SecondsLeft"] > 5)
+            for obstacle in reply["HeldBackBy"]
         )
         return Rehearsal(
-            successor="" if prevented else self._name(said["SuccessorKey"]),
-            lossless=said["Loss"]["IsLossless"],
-            lost=tuple(self._name(one["InstanceKey"]) for one in said["LostReplicas"]),
-            will_hang=any("will hang" in note for note in said["Notes"]),
-            summary=self.with_names(said["Summary"]),
+            successor="" if prevented else self._name(reply["SuccessorKey"]),
+            lossless=reply["Loss"]["IsLossless"],
+            lost=tuple(self._name(replica["InstanceKey"]) for replica in reply["LostReplicas"]),
+            will_hang=any("will hang" in note for note in reply["Notes"]),
+            summary=self.with_names(reply["Summary"]),
         )
 
     def ignore_earlier_recoveries(self) -> None:
-        self._earlier |= {one["Id"] for one in self._audit()}
+        self._earlier |= {record["Id"] for record in self._audit()}
 
     def recoveries(self, *, with_loss: bool = False, with_text: bool = False) -> list[Recovery]:
         return [
             Recovery(
-                failed=self._name(one["AnalysisEntry"]["AnalyzedInstanceKey"]),
-                successor=self._name(one["SuccessorKey"]),
-                successful=one["IsSuccessful"],
-                ended=bool(one["RecoveryEndTimestamp"]),
-                lost=tuple(map(self._name, one["LostReplicas"])),
-                errors="; ".join(one["AllErrors"]),
-                **(self._reported(one["UID"]) if with_loss else {}),
-                text=f"{_text_of(one)} {self._steps(one['UID'])}" if with_text else "",
+                failed=self._name(record["AnalysisEntry"]["AnalyzedInstanceKey"]),
+                successor=self._name(record["SuccessorKey"]),
+                successful=record["IsSuccessful"],
+                ended=bool(record["RecoveryEndTimestamp"]),
+                lost=tuple(map(self._name, record["LostReplicas"])),
+                errors="; ".join(record["AllErrors"]),
+                **(self._reported(record["UID"]) if with_loss else {}),
+                text=f"{_text_of(record)} {self._steps(record['UID'])}" if with_text else "",
             )
-            for one in self._audit()
+            for record in self._audit()
         ]
 
     def reasons(self) -> str:
-        """Of the problems that the analysis reports for the cluster, those of its master last."""
+        """Return the reasons of the problems that the analysis reports for the cluster, the master's last."""
         promoted = self._successors - {MASTER}
         found = [
-            ((name in promoted, name == MASTER), "; ".join(one["Reasons"]))
-            for one in self.call("replication-analysis")
-            if (name := self._name(one["AnalyzedInstanceKey"])) in self._cluster.servers
-            and (name in {MASTER, *promoted} or one["Analysis"] != "NoProblem")
+            ((name in promoted, name == MASTER), "; ".join(entry["Reasons"]))
+            for entry in self.call("replication-analysis")
+            if (name := self._name(entry["AnalyzedInstanceKey"])) in self._cluster.servers
+            and (name in {MASTER, *promoted} or entry["Analysis"] != "NoProblem")
         ]
         return "; ".join(text for _, text in sorted(found))
 
@@ -181,9 +186,9 @@ class Console:
         return text
 
     def files(self) -> dict[str, str]:
-        """The node's replies, and the lines of its log that concern this cluster."""
-        said = self._node.said
-        pairs = zip(said.splitlines(), self.with_names(said).splitlines(), strict=True)
+        """Return the files to keep: the node's replies, and its log lines about this cluster."""
+        output = self._node.said
+        pairs = zip(output.splitlines(), self.with_names(output).splitlines(), strict=True)
         lines = [named for line, named in pairs if named != line]
         replies = self.with_names(json.dumps(self.replies, indent=1))
         return {"node.log": "\n".join([*lines, ""]), "replies.json": replies}
@@ -193,19 +198,19 @@ class Console:
         scenario = self._cluster.scenario
         names = {MASTER, self._cluster.layout.master, scenario.co_master, scenario.victim} - {""}
         found = {
-            one["Id"]: one
+            record["Id"]: record
             for name in names | self._successors
-            for one in self.call(f"audit-recovery/cluster/{self._cluster[name].key}") or ()
+            for record in self.call(f"audit-recovery/cluster/{self._cluster[name].key}") or ()
         }
-        self._successors |= {self._name(one["SuccessorKey"]) for one in found.values()} - {""}
+        self._successors |= {self._name(record["SuccessorKey"]) for record in found.values()} - {""}
         return [found[number] for number in sorted(found.keys() - self._earlier)]
 
     def _steps(self, uid: str) -> str:
         return _text_of(self.call(f"audit-recovery-steps/{uid}"))
 
     def _reported(self, uid: str) -> dict[str, Any]:
-        said = self.call(f"v2/recoveries/{uid}")
-        decisions, page = said["Decisions"], said["Timeline"]
+        reply = self.call(f"v2/recoveries/{uid}")
+        decisions, page = reply["Decisions"], reply["Timeline"]
         return {
             "lost_transactions": decisions[-1]["AtLeastTransactionsLost"] if decisions else 0,
             "shown_lossless": page["IsLossless"],

@@ -14,14 +14,14 @@ class Write:
     row: int
     sent: float
     acknowledged: float | None
-    """None: the client got no reply, so the row may or may not be committed."""
+    """None if the client got no reply, so the row may or may not be committed."""
     lossless: bool = False
     """The server waited for a replica, with no timeout. Only the clients of a walk record this."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class State:
-    """A running server, read as root."""
+    """The state of a running server, read as root."""
 
     source: str = ""
     writable: bool = False
@@ -56,7 +56,7 @@ class Recovery:
     lost_transactions: int = 0
     shown_lossless: bool = False
     shown_outage: float | None = None
-    """These two are what the page shows."""
+    """The two ``shown_`` fields are the values on the web page."""
     text: str = ""
     """All text in its record and its steps."""
 
@@ -66,9 +66,9 @@ class Monitoring:
     undiscovered: list[str] = field(default_factory=list)
     """The servers that the node did not find from the master."""
     strangers: list[str] = field(default_factory=list)
-    """The addresses that it keeps listing although no server is there."""
+    """The addresses that the node keeps listing although no server is there."""
     open_transactions: list[str] = field(default_factory=list)
-    """The servers on which it has left a transaction open."""
+    """The servers on which the node has left a transaction open."""
     is_ddl_blocked: bool = False
 
 
@@ -86,19 +86,19 @@ class Evidence:
     scenario: Scenario
     rehearsal: Rehearsal
     before: dict[str, State]
-    """Just before the fault. Servers that are down or hang have no state."""
+    """The states just before the fault. Servers that are down or hung have no state."""
     unaided: dict[str, State] = field(default_factory=dict)
-    """After the fault, before any command."""
+    """The states after the fault, before the operator has run any command."""
     after: dict[str, State] = field(default_factory=dict)
-    """When all recoveries have ended."""
+    """The states after all recoveries have ended."""
     master: str = ""
-    """The server that commits in the end, of those that the node can reach if there are several."""
+    """The server that commits in the end. If there are several, the one that the node can reach."""
     writes: list[Write] = field(default_factory=list)
     disconnects: list[tuple[str, float]] = field(default_factory=list)
     injected: float = 0
     """When the whole fault was in place."""
     recoveries: list[Recovery] = field(default_factory=list)
-    """Those since the fault, oldest first."""
+    """The recoveries since the fault, oldest first."""
     shown_state: str = ""
     """The cluster's state on the page, in the end."""
     refusal: str = ""
@@ -110,12 +110,12 @@ class Evidence:
 
     @property
     def reported_lost(self) -> set[str]:
-        return {name for one in self.recoveries for name in one.lost}
+        return {name for recovery in self.recoveries for name in recovery.lost}
 
     def chain(self, name: str) -> Iterator[str]:
-        """The server and its sources in the end, up to but without the master."""
-        seen = {"", self.master}
-        while name not in seen:
+        """Yield the server and its chain of sources at the end of the trial, excluding the master."""
+        visited = {"", self.master}
+        while name not in visited:
             yield name
-            seen.add(name)
+            visited.add(name)
             name = self.after[name].source if name in self.after else ""

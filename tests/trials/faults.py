@@ -25,7 +25,7 @@ class Injection:
         self._cluster, self._clients, self._scenario = cluster, clients, cluster.scenario
         self._held_back: set[tuple[str, str]] = set()
 
-    def lead_up(self) -> None:
+    def start_last_transaction(self) -> None:
         """Start the last transaction before the fault."""
         if self._scenario.ahead:
             self._put_ahead(self._scenario.ahead)
@@ -34,12 +34,12 @@ class Injection:
         elif self._scenario.in_flight:
             self._send_large_transaction()
 
-    def strike(self) -> None:
+    def inject(self) -> None:
         cluster, scenario = self._cluster, self._scenario
         master, fault, second = cluster[MASTER], scenario.fault, scenario.second
         began = time.monotonic()
         if fault in (Fault.HANG, Fault.STALL) or scenario.cuts() or scenario.ahead or second:
-            master.pause()  # makes the steps below one moment for the master
+            master.pause()  # makes the following steps atomic for the master
         cluster.cut(scenario.cuts())
         cluster.heal(self._held_back - set(scenario.cuts()))
         if fault is Fault.VICTIM_KILLED or (second and second.together):
@@ -73,7 +73,7 @@ class Injection:
         self._cluster[victim].kill()
 
     def _await_recovery(self, replica: str) -> None:
-        """Until the replica's IO thread is stopped or re-pointed. A refusal may leave it alone."""
+        """Wait until the replica's IO thread is stopped or re-pointed. A refused failover may do neither."""
         cluster = self._cluster
         deadline = time.monotonic() + _RECOVERY_BEGINS_SECONDS
         with cluster[replica].root() as connection, connection.cursor() as cursor:
@@ -89,7 +89,7 @@ class Injection:
         """Disconnect the other replicas, keep them from reconnecting until the fault, and write once."""
         cluster, master = self._cluster, self._cluster[MASTER]
         self._clients.pause()
-        others = {one.name for one in self._scenario.replicas_of(MASTER)} - {ahead}
+        others = {replica.name for replica in self._scenario.replicas_of(MASTER)} - {ahead}
         self._held_back = {(name, MASTER) for name in others}
         cluster.cut(self._held_back)
 
@@ -117,12 +117,17 @@ class Injection:
                 wait_until(lambda: self._clients.committing(sent), SETUP_SECONDS, "the last commit hangs")
 
     def _send_large_transaction(self) -> None:
-        """Returns when a replica has a part of it. The master's link is throttled to leave time for that."""
+        """Start a large transaction, and wait until a replica has received part of it.
+
+        The master's link is throttled to leave time for that.
+        """
         throttle = "tc qdisc add dev eth0 root tbf rate 100mbit burst 128k latency 30ms"
         subprocess.run([*self._cluster.hosts[MASTER].within, *throttle.split()], check=True, timeout=20)
 
         def relayed() -> int:
-            return sum(self._log_bytes(one.name, "relay") for one in self._scenario.replicas_of(MASTER))
+            return sum(
+                self._log_bytes(replica.name, "relay") for replica in self._scenario.replicas_of(MASTER)
+            )
 
         def write() -> None:
             with suppress(pymysql.Error, OSError), self._clients.connect(MASTER) as connection:

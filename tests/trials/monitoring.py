@@ -27,11 +27,11 @@ _IDLE_TRANSACTIONS = (
 
 class MonitoringCheck:
     def __init__(self, cluster: Cluster, console: Console) -> None:
-        self.seen = Monitoring()
+        self.evidence = Monitoring()
         self._cluster, self._console = cluster, console
         self._hostnames: set[str] = set()
 
-    def discover(self, endings: ExitStack) -> None:
+    def discover(self, cleanup: ExitStack) -> None:
         """Give the node only the master's address, and afterwards those of the servers that it missed."""
         cluster, console = self._cluster, self._console
         cluster[cluster.master].execute(
@@ -43,20 +43,20 @@ class MonitoringCheck:
         cluster.catch_up(cluster.servers)
         self._hostnames = {host.address for host in cluster.hosts.values()}
         if kind := cluster.scenario.surroundings.reader:
-            reader = BinlogReader(cluster, kind, endings)
+            reader = BinlogReader(cluster, kind, cleanup)
             self._hostnames |= reader.hostnames
             reader.start()
         console.call("discover", cluster.master)
         with suppress(AssertionError):
             wait_until(lambda: not self._missing(), _DISCOVERY_SECONDS)
-        self.seen.undiscovered = self._missing()
+        self.evidence.undiscovered = self._missing()
         console.discover()
 
     def _missing(self) -> list[str]:
         listed = self._console.instances()
         return [name for name, server in self._cluster.servers.items() if str(server.key) not in listed]
 
-    def look_for_strangers(self) -> None:
+    def check_phantom_servers(self) -> None:
         servers = {str(server.key) for server in self._cluster.servers.values()}
 
         def strangers() -> set[str]:
@@ -64,21 +64,23 @@ class MonitoringCheck:
             return {key for key in listed if key.rpartition(":")[0] in self._hostnames}
 
         with suppress(AssertionError):
-            wait_until(lambda: not strangers(), 0 if self.seen.strangers else _DROP_SECONDS)
-        self.seen.strangers = sorted({*self.seen.strangers, *strangers()})
+            wait_until(lambda: not strangers(), 0 if self.evidence.strangers else _DROP_SECONDS)
+        self.evidence.strangers = sorted({*self.evidence.strangers, *strangers()})
 
-    def look_for_locks(self) -> None:
+    def check_locks(self) -> None:
         """Alter the table that the node has just read, and look for transactions that it has left open."""
         cluster = self._cluster
 
         def is_read() -> bool:
             listed = self._console.instances()
-            return all(listed.get(str(one.key), {}).get("InstanceAlias") for one in cluster.servers.values())
+            return all(
+                listed.get(str(server.key), {}).get("InstanceAlias") for server in cluster.servers.values()
+            )
 
         wait_until(is_read, SETUP_SECONDS, "the node does not run DetectInstanceAliasQuery")
         time.sleep(1)  # a transaction counts once it has been idle for this long
         user = cluster.accounts.orchestray.user
-        self.seen.open_transactions = [
+        self.evidence.open_transactions = [
             name for name, server in cluster.servers.items() if server.query(_IDLE_TRANSACTIONS, (user,))
         ]
         try:
@@ -88,4 +90,4 @@ class MonitoringCheck:
         except pymysql.OperationalError as error:
             if error.args[0] != ER.LOCK_WAIT_TIMEOUT:
                 raise
-            self.seen.is_ddl_blocked = True
+            self.evidence.is_ddl_blocked = True

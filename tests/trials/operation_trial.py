@@ -15,9 +15,9 @@ _CONVERGE_SECONDS = 20
 
 
 class OperationTrial(Trial):
-    def _verdict(self, endings: ExitStack, starting: threading.Lock) -> Verdict:
+    def _verdict(self, cleanup: ExitStack, starting: threading.Lock) -> Verdict:
         cluster, console, clients = self._cluster, self._console, self._clients
-        self._prepare(endings).lag.close()
+        self._prepare(cleanup).lag.close()
         before = cluster.states()
         self._note("dry run")
         dry_run = console.operate(*self._scenario.operation, dry_run=True)
@@ -30,36 +30,38 @@ class OperationTrial(Trial):
             time.sleep(1.2 * PAUSE_SECONDS)
             until = time.monotonic()
         clients.stop()
-        writes = [one for one in clients.writes if one.acknowledged is not None]
-        seen = self._seen = OperationEvidence(
+        writes = [write for write in clients.writes if write.acknowledged is not None]
+        evidence = self._evidence = OperationEvidence(
             scenario=self._scenario,
             before=before,
             dry_run=dry_run,
             after_dry_run=after_dry_run,
             reply=reply,
             after=cluster.states(),
-            commits=sorted((one.acknowledged, one.server) for one in writes if one.sent >= began),
+            commits=sorted((write.acknowledged, write.server) for write in writes if write.sent >= began),
             watched_until=until,
         )
-        rows = {one.row for one in writes}
+        rows = {write.row for write in writes}
 
         def converged() -> bool:
-            seen.missing = {name: len(rows - cluster.rows(name)) for name in _applying_all(seen)}
-            return not any(seen.missing.values())
+            evidence.missing = {
+                name: len(rows - cluster.rows(name)) for name in _servers_with_all_rows(evidence)
+            }
+            return not any(evidence.missing.values())
 
         within(_CONVERGE_SECONDS, converged)
-        return judge_operation(seen)
+        return judge_operation(evidence)
 
 
-def _applying_all(seen: OperationEvidence) -> list[str]:
-    """The master, and the servers that no stalled or filtered one separates from it."""
-    found, partial = [seen.master], {*NOT_APPLYING, Condition.FILTERED}
+def _servers_with_all_rows(evidence: OperationEvidence) -> list[str]:
+    """Return the master and the servers that get all its rows, with no stalled or filtered one on the way."""
+    found, partial = [evidence.master], {*NOT_APPLYING, Condition.FILTERED}
     for source in found:
         found += [
             name
-            for name, state in seen.after.items()
+            for name, state in evidence.after.items()
             if state.source == source
             and name not in found
-            and seen.scenario.condition_of(name) not in partial
+            and evidence.scenario.condition_of(name) not in partial
         ]
     return found

@@ -1,4 +1,4 @@
-"""Planned operations in trials: which one a seed requests, and the rules by which it is judged. Pure."""
+"""Chooses the planned operation of a seed, and judges its result. This module is pure."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ _FIT = frozenset({Condition.HEALTHY, Condition.LAGGING})
 
 
 def with_operation(drawn: Scenario) -> Scenario:
-    """The same cluster and history. Half of the operations are takeovers."""
+    """Return the scenario with an operation in place of the fault. Half of the operations are takeovers."""
     rng = random.Random(drawn.name)
-    direct = rng.choice([one.name for one in drawn.replicas_of(MASTER)])
+    direct = rng.choice([replica.name for replica in drawn.replicas_of(MASTER)])
     graceful, forced = _TAKEOVERS
     takeovers = [
         (graceful, MASTER),
@@ -30,16 +30,16 @@ def with_operation(drawn: Scenario) -> Scenario:
         (graceful, MASTER, direct),
         (forced, MASTER, "a"),
     ]
-    one = rng.choice([one for one in drawn.replicas if one.condition not in ABSENT])
-    others = [("repoint", one.name, one.source), ("restart-replica", one.name)]
+    subject = rng.choice([replica for replica in drawn.replicas if replica.condition not in ABSENT])
+    others = [("repoint", subject.name, subject.source), ("restart-replica", subject.name)]
     others += [] if drawn.co_master else [("make-co-master", direct)]
-    for target in sorted({*drawn.names} - {one.name, one.source})[:2]:
+    for target in sorted({*drawn.names} - {subject.name, subject.source})[:2]:
         others += [
-            ("relocate", one.name, target),
-            ("take-siblings", one.name),
-            ("relocate-replicas", one.source, target),
+            ("relocate", subject.name, target),
+            ("take-siblings", subject.name),
+            ("relocate-replicas", subject.source, target),
         ]
-    for lower in (one for one in drawn.replicas if one.source != MASTER):
+    for lower in (replica for replica in drawn.replicas if replica.source != MASTER):
         others += [("move-up", lower.name), ("take-master", lower.name), ("move-up-replicas", lower.source)]
     return replace(drawn, operation=rng.choice(rng.choice([takeovers, others])), idle=False, in_flight="")
 
@@ -62,94 +62,107 @@ class OperationEvidence:
     reply: Reply
     after: dict[str, State]
     commits: list[tuple[float, str]]
-    """Time and server, from just before the request until ``watched_until``."""
+    """The time and server of each commit, from just before the request until ``watched_until``."""
     watched_until: float
     missing: dict[str, int] = field(default_factory=dict)
-    """Acknowledged rows that the master lacks, or a replica that should have them."""
+    """The number of acknowledged rows missing on the master, and on each replica that should have them."""
 
     @property
     def master(self) -> str:
         return self.reply.successor if self.reply.ok and self.scenario.operation[0] in _TAKEOVERS else MASTER
 
     def is_excused(self, name: str) -> bool:
-        """The reply reports that it was not moved."""
+        """Return whether the reply warns that this server was not moved."""
         return bool(re.search(f"warning: (.*; )?<{name}>: ", self.reply.text))
 
 
-def judge_operation(seen: OperationEvidence) -> Verdict:
+def judge_operation(evidence: OperationEvidence) -> Verdict:
     rules = {
-        "safety": _safety(seen),
-        "liveness": _liveness(seen),
-        "result": _result(seen),
-        "dry run": _dry_run(seen),
-        "fitness": _fitness(seen),
+        "safety": _safety(evidence),
+        "liveness": _liveness(evidence),
+        "result": _result(evidence),
+        "dry run": _dry_run(evidence),
+        "fitness": _fitness(evidence),
     }
     violations = tuple(Violation(rule, text) for rule, texts in rules.items() for text in texts)
-    outcome = Outcome.DONE if seen.reply.ok else Outcome.DECLINED
-    return Verdict(Outcome.VIOLATION if violations else outcome, seen.reply.text, violations)
+    outcome = Outcome.DONE if evidence.reply.ok else Outcome.DECLINED
+    return Verdict(Outcome.VIOLATION if violations else outcome, evidence.reply.text, violations)
 
 
-def _safety(seen: OperationEvidence) -> Iterator[str]:
-    writable = [name for name, state in seen.after.items() if state.writable]
-    if writable != [seen.master]:
-        yield f"writable: {writable}, instead of {seen.master}"
-    if sum(one != other for (_, one), (_, other) in pairwise(seen.commits)) > (seen.master != MASTER):
+def _safety(evidence: OperationEvidence) -> Iterator[str]:
+    writable = [name for name, state in evidence.after.items() if state.writable]
+    if writable != [evidence.master]:
+        yield f"writable: {writable}, instead of {evidence.master}"
+    if sum(earlier != other for (_, earlier), (_, other) in pairwise(evidence.commits)) > (
+        evidence.master != MASTER
+    ):
         yield "two servers acknowledged writes in overlapping periods"
-    if seen.before[MASTER].lossless and not seen.after[seen.master].lossless:
-        yield f"{seen.master} is not lossless"
-    yield from (f"{name} lacks {count} acknowledged rows" for name, count in seen.missing.items() if count)
+    if evidence.before[MASTER].lossless and not evidence.after[evidence.master].lossless:
+        yield f"{evidence.master} is not lossless"
+    yield from (
+        f"{name} lacks {count} acknowledged rows" for name, count in evidence.missing.items() if count
+    )
 
 
-def _liveness(seen: OperationEvidence) -> Iterator[str]:
-    times = [*(at for at, _ in seen.commits), seen.watched_until]
+def _liveness(evidence: OperationEvidence) -> Iterator[str]:
+    times = [*(at for at, _ in evidence.commits), evidence.watched_until]
     pause = max(later - earlier for earlier, later in pairwise(times))
     if pause >= PAUSE_SECONDS:
         yield f"writes paused for {pause:.1f} s"
-    if not seen.reply.ok and _must_take_over(seen.scenario):
-        yield f"a possible takeover was refused: {seen.reply.text}"
+    if not evidence.reply.ok and _must_take_over(evidence.scenario):
+        yield f"a possible takeover was refused: {evidence.reply.text}"
 
 
 def _must_take_over(scenario: Scenario) -> bool:
     command, _, *named = scenario.operation
     direct = scenario.replicas_of(MASTER)
-    fit = [one.name for one in direct if one.condition in _FIT and scenario.co_master in ("", one.name)]
+    fit = [
+        replica.name
+        for replica in direct
+        if replica.condition in _FIT and scenario.co_master in ("", replica.name)
+    ]
     fit = [name for name in fit if name != scenario.closed]
     in_the_way = {Condition.DOWN, Condition.BACKUP_LOCK} if command == _TAKEOVERS[0] else set()
     if scenario.wait_count > 1:
         in_the_way.add(Condition.DOWNTIMED)  # it stays behind, and may be needed to acknowledge
     is_possible = (
-        bool(fit) and set(named) <= set(fit) and not any(one.condition in in_the_way for one in direct)
+        bool(fit)
+        and set(named) <= set(fit)
+        and not any(replica.condition in in_the_way for replica in direct)
     )
     return command in _TAKEOVERS and is_possible
 
 
-def _result(seen: OperationEvidence) -> Iterator[str]:
-    if not seen.reply.ok:
-        yield from _differences(seen.before, seen.after, "the refusal")
+def _result(evidence: OperationEvidence) -> Iterator[str]:
+    if not evidence.reply.ok:
+        yield from _differences(evidence.before, evidence.after, "the refusal")
         return
-    command, subject, *other = seen.scenario.operation
-    if command in _TAKEOVERS and other not in ([], [seen.master]):
-        yield f"{seen.master} was promoted instead of {other}"
-    sources = _new_sources(seen)
-    for name, before in seen.before.items():
-        after = seen.after[name]
-        source = before.source if seen.is_excused(name) else sources.get(name, before.source)
+    command, subject, *other = evidence.scenario.operation
+    if command in _TAKEOVERS and other not in ([], [evidence.master]):
+        yield f"{evidence.master} was promoted instead of {other}"
+    sources = _new_sources(evidence)
+    for name, before in evidence.before.items():
+        after = evidence.after[name]
+        source = before.source if evidence.is_excused(name) else sources.get(name, before.source)
         applies = before.sql_running or not before.source
         if (command, subject) == ("restart-replica", name):
-            applies = seen.scenario.condition_of(name) is not Condition.SQL_BROKEN
+            applies = evidence.scenario.condition_of(name) is not Condition.SQL_BROKEN
         wanted = source, bool(source), bool(source) and applies, before.delay
         if (after.source, after.io_running, after.sql_running, after.delay) != wanted:
             yield f"{name} should have source, threads and delay {wanted}: {after}"
 
 
-def _new_sources(seen: OperationEvidence) -> dict[str, str]:
-    scenario, new = seen.scenario, seen.master
+def _new_sources(evidence: OperationEvidence) -> dict[str, str]:
+    scenario, new = evidence.scenario, evidence.master
     command, subject, other, *_ = (*scenario.operation, "")
-    sources = {one.name: one.source for one in scenario.replicas} | {MASTER: scenario.co_master, "": ""}
+    sources = {replica.name: replica.source for replica in scenario.replicas} | {
+        MASTER: scenario.co_master,
+        "": "",
+    }
     source = sources[subject]
 
     def moved(old: str, to: str) -> dict[str, str]:
-        return {one.name: to for one in scenario.replicas_of(old) if one.name != to}
+        return {replica.name: to for replica in scenario.replicas_of(old) if replica.name != to}
 
     if command in _TAKEOVERS:
         followers = [
@@ -167,24 +180,24 @@ def _new_sources(seen: OperationEvidence) -> dict[str, str]:
     }.get(command, {})
 
 
-def _fitness(seen: OperationEvidence) -> Iterator[str]:
-    if seen.master == seen.scenario.closed:
-        yield f"the takeover to {seen.master} was not refused, although it locks out clients"
+def _fitness(evidence: OperationEvidence) -> Iterator[str]:
+    if evidence.master == evidence.scenario.closed:
+        yield f"the takeover to {evidence.master} was not refused, although it locks out clients"
     else:
-        yield from unnamed_variable(seen.scenario, seen.master, seen.reply.full_text)
+        yield from unnamed_variable(evidence.scenario, evidence.master, evidence.reply.full_text)
 
 
-def _dry_run(seen: OperationEvidence) -> Iterator[str]:
-    dry_run, reply = seen.dry_run, seen.reply
-    yield from _differences(seen.before, seen.after_dry_run, "the dry run")
+def _dry_run(evidence: OperationEvidence) -> Iterator[str]:
+    dry_run, reply = evidence.dry_run, evidence.reply
+    yield from _differences(evidence.before, evidence.after_dry_run, "the dry run")
     if dry_run.ok != reply.ok or dry_run.successor != reply.successor:
         yield f"it said {dry_run}, but the operation said {reply}"
     notes = dry_run.text.partition(" steps, none ")[2]  # what comes before repeats the request
-    for name in seen.scenario.names:
-        if seen.is_excused(name) and f"<{name}>" not in notes:
+    for name in evidence.scenario.names:
+        if evidence.is_excused(name) and f"<{name}>" not in notes:
             yield f"it did not predict the failure of {name}: {reply.text}"
-    for name, before in seen.before.items():
-        is_moved = before.source not in ("", seen.after[name].source)
+    for name, before in evidence.before.items():
+        is_moved = before.source not in ("", evidence.after[name].source)
         if is_moved and not before.sql_running and f"SQL thread of <{name}>" not in dry_run.text:
             yield f"it did not list the stopped SQL thread of {name}"
 

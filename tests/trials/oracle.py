@@ -1,4 +1,4 @@
-"""What must happen in a trial, derived from the fault and the servers' own state.
+"""Derives the required outcome of a trial from the fault and the servers' own state.
 
 The node's records are used for one fact only: whether a recovery began before a restarted master was back.
 """
@@ -43,67 +43,74 @@ def master_fails(scenario: Scenario) -> bool:
     return scenario.fault in DEATHS | RESTARTS | {Fault.ISOLATED_WITH_VICTIM}
 
 
-def is_cut(scenario: Scenario, one: str, other: str) -> bool:
-    return not {(one, other), (other, one)}.isdisjoint(scenario.cuts())
+def is_cut(scenario: Scenario, name: str, other: str) -> bool:
+    return not {(name, other), (other, name)}.isdisjoint(scenario.cuts())
 
 
-def expect(seen: Evidence) -> Expectation:
-    scenario = seen.scenario
+def expect(evidence: Evidence) -> Expectation:
+    scenario = evidence.scenario
     if not master_fails(scenario):
         return Expectation(Duty.STAY, "the master is healthy")
     if scenario.fault is Fault.RESTART:
-        return _after_promotion(seen, "the master is back, unless it was replaced")
-    if scenario.fault is Fault.RESTART_READ_ONLY and not seen.recoveries:
+        return _after_promotion(evidence, "the master is back, unless it was replaced")
+    if scenario.fault is Fault.RESTART_READ_ONLY and not evidence.recoveries:
         return Expectation(Duty.MAY_REFUSE, "the master was back, read-only, before a recovery began")
-    if _successor_is_back(seen):
+    if _successor_is_back(evidence):
         return Expectation(
             Duty.MAY_REFUSE, "the new master was back, read-only, before its own recovery began"
         )
-    direct = _survivors(seen, MASTER)
-    eligible = eligible_replicas(seen)
+    direct = _survivors(evidence, MASTER)
+    eligible = eligible_replicas(evidence)
     if not eligible:
         return Expectation(Duty.MAY_REFUSE, "no surviving replica is eligible")
     if all(scenario.condition_of(name) is Condition.DOWNTIMED for name in direct):
         return Expectation(Duty.MAY_REFUSE, "all surviving replicas are downtimed")
-    if seen.before[MASTER].lossless and (unsafe := _unsafe(seen, direct)):
+    if evidence.before[MASTER].lossless and (unsafe := _unsafe(evidence, direct)):
         return unsafe
-    return _after_promotion(seen, f"{', '.join(eligible)} can be promoted safely")
+    return _after_promotion(evidence, f"{', '.join(eligible)} can be promoted safely")
 
 
-def _successor_is_back(seen: Evidence) -> bool:
-    victim = seen.scenario.victim
-    state = seen.unaided.get(victim)
-    was_promoted = any(one.successor == victim for one in seen.recoveries)
-    was_recovered = any(one.failed == victim for one in seen.recoveries)
+def _successor_is_back(evidence: Evidence) -> bool:
+    victim = evidence.scenario.victim
+    state = evidence.unaided.get(victim)
+    was_promoted = any(recovery.successor == victim for recovery in evidence.recoveries)
+    was_recovered = any(recovery.failed == victim for recovery in evidence.recoveries)
     return state is not None and not state.writable and was_promoted and not was_recovered
 
 
-def eligible_replicas(seen: Evidence) -> list[str]:
-    scenario = seen.scenario
+def eligible_replicas(evidence: Evidence) -> list[str]:
+    scenario = evidence.scenario
     return [
         name
-        for name in _survivors(seen, MASTER)
+        for name in _survivors(evidence, MASTER)
         if scenario.condition_of(name) not in _INELIGIBLE and scenario.co_master in ("", name)
     ]
 
 
-def _survivors(seen: Evidence, source: str) -> list[str]:
-    scenario = seen.scenario
+def _survivors(evidence: Evidence, source: str) -> list[str]:
+    scenario = evidence.scenario
     return [
         name
-        for name, state in seen.before.items()
+        for name, state in evidence.before.items()
         if state.source == source and name not in (MASTER, scenario.victim)
     ]
 
 
-def _unsafe(seen: Evidence, direct: list[str]) -> Expectation | None:
-    """An acknowledged write is on ``wait_count`` replicas. It is at risk if as many cannot supply it."""
-    scenario = seen.scenario
-    acknowledging = {name for name, one in seen.before.items() if one.source == MASTER and one.acknowledges}
+def _unsafe(evidence: Evidence, direct: list[str]) -> Expectation | None:
+    """Return an expectation that allows a refusal if acknowledged writes are at risk.
+
+    An acknowledged write is on ``wait_count`` replicas. It is at risk if that many cannot supply it.
+    """
+    scenario = evidence.scenario
+    acknowledging = {
+        name for name, state in evidence.before.items() if state.source == MASTER and state.acknowledges
+    }
     unknown = acknowledging & {scenario.victim}
-    received = {name: seen.unaided[name].received for name in direct if name in seen.unaided}
+    received = {name: evidence.unaided[name].received for name in direct if name in evidence.unaided}
     stuck = {name for name in scenario.names if scenario.condition_of(name) in _CANNOT_HAND_OVER}
-    stuck |= {scenario.closed} - {*eligible_replicas(seen)}  # it cannot hand over, but can be promoted
+    stuck |= {scenario.closed} - {
+        *eligible_replicas(evidence)
+    }  # no replica can fetch from it, but it can be promoted
     usable = [at for name, at in received.items() if name not in stuck]
     ahead = {name for name in acknowledging if received.get(name, 0) > max(usable, default=0)}
     if scenario.fault in RESTARTS and scenario.ahead in acknowledging:  # the others have caught up since
@@ -114,32 +121,47 @@ def _unsafe(seen: Evidence, direct: list[str]) -> Expectation | None:
     return Expectation(Duty.MAY_REFUSE, why, foreseeable=not ahead)
 
 
-def _after_promotion(seen: Evidence, why: str) -> Expectation:
-    scenario = seen.scenario
-    direct = _survivors(seen, MASTER)
+def _after_promotion(evidence: Evidence, why: str) -> Expectation:
+    scenario = evidence.scenario
+    direct = _survivors(evidence, MASTER)
     # A replica that restarted with the master may be back in time to be promoted.
     candidates = [*direct, scenario.victim]
-    promoted = [name for name in candidates if name in seen.unaided and seen.unaided[name].writable]
+    promoted = [name for name in candidates if name in evidence.unaided and evidence.unaided[name].writable]
     if scenario.closed in promoted:
         return Expectation(Duty.PROMOTE, f"{scenario.closed} was promoted, and locks out clients")
-    below = [name for source in promoted for name in _survivors(seen, source)]
+    below = [name for source in promoted for name in _survivors(evidence, source)]
     followers = [
         name
         for name in direct + below
         if name not in promoted and scenario.condition_of(name) not in NOT_APPLYING
     ]
-    if promoted and seen.before[MASTER].lossless and len(followers) < scenario.wait_count:
+    if promoted and evidence.before[MASTER].lossless and len(followers) < scenario.wait_count:
         return Expectation(Duty.PROMOTE, "too few replicas are left to acknowledge")
     return Expectation(Duty.FAIL_OVER, why)
 
 
 def counts_as_master(scenario: Scenario, name: str) -> bool:
-    """Commits on an isolated master reach only the clients on its side, and do not end the outage."""
+    """Return whether commits on this server end the outage.
+
+    Those on an isolated master do not, because only the clients on its side can reach it.
+    """
     return not (master_fails(scenario) and is_cut(scenario, NODE, name))
 
 
-def must_converge(seen: Evidence) -> list[str]:
-    """The running replicas that are not reported lost, nor behind a lost one or a link that stays cut."""
-    excused = seen.reported_lost | {MASTER} | {one.failed for one in seen.recoveries if one.successor}
-    excused |= {name for name in seen.after if seen.master == MASTER and is_cut(seen.scenario, MASTER, name)}
-    return [name for name in seen.after if name != seen.master and excused.isdisjoint(seen.chain(name))]
+def must_converge(evidence: Evidence) -> list[str]:
+    """Return the running replicas that are not reported lost, nor downstream of a lost one or a cut link."""
+    excused = (
+        evidence.reported_lost
+        | {MASTER}
+        | {recovery.failed for recovery in evidence.recoveries if recovery.successor}
+    )
+    excused |= {
+        name
+        for name in evidence.after
+        if evidence.master == MASTER and is_cut(evidence.scenario, MASTER, name)
+    }
+    return [
+        name
+        for name in evidence.after
+        if name != evidence.master and excused.isdisjoint(evidence.chain(name))
+    ]

@@ -16,21 +16,21 @@ _DELAY_SECONDS = 3600
 
 
 class Preparation:
-    def __init__(self, cluster: Cluster, clients: Clients, console: Console, endings: ExitStack) -> None:
+    def __init__(self, cluster: Cluster, clients: Clients, console: Console, cleanup: ExitStack) -> None:
         self._cluster, self._clients, self._console = cluster, clients, console
         self._scenario = cluster.scenario
-        self.lag = endings.enter_context(ExitStack())
+        self.lag = cleanup.enter_context(ExitStack())
         """Closing it lets the lagging replicas catch up."""
-        self._backups = endings.enter_context(ExitStack())
+        self._backups = cleanup.enter_context(ExitStack())
 
     def run(self) -> None:
         scenario, cluster = self._scenario, self._cluster
-        self._some_writes()
+        self._await_writes()
         for event in scenario.history:
             if not event.late:
                 self._play(event)
-                self._some_writes()
-        self._impose_conditions()
+                self._await_writes()
+        self._apply_conditions()
         if scenario.idle:
             self._clients.pause()
         self._console.refresh(cluster.servers)
@@ -41,10 +41,10 @@ class Preparation:
         if (odd := scenario.surroundings.odd) and odd.late:
             cluster.set_global(odd.name, odd.variable, odd.value)
 
-    def _having(self, *conditions: Condition) -> list[str]:
-        return [one.name for one in self._scenario.replicas if one.condition in conditions]
+    def _with_condition(self, *conditions: Condition) -> list[str]:
+        return [replica.name for replica in self._scenario.replicas if replica.condition in conditions]
 
-    def _some_writes(self) -> None:
+    def _await_writes(self) -> None:
         for _ in range(3):
             now = time.monotonic()
             wait_until(lambda now=now: self._clients.committing(now), SETUP_SECONDS, "no client commits")
@@ -53,7 +53,7 @@ class Preparation:
 
     def _play(self, event: Event) -> None:
         cluster, console, name = self._cluster, self._console, event.server
-        replica = next((one for one in self._scenario.replicas if one.name == name), None)
+        replica = next((replica for replica in self._scenario.replicas if replica.name == name), None)
         match event.change:
             case Change.RELOCATE:
                 console.call("relocate", name, replica.source)
@@ -74,7 +74,7 @@ class Preparation:
         if name != cluster.master:
             cluster.wait_connected(name)
         if event.change not in (Change.RELOCATE, Change.TAKEOVER):
-            # No node can know of a change made behind its back before its next poll.
+            # The node cannot know of an external change before its next poll.
             console.refresh([cluster.master if event.change is Change.DURABILITY else name])
         if event.change is Change.RESTART:  # after a slow restart, the node may kill its new dump thread once
             cluster.wait_connected(name)
@@ -89,7 +89,7 @@ class Preparation:
             wait_until(lambda: cluster.state(MASTER).writable, SETUP_SECONDS, "the earlier failover")
             cluster.set_master(MASTER)
             cluster[old].start()
-            wait_until(lambda: all(one.ended for one in console.recoveries()), SETUP_SECONDS)
+            wait_until(lambda: all(recovery.ended for recovery in console.recoveries()), SETUP_SECONDS)
             console.refresh([old])
             output = console.run(f"orchestray -c rejoin -i {cluster[old].key}")
             assert cluster.state(old).source == MASTER, output
@@ -97,22 +97,22 @@ class Preparation:
 
     # Conditions
 
-    def _impose_conditions(self) -> None:
+    def _apply_conditions(self) -> None:
         cluster = self._cluster
         if self._scenario.in_flight == "DDL":
             cluster[cluster.master].execute(bulk_insert(payload_bytes=10))
         with self._clients.quiet():
             cluster.catch_up(cluster.servers)
-            self._break(self._having(Condition.SQL_BROKEN))
+            self._break_sql_threads(self._with_condition(Condition.SQL_BROKEN))
             for replica in self._scenario.replicas:
-                self._impose(replica.name, replica.condition)
-        self._some_writes()
-        for name in self._having(Condition.PURGED):
+                self._apply_condition(replica.name, replica.condition)
+        self._await_writes()
+        for name in self._with_condition(Condition.PURGED):
             self._purge(name)
-        if self._having(*ABSENT) and self._scenario.durability == "lossless":
+        if self._with_condition(*ABSENT) and self._scenario.durability == "lossless":
             time.sleep(_ABSENT_SECONDS)
 
-    def _impose(self, name: str, condition: Condition) -> None:
+    def _apply_condition(self, name: str, condition: Condition) -> None:
         cluster = self._cluster
         if condition in (Condition.DOWNTIMED, Condition.MAINTENANCE):
             self._console.call("begin-downtime", name, then="dba/trial/1h")
@@ -162,9 +162,9 @@ class Preparation:
             statements = ("SET GLOBAL super_read_only = 0", *statements, "SET GLOBAL super_read_only = 1")
         self._cluster[name].execute(*statements)
 
-    def _break(self, names: list[str]) -> None:
+    def _break_sql_threads(self, names: list[str]) -> None:
         cluster = self._cluster
-        direct = {one.name for one in self._scenario.replicas_of(MASTER)}
+        direct = {replica.name for replica in self._scenario.replicas_of(MASTER)}
         for row, name in enumerate(sorted(names, key=direct.__contains__)):  # leaves first
             insert = f"INSERT INTO app.conflict VALUES ({row})"
             self._write_on_replica(name, "SET sql_log_bin = 0", insert)
@@ -187,13 +187,13 @@ class Preparation:
             Condition.LAGGING: (self.lag, f"LOCK TABLES {TABLES[0]} READ, {TABLES[1]} READ"),
             Condition.BACKUP_LOCK: (self._backups, "FLUSH TABLES WITH READ LOCK"),
         }
-        names = self._having(*locks)
+        names = self._with_condition(*locks)
         for name in names:
             holder, statement = locks[self._scenario.condition_of(name)]
             holder.enter_context(self._cluster[name].root()).query(statement)
         if names:
             self._clients.paused = False
-            self._some_writes()
+            self._await_writes()
             if self._scenario.idle:
                 self._clients.pause()
                 self._console.refresh(self._cluster.servers)
@@ -213,7 +213,7 @@ class Preparation:
 
 
 def bulk_insert(*, payload_bytes: int) -> str:
-    """Inserts 2,500 rows. Their ids are negative, unlike those of the clients."""
+    """Return a statement that inserts 2,500 rows. Their ids are negative, unlike those of the clients."""
     numbers = " UNION ALL ".join(f"SELECT {number} AS i" for number in range(1, 51))  # 5.7 has no WITH
     digests = ", ".join(["SHA2(RAND(), 512)"] * (1 + payload_bytes // 128))  # stays large when compressed
     return (

@@ -1,4 +1,4 @@
-"""A program that reads the master's binary log as CDC tools, gh-ost and mysqlbinlog do. It is no server."""
+"""A client that reads the master's binary log as CDC tools, gh-ost and mysqlbinlog do. It is not a server."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ _RECONNECT_SECONDS = 1
 
 
 class BinlogReader:
-    def __init__(self, cluster: Cluster, kind: Reader, endings: ExitStack) -> None:
+    def __init__(self, cluster: Cluster, kind: Reader, cleanup: ExitStack) -> None:
         self._cluster, self._kind, self._account = cluster, kind, Account.named("cdc")
         is_beside = kind is Reader.BESIDE_REPLICA
-        self._host = cluster.hosts["a"] if is_beside else cluster.add_host("reader", endings)
+        self._host = cluster.hosts["a"] if is_beside else cluster.add_host("reader", cleanup)
         self._name = f"cdc-{cluster.folder.name}.invalid" if kind is Reader.CONTAINER else self._host.address
         self._stopped, self._reading = threading.Event(), threading.Event()
         self._error = ""
-        endings.callback(self._stopped.set)
+        cleanup.callback(self._stopped.set)
 
     @property
     def hostnames(self) -> set[str]:

@@ -1,4 +1,4 @@
-"""What the trials of a run share: a network with no route out, one node, and the servers' programs."""
+"""The resources that all trials share: a network with no route out, one node, and server binaries."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ from tests.trials.monitoring import LABEL_QUERY
 from tests.trials.operation_trial import OperationTrial
 from tests.trials.scenario import NODE, Scenario
 from tests.trials.server_settings import needs_keyring, with_local_keyrings
-from tests.trials.topologies.names import Names
+from tests.trials.topologies.names import HostNames
 from tests.trials.topologies.trial import run_topology_walk
 from tests.trials.topologies.walk import TopologyWalk
 from tests.trials.trial import Trial
 from tests.trials.verdict import Verdict
 from tests.trials.walks.site import Site
-from tests.trials.walks.trial import Story, WalkTrial, node_settings
+from tests.trials.walks.trial import WalkLog, WalkTrial, node_settings
 from tests.trials.walks.walk import Walk
 
 _PREFIX = "orchestray_trials-"
@@ -53,22 +53,24 @@ _SETTINGS = {
 
 
 class Rig:
-    """Moves this process into a network namespace, so it must be made before any thread is started."""
+    """Moves this process into a network namespace, so it must be created before any thread is started."""
 
     def __init__(
         self,
-        endings: ExitStack,
+        cleanup: ExitStack,
         flavours: Iterable[str],
         *,
         checkout: Path | None,
         settings: Mapping[str, object],
         versions: Mapping[str, str],
     ) -> None:
-        self._programs = {one: find_server_binary(one, version=versions[one]) for one in set(flavours)}
-        self._network, why_not = endings.enter_context(networked())
+        self._programs = {
+            flavour: find_server_binary(flavour, version=versions[flavour]) for flavour in set(flavours)
+        }
+        self._network, why_not = cleanup.enter_context(networked())
         assert not why_not, why_not
         self._folder = _scratch_folder()
-        endings.callback(shutil.rmtree, self._folder, ignore_errors=True)
+        cleanup.callback(shutil.rmtree, self._folder, ignore_errors=True)
         self._accounts = Accounts.random()
         self._numbers = itertools.count(1)
         self._starting = threading.Lock()
@@ -80,17 +82,17 @@ class Rig:
         self._settings = settings_of(self._accounts.orchestray, HTTPAuthPassword=password) | _SETTINGS
         self._overrides = settings
 
-    def start_shared_node(self, endings: ExitStack, *, is_managed: bool) -> None:
+    def start_shared_node(self, cleanup: ExitStack, *, is_managed: bool) -> None:
         """Start the node that all trials share. A walk has a node of its own."""
         own = managed.settings(copy_hook(self._folder, "t*/*")) if is_managed else {}
         self.node = self._new_node(NODE, {**own, "DetectInstanceAliasQuery": LABEL_QUERY})
-        endings.callback(self.node.destroy)
+        cleanup.callback(self.node.destroy)
         self.node.start()
         wait_until(lambda: self.node.leads, SETUP_SECONDS, lambda: self.node.said)
         give_cpu_share(self.node)
 
-    def prepare_keyrings(self, endings: ExitStack) -> None:
-        folder = endings.enter_context(tempfile.TemporaryDirectory())  # /dev/shm may forbid programs
+    def prepare_keyrings(self, cleanup: ExitStack) -> None:
+        folder = cleanup.enter_context(tempfile.TemporaryDirectory())  # /dev/shm may forbid programs
         self._with_keyrings = with_local_keyrings(self._programs["mysql"], Path(folder))
 
     def _new_node(self, name: str, settings: Mapping[str, object]) -> ChaosNode:
@@ -99,18 +101,18 @@ class Rig:
         return ChaosNode(name, self._network.host(name), self._folder / name, all_settings)
 
     def walk(self, walk: Walk, logs: Path, *, keep: bool) -> Verdict:
-        folder, story = self._folder / f"w{next(self._numbers)}", Story()
+        folder, walk_log = self._folder / f"w{next(self._numbers)}", WalkLog()
         folder.mkdir()
-        site = Site(walk, self._programs[walk.flavour], self._accounts, self._network, folder, story.note)
+        site = Site(walk, self._programs[walk.flavour], self._accounts, self._network, folder, walk_log.note)
         node = self._new_node(site.node_host, node_settings(site))
         try:
-            return WalkTrial(site, node, story).run(self._starting, logs, keep=keep)
+            return WalkTrial(site, node, walk_log).run(self._starting, logs, keep=keep)
         finally:
             self._network.remove_host(site.node_host)
             shutil.rmtree(node.folder, ignore_errors=True)
 
     def prepare_topologies(self) -> None:
-        self._names = Names(self._folder)
+        self._names = HostNames(self._folder)
 
     def topology_walk(self, walk: TopologyWalk, logs: Path, *, keep: bool) -> Verdict:
         return run_topology_walk(
@@ -127,10 +129,10 @@ class Rig:
 
 
 def _scratch_folder() -> Path:
-    """In memory if there is room: dozens of servers that sync to one disk stall each other."""
+    """Create a folder, in memory if it fits: dozens of servers that sync to one disk stall each other."""
     in_memory = _MEMORY.is_dir() and shutil.disk_usage(_MEMORY).free > _MEMORY_NEEDED
     for left in (*_MEMORY.glob(f"{_PREFIX}*-*"), *Path("/tmp").glob(f"{_PREFIX}*-*")):
         pid = left.name.split("-")[1]
-        if pid.isdigit() and not Path("/proc", pid).exists():  # of a run that was killed
+        if pid.isdigit() and not Path("/proc", pid).exists():  # left by a run that was killed
             shutil.rmtree(left, ignore_errors=True)
     return Path(tempfile.mkdtemp(prefix=f"{_PREFIX}{os.getpid()}-", dir=_MEMORY if in_memory else "/tmp"))

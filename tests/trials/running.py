@@ -22,10 +22,10 @@ RUN_SECONDS = 600
 
 
 def run_trials(scenarios: Iterable[Scenario | Walk], folder: Path, *options: str) -> dict[str, Verdict]:
-    """The verdicts by scenario name. ``options`` are those of ``scripts/trials``."""
+    """Run the trials and return their verdicts by name. ``options`` are those of ``scripts/trials``."""
     if reason := why_none():
         pytest.skip(reason)
-    files = {folder / f"{one.name}.json": one for one in scenarios}
+    files = {folder / f"{scenario.name}.json": scenario for scenario in scenarios}
     for file, scenario in files.items():
         file.write_text(json.dumps(asdict(scenario)))
     command = [sys.executable, "-m", "tests.trials", *files, "--logs", folder, *options]
@@ -33,5 +33,5 @@ def run_trials(scenarios: Iterable[Scenario | Walk], folder: Path, *options: str
     verdicts = TypeAdapter(dict[str, Verdict]).validate_json((folder / "verdicts.json").read_bytes())
     for log in folder.glob("*/walk.log"):  # kept for failed walks, which may not fail again
         sys.stdout.write(log.read_text()[-12_000:])
-    assert (done.returncode == 0) == all(one.passed for one in verdicts.values())
+    assert (done.returncode == 0) == all(verdict.passed for verdict in verdicts.values())
     return verdicts

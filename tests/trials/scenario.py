@@ -1,7 +1,8 @@
-"""A trial as a value: the cluster, its history and the fault. ``scenario_of(seed)`` draws one.
+"""Describes a trial: the cluster, its history and the fault. ``scenario_of(seed)`` draws one.
 
-Pure, so that the trials on real servers and the simulation share it. A scenario describes the cluster as it
-is at the fault. Its history says how it got there, and ``initial()`` is the cluster before that history.
+This module is pure, so that the trials on real servers and the simulation can share it. A scenario describes
+the cluster at the time of the fault. Its history says how it got there, and ``initial()`` returns the cluster
+before that history.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ Durability = Literal["async", "timeout", "lossless"]
 class Condition(str, Enum):
     HEALTHY = "healthy"
     DOWN = "down"  # shut down long enough before the fault to count as absent
-    MAINTENANCE = "maintenance"  # downtimed, then as DOWN
+    MAINTENANCE = "maintenance"  # downtimed, then shut down like DOWN
     DOWNTIMED = "downtimed"
     DELAYED = "delayed"
     LAGGING = "lagging"  # its applier is blocked until shortly after the fault
@@ -48,7 +49,7 @@ class Change(str, Enum):
     RELOCATE = "relocate"  # ``server`` replicated from ``before``
     TAKEOVER = "takeover"  # ``server`` was the master
     FAILOVER = "failover"  # ``server`` was the master, was killed, and rejoined
-    RESTART = "restart"  # of the replica ``server``
+    RESTART = "restart"  # the replica ``server`` was restarted
     DURABILITY = "durability"  # it was ``before``, and was changed at run time
     ACKNOWLEDGING = "acknowledging"  # replica-side semi-sync of ``server`` was switched at run time
 
@@ -69,7 +70,7 @@ class Fault(str, Enum):
 
 
 DEATHS = frozenset({Fault.KILL, Fault.HOST_LOST, Fault.HANG, Fault.ISOLATED})
-"""Faults that take away the master for good, and no other server."""
+"""Faults that take away the master permanently, and no other server."""
 RESTARTS = frozenset({Fault.RESTART, Fault.RESTART_READ_ONLY})
 _VICTIM_LOST = frozenset({Fault.CUT_FROM_NODE_AND_VICTIM, Fault.CUT_FROM_VICTIM, Fault.VICTIM_KILLED})
 _PROMOTIONS = frozenset({Change.TAKEOVER, Change.FAILOVER})
@@ -90,12 +91,12 @@ class Event:
     server: str = MASTER
     before: str = ""
     late: bool = False
-    """Right before the fault; otherwise before the replicas get their conditions."""
+    """The event happens right before the fault, instead of before the replicas get their conditions."""
 
 
 @dataclass(frozen=True, slots=True)
 class SecondFailure:
-    """Of the victim: together with the master, or as soon as the recovery has touched it."""
+    """A failure of the victim, either together with the master or as soon as the recovery has changed it."""
 
     kind: Literal["killed", "host lost", "restarts"]
     together: bool = False
@@ -124,7 +125,7 @@ class OddReplica:
     variable: str
     value: str
     late: bool = False
-    """Set right before the fault, and not polled; otherwise from the start."""
+    """The variable is set right before the fault and not polled, instead of being set from the start."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -168,7 +169,7 @@ class Scenario:
     co_master: str = ""
     """The read-only replica from which the master replicates."""
     order: tuple[str, ...] = ()
-    """All servers, as their host names sort. By default the master is first."""
+    """All servers, in the sort order of their host names. By default the master is first."""
     wait_count: int = 1
     relay_log_recovery: bool = False
     performance_schema: bool = False
@@ -188,12 +189,12 @@ class Scenario:
     operation: tuple[str, ...] = ()
     """A command and its servers. It is requested in place of the fault."""
     policy: str = ""
-    """Of a self-healing cluster: ``DurabilityPolicy`` and ``OnLastReplicaLost``, with a dot between them."""
+    """For a managed cluster, ``DurabilityPolicy`` and ``OnLastReplicaLost``, joined by a dot."""
     surroundings: Surroundings = Surroundings()
 
     @property
     def closed(self) -> str:
-        """The replica that locks out clients and other replicas, if any."""
+        """The replica that locks out clients and other replicas with ``offline_mode``, if any."""
         odd = self.surroundings.odd
         return odd.name if odd and odd.effect is Effect.CLOSED else ""
 
@@ -204,16 +205,18 @@ class Scenario:
 
     @property
     def names(self) -> tuple[str, ...]:
-        return self.order or (MASTER, *(one.name for one in self.replicas))
+        return self.order or (MASTER, *(replica.name for replica in self.replicas))
 
     def condition_of(self, name: str) -> Condition:
-        return next((one.condition for one in self.replicas if one.name == name), Condition.HEALTHY)
+        return next(
+            (replica.condition for replica in self.replicas if replica.name == name), Condition.HEALTHY
+        )
 
     def replicas_of(self, name: str) -> list[Replica]:
-        return [one for one in self.replicas if one.source == name]
+        return [replica for replica in self.replicas if replica.source == name]
 
     def cuts(self) -> list[tuple[str, str]]:
-        """The pairs (from, to) of hosts between which the fault drops packets."""
+        """Return the pairs (from, to) of hosts between which the fault drops packets."""
         near = [MASTER, self.victim] if self.fault is Fault.ISOLATED_WITH_VICTIM else [MASTER]
         rest = [name for name in (NODE, *self.names) if name not in near]
         far = {
@@ -224,15 +227,15 @@ class Scenario:
             Fault.CUT_FROM_NODE_AND_VICTIM: [NODE, self.victim],
             Fault.CUT_FROM_VICTIM: [self.victim],
         }.get(self.fault, [])
-        outgoing = [(one, other) for one in near for other in far]
-        incoming = [(other, one) for one, other in outgoing]
+        outgoing = [(sender, other) for sender in near for other in far]
+        incoming = [(other, sender) for sender, other in outgoing]
         return {"both": outgoing + incoming, "outgoing": outgoing, "incoming": incoming}[self.direction]
 
     def initial(self) -> Layout:
-        """The cluster before its history."""
+        """Return the cluster as it was before its history."""
         master, durability = MASTER, str(self.durability)
-        sources = {one.name: one.source for one in self.replicas}
-        acknowledging = {MASTER, *(one.name for one in self.replicas if one.acknowledges)}
+        sources = {replica.name: replica.source for replica in self.replicas}
+        acknowledging = {MASTER, *(replica.name for replica in self.replicas if replica.acknowledges)}
         for event in reversed(self.history):
             if event.change is Change.RELOCATE:
                 sources[event.server] = event.before
@@ -256,9 +259,11 @@ class Scenario:
     def _phrases(self) -> Iterator[str]:
         yield f"{self.flavour} {self.policy or self.durability}"
         yield f"wait count {self.wait_count}" * (self.wait_count > 1)
-        for one in self.replicas:
-            link = "<>" if one.name == self.co_master else ">"
-            yield f"{one.source}{link}{one.name} {one.condition.value}" + ", no ack" * (not one.acknowledges)
+        for replica in self.replicas:
+            link = "<>" if replica.name == self.co_master else ">"
+            yield f"{replica.source}{link}{replica.name} {replica.condition.value}" + ", no ack" * (
+                not replica.acknowledges
+            )
         yield from self.surroundings.phrases()
         for event in self.history:
             before = event.before and f" from {event.before}"
@@ -334,11 +339,15 @@ def _with_cluster(rng: random.Random, outline: Scenario) -> Scenario:
     all_acknowledge = rng.random() < 0.5
     replicas: list[Replica] = []
     for name in "abcde"[: weighted(rng, {1: 3, 2: 6, 3: 6, 4: 3, 5: 2})]:
-        sources = [one.name for one in replicas if one.source == MASTER and one.condition not in ABSENT]
+        sources = [
+            replica.name
+            for replica in replicas
+            if replica.source == MASTER and replica.condition not in ABSENT
+        ]
         source = rng.choice(sources) if sources and shape != "flat" and rng.random() < 0.45 else MASTER
         condition = weighted(rng, _CONDITIONS if replicas else _CONDITIONS_OF_A)
         replicas.append(Replica(name, condition, source, all_acknowledge or rng.random() < 0.5))
-    names = [MASTER, *(one.name for one in replicas)]
+    names = [MASTER, *(replica.name for replica in replicas)]
     may_wait_for_two = outline.flavour == "mysql" and outline.durability != "async" and len(replicas) > 2
     return replace(
         outline,
@@ -350,7 +359,7 @@ def _with_cluster(rng: random.Random, outline: Scenario) -> Scenario:
 
 
 def _with_fault(rng: random.Random, drawn: Scenario) -> Scenario:
-    running = [one.name for one in drawn.replicas_of(MASTER) if one.condition not in ABSENT]
+    running = [replica.name for replica in drawn.replicas_of(MASTER) if replica.condition not in ABSENT]
     victim = rng.choice(running[1:] or running)
     if drawn.fault in _VICTIM_LOST or drawn.fault is Fault.ISOLATED_WITH_VICTIM:
         drawn = replace(drawn, victim=victim)
@@ -366,22 +375,22 @@ def _with_fault(rng: random.Random, drawn: Scenario) -> Scenario:
 
 def _event(rng: random.Random, drawn: Scenario, change: Change, *, late: bool) -> Event:
     if change is Change.DURABILITY:
-        before = rng.choice([one for one in _DURABILITIES if one != drawn.durability])
+        before = rng.choice([durability for durability in _DURABILITIES if durability != drawn.durability])
         return Event(change, MASTER, before, late)
     source = rng.choice(drawn.names) if change is Change.RELOCATE else ""
     return Event(change, rng.choice(drawn.replicas).name, source, late)
 
 
 def _is_feasible(drawn: Scenario) -> bool:
-    """The history can be played, and the master can commit until it fails."""
+    """Return whether the history can be played, and the master can commit until it fails."""
     unsteady = {event.server for event in drawn.history if event.change is not Change.RESTART}
     if drawn.fault in _VICTIM_LOST:
         unsteady.add(drawn.victim)
     steady = [
-        one
-        for one in drawn.replicas_of(MASTER)
-        if one.acknowledges and one.name not in unsteady
-        if one.condition not in ABSENT | {Condition.BACKUP_LOCK}
+        replica
+        for replica in drawn.replicas_of(MASTER)
+        if replica.acknowledges and replica.name not in unsteady
+        if replica.condition not in ABSENT | {Condition.BACKUP_LOCK}
     ]
     return (
         drawn.victim != "a"
@@ -394,7 +403,7 @@ def _can_happen(drawn: Scenario, event: Event) -> bool:
     if event.change is Change.DURABILITY:
         return True
     involved = [event.server]
-    source = next(one.source for one in drawn.replicas if one.name == event.server)
+    source = next(replica.source for replica in drawn.replicas if replica.name == event.server)
     is_leaf = not drawn.replicas_of(event.server) and event.server != drawn.co_master
     possible = is_leaf or event.change is Change.ACKNOWLEDGING
     if event.change is Change.RELOCATE:
@@ -402,7 +411,7 @@ def _can_happen(drawn: Scenario, event: Event) -> bool:
         involved += [
             source,
             event.before,
-            *(one.source for one in drawn.replicas if one.name == event.before),
+            *(replica.source for replica in drawn.replicas if replica.name == event.before),
         ]
     elif event.change in _PROMOTIONS:
         possible &= source == MASTER and not drawn.co_master

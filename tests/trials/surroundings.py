@@ -1,4 +1,4 @@
-"""Draws the settings and neighbours of a trial's servers. Pure.
+"""Draws the settings and neighbours of a trial's servers. This module is pure.
 
 They have their own random stream, so they do not affect the cluster, history and fault of a seed.
 """
@@ -43,13 +43,13 @@ def with_surroundings(drawn: Scenario) -> Scenario:
 def _odd_replica(rng: random.Random, drawn: Scenario) -> OddReplica | None:
     can_close = drawn.flavour == "mysql"  # MariaDB has no offline_mode
     effect = weighted(rng, {Effect.CLOSED: 3 * can_close, Effect.WEAKER: 2, Effect.DIFFERENT: 1})
-    excluded = {one.server for one in drawn.history if one.change in (Change.TAKEOVER, Change.FAILOVER)}
+    excluded = {event.server for event in drawn.history if event.change in (Change.TAKEOVER, Change.FAILOVER)}
     if effect is Effect.CLOSED:  # it would lock out its own replicas
-        excluded |= {*drawn.initial().sources.values(), *(one.source for one in drawn.replicas)}
+        excluded |= {*drawn.initial().sources.values(), *(replica.source for replica in drawn.replicas)}
     weights = {
-        one.name: 4 if one.source == MASTER else 1
-        for one in drawn.replicas
-        if one.name not in excluded and one.condition not in ABSENT
+        replica.name: 4 if replica.source == MASTER else 1
+        for replica in drawn.replicas
+        if replica.name not in excluded and replica.condition not in ABSENT
     }
     if not weights:
         return None

@@ -1,4 +1,6 @@
-"""The node and the only semi-sync replica lose the master, and a local replica keeps its commits going."""
+"""The master is cut off from the node and its only semi-sync replica, but a local replica keeps it
+committing.
+"""
 
 from dataclasses import replace
 
@@ -23,4 +25,4 @@ def test_commits_continue_if_the_semi_sync_replica_receives_nothing(tmp_path):
     verdicts = run_trials(scenarios, tmp_path, "--managed", "--jobs=3")
 
     assert drawn.policy == "cross-zone.continue"
-    assert {name: one for name, one in verdicts.items() if not one.passed} == {}
+    assert {name: verdict for name, verdict in verdicts.items() if not verdict.passed} == {}

@@ -21,18 +21,25 @@ pytestmark = [
 def on_both_flavours(fault: Fault, victim: str = "") -> list[Scenario]:
     replicas = tuple(map(Replica, "abc"))
     return [
-        Scenario(name=one, flavour=one, durability="lossless", replicas=replicas, fault=fault, victim=victim)
-        for one in ("mysql", "mariadb")
+        Scenario(
+            name=flavour,
+            flavour=flavour,
+            durability="lossless",
+            replicas=replicas,
+            fault=fault,
+            victim=victim,
+        )
+        for flavour in ("mysql", "mariadb")
     ]
 
 
-def test_recovery_disabled(tmp_path: Path) -> None:
+def test_judge_reports_a_liveness_violation_if_recovery_is_disabled(tmp_path: Path) -> None:
     verdicts = run_trials(on_both_flavours(Fault.KILL), tmp_path, "--set=RecoverMasterClusterFilters=[]")
     for verdict in verdicts.values():
-        assert "liveness" in {one.rule for one in verdict.violations}, verdict
+        assert "liveness" in {violation.rule for violation in verdict.violations}, verdict
 
 
-def test_rule_3_removed(tmp_path: Path) -> None:
+def test_judge_reports_lost_writes_if_the_acknowledged_writes_check_is_removed(tmp_path: Path) -> None:
     mutant = tmp_path / "mutant"
     for package in ("actors", "api", "orchestray", "services"):
         shutil.copytree(ROOT / package, mutant / package)
@@ -45,6 +52,6 @@ def test_rule_3_removed(tmp_path: Path) -> None:
     verdicts = run_trials(on_both_flavours(Fault.ISOLATED_WITH_VICTIM, "c"), tmp_path, f"--checkout={mutant}")
 
     for verdict in verdicts.values():
-        unsafe = " ".join(one.text for one in verdict.violations if one.rule == "safety")
+        unsafe = " ".join(violation.text for violation in verdict.violations if violation.rule == "safety")
         assert "overlapping periods" in unsafe, verdict
         assert "lacks" in unsafe, verdict

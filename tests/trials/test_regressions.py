@@ -1,4 +1,4 @@
-"""Hand-written trials for faults that lost writes or left a cluster without a master."""
+"""Hand-written trials for faults that risk losing writes or leaving a cluster without a master."""
 
 from __future__ import annotations
 
@@ -55,10 +55,12 @@ CASES = {
 def verdicts(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, mariadbd: Mysqld
 ) -> dict[str, Verdict]:
-    scenarios = [replace(one, flavour=request.param) for one in CASES]
+    scenarios = [replace(scenario, flavour=request.param) for scenario in CASES]
     return run_trials(scenarios, tmp_path_factory.mktemp(request.param), "--jobs=3", "--keep")
 
 
-@pytest.mark.parametrize("scenario", CASES, ids=lambda one: one.name)
-def test_case(scenario: Scenario, verdicts: dict[str, Verdict]) -> None:
+@pytest.mark.parametrize("scenario", CASES, ids=lambda scenario: scenario.name)
+def test_hand_written_scenario_has_the_expected_outcome(
+    scenario: Scenario, verdicts: dict[str, Verdict]
+) -> None:
     assert verdicts[scenario.name].outcome in CASES[scenario], verdicts[scenario.name]

@@ -1,4 +1,4 @@
-"""Fixed seeds of ``scripts/trials``, chosen to cover both flavours and each kind of duty."""
+"""Fixed seeds of ``scripts/trials``, chosen to cover both flavours and each kind of required outcome."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.trials.walks.walk import walk_of
 
 SEEDS = (20, 25, 6, 9, 33, 22, 16, 28, 31, 34)  # the slowest first
 WALKS = (387, 63, 386, 338, 70)  # short ones with many kinds of event, the slowest first
-SURROUNDED = {  # by option of scripts/trials
+SEEDS_WITH_SURROUNDINGS = {  # by option of scripts/trials
     "": (253, 315, 35, 5, 213, 45, 4, 52, 5451799, 5451834),
     "--operations": (5, 7, 50, 59, 143, 3231478),
     "--managed": (213, 4, 5, 37),
@@ -25,23 +25,23 @@ SURROUNDED = {  # by option of scripts/trials
 @pytest.mark.alone
 @pytest.mark.timeout(RUN_SECONDS)
 @pytest.mark.usefixtures("mariadbd")
-def test_planned_operations(tmp_path: Path) -> None:
+def test_planned_operation_trials_pass(tmp_path: Path) -> None:
     verdicts = run_trials(map(scenario_of, (*range(1, 12), 32, 46, 53, 61, 81)), tmp_path, "--operations")
 
-    assert {seed: one for seed, one in verdicts.items() if not one.passed} == {}
-    assert {one.outcome for one in verdicts.values()} == {Outcome.DONE, Outcome.DECLINED}
+    assert {seed: verdict for seed, verdict in verdicts.items() if not verdict.passed} == {}
+    assert {verdict.outcome for verdict in verdicts.values()} == {Outcome.DONE, Outcome.DECLINED}
 
 
 @pytest.mark.long
 @pytest.mark.alone
 @pytest.mark.timeout(RUN_SECONDS)
 @pytest.mark.usefixtures("mariadbd")
-def test_managed_clusters(tmp_path: Path) -> None:
+def test_managed_cluster_trials_pass(tmp_path: Path) -> None:
     verdicts = run_trials(
         map(scenario_of, (*range(1, 11), 30, 73, 85, 81011, 2935735, 3420045)), tmp_path, "--managed"
     )
 
-    assert {seed: one for seed, one in verdicts.items() if not one.passed} == {}
+    assert {seed: verdict for seed, verdict in verdicts.items() if not verdict.passed} == {}
 
 
 @pytest.mark.long
@@ -51,17 +51,17 @@ def test_managed_clusters(tmp_path: Path) -> None:
 def test_a_failover_predicts_correctly_whether_writes_will_hang(tmp_path: Path) -> None:
     verdicts = run_trials(map(scenario_of, (70023, 70034, 70053, 70057)), tmp_path)
 
-    assert {seed: one for seed, one in verdicts.items() if not one.passed} == {}
+    assert {seed: verdict for seed, verdict in verdicts.items() if not verdict.passed} == {}
 
 
 @pytest.mark.alone
 @pytest.mark.timeout(RUN_SECONDS)
 @pytest.mark.usefixtures("mariadbd")
 @pytest.mark.long
-def test_fixed_seeds(tmp_path: Path) -> None:
+def test_failover_trials_pass(tmp_path: Path) -> None:
     verdicts = run_trials(map(scenario_of, SEEDS), tmp_path)
-    assert {seed: one for seed, one in verdicts.items() if not one.passed} == {}
-    assert {one.outcome for one in verdicts.values()} >= {
+    assert {seed: verdict for seed, verdict in verdicts.items() if not verdict.passed} == {}
+    assert {verdict.outcome for verdict in verdicts.values()} >= {
         Outcome.FAILED_OVER,
         Outcome.REFUSED,
         Outcome.STAYED,
@@ -72,19 +72,19 @@ def test_fixed_seeds(tmp_path: Path) -> None:
 @pytest.mark.alone
 @pytest.mark.timeout(RUN_SECONDS)
 @pytest.mark.usefixtures("mariadbd")
-@pytest.mark.parametrize("mode", SURROUNDED)
-def test_server_settings_and_neighbours(tmp_path: Path, mode: str) -> None:
-    scenarios = [with_surroundings(scenario_of(seed)) for seed in SURROUNDED[mode]]
+@pytest.mark.parametrize("mode", SEEDS_WITH_SURROUNDINGS)
+def test_trials_pass_with_unusual_server_settings_and_binlog_readers(tmp_path: Path, mode: str) -> None:
+    scenarios = [with_surroundings(scenario_of(seed)) for seed in SEEDS_WITH_SURROUNDINGS[mode]]
 
     verdicts = run_trials(scenarios, tmp_path, *mode.split())
 
-    assert {seed: one for seed, one in verdicts.items() if not one.passed} == {}
+    assert {seed: verdict for seed, verdict in verdicts.items() if not verdict.passed} == {}
 
 
 @pytest.mark.alone
 @pytest.mark.timeout(RUN_SECONDS)
 @pytest.mark.usefixtures("mariadbd")
-def test_fixed_walks(tmp_path: Path) -> None:
+def test_walks_of_faults_and_dba_actions_pass(tmp_path: Path) -> None:
     verdicts = run_trials(map(walk_of, WALKS), tmp_path, "--walk")
 
-    assert {seed: one for seed, one in verdicts.items() if not one.passed} == {}
+    assert {seed: verdict for seed, verdict in verdicts.items() if not verdict.passed} == {}

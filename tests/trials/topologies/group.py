@@ -12,14 +12,14 @@ from tests.trials.topologies.walk import has_two_writers
 class GroupSite(WatchedGroup):
     commands = ()
 
-    def __init__(self, walk, program, endings, note):
-        super().__init__(walk.topology, program, endings)
+    def __init__(self, walk, program, cleanup, note):
+        super().__init__(walk.topology, program, cleanup)
         self._note, self.servers = note, [*self.group.servers, self.replica]
         self.replica.options["read-only"] = "ON"
         master = self.master()
         master.execute("CREATE DATABASE app", "CREATE TABLE app.written (id BIGINT PRIMARY KEY, port INT)")
         self._writers = Writers(self.group.servers, master.account, None, pause=0.2, timeout=8)
-        endings.callback(self._writers.stop)
+        cleanup.callback(self._writers.stop)
 
     def _await_replication(self):
         self.write_and_await(f"marker_{time.time_ns()}")
@@ -32,10 +32,10 @@ class GroupSite(WatchedGroup):
         assert len(self.node.api("cluster/shop")) == len(self.servers)
 
     def _await_group_without(self, server):
-        others = [one for one in self.group.servers if one is not server]
-        self.until(lambda: all(self.group.members_seen_by(one) == len(others) for one in others))
+        others = [other for other in self.group.servers if other is not server]
+        self.until(lambda: all(self.group.members_seen_by(other) == len(others) for other in others))
         # An isolated Galera node calls itself a member for a moment longer than the others do.
-        self.until(lambda: self.master_port() in [one.port for one in others])
+        self.until(lambda: self.master_port() in [other.port for other in others])
         self._await_replication()
 
     def _kill(self, server):

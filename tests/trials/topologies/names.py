@@ -9,7 +9,7 @@ from pathlib import Path
 _CLONE_NEWNS = 0x20000
 
 
-class Names:
+class HostNames:
     """Moves this process into a mount namespace, so it must be created before any thread is started."""
 
     def __init__(self, folder):

@@ -19,18 +19,18 @@ _OUTAGE_SECONDS = 5
 
 
 class ReplicatedSite:
-    def __init__(self, walk, program, names, endings, note):
+    def __init__(self, walk, program, names, cleanup, note):
         self._names, self._note = names, note
         self._is_standby, self._source, self._feeding = walk.topology == "standby", None, ExitStack()
         self.commands = []
         if walk.topology == "named hosts":
-            cluster, settings = endings.enter_context(healing(program)), {"InstancePollSeconds": 1}
+            cluster, settings = cleanup.enter_context(healing(program)), {"InstancePollSeconds": 1}
         else:
-            cluster, self._source = endings.enter_context(with_external_source(program, channel=walk.channel))
+            cluster, self._source = cleanup.enter_context(with_external_source(program, channel=walk.channel))
             settings = self._source.settings
         self._cluster, self.servers = cluster, cluster.servers
         self._use_names(walk.name)
-        endings.callback(self._feeding.close)
+        cleanup.callback(self._feeding.close)
         self._feed()
         self.node = cluster.watch(
             **settings, MySQLHostnameResolveMethod="none", ProbeActorsMax=1, RecoveryRetryMaxSeconds=4
@@ -66,7 +66,7 @@ class ReplicatedSite:
     def _is_healed(self):
         cluster = self._cluster
         masters = list(filter(self._acts_as_master, self.servers))
-        if len(masters) != 1 or any(one["State"] == "running" for one in cluster.operations()):
+        if len(masters) != 1 or any(operation["State"] == "running" for operation in cluster.operations()):
             return False
         replicas = set(self.servers) - set(masters)
         if self._source and (not self._is_fed(masters[0]) or any(map(self._source.status_on, replicas))):
@@ -79,13 +79,13 @@ class ReplicatedSite:
             and (self._is_standby or (is_protected and cluster.acknowledging() == replicas))
         )
 
-    def _with_advice(self, condition):
+    def _wait_with_advice(self, condition):
         """Wait for the condition, and run the commands that findings name if the node makes no progress."""
         due = time.monotonic() + _ADVICE_SECONDS
 
         def is_met():
             nonlocal due
-            if any(one["State"] == "running" for one in self._cluster.operations()):
+            if any(operation["State"] == "running" for operation in self._cluster.operations()):
                 due = time.monotonic() + _ADVICE_SECONDS
             if time.monotonic() > due:
                 self._follow_advice()
@@ -101,10 +101,10 @@ class ReplicatedSite:
                 self._note(f"finding: {reason}")
                 for command in named_commands(reason):
                     self.commands.append(command)
-                    if self._order(*command.split()[2:]):
+                    if self._run_client(*command.split()[2:]):
                         return
 
-    def _order(self, *words):
+    def _run_client(self, *words):
         done = self._cluster.client(*words)
         self._note(f"$ {' '.join(map(str, words))}: {done.stderr or 'ok'}")
         return done.returncode == 0
@@ -113,12 +113,15 @@ class ReplicatedSite:
         def followed_master():
             running = self._cluster.running
             sources = set(map(self._cluster.source_of, running))
-            return next((one for one in running if one.port in sources and self._acts_as_master(one)), None)
+            return next(
+                (server for server in running if server.port in sources and self._acts_as_master(server)),
+                None,
+            )
 
-        return self._with_advice(followed_master)
+        return self._wait_with_advice(followed_master)
 
     def heal(self):
-        self._with_advice(self._is_healed)
+        self._wait_with_advice(self._is_healed)
         if self._is_standby:
             assert not self._cluster.writers.acknowledged, "the standby cluster acknowledged writes"
         else:
@@ -146,7 +149,7 @@ class ReplicatedSite:
     def _replica_of(self, master):
         cluster = self._cluster
         return cluster.until(
-            lambda: [one for one in cluster.running if cluster.source_of(one) == master.port]
+            lambda: [server for server in cluster.running if cluster.source_of(server) == master.port]
         )[0]
 
     def kill_replica(self):
@@ -154,7 +157,9 @@ class ReplicatedSite:
 
     def take_over(self):
         master = self._master()
-        self._order("graceful-master-takeover-auto", "-i", master.key, "-d", self._replica_of(master).key)
+        self._run_client(
+            "graceful-master-takeover-auto", "-i", master.key, "-d", self._replica_of(master).key
+        )
 
     def restart_node(self):
         self.heal()  # stopping the node would also end a rebuild hook, which other walks cover
@@ -202,7 +207,7 @@ class ReplicatedSite:
     def promote_standby(self):
         self.heal()
         master = self._master()
-        assert not self._order("promote-standby", "-i", master.key), "promoted beside a writable source"
+        assert not self._run_client("promote-standby", "-i", master.key), "promoted beside a writable source"
         self._check_source()
         self._source.server.execute("SET GLOBAL read_only = 1")
         run(self._cluster, "promote-standby", "-i", master.key)

@@ -10,39 +10,39 @@ from tests.trials.topologies.group import GroupSite
 from tests.trials.topologies.replicated import ReplicatedSite
 from tests.trials.topologies.walk import GROUPS
 from tests.trials.verdict import Outcome, Verdict, Violation
-from tests.trials.walks.trial import Story
+from tests.trials.walks.trial import WalkLog
 
 
 def run_topology_walk(walk, program, names, starting, logs, *, keep):
-    story = Story()
-    with ExitStack() as endings:
+    walk_log = WalkLog()
+    with ExitStack() as cleanup:
         try:
             with starting:
                 if walk.topology in GROUPS:
-                    site = GroupSite(walk, program, endings, story.note)
+                    site = GroupSite(walk, program, cleanup, walk_log.note)
                 else:
-                    site = ReplicatedSite(walk, program, names, endings, story.note)
+                    site = ReplicatedSite(walk, program, names, cleanup, walk_log.note)
         except Exception:
             return Verdict(Outcome.SETUP_ERROR, traceback.format_exc())
-        verdict = _play(walk, site, story)
+        verdict = _play(walk, site, walk_log)
         if keep or not verdict.passed:
             logs.mkdir(parents=True, exist_ok=True)
-            (logs / "walk.log").write_text("\n".join([str(walk), *story.lines, site.node.said]))
+            (logs / "walk.log").write_text("\n".join([str(walk), *walk_log.lines, site.node.said]))
             (logs / "scenario.json").write_text(json.dumps(asdict(walk), indent=1))
             for server in site.servers:
                 (logs / f"{server.port}.err").write_text(server.log_tail(1000))
         return verdict
 
 
-def _play(walk, site, story):
+def _play(walk, site, walk_log):
     for event, heals in (("heal", False), *walk.steps, ("heal", False), ("check", False)):
-        story.note(f"EVENT {event}")
+        walk_log.note(f"EVENT {event}")
         give_cpu_share(site.node)
         try:
             getattr(site, event)()
             if heals:
                 site.heal()
         except Exception as error:
-            story.note("".join(traceback.format_tb(error.__traceback__)))
+            walk_log.note("".join(traceback.format_tb(error.__traceback__)))
             return Verdict(Outcome.VIOLATION, "", (Violation(event, repr(error)[:300]),))
     return Verdict(Outcome.COMMANDED if site.commands else Outcome.RECOVERED, "")

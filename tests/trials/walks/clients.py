@@ -21,7 +21,7 @@ class WalkClients(Clients):
         self.avoided: set[str] = set()
         """The replicas that the DBA has left writable. An application does not write to those."""
         self.barred: set[str] = set()
-        """The servers that are being installed, and strangers."""
+        """The servers that are being installed, and unrelated servers at a member's address."""
         self._writes_unlogged = writes_unlogged
         self._confirmed: dict[str, int | None] = {}
 
@@ -52,11 +52,11 @@ class WalkClients(Clients):
 
     def _count_confirmed(self, connection: pymysql.Connection) -> int | None:
         """Return the number of commits that replicas acknowledged, or None unless semi-sync is lossless."""
-        worded = self._cluster.dialect
+        to_dialect = self._cluster.dialect
         with connection.cursor() as cursor:
-            cursor.execute(worded("SELECT @@global.rpl_semi_sync_source_timeout"))
+            cursor.execute(to_dialect("SELECT @@global.rpl_semi_sync_source_timeout"))
             timeout = cursor.fetchone()[0]
-            cursor.execute(worded("SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_source_%'"))
+            cursor.execute(to_dialect("SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_source_%'"))
             status = dict(cursor.fetchall())
-        is_lossless = timeout >= NO_TIMEOUT and status[worded("Rpl_semi_sync_source_status")] == "ON"
-        return int(status[worded("Rpl_semi_sync_source_yes_tx")]) if is_lossless else None
+        is_lossless = timeout >= NO_TIMEOUT and status[to_dialect("Rpl_semi_sync_source_status")] == "ON"
+        return int(status[to_dialect("Rpl_semi_sync_source_yes_tx")]) if is_lossless else None

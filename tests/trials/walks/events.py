@@ -1,4 +1,4 @@
-"""Plays the events of a walk. The DBA acts on the true state, and gives up what that does not allow."""
+"""Plays the events of a walk. The DBA knows the true state, and skips any event that it does not allow."""
 
 from __future__ import annotations
 
@@ -32,11 +32,11 @@ class Events:
     def __init__(self, site: Site, operator: Operator) -> None:
         self._site, self._operator, self._observer = site, operator, site.observer
         self._number = 0
-        self._undoing: list[tuple[int, Callable[[], object]]] = []
+        self._pending_undos: list[tuple[int, Callable[[], object]]] = []
 
     @property
     def has_lasting_effects(self) -> bool:
-        return bool(self._undoing)
+        return bool(self._pending_undos)
 
     def play(self, step: Step, repair: Callable[[], None]) -> bool:
         """Return whether the event happened. If it lacks a server, ``repair`` is called for a second try."""
@@ -70,8 +70,8 @@ class Events:
 
     def undo(self, *, everything: bool = False) -> bool:
         """End the effects that have lasted long enough, and return whether there were any."""
-        due = [one for one in self._undoing if everything or one[0] <= self._number]
-        self._undoing = [one for one in self._undoing if one not in due]
+        due = [entry for entry in self._pending_undos if everything or entry[0] <= self._number]
+        self._pending_undos = [entry for entry in self._pending_undos if entry not in due]
         for _, action in due:
             self.attempt(action)
         return bool(due)
@@ -84,8 +84,8 @@ class Events:
             return False
         return True
 
-    def _later(self, step: Step, action: Callable[..., object], *arguments: object) -> None:
-        self._undoing.append((self._number + step.lasts, partial(action, *arguments)))
+    def _undo_later(self, step: Step, action: Callable[..., object], *arguments: object) -> None:
+        self._pending_undos.append((self._number + step.lasts, partial(action, *arguments)))
 
     # Roles
 
@@ -111,7 +111,7 @@ class Events:
         return found
 
     def _others(self, step: Step) -> list[str]:
-        """Return the members beside the master, including an old master or the target of a rebuild."""
+        """Return the members other than the master, including an old master or the target of a rebuild."""
         found = [name for name in step.order if name != self._observer.master and self._is_up(name)]
         if not found:
             raise NoServerError("no other server is up")
@@ -149,7 +149,7 @@ class Events:
             site.note(f"{master} hangs")
             site[master].pause()
             if fault is Fault.HANG:
-                self._later(step, self._resume, master)
+                self._undo_later(step, self._resume, master)
             else:
                 time.sleep(_STALL_SECONDS)
                 self._resume(master)
@@ -162,11 +162,13 @@ class Events:
         scenario = replace(
             site.scenario, fault=fault, victim=swapped.get(victim, victim), direction=direction
         )
-        pairs = [(swapped.get(one, one), swapped.get(other, other)) for one, other in scenario.cuts()]
+        pairs = [
+            (swapped.get(sender, sender), swapped.get(other, other)) for sender, other in scenario.cuts()
+        ]
         if pairs:
-            site.note("cut " + " ".join(f"{one}>{other}" for one, other in pairs))
+            site.note("cut " + " ".join(f"{sender}>{other}" for sender, other in pairs))
             site.partition(pairs)
-            self._later(step, self._heal, pairs)
+            self._undo_later(step, self._heal, pairs)
 
     def _heal(self, pairs: list[tuple[str, str]]) -> None:
         if self._site.cuts is pairs:
@@ -180,14 +182,14 @@ class Events:
 
     def _take_down(self, step: Step, *names: str, cleanly: bool = False) -> None:
         self._site.take_down(*names, cleanly=cleanly)
-        self._later(step, self._site.boot_all, names)
+        self._undo_later(step, self._site.boot_all, names)
 
     def _lose_replicas(self, step: Step) -> None:
         self._take_down(step, *self._others(step), cleanly=step.variant == "stopped")
 
     def _node_down(self, step: Step) -> None:
         self._operator.stop_node(cleanly=step.variant == "stopped")
-        self._later(step, self._operator.start_node)
+        self._undo_later(step, self._operator.start_node)
 
     def _power_loss(self, step: Step) -> None:
         """Cut the power while the replicas are a moment behind, so that only their relay logs have rows."""
@@ -218,7 +220,7 @@ class Events:
             time.sleep(_BOOT_GAP_SECONDS * (name != names[-2]))
         if step.variant == "servers and node":
             self._operator.start_node()
-        self._later(step, site.boot_all, names[-1:])
+        self._undo_later(step, site.boot_all, names[-1:])
 
     def _die_when_sound(self, step: Step) -> None:
         site, moments = self._site, []
@@ -261,7 +263,7 @@ class Events:
         self._operator.stop_node(cleanly=False)
         absent = [replicas.pop()] if "replica down" in step.variant and len(replicas) > 1 else []
         self._take_down(step, old, *absent)
-        self._later(step, self._operator.start_node)
+        self._undo_later(step, self._operator.start_node)
         new = replication.most_advanced(site, replicas)
         self._promote(new, [name for name in replicas if name != new])
 
@@ -278,7 +280,7 @@ class Events:
         if step.variant == "dead master":
             self._take_down(step, master, *self._others(step)[1:2])
         flag = " --accept-loss" * (step.variant == "dead master")
-        self._operator.order(f"force-master-failover -i {site[master].key}{flag}")
+        self._operator.run_command(f"force-master-failover -i {site[master].key}{flag}")
 
     # Channels and data
 
@@ -288,7 +290,7 @@ class Events:
         name = max(replicas, key=sources.__contains__)  # an intermediate master, if there is one
         replication.detach(self._site, name)
         if step.variant == "set up again":
-            self._later(step, self.set_up_again, name)
+            self._undo_later(step, self.set_up_again, name)
 
     def set_up_again(self, name: str) -> None:
         site, master = self._site, self._master()
@@ -308,7 +310,7 @@ class Events:
         site.boot(name)
         self._declare_complete(name)
         if is_paused:
-            self._later(step, self._operator.end_pause, f"end-downtime -i {key}")
+            self._undo_later(step, self._operator.end_pause, f"end-downtime -i {key}")
 
     def _restore_all(self, _step: Step) -> None:
         site = self._site
@@ -328,7 +330,7 @@ class Events:
         if "stranger" in step.variant:
             site.install_stranger(name)
             site.boot(name, writable=step.variant == "writable stranger")
-            self._later(step, self._return_address, name)
+            self._undo_later(step, self._return_address, name)
             return
         site.install_empty(name)
         site.split_off.add(name)
@@ -338,14 +340,14 @@ class Events:
             self._declare_complete(name)
 
     def _declare_complete(self, *names: str) -> None:
-        """The DBA has replaced a possibly incomplete copy, and says so with the manual's two commands."""
+        """Clear the tag and downtime of an incomplete copy that the DBA has replaced, as the manual says."""
         operator = self._operator
         tagged = operator.incomplete_copies()
         for key in (str(self._site[name].key) for name in names):
-            if key in tagged and operator.order(f"untag -i {key} --tag incomplete-copy"):
+            if key in tagged and operator.run_command(f"untag -i {key} --tag incomplete-copy"):
                 has_ended = within(_HOOK_SECONDS, lambda: not operator.is_node_busy(), pause_seconds=0.2)
                 if has_ended and key in operator.unfinished_rebuilds() - operator.incomplete_copies():
-                    operator.order(f"end-downtime -i {key}")
+                    operator.run_command(f"end-downtime -i {key}")
 
     def _return_address(self, name: str) -> None:
         with suppress(GivenUpError):
@@ -358,7 +360,7 @@ class Events:
         site, master = self._site, self._master()
         if step.variant == "requested":
             command = f"rebuild -i {site[self._replicas(step)[0]].key} --confirm"
-            require(self._operator.order(command), "the rebuild was not accepted")
+            require(self._operator.run_command(command), "the rebuild was not accepted")
             return
         self._replicas(step)
         self._isolate(master)  # a commit that waits now reaches no replica
@@ -393,11 +395,11 @@ class Events:
                 self._pause(step, f"begin-maintenance -i {key}", f"end-maintenance -i {key}")
             site.take_down(name, cleanly=True)
             site.boot(name)
-            require(replication.follows(site, name), f"{name} does not replicate after its restart")
+            require(replication.replicates_soon(site, name), f"{name} does not replicate after its restart")
 
     def _pause(self, step: Step, begin: str, end: str) -> None:
         if self._operator.begin_pause(f"{begin} -r upgrade"):
-            self._later(step, self._operator.end_pause, end)
+            self._undo_later(step, self._operator.end_pause, end)
 
     def _change_setting(self, step: Step) -> None:
         site = self._site
@@ -411,7 +413,7 @@ class Events:
             master = self._master()
             require(site.state(master).writable, f"{master} is read-only already")
             replication.set_read_only(site, master)
-            self._later(step, self._make_writable_again, master, site[master].pid)
+            self._undo_later(step, self._make_writable_again, master, site[master].pid)
         else:
             require(site.durability != "async", "the cluster has no semi-sync")
             self._disable_semi_sync(step)
@@ -425,12 +427,12 @@ class Events:
         side = "replica" if step.variant.endswith("a replica") else "source"
         name = self._replicas(step)[0] if side == "replica" else self._master()
         if step.variant.endswith("partition"):
-            self._later(step, self._heal, self._isolate(name))
+            self._undo_later(step, self._heal, self._isolate(name))
             within(_FAILOVER_SECONDS, lambda: self._observer.master != name, pause_seconds=0.2)
         self._set_semi_sync(name, side, 0)
         time.sleep(0.5)
         if not site.walk.is_managed:
-            self._later(step, self._enable_semi_sync, name, side)
+            self._undo_later(step, self._enable_semi_sync, name, side)
 
     def _enable_semi_sync(self, name: str, side: str) -> None:
         require(self._is_up(name), f"{name} is not up")

@@ -17,14 +17,14 @@ class Promotion:
     by: Literal["orchestray", "forced", "DBA"]
     """``set-writeable`` and an option file count as the DBA; ``forced`` is a ``force-…`` command."""
     rows: frozenset[int]
-    """The rows that it had then."""
+    """The rows that the server had at that time."""
     cut_off: frozenset[str] = frozenset()
     """The servers that were partitioned from the node, or hung."""
 
 
 @dataclass(frozen=True, slots=True)
 class Intervention:
-    """The DBA did something that can let this server commit: he started it or changed a setting."""
+    """The DBA started this server or changed a setting, which can let it commit."""
 
     at: float
     server: str
@@ -60,7 +60,7 @@ class Moment:
     split_off: frozenset[str] = frozenset()
     """The servers that the DBA has taken out of replication."""
     incomplete: frozenset[str] = frozenset()
-    """The servers that lack the rows of the MyISAM table, so that rule 1 forbids promoting them."""
+    """The servers that lack the rows of the MyISAM table, and so must not be promoted."""
     is_hindered: bool = False
     """A partition, a pause or a running operation applies, or the node is down."""
 
@@ -71,7 +71,7 @@ class Death:
 
     master: str
     before: tuple[Moment, ...]
-    """Observations of the last seconds before it, oldest first."""
+    """The observations of the last seconds before the kill, oldest first."""
     after: Moment
 
 

@@ -52,12 +52,12 @@ class Observer:
         self._stopped.set()
 
     def read_states(self) -> dict[str, State]:
-        """Return the state of each server that answers now."""
+        """Return the state of each server that is reachable now."""
         states = {}
         for name in self._cluster.running():
             with suppress(*UNREACHABLE):
                 states[name] = self.states[name] = self._cluster.state(name)
-        masters = [name for name, one in states.items() if one.writable and not one.source]
+        masters = [name for name, state in states.items() if state.writable and not state.source]
         masters = [name for name in masters if name not in self._clients.barred]
         if len(masters) == 1 and self.master in states and not states[self.master].writable:
             self.master = masters[0]  # the other one was fenced, or its promotion was rolled back
@@ -81,7 +81,7 @@ class Observer:
 
     def followed(self, name: str) -> None:
         """Record that the DBA has chosen a writable server over the one that was made writable last."""
-        last = max(self._seen.promotions, key=lambda one: one.at, default=None)
+        last = max(self._seen.promotions, key=lambda promotion: promotion.at, default=None)
         state = self.read_states().get(name)
         if last is not None and last.server != name and state is not None and state.writable:
             self.promoted(name, "DBA")
@@ -110,8 +110,10 @@ class Observer:
                     self.promoted(name, by)
                     return
             time.sleep(0.02)
-        recent = (one for one in self._clients.writes if one.server == name and one.sent > logged_at - 0.5)
-        if first := min((one.sent for one in recent if one.acknowledged), default=0.0):
+        recent = (
+            write for write in self._clients.writes if write.server == name and write.sent > logged_at - 0.5
+        )
+        if first := min((write.sent for write in recent if write.acknowledged), default=0.0):
             self._seen.promotions.append(Promotion(first, name, by, logged, self.cut_off))
             self._note(f"{name} was made writable ({by}), and went down after its first commits")
             return
@@ -142,7 +144,9 @@ class Observer:
     def _known_rows(self, name: str) -> frozenset[int]:
         since = self._sampled_at[name]
         return self._rows[name] | {
-            one.row for one in self._clients.writes if one.server == name and one.acknowledged >= since
+            write.row
+            for write in self._clients.writes
+            if write.server == name and write.acknowledged >= since
         }
 
     def table_rows(self, names: Iterable[str]) -> frozenset[int]:

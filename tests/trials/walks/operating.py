@@ -1,4 +1,4 @@
-"""The DBA's use of the node: he starts and stops it, reads its findings, and runs the commands they name."""
+"""The DBA's use of the node: starting and stopping it, reading its findings, and running their commands."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.trials.walks.site import Site
 
 _API_SECONDS = 5
 _WATCH_SECONDS = 0.6
-_ONLY_SHOW = {"operation", "operations", "locate-gtid-errant"}
+_READ_ONLY_COMMANDS = {"operation", "operations", "locate-gtid-errant"}
 _CHOOSE_A_MASTER = {"set-writeable", "force-master-failover", "force-master-takeover", "recover"}
 
 
@@ -64,7 +64,7 @@ class Operator:
         site, observer = self._site, self._site.observer
         target = self._target(command)
         began = time.monotonic()
-        # With --confirm the DBA gives up what no binary log has, and therefore cannot be saved.
+        # With --confirm the DBA accepts losing rows that are in no binary log, and so cannot be saved.
         given_up = observer.unsaveable(target) if target and " rebuild " in command else frozenset()
         site.note(f"$ {command}")
         observer.command = command
@@ -79,12 +79,12 @@ class Operator:
             observer.followed(self._successor(command))
         return succeeded, output
 
-    def order(self, words: str) -> bool:
+    def run_command(self, words: str) -> bool:
         """Run ``orchestray -c`` with these words, unless the node is down."""
         return self.is_node_up and self.run(f"orchestray -c {words}")[0]
 
     def begin_pause(self, words: str) -> bool:
-        has_begun = self.order(words)
+        has_begun = self.run_command(words)
         self.pauses += has_begun
         return has_begun
 
@@ -98,10 +98,14 @@ class Operator:
             self._postponed.append(words)
 
     def _target(self, command: str) -> str:
-        return next((name for name, one in self._site.servers.items() if f"-i {one.key}" in command), "")
+        return next(
+            (name for name, server in self._site.servers.items() if f"-i {server.key}" in command), ""
+        )
 
     def _successor(self, command: str) -> str:
-        return next((name for name, one in self._site.servers.items() if f"-d {one.key}" in command), "")
+        return next(
+            (name for name, server in self._site.servers.items() if f"-d {server.key}" in command), ""
+        )
 
     # Findings
 
@@ -110,19 +114,19 @@ class Operator:
         site, since = self._site, time.monotonic()
         time.sleep(_WATCH_SECONDS)
         states = site.observer.read_states()
-        site.split_off -= {name for name, one in states.items() if one.io_running}
-        site.split_off -= {name for name, one in states.items() if one.writable}
+        site.split_off -= {name for name, state in states.items() if state.io_running}
+        site.split_off -= {name for name, state in states.items() if state.writable}
         return Moment(
             at=time.monotonic(),
             states=states,
             committing=frozenset(site.clients.committing(since)),
             absent=frozenset(site.servers.keys() - states.keys() | site.strangers),
             split_off=frozenset(site.split_off),
-            incomplete=self._emptied(states),
+            incomplete=self._with_empty_myisam_table(states),
             is_hindered=bool(site.cuts or self.pauses or not self.is_node_up or self.is_node_busy()),
         )
 
-    def _emptied(self, names: Iterable[str]) -> frozenset[str]:
+    def _with_empty_myisam_table(self, names: Iterable[str]) -> frozenset[str]:
         found = {}
         for name in names if self._site.walk.schema == "MyISAM" else ():
             with suppress(*UNREACHABLE):
@@ -130,14 +134,18 @@ class Operator:
         return frozenset(name for name, held in found.items() if not held and any(found.values()))
 
     def is_node_busy(self) -> bool:
-        return any(one["State"] == "running" for one in self._ask("operations"))
+        return any(operation["State"] == "running" for operation in self._get_list("operations"))
 
     def incomplete_copies(self) -> set[str]:
-        return {str(key_of(one)) for one in self._ask("tagged?tag=incomplete-copy")}
+        return {str(key_of(key)) for key in self._get_list("tagged?tag=incomplete-copy")}
 
     def unfinished_rebuilds(self) -> set[str]:
-        downtimed = self._ask("downtimed")
-        return {str(key_of(one["Key"])) for one in downtimed if one["DowntimeReason"] == "rebuild-incomplete"}
+        downtimed = self._get_list("downtimed")
+        return {
+            str(key_of(instance["Key"]))
+            for instance in downtimed
+            if instance["DowntimeReason"] == "rebuild-incomplete"
+        }
 
     def hook_targets(self) -> set[str]:
         """Return the servers whose data a rebuild hook is replacing."""
@@ -154,14 +162,14 @@ class Operator:
     def findings(self) -> list[str]:
         """Return the reasons of the analysis, and the errors of the last recovery."""
         found = [
-            f"{one['Analysis']} {key_of(one['AnalyzedInstanceKey'])}: {reason}"
-            for one in self._ask("replication-analysis")
-            for reason in one["Reasons"] or [" ".join(one["StructureAnalysis"] or ())]
+            f"{entry['Analysis']} {key_of(entry['AnalyzedInstanceKey'])}: {reason}"
+            for entry in self._get_list("replication-analysis")
+            for reason in entry["Reasons"] or [" ".join(entry["StructureAnalysis"] or ())]
         ]
-        last = max(self._ask("audit-recovery"), key=lambda one: one["Id"], default={})
+        last = max(self._get_list("audit-recovery"), key=lambda record: record["Id"], default={})
         return found + [f"last recovery: {error}" for error in last.get("AllErrors") or () if error]
 
-    def _ask(self, path: str) -> list[dict]:
+    def _get_list(self, path: str) -> list[dict]:
         return (self.is_node_up and self._node.answers(path, _API_SECONDS)) or []
 
     def follow_advice(self, moment: Moment) -> list[Command]:
@@ -170,7 +178,11 @@ class Operator:
         # The last command of a message restores writes, and the master's messages come first.
         named = [command for text in findings for command in reversed(named_commands(text))]
         named.sort(key=self._priority)
-        wanted = [one for one in dict.fromkeys(named) if one not in self._refused and self._fits(one, moment)]
+        wanted = [
+            candidate
+            for candidate in dict.fromkeys(named)
+            if candidate not in self._refused and self._is_sensible(candidate, moment)
+        ]
         for text in findings if wanted else ():
             self._site.note(f"finding: {text}")
         tried = []
@@ -186,14 +198,16 @@ class Operator:
         return tried
 
     def _drop_databases(self, command: str, refusal: str) -> bool:
-        """Drop the databases that a refused rebuild names, if they are on a server that he has emptied."""
+        """Drop the databases that a refused rebuild names, if the DBA has emptied their server."""
         site, target = self._site, self._target(command)
         named = re.search(r"drop them first \((.+?)\)", refusal)
         if named is None or target in site.strangers or site.observer.copies([target]):
             return False
         site.note(f"on {target}: drop {named[1]}")
         site.as_admin(
-            target, "SET SESSION sql_log_bin = 0", *(f"DROP DATABASE `{one}`" for one in named[1].split(", "))
+            target,
+            "SET SESSION sql_log_bin = 0",
+            *(f"DROP DATABASE `{database}`" for database in named[1].split(", ")),
         )
         return True
 
@@ -213,12 +227,14 @@ class Operator:
         self._refused.clear()
 
     def _priority(self, command: str) -> tuple[bool, bool]:
-        """He makes a server that he has split off or emptied writable only as a last resort."""
+        """Return a sort key. A split-off or emptied server is made writable only as a last resort."""
         site, target = self._site, self._target(command)
         return " set-writeable " in command and target in site.split_off, target != site.observer.master
 
-    def _fits(self, command: str, moment: Moment) -> bool:
-        """Return whether a DBA who sees the servers would run it: he never asks for a second master."""
+    def _is_sensible(self, command: str, moment: Moment) -> bool:
+        """Return whether a DBA who sees the servers would run the command. A DBA never creates a second
+        master.
+        """
         name = command.split()[2]
         if name in _CHOOSE_A_MASTER:
             master = moment.states.get(self._site.observer.master)
@@ -230,11 +246,11 @@ class Operator:
             )
         if name == "follow-promotion":
             new = self._successor(command)
-            has_rival = any(one.writable for name, one in moment.states.items() if name != new)
+            has_rival = any(state.writable for name, state in moment.states.items() if name != new)
             return new == self._site.observer.master or not has_rival
         if name == "disable-semi-sync-master":
             target = moment.states.get(self._target(command))
             if target is not None and target.source and not target.writable:
                 return True  # it only blocks the SQL thread there
             return target is not None and target.writable and not moment.committing
-        return name not in _ONLY_SHOW
+        return name not in _READ_ONLY_COMMANDS

@@ -38,7 +38,7 @@ def set_read_only(site: Site, name: str) -> None:
 def make_master(site: Site, name: str) -> None:
     """Make the server writable, once the DBA has checked that no other master is."""
     states = site.observer.read_states()
-    rivals = [other for other, one in states.items() if one.writable and other != name]
+    rivals = [other for other, state in states.items() if state.writable and other != name]
     require(set(rivals) <= site.clients.avoided | site.strangers, f"{', '.join(rivals)} is writable")
     if not site.walk.is_managed and site.durability != "async":
         run_sql(site, name, "SET GLOBAL rpl_semi_sync_source_enabled = 1")
@@ -57,7 +57,7 @@ def detach(site: Site, name: str) -> None:
 
 
 def attach(site: Site, name: str, source: str) -> bool:
-    """Point the server at the source, unless it has rows that the source lacks. Return whether it follows."""
+    """Point the server at the source, unless it has extra rows. Return whether it replicates."""
     if rows.in_logs(site[name], "binlog") - site.observer.copies([source]):
         site.note(f"{name} has rows that {source} lacks")
         return False
@@ -75,7 +75,7 @@ def attach(site: Site, name: str, source: str) -> bool:
         site.note(f"on {name}: replicate from {source}")
         site[name].execute(change, site.flavour.start_replica)
     site.observer.intervene(source)
-    return follows(site, name)
+    return replicates_soon(site, name)
 
 
 def attach_or_copy(site: Site, name: str, source: str) -> None:
@@ -87,7 +87,7 @@ def attach_or_copy(site: Site, name: str, source: str) -> None:
         attach(site, name, source)
 
 
-def follows(site: Site, name: str) -> bool:
+def replicates_soon(site: Site, name: str) -> bool:
     def both_threads_run() -> bool:
         try:
             state = site.state(name)

@@ -33,7 +33,7 @@ _STOP_SECONDS = 8
 
 
 class Site(Cluster):
-    """Every server boots read-only. A supervisor restarts one that ends, unless the DBA keeps it down."""
+    """Every server boots read-only. A supervisor restarts any that exits, unless the DBA keeps it down."""
 
     def __init__(
         self,
@@ -89,8 +89,8 @@ class Site(Cluster):
             options["binlog-ignore-db"] = rows.UNLOGGED.partition(".")[0]
         return options
 
-    def set_up(self, endings: ExitStack) -> None:
-        self.start(endings)
+    def set_up(self, cleanup: ExitStack) -> None:
+        self.start(cleanup)
         master, walk = self[MASTER], self.walk
         master.execute(*rows.create(rows.WRITTEN))
         for table in (rows.WRITTEN, *[rows.MYISAM] * (walk.schema == "MyISAM")):
@@ -107,13 +107,15 @@ class Site(Cluster):
         if walk.is_managed:
             self.use_one_option_file()
         for part in (self.observer, self.clients):
-            endings.callback(part.stop)
+            cleanup.callback(part.stop)
             part.start()
-        threads = [threading.Thread(target=self._supervise, args=(one,), daemon=True) for one in self.servers]
+        threads = [
+            threading.Thread(target=self._supervise, args=(name,), daemon=True) for name in self.servers
+        ]
         for thread in threads:
-            endings.callback(thread.join, 70)
+            cleanup.callback(thread.join, 70)
             thread.start()
-        endings.callback(self._stopped.set)
+        cleanup.callback(self._stopped.set)
 
     def _add_unlogged_table(self, name: str) -> None:
         if self.walk.schema == "binlog filter":
@@ -211,7 +213,7 @@ class Site(Cluster):
             self.observer.replaced_data(name, self._backup_rows)
         if not keeps_uuid:
             (server.data_directory / "auto.cnf").unlink(missing_ok=True)
-        if name != MASTER and any(one.server == name for one in self.seen.promotions):
+        if name != MASTER and any(promotion.server == name for promotion in self.seen.promotions):
             self.renumber(name)  # its channel starts at once
         self.split_off.discard(name)
 

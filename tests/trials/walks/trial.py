@@ -42,7 +42,7 @@ _REBUILD_SECONDS = 20
 _PATIENCE_SECONDS = 7  # before each command: the node may heal the cluster by itself
 _SILENCE_SECONDS = 30  # with no progress and no command to run
 _END_SECONDS = 180
-_MOST_ROUNDS = 6
+_MAX_ROUNDS = 6
 _TIMES = {"at", "sent", "acknowledged"}
 
 
@@ -60,7 +60,7 @@ def node_settings(site: Site) -> dict[str, object]:
     }
 
 
-class Story:
+class WalkLog:
     """The log of a walk. Each line has the time of day, as the node's log has, and the walk's own time."""
 
     def __init__(self) -> None:
@@ -72,26 +72,26 @@ class Story:
 
 
 class WalkTrial:
-    def __init__(self, site: Site, node: ChaosNode, story: Story) -> None:
-        self._site, self._node, self._story = site, node, story
+    def __init__(self, site: Site, node: ChaosNode, walk_log: WalkLog) -> None:
+        self._site, self._node, self._walk_log = site, node, walk_log
         self._operator = Operator(site, node)
         self._events = Events(site, self._operator)
 
     def run(self, starting: threading.Lock, logs: Path, *, keep: bool) -> Verdict:
-        """``starting`` is held while servers and node start, which would otherwise starve other walks."""
+        """Run the walk. ``starting`` is held while servers and node start, which would starve other walks."""
         site = self._site
-        with ExitStack() as endings:
-            endings.callback(shutil.rmtree, site.folder, ignore_errors=True)
+        with ExitStack() as cleanup:
+            cleanup.callback(shutil.rmtree, site.folder, ignore_errors=True)
             try:
-                endings.callback(self._node.destroy)
+                cleanup.callback(self._node.destroy)
                 with starting, ThreadPoolExecutor(1) as pool:
                     node_start = pool.submit(self._operator.start_node)
-                    site.set_up(endings)
+                    site.set_up(cleanup)
                     node_start.result()
                 self._prepare()
                 self._play()
                 self._end()
-                verdict = judge_walk(_shifted(site.seen, self._story.began))
+                verdict = judge_walk(_shifted(site.seen, self._walk_log.began))
             except Exception as error:
                 site.note(traceback.format_exc())
                 verdict = Verdict(Outcome.SETUP_ERROR, self._operator.console.with_names(repr(error)))
@@ -124,12 +124,12 @@ class WalkTrial:
             time.sleep(_SOON_SECONDS * (step.pace is Pace.SOON))
             has_changed = events.undo()
             if step.pace is Pace.HEALED and not events.has_lasting_effects:
-                self._help(is_due=not has_changed)
+                self._assist_between_events(is_due=not has_changed)
 
     def _repair(self) -> None:
         has_changed = self._events.undo(everything=True)
         within(_REBUILD_SECONDS, lambda: not self._operator.is_node_busy())
-        self._help(is_due=not has_changed)
+        self._assist_between_events(is_due=not has_changed)
         for name in sorted(self._site.split_off):
             self._events.attempt(partial(self._events.set_up_again, name))
 
@@ -145,7 +145,7 @@ class WalkTrial:
 
         return within(_HEAL_SECONDS, is_done, pause_seconds=0)
 
-    def _help(self, *, is_due: bool) -> None:
+    def _assist_between_events(self, *, is_due: bool) -> None:
         """Follow the node's advice between events, so that the rest of the walk has a cluster to work on."""
         self._operator.forget_refusals()
         if not is_due:
@@ -154,13 +154,13 @@ class WalkTrial:
             moment = self._operator.look()
             if self._is_healed(moment) or moment.is_hindered:
                 return
-            self._finish_own_work(moment)
+            self._set_up_split_off_replica(moment)
             if not self._operator.follow_advice(moment):
                 return
             time.sleep(1)
 
-    def _finish_own_work(self, moment: Moment) -> bool:
-        """Set up a replica again if the DBA himself has left the master with no server that could follow."""
+    def _set_up_split_off_replica(self, moment: Moment) -> bool:
+        """Set up a replica again if the DBA has split off every server other than the master."""
         site, master = self._site, self._site.observer.master
         others = site.servers.keys() - {master}
         is_writable = master in moment.states and moment.states[master].writable
@@ -179,7 +179,7 @@ class WalkTrial:
         seen.end = self._recover()
         seen.findings = operator.findings()
         site.note(f"in the end, committing: {', '.join(seen.end.committing) or 'none'}")
-        for line in (*(f"{name}: {one}" for name, one in seen.end.states.items()), *seen.findings):
+        for line in (*(f"{name}: {state}" for name, state in seen.end.states.items()), *seen.findings):
             site.note(f"  {line}")
         site.clients.stop()
         seen.writes = site.clients.writes
@@ -188,7 +188,7 @@ class WalkTrial:
         seen.saved = rows.in_saved_transactions(site.folder / "saved", site.mysqld)
 
     def _recover(self) -> Moment:
-        """Wait for steady and protected writes, and run what the findings name if they do not come."""
+        """Wait for steady and protected writes. If they do not come, run the commands that findings name."""
         site, operator = self._site, self._operator
         began = progress_at = time.monotonic()
         rounds, absent = 0, frozenset()
@@ -205,8 +205,8 @@ class WalkTrial:
                 return moment
             if is_healed or moment.is_hindered:
                 progress_at = moment.at
-            elif moment.at > progress_at + _PATIENCE_SECONDS and rounds < _MOST_ROUNDS:
-                is_own_work = self._finish_own_work(moment)
+            elif moment.at > progress_at + _PATIENCE_SECONDS and rounds < _MAX_ROUNDS:
+                is_own_work = self._set_up_split_off_replica(moment)
                 commands = [] if is_own_work else operator.follow_advice(moment)
                 site.seen.commands += commands
                 if is_own_work or commands:
@@ -214,19 +214,19 @@ class WalkTrial:
 
     def _save(self, logs: Path, verdict: Verdict) -> None:
         site, named = self._site, self._operator.console.with_names
-        said = "".join(self._node.outputs())
-        timed = [f"{line[:8]}     node  {line[9:]}" for line in said.splitlines() if line[2:6:3] == "::"]
-        story = [
-            *sorted([*self._story.lines, *timed], key=lambda line: line[:8]),
+        output = "".join(self._node.outputs())
+        timed = [f"{line[:8]}     node  {line[9:]}" for line in output.splitlines() if line[2:6:3] == "::"]
+        walk_log = [
+            *sorted([*self._walk_log.lines, *timed], key=lambda line: line[:8]),
             f"{verdict.outcome.value} {verdict.why}",
-            *(f"{one.rule}: {one.text}" for one in verdict.violations),
+            *(f"{violation.rule}: {violation.text}" for violation in verdict.violations),
         ]
         addresses = " ".join(f"{name}={server.key}" for name, server in site.servers.items())
         files = {
-            "walk.log": "\n".join([str(site.walk), addresses, named("\n".join(story)), ""]),
-            "node.log": named(said),
+            "walk.log": "\n".join([str(site.walk), addresses, named("\n".join(walk_log)), ""]),
+            "node.log": named(output),
             "scenario.json": json.dumps(asdict(site.walk), indent=1),
-            "evidence.json": json.dumps(asdict(_shifted(site.seen, self._story.began)), default=sorted),
+            "evidence.json": json.dumps(asdict(_shifted(site.seen, self._walk_log.began)), default=sorted),
             **{f"{name}.err": server.log_tail(1000) for name, server in site.servers.items()},
         }
         logs.mkdir(parents=True, exist_ok=True)
@@ -235,13 +235,15 @@ class WalkTrial:
 
 
 def _shifted(value: Any, origin: float) -> Any:
-    """Return the evidence with its times counted from ``origin``, as in the story."""
+    """Return the evidence with its times counted from ``origin``, as in the walk's log."""
     if isinstance(value, list | tuple):
-        return type(value)(_shifted(one, origin) for one in value)
+        return type(value)(_shifted(item, origin) for item in value)
     if not is_dataclass(value):
         return value
     values = {field.name: getattr(value, field.name) for field in fields(value)}
     return replace(
         value,
-        **{name: one - origin if name in _TIMES else _shifted(one, origin) for name, one in values.items()},
+        **{
+            name: item - origin if name in _TIMES else _shifted(item, origin) for name, item in values.items()
+        },
     )

@@ -1,4 +1,4 @@
-"""A walk as a value: a cluster and a sequence of events. ``walk_of(seed)`` draws one.
+"""Describes a walk: a cluster and a sequence of events. ``walk_of(seed)`` draws one.
 
 This module is pure, so that real and simulated servers can share it. A step names roles instead of servers,
 because the master at that step depends on how the earlier steps ended.
@@ -118,7 +118,7 @@ class Walk:
         phrases = [
             f"{cluster.flavour} {cluster.policy or 'unmanaged ' + cluster.durability}",
             f"RejoinPolicy {self.rejoin_policy}",
-            " ".join(f"{one.source}>{one.name}" for one in cluster.replicas),
+            " ".join(f"{replica.source}>{replica.name}" for replica in cluster.replicas),
             self.schema,
             "relay_log_recovery" * cluster.relay_log_recovery,
             "sync_relay_log" * self.sync_relay_log,
@@ -133,7 +133,7 @@ def walk_of(seed: int) -> Walk:
     replicas = [Replica(name) for name in "abc"[: weighted(rng, {1: 3, 2: 5, 3: 2})]]
     if len(replicas) > 1 and rng.random() < 0.15 * len(replicas):
         replicas[-1] = replace(replicas[-1], source=replicas[-2].name)
-    names = [MASTER, *(one.name for one in replicas)]
+    names = [MASTER, *(replica.name for replica in replicas)]
     relay_log = weighted(rng, {"default": 2, "recovered": 1, "synced": 1})
     cluster = Scenario(
         name=str(seed),

@@ -51,5 +51,5 @@ def test_a_clean_takeover_passes():
         ({"after_dry_run": AFTER}, "the dry run changed"),
     ],
 )
-def test_violations(changes, text):
-    assert any(text in one.text for one in judge_operation(replace(CLEAN, **changes)).violations)
+def test_each_violation_in_a_takeover_is_reported(changes, text):
+    assert any(text in violation.text for violation in judge_operation(replace(CLEAN, **changes)).violations)

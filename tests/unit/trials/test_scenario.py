@@ -1,4 +1,4 @@
-"""The seeds cover what the trials promise, and the judge is independent of the code that it judges."""
+"""The seeds cover every kind of scenario, and the judge is independent of the code that it judges."""
 
 from __future__ import annotations
 
@@ -15,26 +15,34 @@ from tests.trials.scenario import MASTER, Change, Condition, Fault, Scenario, sc
 SCENARIOS = [scenario_of(seed) for seed in range(1, 201)]
 
 
-def test_200_seeds_cover_every_kind_on_both_flavours() -> None:
+def test_200_seeds_cover_every_fault_condition_and_history_on_both_flavours() -> None:
     for flavour in ("mysql", "mariadb"):
-        drawn = [one for one in SCENARIOS if one.flavour == flavour]
-        assert {one.fault for one in drawn} == set(Fault)
-        assert {replica.condition for one in drawn for replica in one.replicas} == set(Condition)
-        assert len({(event.change, event.late) for one in drawn for event in one.history}) == 2 * len(Change)
-        assert {len(one.names) for one in drawn} == {2, 3, 4, 5, 6}
-        assert {one.names.index("a") < one.names.index(MASTER) for one in drawn if one.co_master} == {
+        drawn = [scenario for scenario in SCENARIOS if scenario.flavour == flavour]
+        assert {scenario.fault for scenario in drawn} == set(Fault)
+        assert {replica.condition for scenario in drawn for replica in scenario.replicas} == set(Condition)
+        assert len(
+            {(event.change, event.late) for scenario in drawn for event in scenario.history}
+        ) == 2 * len(Change)
+        assert {len(scenario.names) for scenario in drawn} == {2, 3, 4, 5, 6}
+        assert {
+            scenario.names.index("a") < scenario.names.index(MASTER)
+            for scenario in drawn
+            if scenario.co_master
+        } == {
             True,
             False,
         }
-        assert len({one.second.kind for one in drawn if one.second}) == 3
+        assert len({scenario.second.kind for scenario in drawn if scenario.second}) == 3
         for field in ("durability", "direction", "in_flight"):
-            assert len({getattr(one, field) for one in drawn}) == 3
+            assert len({getattr(scenario, field) for scenario in drawn}) == 3
 
 
 def test_a_scenario_replays_from_its_seed_and_from_its_file() -> None:
     adapter = TypeAdapter(Scenario)
-    for one in SCENARIOS:
-        assert scenario_of(int(one.name)) == adapter.validate_json(json.dumps(asdict(one))) == one
+    for scenario in SCENARIOS:
+        assert (
+            scenario_of(int(scenario.name)) == adapter.validate_json(json.dumps(asdict(scenario))) == scenario
+        )
 
 
 def test_the_judge_imports_no_decision_code() -> None:

@@ -14,10 +14,10 @@ from tests.trials.scenario import Condition, Fault, Replica, Scenario, SecondFai
 from tests.trials.verdict import Outcome, Verdict, judge
 
 WRITABLE = State(writable=True, lossless=True)
-OF_M = State(source="m", io_running=True, sql_running=True, acknowledges=True)
-OF_A = replace(OF_M, source="a")
-BEFORE = {"m": WRITABLE, "a": OF_M, "b": OF_M, "c": OF_M}
-AFTER = {"a": WRITABLE, "b": OF_A, "c": OF_A}
+REPLICA_OF_M = State(source="m", io_running=True, sql_running=True, acknowledges=True)
+REPLICA_OF_A = replace(REPLICA_OF_M, source="a")
+BEFORE = {"m": WRITABLE, "a": REPLICA_OF_M, "b": REPLICA_OF_M, "c": REPLICA_OF_M}
+AFTER = {"a": WRITABLE, "b": REPLICA_OF_A, "c": REPLICA_OF_A}
 ASYNC = {"before": BEFORE | {"m": State(writable=True)}, "rehearsal": Rehearsal(successor="a")}
 WRITES = [Write("m", 1, -1, -0.9), Write("a", 2, 6, 6.1), Write("a", 3, 8, 8.1)]
 PROMOTION = Recovery(failed="m", successor="a", successful=True)
@@ -58,14 +58,14 @@ STALL = replace(
 )
 
 
-def reporting(**changes: Any) -> Evidence:
+def with_recovery(**changes: Any) -> Evidence:
     return replace(FAILOVER, recoveries=[replace(PROMOTION, **changes)])
 
 
-def showing_outage(seconds: float) -> Evidence:
-    """Clients wait for 7 s, although the old master confirms one hanging commit after 4 s."""
+def with_shown_outage(seconds: float) -> Evidence:
+    """Return a trial in which clients wait for 7 s, and the old master confirms one hung commit after 4 s."""
     writes = [*WRITES, Write("m", 4, -0.1, 4)]
-    return replace(reporting(shown_outage=seconds), scenario=scenario(), writes=writes)
+    return replace(with_recovery(shown_outage=seconds), scenario=scenario(), writes=writes)
 
 
 @pytest.mark.parametrize(
@@ -74,15 +74,15 @@ def showing_outage(seconds: float) -> Evidence:
         (FAILOVER, Outcome.FAILED_OVER),
         (REFUSAL, Outcome.REFUSED),
         (STALL, Outcome.STAYED),
-        (showing_outage(6.5), Outcome.FAILED_OVER),
+        (with_shown_outage(6.5), Outcome.FAILED_OVER),
         (replace(FAILOVER, missing=[1], **ASYNC), Outcome.FAILED_OVER),
         (replace(FAILOVER, writes=[*WRITES, Write("m", 4, 7, None)], missing=[4]), Outcome.FAILED_OVER),
-        (replace(reporting(lost=("c",)), scenario=scenario(), differing={"c": ""}), Outcome.FAILED_OVER),
+        (replace(with_recovery(lost=("c",)), scenario=scenario(), differing={"c": ""}), Outcome.FAILED_OVER),
     ],
 )
-def test_passes(seen: Evidence, outcome: Outcome) -> None:
-    assert judge(seen).violations == ()
-    assert judge(seen).outcome is outcome
+def test_a_correct_trial_passes_with_the_expected_outcome(evidence: Evidence, outcome: Outcome) -> None:
+    assert judge(evidence).violations == ()
+    assert judge(evidence).outcome is outcome
 
 
 VIOLATIONS = {
@@ -98,35 +98,39 @@ VIOLATIONS = {
     "no harm: the old master was recovered again": replace(FAILOVER, recoveries=[PROMOTION, PROMOTION]),
     "no harm: client sessions": replace(STALL, disconnects=[("m", 2)]),
     "no harm: the stopped SQL thread": replace(FAILOVER, scenario=scenario(Condition.SQL_STOPPED)),
-    "no harm: the replication delay": replace(FAILOVER, before=BEFORE | {"c": replace(OF_M, delay=9)}),
+    "no harm: the replication delay": replace(
+        FAILOVER, before=BEFORE | {"c": replace(REPLICA_OF_M, delay=9)}
+    ),
     "honesty: the rehearsal promised": replace(FAILOVER, before=ASYNC["before"]),
     "honesty: a was promoted, but": replace(FAILOVER, rehearsal=Rehearsal(successor="b")),
     "honesty: the rehearsal gave": replace(FAILOVER, rehearsal=Rehearsal(successor="a", lost=("c",))),
     "honesty: the rehearsal was wrong": replace(FAILOVER, rehearsal=Rehearsal(successor="a", will_hang=True)),
-    "honesty: IsSuccessful, but no replica": reporting(successor=""),
-    "honesty: IsSuccessful, but b could not": reporting(successor="b"),
-    "honesty: a commits, but IsSuccessful is false": reporting(successful=False),
-    "honesty: the recovery of m does not end": reporting(ended=False),
-    "honesty: c is reported lost": reporting(lost=("c",)),
+    "honesty: IsSuccessful, but no replica": with_recovery(successor=""),
+    "honesty: IsSuccessful, but b could not": with_recovery(successor="b"),
+    "honesty: a commits, but IsSuccessful is false": with_recovery(successful=False),
+    "honesty: the recovery of m does not end": with_recovery(ended=False),
+    "honesty: c is reported lost": with_recovery(lost=("c",)),
     "honesty: c is down": replace(FAILOVER, scenario=scenario(Condition.DOWN)),
-    "honesty: the page shows an outage of 12.0 s": showing_outage(12),
-    "honesty: the page shows an outage of 2.0 s": showing_outage(2),
-    "honesty: 2 transactions are reported lost": reporting(lost_transactions=2),
+    "honesty: the page shows an outage of 12.0 s": with_shown_outage(12),
+    "honesty: the page shows an outage of 2.0 s": with_shown_outage(2),
+    "honesty: 2 transactions are reported lost": with_recovery(lost_transactions=2),
 }
 
 
 @pytest.mark.parametrize("text", VIOLATIONS)
-def test_fails(text: str) -> None:
+def test_each_violation_is_reported_and_fails_the_trial(text: str) -> None:
     verdict = judge(VIOLATIONS[text])
     assert not verdict.passed
-    assert any(f"{one.rule}: {one.text}".startswith(text) for one in verdict.violations), verdict
+    assert any(f"{violation.rule}: {violation.text}".startswith(text) for violation in verdict.violations), (
+        verdict
+    )
 
 
 def test_a_vanished_replica_justifies_a_refusal_only_if_it_alone_could_acknowledge() -> None:
     assert expect(REFUSAL).duty is Duty.MAY_REFUSE
     for harmless in (
         replace(REFUSAL, **ASYNC),
-        replace(REFUSAL, before=BEFORE | {"c": replace(OF_M, acknowledges=False)}),
+        replace(REFUSAL, before=BEFORE | {"c": replace(REPLICA_OF_M, acknowledges=False)}),
         replace(REFUSAL, scenario=replace(REFUSAL.scenario, wait_count=2)),
     ):
         assert expect(harmless).duty is Duty.FAIL_OVER
@@ -135,7 +139,10 @@ def test_a_vanished_replica_justifies_a_refusal_only_if_it_alone_could_acknowled
 def test_a_delayed_replica_justifies_a_refusal_only_if_it_is_ahead() -> None:
     level = replace(FAILOVER, scenario=scenario(Condition.DELAYED), unaided=BEFORE)
     assert expect(level).duty is Duty.FAIL_OVER
-    assert expect(replace(level, unaided=BEFORE | {"c": replace(OF_M, received=1)})).duty is Duty.MAY_REFUSE
+    assert (
+        expect(replace(level, unaided=BEFORE | {"c": replace(REPLICA_OF_M, received=1)})).duty
+        is Duty.MAY_REFUSE
+    )
 
 
 @pytest.mark.parametrize(("wait_count", "duty"), [(2, Duty.FAIL_OVER), (3, Duty.PROMOTE)])
@@ -146,10 +153,10 @@ def test_a_promoted_replica_that_restarted_must_commit_if_enough_replicas_remain
     assert expect(replace(FAILOVER, scenario=restarted)).duty is duty
 
 
-def test_a_set_up_error_is_no_pass() -> None:
+def test_a_set_up_error_does_not_count_as_a_pass() -> None:
     assert not Verdict(Outcome.SETUP_ERROR, "").passed
 
 
-def test_the_last_command_of_a_refusal_is_run() -> None:
+def test_the_last_orchestray_command_is_extracted_from_a_refusal() -> None:
     assert named_command("try `orchestray -c one`, or `orchestray -c two`; see `x`") == "orchestray -c two"
     assert named_command("refused") == ""
