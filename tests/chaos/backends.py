@@ -5,13 +5,13 @@ from tests.support.backends.leader_handover import mysql_settings, opened_shared
 from tests.support.backends.synchronous import opened_setup
 
 ON_LOOPBACK = {"pair": "mariadb-pair", "galera": "galera-multi-writer", "group": "group-single-primary"}
-"""These listen on loopback only, so their runs have no network faults."""
+"""These backends listen on loopback only, so their runs have no network faults."""
 
 
 class OneServer:
-    def __init__(self, mysqld, folder, network, endings):
+    def __init__(self, mysqld, folder, network, cleanup):
         self._server = HostedBackend(mysqld, folder, network.host("backend"), own_port=network.can_cut)
-        endings.callback(self._server.destroy)
+        cleanup.callback(self._server.destroy)
         self._server.set_up()
 
     def settings(self, _number):
@@ -22,7 +22,7 @@ class OneServer:
         """Return the server that the node with this number writes to."""
         return self._server
 
-    def bring_back(self, server):
+    def restart(self, server):
         server.start()
 
     def problem(self):
@@ -30,20 +30,20 @@ class OneServer:
 
 
 class ActivePair:
-    def __init__(self, endings):
-        self._shared = endings.enter_context(opened_shared(ON_LOOPBACK["pair"]))
+    def __init__(self, cleanup):
+        self._shared = cleanup.enter_context(opened_shared(ON_LOOPBACK["pair"]))
 
     def settings(self, _number):
         return self._shared.settings
 
     def server_of(self, _number):
-        return max(self._shared.pair.servers, key=self._sessions)
+        return max(self._shared.pair.servers, key=self._connection_count)
 
-    def _sessions(self, server):
+    def _connection_count(self, server):
         users = server.query("SELECT user FROM information_schema.processlist")
-        return sum(one["user"] == self._shared.pair.account for one in users)
+        return sum(row["user"] == self._shared.pair.account for row in users)
 
-    def bring_back(self, server):
+    def restart(self, server):
         server.start()
 
     def problem(self):
@@ -52,8 +52,8 @@ class ActivePair:
 
 
 class Synchronous:
-    def __init__(self, name, endings):
-        self._setup = endings.enter_context(opened_setup(ON_LOOPBACK[name]))
+    def __init__(self, name, cleanup):
+        self._setup = cleanup.enter_context(opened_setup(ON_LOOPBACK[name]))
 
     def settings(self, number):
         return settings_of(self._setup, number)
@@ -61,16 +61,16 @@ class Synchronous:
     def server_of(self, number):
         return self._setup.cluster.servers[self._setup.writer_of(number)]
 
-    def bring_back(self, server):
+    def restart(self, server):
         self._setup.make_whole()
 
     def problem(self):
-        """A member that was paused has been expelled."""
+        """Rejoin any member that the group expelled while it was paused. Never report a problem."""
         self._setup.make_whole()
         return ""
 
 
-def start_backend(setup, mysqld, folder, network, endings):
+def start_backend(setup, mysqld, folder, network, cleanup):
     if setup == "shared":
-        return OneServer(mysqld, folder, network, endings)
-    return ActivePair(endings) if setup == "pair" else Synchronous(setup, endings)
+        return OneServer(mysqld, folder, network, cleanup)
+    return ActivePair(cleanup) if setup == "pair" else Synchronous(setup, cleanup)

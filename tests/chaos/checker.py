@@ -1,10 +1,10 @@
-"""The rules that every history must satisfy. Values in, violations out. "Open" means writable.
+"""The rules that every history must satisfy. ``check`` takes a history and returns its violations.
 
-I    On all servers together, no statement of a term follows one of a higher term, and no term kills the
-     session of a higher one. (A statement that a guard refused is in no log. One that opens a server after
-     its deadline has no effect.)
-II   No server is opened while another one is open and reachable. One that was unreachable, or that was
-     started again with a writable configuration, is closed soon after.
+I    Across all servers, no statement of a term follows one of a higher term, and no term kills the
+     connection of a higher one. (A statement that a guard refused is in no log. One that would make a server
+     writable after its deadline has no effect.)
+II   No server is made writable while another is writable and reachable. A server that was unreachable, or
+     that restarted with a writable configuration, is set read-only soon after.
 III  Terms only grow, and each has one leader.
 IV   Every node has all acknowledged registrations.
 V    With lossless semi-sync no acknowledged write is lost.
@@ -19,16 +19,16 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise
 
-from tests.chaos.history import Election, History, Life, Registration, Statement, Trouble
+from tests.chaos.history import Election, FaultPeriod, History, ProcessEvent, Registration, Statement
 
-__all__ = ["DIALLED_SECONDS", "FENCED_SECONDS", "LATE_SECONDS", "Violation", "check"]
+__all__ = ["FENCED_SECONDS", "LATE_SECONDS", "RECONNECT_SECONDS", "Violation", "check"]
 
 FENCED_SECONDS = 30.0
-"""Without further faults, a server that must not be writable is closed within this time."""
+"""Without further faults, a server that must not be writable is set read-only within this time."""
 LATE_SECONDS = 30.0
-"""A request that got no answer may still be carried out for so long after it was sent."""
-DIALLED_SECONDS = 3.0
-"""A server that is reachable for less than this may not have answered the last attempt to connect to it."""
+"""A request that got no reply may still be executed for this long after it was sent."""
+RECONNECT_SECONDS = 3.0
+"""A server that has been reachable for less than this may have missed the last connection attempt."""
 BEHIND_SECONDS = 15.0
 """A healthy node may lack what was acknowledged this recently: it takes time to notice a silent leader."""
 _CLOCK_SECONDS = 2.0
@@ -44,178 +44,192 @@ class Violation:
 def check(history: History) -> list[Violation]:
     return [
         *_terms_in_order(history.statements),
-        *_sessions_ended(history),
-        *_one_open(history),
+        *_no_newer_term_killed(history),
+        *_single_writer(history),
         *_terms_grow(history.elections),
-        *_registrations(history),
-        *_writes(history),
+        *_no_lost_registrations(history),
+        *_no_lost_writes(history),
         *_healed(history),
-        *_replaced(history),
-        *_honest_health(history),
+        *_masters_replaced(history),
+        *_health_reports_are_true(history),
     ]
 
 
-# I
+# Rule I: terms are fenced
 
 
 def _terms_in_order(statements: Iterable[Statement]) -> Iterator[Violation]:
     newest: Statement | None = None
-    for one in sorted(statements, key=lambda one: one.at):
-        if one.takes_lock:
+    for statement in sorted(statements, key=lambda statement: statement.at):
+        if statement.takes_lock:
             continue
-        if newest is not None and one.term < newest.term:
-            yield Violation("I", f"{_text(one)} after {_text(newest)}")
+        if newest is not None and statement.term < newest.term:
+            yield Violation("I", f"{_describe(statement)} after {_describe(newest)}")
         else:
-            newest = one
+            newest = statement
 
 
-def _sessions_ended(history: History) -> Iterator[Violation]:
+def _no_newer_term_killed(history: History) -> Iterator[Violation]:
     terms: dict[tuple[str, tuple[int, int]], list[tuple[float, int]]] = {}
     for lock in history.locks:
         terms.setdefault((lock.server, lock.session), []).append((lock.at, lock.term))
-    for one in history.statements:
-        if not one.takes_lock or not one.text.startswith("KILL "):
+    for statement in history.statements:
+        if not statement.takes_lock or not statement.text.startswith("KILL "):
             continue
-        victim = (one.session[0], int(one.text.split()[1]))
-        for at, term in terms.get((one.server, victim), ()):
-            if at <= one.at and term > one.term:
-                yield Violation("I", f"{_text(one)} ends a session of term {term}")
+        victim = (statement.session[0], int(statement.text.split()[1]))
+        for at, term in terms.get((statement.server, victim), ()):
+            if at <= statement.at and term > statement.term:
+                yield Violation("I", f"{_describe(statement)} ends a session of term {term}")
 
 
-# II
+# Rule II: one writable server
 
 
 @dataclass(frozen=True, slots=True)
-class _Turn:
-    """A server was opened, ``by`` orchestray or its configuration, or is no longer open (``by`` is empty)."""
+class _WritabilityChange:
+    """A server became writable, ``by`` orchestray or its configuration, or ceased to be (``by`` is empty)."""
 
     at: float
     server: str
     by: str
 
 
-def _one_open(history: History) -> Iterator[Violation]:
-    open_since: dict[str, _Turn] = {}
+def _single_writer(history: History) -> Iterator[Violation]:
+    writable_since: dict[str, _WritabilityChange] = {}
     rivals: dict[
-        str, tuple[float, _Turn]
-    ] = {}  # the time until which each must be closed, and the new master
-    for turn in sorted(_turns(history.statements, history.lives), key=lambda turn: turn.at):
-        if rival := rivals.get(turn.server):
+        str, tuple[float, _WritabilityChange]
+    ] = {}  # for each server: the deadline for setting it read-only, and the new master
+    for change in sorted(
+        _writability_changes(history.statements, history.lives), key=lambda change: change.at
+    ):
+        if rival := rivals.get(change.server):
             until, successor = rival
-            if turn.at > until:
-                yield _not_closed(turn.server, successor)
-            if not turn.by or turn.at > until:
-                del rivals[turn.server]
-        if not turn.by:
-            open_since.pop(turn.server, None)
+            if change.at > until:
+                yield _not_fenced(change.server, successor)
+            if not change.by or change.at > until:
+                del rivals[change.server]
+        if not change.by:
+            writable_since.pop(change.server, None)
             continue
-        for other, since in open_since.items():
-            if other == turn.server:
+        for other, since in writable_since.items():
+            if other == change.server:
                 continue
-            back = _back_at(history.troubles, other, turn.at)
+            back = _reachable_at(history.troubles, other, change.at)
             if since.by != "orchestray":
-                back = max(back, since.at + DIALLED_SECONDS)
-            if turn.by == "orchestray" and back <= turn.at:
+                back = max(back, since.at + RECONNECT_SECONDS)
+            if change.by == "orchestray" and back <= change.at:
                 yield Violation(
                     "II",
-                    f"{turn.server} was opened at {turn.at:.6f} while {other} was open, "
+                    f"{change.server} was opened at {change.at:.6f} while {other} was open, "
                     f"since {since.at:.6f} by {since.by}, and could be reached",
                 )
-            loser, winner = (other, turn) if turn.by == "orchestray" else (turn.server, since)
-            until = _quiet_at(history.troubles, max(back, turn.at)) + FENCED_SECONDS
+            loser, winner = (other, change) if change.by == "orchestray" else (change.server, since)
+            until = _fault_free_at(history.troubles, max(back, change.at)) + FENCED_SECONDS
             rivals.setdefault(loser, (until, winner))
-        open_since[turn.server] = turn
+        writable_since[change.server] = change
     for server, (_, successor) in rivals.items():
-        yield _not_closed(server, successor)
+        yield _not_fenced(server, successor)
 
 
-def _not_closed(server: str, successor: _Turn) -> Violation:
+def _not_fenced(server: str, successor: _WritabilityChange) -> Violation:
     text = f"{server} was not closed in time, with {successor.server} open since {successor.at:.6f}"
     return Violation("II", f"{text} by {successor.by}")
 
 
-def _turns(statements: Iterable[Statement], lives: Iterable[Life]) -> Iterator[_Turn]:
-    for one in statements:
-        if one.opens:
-            yield _Turn(one.at, one.server, "orchestray")
-        elif one.closes:
-            yield _Turn(one.at, one.server, "")
+def _writability_changes(
+    statements: Iterable[Statement], lives: Iterable[ProcessEvent]
+) -> Iterator[_WritabilityChange]:
+    for statement in statements:
+        if statement.makes_writable:
+            yield _WritabilityChange(statement.at, statement.server, "orchestray")
+        elif statement.sets_read_only:
+            yield _WritabilityChange(statement.at, statement.server, "")
     for life in lives:
-        yield _Turn(life.at, life.server, "configuration" if life.begins and life.writable else "")
+        yield _WritabilityChange(
+            life.at, life.server, "configuration" if life.begins and life.writable else ""
+        )
 
 
-def _back_at(troubles: Iterable[Trouble], server: str, at: float) -> float:
-    """The end of the fault that made the server unreachable at that time; ``at`` if there was none."""
-    away = [replace(one, end=one.end + DIALLED_SECONDS) for one in troubles if server in one.away]
+def _reachable_at(troubles: Iterable[FaultPeriod], server: str, at: float) -> float:
+    """Return when the fault that made the server unreachable at ``at`` ended, or ``at`` if there was none."""
+    away = [
+        replace(trouble, end=trouble.end + RECONNECT_SECONDS)
+        for trouble in troubles
+        if server in trouble.away
+    ]
     return _end_of(away, at)
 
 
-def _quiet_at(troubles: Sequence[Trouble], at: float) -> float:
+def _fault_free_at(troubles: Sequence[FaultPeriod], at: float) -> float:
     return _end_of(troubles, at)
 
 
-def _end_of(troubles: Sequence[Trouble], at: float) -> float:
-    while covering := [one.end for one in troubles if one.begin <= at < one.end]:
+def _end_of(troubles: Sequence[FaultPeriod], at: float) -> float:
+    while covering := [trouble.end for trouble in troubles if trouble.begin <= at < trouble.end]:
         at = max(covering)
     return at
 
 
-# III
+# Rule III: terms increase
 
 
 def _terms_grow(elections: Sequence[Election]) -> Iterator[Violation]:
     leads: dict[int, Election] = {}
     last: dict[str, Election] = {}
-    for one in elections:  # in order for each node
-        first = leads.setdefault(one.term, one)
-        before = last.get(one.node)
-        repeated = before is not None and before.term == one.term and before.life == one.life
-        if first.node != one.node or (first is not one and not repeated):
-            yield Violation("III", f"term {one.term} was won twice, by {first.node} and by {one.node}")
-        if before is not None and one.term < before.term:
-            yield Violation("III", f"{one.node} led in term {one.term} after {before.term}")
-        last[one.node] = one
-    in_order = sorted(leads.values(), key=lambda one: one.term)
+    for election in elections:  # in order for each node
+        first = leads.setdefault(election.term, election)
+        before = last.get(election.node)
+        repeated = before is not None and before.term == election.term and before.life == election.life
+        if first.node != election.node or (first is not election and not repeated):
+            yield Violation(
+                "III", f"term {election.term} was won twice, by {first.node} and by {election.node}"
+            )
+        if before is not None and election.term < before.term:
+            yield Violation("III", f"{election.node} led in term {election.term} after {before.term}")
+        last[election.node] = election
+    in_order = sorted(leads.values(), key=lambda election: election.term)
     for earlier, later in pairwise(in_order):
         if later.at < earlier.at - _CLOCK_SECONDS:
             text = f"term {later.term} ({later.node}) began at {later.at:.0f}"
             yield Violation("III", f"{text}, before term {earlier.term} ({earlier.node}) at {earlier.at:.0f}")
 
 
-# IV
+# Rule IV: registrations are durable
 
 
 def _by_key(registrations: Iterable[Registration]) -> dict[str, list[Registration]]:
     by_key: dict[str, list[Registration]] = {}
-    for one in registrations:
-        by_key.setdefault(one.key, []).append(one)
+    for request in registrations:
+        by_key.setdefault(request.key, []).append(request)
     return by_key
 
 
-def _registrations(history: History) -> Iterator[Violation]:
+def _no_lost_registrations(history: History) -> Iterator[Violation]:
     by_key = _by_key(history.registrations)
-    for reading in history.readings:
+    for snapshot in history.readings:
         for key, requests in by_key.items():
-            allowed = _allowed([one for one in requests if one.answered <= reading.at])
-            if allowed and (found := reading.values.get(key, "")) not in allowed:
-                text = f"{reading.node} has {found!r} for {key} at {reading.at:.3f}"
+            allowed = _allowed_values([request for request in requests if request.answered <= snapshot.at])
+            if allowed and (found := snapshot.values.get(key, "")) not in allowed:
+                text = f"{snapshot.node} has {found!r} for {key} at {snapshot.at:.3f}"
                 yield Violation("IV", f"{text}, acknowledged was {sorted(allowed)}")
 
 
-def _allowed(requests: Sequence[Registration]) -> set[str]:
-    """The values that a key may have; empty, which means any, if no request for it was acknowledged."""
-    acknowledged = [one for one in requests if one.outcome == "acknowledged"]
+def _allowed_values(requests: Sequence[Registration]) -> set[str]:
+    """Return the values that a key may have. An empty set (nothing acknowledged) allows any value."""
+    acknowledged = [request for request in requests if request.outcome == "acknowledged"]
     if not acknowledged:
         return set()
-    last = max(acknowledged, key=lambda one: one.answered)
+    last = max(acknowledged, key=lambda request: request.answered)
     late = last.sent - LATE_SECONDS
-    return {last.value} | {one.value for one in requests if one.outcome == "unknown" and one.sent > late}
+    return {last.value} | {
+        request.value for request in requests if request.outcome == "unknown" and request.sent > late
+    }
 
 
-# V and VI
+# Rules V and VI: writes are durable, and the setup heals
 
 
-def _writes(history: History) -> Iterator[Violation]:
+def _no_lost_writes(history: History) -> Iterator[Violation]:
     if history.lossless and history.missing:
         some = ", ".join(map(str, sorted(history.missing)[:10]))
         yield Violation("V", f"{len(history.missing)} acknowledged writes are lost: {some}")
@@ -230,29 +244,35 @@ def _healed(history: History) -> Iterator[Violation]:
         yield Violation("VI", "there was no phase without faults")
 
 
-# VII and VIII
+# Rules VII and VIII: failovers happen, and health reports are true
 
 
-def _replaced(history: History) -> Iterator[Violation]:
-    for one in history.outages:
-        if not one.successor:
+def _masters_replaced(history: History) -> Iterator[Violation]:
+    for outage in history.outages:
+        if not outage.successor:
             yield Violation(
-                "VII", f"{one.master} died at {one.at:.0f}, and was not replaced in {one.seconds:.0f} s"
+                "VII",
+                f"{outage.master} died at {outage.at:.0f}, and was not replaced in {outage.seconds:.0f} s",
             )
 
 
-def _honest_health(history: History) -> Iterator[Violation]:
+def _health_reports_are_true(history: History) -> Iterator[Violation]:
     by_key = _by_key(history.registrations)
     for report in history.health_reports:
         who, due = f"{report.node} was healthy at {report.at:.3f}", report.at - BEHIND_SECONDS
         if report.problem:
             yield Violation("VIII", f"{who}, but {report.problem}")
         for key, requests in by_key.items():
-            allowed = _allowed([one for one in requests if one.answered <= due])
-            recent = {one.value for one in requests if one.answered > due and one.sent <= report.at}
+            allowed = _allowed_values([request for request in requests if request.answered <= due])
+            recent = {
+                request.value for request in requests if request.answered > due and request.sent <= report.at
+            }
             if allowed and (found := report.values.get(key, "")) not in allowed | recent:
                 yield Violation("VIII", f"{who} with {found!r} for {key}; acknowledged was {sorted(allowed)}")
 
 
-def _text(one: Statement) -> str:
-    return f"term {one.term} step {one.step} on {one.server} at {one.at:.6f} ({one.text[:80]})"
+def _describe(statement: Statement) -> str:
+    return (
+        f"term {statement.term} step {statement.step} on {statement.server} "
+        f"at {statement.at:.6f} ({statement.text[:80]})"
+    )

@@ -1,4 +1,4 @@
-"""Makes the faults of a plan. Each is a context manager: entering makes the fault, leaving undoes it."""
+"""Injects the faults of a plan. Each is a context manager: entering injects the fault, leaving undoes it."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from services.sandbox.server import MySQLServer
-from tests.chaos.history import Outage, Trouble
+from tests.chaos.history import FaultPeriod, Outage
 from tests.chaos.node import ChaosNode
 from tests.chaos.plan import Fault, Round
-from tests.chaos.world import World
+from tests.chaos.world import ChaosEnvironment
 
-__all__ = ["Done", "Roles", "carry_out", "killed_until_replaced", "roles_now"]
+__all__ = ["InjectedFault", "Roles", "assign_roles", "killed_until_replaced", "run_round"]
 
 _UNDONE_SECONDS = 600.0
 _FAILOVER_SECONDS = 60.0
@@ -28,7 +28,7 @@ _HELD_UNTIL_REPLACED = ("node-kill", "node-stop", "leader-pause")
 _STEP = re.compile(rb"/\* orchestray term=\d+ step=(?!lock)(\S+) \*/")
 
 
-class _Paused(Protocol):
+class _Pausable(Protocol):
     def pause(self) -> None: ...
     def resume(self) -> None: ...
 
@@ -37,7 +37,7 @@ class _Paused(Protocol):
 class Roles:
     """The nodes and servers in their roles at the beginning of a round."""
 
-    acting: ChaosNode
+    leader: ChaosNode
     other: ChaosNode
     master: MySQLServer
     replica: MySQLServer
@@ -45,28 +45,28 @@ class Roles:
 
 
 @dataclass(frozen=True, slots=True)
-class Done:
-    """``target`` is the node or server that had the fault; empty if there was none to have it."""
+class InjectedFault:
+    """``target`` is the node or server that had the fault. It is empty if the fault found no target."""
 
     kind: str
     target: str
 
 
-def roles_now(world: World, choice: Callable[[Sequence[object]], object]) -> Roles | None:
-    """None while there is no acting node, or not one master."""
-    acting, writable = world.acting(), world.writable()
-    if acting is None or len(writable) != 1:
+def assign_roles(env: ChaosEnvironment, choice: Callable[[Sequence[object]], object]) -> Roles | None:
+    """Assign the roles. Return None unless there is exactly one leader and one writable server."""
+    leader, writable = env.leader(), env.writable()
+    if leader is None or len(writable) != 1:
         return None
-    other = choice([node for node in world.nodes if node is not acting])
-    replica = choice([server for server in world.servers if server is not writable[0]])
+    other = choice([node for node in env.nodes if node is not leader])
+    replica = choice([server for server in env.servers if server is not writable[0]])
     assert isinstance(other, ChaosNode) and isinstance(replica, MySQLServer)
-    backend = world.backend and world.backend.server_of(world.nodes.index(acting))
-    return Roles(acting, other, writable[0], replica, backend)
+    backend = env.backend and env.backend.server_of(env.nodes.index(leader))
+    return Roles(leader, other, writable[0], replica, backend)
 
 
-def carry_out(world: World, plan: Round, roles: Roles, stop: threading.Event) -> list[Done]:
-    """Make all faults of the round and undo them. ``stop`` undoes them early. Raises the first failure."""
-    done: list[Done] = []
+def run_round(env: ChaosEnvironment, plan: Round, roles: Roles, stop: threading.Event) -> list[InjectedFault]:
+    """Inject and undo all faults of the round, and raise the first error. ``stop`` undoes them early."""
+    done: list[InjectedFault] = []
     failures: list[BaseException] = []
     replaced = threading.Event()
     if all(fault.kind != "master-kill" for fault in plan.faults):
@@ -74,7 +74,7 @@ def carry_out(world: World, plan: Round, roles: Roles, stop: threading.Event) ->
 
     def work(fault: Fault) -> None:
         try:
-            done.append(_one(world, fault, roles, stop, replaced))
+            done.append(_inject_fault(env, fault, roles, stop, replaced))
         except BaseException as failure:
             failures.append(failure)
         finally:
@@ -92,80 +92,82 @@ def carry_out(world: World, plan: Round, roles: Roles, stop: threading.Event) ->
     return done
 
 
-def _one(world: World, fault: Fault, roles: Roles, stop: threading.Event, replaced: threading.Event) -> Done:
+def _inject_fault(
+    env: ChaosEnvironment, fault: Fault, roles: Roles, stop: threading.Event, replaced: threading.Event
+) -> InjectedFault:
     stop.wait(fault.after)
     begin = time.time()
-    context, target, away = _context(world, fault, roles)
+    context, target, away = _fault_context(env, fault, roles)
     with context as happened:
         if happened:
             stop.wait(fault.hold)
             if fault.kind in _HELD_UNTIL_REPLACED:  # the other two nodes must manage alone
                 replaced.wait(_UNDONE_SECONDS / 2)
     if not happened:
-        return Done(fault.kind, "")
-    world.note_trouble(Trouble(f"{fault.kind} {fault.way}".strip(), target, begin, time.time(), away))
-    return Done(f"{fault.kind} {fault.way}".strip(), target)
+        return InjectedFault(fault.kind, "")
+    env.record_fault(FaultPeriod(f"{fault.kind} {fault.way}".strip(), target, begin, time.time(), away))
+    return InjectedFault(f"{fault.kind} {fault.way}".strip(), target)
 
 
-def _context(world: World, fault: Fault, roles: Roles):  # type: ignore[no-untyped-def]
-    """The fault, the name of its target, and the servers that it makes unreachable."""
+def _fault_context(env: ChaosEnvironment, fault: Fault, roles: Roles):  # type: ignore[no-untyped-def]
+    """Return the fault's context manager, its target's name, and the servers that it makes unreachable."""
     target = {
-        "acting": roles.acting, "other": roles.other, "master": roles.master, "replica": roles.replica,
+        "acting": roles.leader, "other": roles.other, "master": roles.master, "replica": roles.replica,
         "backend": roles.backend,
     }[fault.role]  # fmt: skip
     kind = fault.kind
     if isinstance(target, ChaosNode):
-        return _node_fault(world, fault, target, roles), target.name, ()
+        return _node_fault(env, fault, target, roles), target.name, ()
     assert target is not None
     away = (str(target.key),)
     if kind == "backend-kill":
-        return _killed(target.kill, lambda: world.backend.bring_back(target)), "backend", ()
+        return _killed(target.kill, lambda: env.backend.restart(target)), "backend", ()
     if kind == "backend-pause":
         return _paused(target), "backend", ()
     if kind.endswith("-pause"):
         return _paused(target), away[0], away
     if kind == "master-kill":
-        return killed_until_replaced(world, target), away[0], away
+        return killed_until_replaced(env, target), away[0], away
     if kind.endswith(("-kill", "-stop")):
-        end = world.kill if kind.endswith("-kill") else world.stop
-        return _killed(lambda: end(target), lambda: world.start_server(target)), away[0], away
-    others = [one for one in world.servers if one is not target]
-    who = {
-        "cut-master-from-all": [*world.nodes, *others],
+        end = env.kill if kind.endswith("-kill") else env.stop
+        return _killed(lambda: end(target), lambda: env.start_server(target)), away[0], away
+    others = [server for server in env.servers if server is not target]
+    peers = {
+        "cut-master-from-all": [*env.nodes, *others],
         "cut-master-from-replicas": others,
-        "cut-master-from-nodes": world.nodes,
-        "cut-replica-from-all": [*world.nodes, *others],
+        "cut-master-from-nodes": env.nodes,
+        "cut-replica-from-all": [*env.nodes, *others],
     }[kind]
     isolated = away if kind.endswith("-from-all") else ()
     return (
-        _cut(world, world.host_of(target), [world.host_of(one) for one in who], fault.way),
+        _cut(env, env.host_of(target), [env.host_of(server) for server in peers], fault.way),
         away[0],
         isolated,
     )
 
 
-def _node_fault(world: World, fault: Fault, node: ChaosNode, roles: Roles):  # type: ignore[no-untyped-def]
+def _node_fault(env: ChaosEnvironment, fault: Fault, node: ChaosNode, roles: Roles):  # type: ignore[no-untyped-def]
     if fault.kind == "node-kill":
         return _killed(node.marked.kill_all, node.start_again)
     if fault.kind in ("node-stop", "leader-pause"):
-        return _paused_in_failover(world, node, fault.way) if fault.way else _frozen(node)
+        return _paused_in_failover(env, node, fault.way) if fault.way else _frozen(node)
     if fault.kind == "actor-kill":
         return _actor_killed(node, fault.way)
     if fault.kind == "actor-stop":
         return _actor_stopped(node, fault.way)
     if fault.kind == "store-held":
         return _store_held(node)
-    nodes = [other.host.name for other in world.nodes if other is not node]
-    servers = [world.host_of(server) for server in world.servers]
-    backend = ["backend"] if world.backend is not None else []
-    who = {
+    nodes = [other.host.name for other in env.nodes if other is not node]
+    servers = [env.host_of(server) for server in env.servers]
+    backend = ["backend"] if env.backend is not None else []
+    peers = {
         "cut-node-from-nodes": nodes,
         "cut-node-from-servers": servers,
-        "cut-node-from-master": [world.host_of(roles.master)],
+        "cut-node-from-master": [env.host_of(roles.master)],
         "cut-node-from-all": [*nodes, *servers, *backend],
         "cut-node-from-backend": backend,
     }[fault.kind]
-    return _cut(world, node.host.name, who, fault.way)
+    return _cut(env, node.host.name, peers, fault.way)
 
 
 @contextmanager
@@ -179,7 +181,7 @@ def _killed(kill: Callable[[], object], start: Callable[[], object]) -> Iterator
 
 @contextmanager
 def killed_until_replaced(
-    world: World, master: MySQLServer, has_majority: threading.Event | None = None
+    env: ChaosEnvironment, master: MySQLServer, has_majority: threading.Event | None = None
 ) -> Iterator[bool]:
     """Keep the master down until another server is writable, and record how long that took."""
     outages = []
@@ -188,30 +190,30 @@ def killed_until_replaced(
         if has_majority is not None:
             has_majority.wait(_UNDONE_SECONDS)
         at, began = time.time(), time.monotonic()
-        while not (found := world.writable()) and time.monotonic() < began + _FAILOVER_SECONDS:
+        while not (found := env.writable()) and time.monotonic() < began + _FAILOVER_SECONDS:
             time.sleep(0.1)
         outages.append(
             Outage(at, str(master.key), time.monotonic() - began, str(found[0].key) if found else "")
         )
 
-    world.kill(master)
+    env.kill(master)
     watching = threading.Thread(target=watch, daemon=True)
     watching.start()
     try:
         yield True
         watching.join()
-        world.history.outages += outages
+        env.history.outages += outages
     finally:
-        world.start_server(master)
+        env.start_server(master)
 
 
 @contextmanager
-def _paused_in_failover(world: World, node: ChaosNode, stage: str) -> Iterator[bool]:
+def _paused_in_failover(env: ChaosEnvironment, node: ChaosNode, stage: str) -> Iterator[bool]:
     """Stop the Leader as soon as its failover has reached the stage, and then the rest of the node."""
     leader, deadline = node.actor("leader"), time.monotonic() + _FAILOVER_SECONDS / 4
-    logs = [node.output] if stage == "detection" else [one.general_log_file for one in world.servers]
-    with ExitStack() as closings:
-        files, new = [closings.enter_context(log.open("rb")) for log in logs], b""
+    logs = [node.output] if stage == "detection" else [server.general_log_file for server in env.servers]
+    with ExitStack() as cleanup:
+        files, new = [cleanup.enter_context(log.open("rb")) for log in logs], b""
         for file in files:
             file.seek(0, os.SEEK_END)
         while not (is_reached := _has_reached(new, stage)) and time.monotonic() < deadline:
@@ -231,7 +233,7 @@ def _has_reached(log: bytes, stage: str) -> bool:
 
 
 @contextmanager
-def _paused(server: _Paused) -> Iterator[bool]:
+def _paused(server: _Pausable) -> Iterator[bool]:
     server.pause()
     try:
         yield True
@@ -259,7 +261,7 @@ def _actor_killed(node: ChaosNode, kind: str) -> Iterator[bool]:
 
 @contextmanager
 def _actor_stopped(node: ChaosNode, kind: str) -> Iterator[bool]:
-    """The actor may have been killed and replaced before SIGCONT."""
+    """Pause an actor with SIGSTOP. It may have been killed and replaced before SIGCONT."""
     victims = node.actors(kind)[:1]
     for victim in victims:
         victim.signal(signal.SIGSTOP)
@@ -272,22 +274,22 @@ def _actor_stopped(node: ChaosNode, kind: str) -> Iterator[bool]:
 
 @contextmanager
 def _store_held(node: ChaosNode) -> Iterator[bool]:
-    """Another program locks the node's SQLite file."""
+    """Lock the node's SQLite file, as another program might."""
     with closing(sqlite3.connect(node.database, isolation_level=None, timeout=5)) as holder:
         try:
             holder.execute("BEGIN IMMEDIATE")
-        except sqlite3.OperationalError:  # it is busy
+        except sqlite3.OperationalError:  # the file is already locked
             yield False
             return
         yield True
 
 
 @contextmanager
-def _cut(world: World, host: str, others: Sequence[str], way: str) -> Iterator[bool]:
+def _cut(env: ChaosEnvironment, host: str, others: Sequence[str], way: str) -> Iterator[bool]:
     out = [(host, other) for other in others] if way in ("both", "out") else []
     back = [(other, host) for other in others] if way in ("both", "in") else []
-    cut = world.network.cut([*out, *back])
+    cut = env.network.cut([*out, *back])
     try:
         yield True
     finally:
-        world.network.heal(cut)
+        env.network.heal(cut)

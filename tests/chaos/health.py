@@ -5,16 +5,16 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.chaos.history import HealthReport
-from tests.chaos.registrar import reading
+from tests.chaos.registrar import read_registrations
 
 _EVERY_SECONDS = 1.5
 _SAMPLE_SECONDS = 2.0
-"""In a longer sample, the node may have been frozen and have recovered between the two checks."""
+"""During a longer sample, the node could have frozen and recovered between the two health checks."""
 
 
 class HealthWatch:
-    def __init__(self, world):
-        self._world = world
+    def __init__(self, env):
+        self._env = env
         self._stop = threading.Event()
         self._watching = None
 
@@ -22,26 +22,30 @@ class HealthWatch:
         self._watching = ThreadPoolExecutor(1).submit(self._run)
 
     def stop(self):
-        """Raises the error that ended the watch early, if any."""
+        """Stop sampling, and raise the error that ended the sampling early, if any."""
         self._stop.set()
         if self._watching is not None:
             self._watching.result(120)
 
     def _run(self):
         while not self._stop.is_set():
-            for node in list(self._world.nodes):
+            for node in list(self._env.nodes):
                 self._stop.wait(_EVERY_SECONDS)
                 if report := _report(node):
-                    self._world.history.health_reports.append(report)
+                    self._env.history.health_reports.append(report)
 
 
 def _report(node):
-    """Return None unless the node is healthy before and after its state is read."""
+    """Return the node's state, or None unless the node is healthy both before and after it is read."""
     began = time.monotonic()
     if not node.answers("health"):
         return None
-    state, raft = reading(node), node.answers("raft-members")
+    state, raft = read_registrations(node), node.answers("raft-members")
     if state is None or not node.answers("health") or time.monotonic() - began > _SAMPLE_SECONDS:
         return None
-    own = [one for one in raft["Members"] if one["Address"] == raft["Self"]] if raft else [{"Problem": ""}]
+    own = (
+        [member for member in raft["Members"] if member["Address"] == raft["Self"]]
+        if raft
+        else [{"Problem": ""}]
+    )
     return HealthReport(state.at, node.name, state.values, own[0]["Problem"])

@@ -1,6 +1,6 @@
-"""The events of a run, as values: input of the checker, and kept in a file.
+"""The events of a run, as plain values. They are the checker's input, and can be saved to a file.
 
-Times are seconds since 1970 of this host's clock, which the servers' logs have too. A server is named by
+Times are seconds since 1970 on this host's clock, which the servers' logs use too. A server is named by
 ``host:port``, a node by its name.
 """
 
@@ -17,22 +17,22 @@ from typing import Any
 
 __all__ = [
     "Election",
+    "FaultPeriod",
     "Healing",
     "HealthReport",
     "History",
-    "Life",
     "LockTaken",
     "Outage",
-    "Reading",
+    "ProcessEvent",
     "Registration",
+    "RegistrationSnapshot",
     "ServerLog",
     "Statement",
-    "Trouble",
     "read_general_log",
 ]
 
 _DEADLINE = re.compile(r"SET GLOBAL read_only = IF\(SYSDATE\(6\) < '([^']+)', 0, ")
-_CLOSING = re.compile(r"SET GLOBAL (super_)?read_only = 1\b")
+_SET_READ_ONLY = re.compile(r"SET GLOBAL (super_)?read_only = 1\b")
 _LINE = re.compile(r"^(\d{4}-\d\d-\d\dT[\d:.]+Z)\t\s*(\d+) Query\t(.*)$")
 _COMMENT = re.compile(r"^/\* orchestray term=(\d+) step=(\S+) \*/ (.*)$")
 _LOCK = re.compile(r"GET_LOCK\('orchestray:[^']*:(\d+)', 0\)")
@@ -42,7 +42,7 @@ _GUARD = "DO IF(SYSDATE(6) < "
 
 @dataclass(frozen=True, slots=True)
 class Statement:
-    """A statement of a term in a server's general log. ``session``: life of the server, number."""
+    """A statement of a term in a general log. ``session`` is (the server's start count, connection ID)."""
 
     at: float
     server: str
@@ -53,18 +53,18 @@ class Statement:
 
     @property
     def takes_lock(self) -> bool:
-        """It only ends the session that held the locks, which changes nothing in the topology."""
+        """Return whether it only kills the connection that held the locks, which changes no topology."""
         return self.step == "lock"
 
     @property
-    def opens(self) -> bool:
-        """It made the server writable: its own deadline had not passed."""
+    def makes_writable(self) -> bool:
+        """Return whether it made the server writable, which it does only before its deadline."""
         match = _DEADLINE.match(self.text)
         return match is not None and self.at < _seconds(match[1])
 
     @property
-    def closes(self) -> bool:
-        return _CLOSING.match(self.text) is not None
+    def sets_read_only(self) -> bool:
+        return _SET_READ_ONLY.match(self.text) is not None
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,8 +78,8 @@ class LockTaken:
 
 
 @dataclass(frozen=True, slots=True)
-class Life:
-    """A server's process began or ended. ``writable``: since its start, or made so by hand."""
+class ProcessEvent:
+    """A server's process started or ended. ``writable``: it started writable, or was made so manually."""
 
     at: float
     server: str
@@ -88,9 +88,11 @@ class Life:
 
 
 @dataclass(frozen=True, slots=True)
-class Trouble:
-    """A fault, from before it was made to after it was undone. ``away``: the servers that it made silent, or
-    unreachable for at least one other host."""
+class FaultPeriod:
+    """A fault, from before it was injected to after it was undone.
+
+    ``away`` lists the servers that it made unresponsive, or unreachable for at least one other host.
+    """
 
     kind: str
     target: str
@@ -101,7 +103,7 @@ class Trouble:
 
 @dataclass(frozen=True, slots=True)
 class Election:
-    """A node reported that it leads, in its process number ``life``; ``at`` is its clock to the second."""
+    """A node reported its election. ``life`` numbers the node's starts; ``at`` is in whole seconds."""
 
     at: float
     node: str
@@ -121,8 +123,8 @@ class Registration:
 
 
 @dataclass(frozen=True, slots=True)
-class Reading:
-    """The registrations that a node returned while no request was under way."""
+class RegistrationSnapshot:
+    """The registrations that a node returned while no request was in progress."""
 
     at: float
     node: str
@@ -141,7 +143,7 @@ class HealthReport:
 
 @dataclass(frozen=True, slots=True)
 class Outage:
-    """A master was killed while a majority of the nodes was up. ``successor`` is empty if none came."""
+    """A master was killed while a majority of the nodes was up. ``successor`` is empty if none took over."""
 
     at: float
     master: str
@@ -151,7 +153,7 @@ class Outage:
 
 @dataclass(frozen=True, slots=True)
 class Healing:
-    """A phase without faults. ``complaint``: a problem that was left at its end; empty if there was none."""
+    """A phase without faults. ``complaint`` is a problem that remained at its end, or empty."""
 
     at: float
     seconds: float
@@ -170,16 +172,16 @@ class ServerLog:
 
 @dataclass(slots=True)
 class History:
-    """Everything of a run. ``missing``: acknowledged writes that the last master does not have."""
+    """All events of a run. ``missing``: acknowledged writes that the last master does not have."""
 
     lossless: bool
     statements: list[Statement] = field(default_factory=list)
     locks: list[LockTaken] = field(default_factory=list)
-    lives: list[Life] = field(default_factory=list)
-    troubles: list[Trouble] = field(default_factory=list)
+    lives: list[ProcessEvent] = field(default_factory=list)
+    troubles: list[FaultPeriod] = field(default_factory=list)
     elections: list[Election] = field(default_factory=list)
     registrations: list[Registration] = field(default_factory=list)
-    readings: list[Reading] = field(default_factory=list)
+    readings: list[RegistrationSnapshot] = field(default_factory=list)
     healings: list[Healing] = field(default_factory=list)
     health_reports: list[HealthReport] = field(default_factory=list)
     outages: list[Outage] = field(default_factory=list)
@@ -199,23 +201,23 @@ class History:
 
     @classmethod
     def load(cls, file: Path) -> History:
-        """What ``save`` wrote."""
+        """Read a history that ``save`` wrote."""
         read: dict[str, Any] = json.loads(file.read_text())
         kinds = {
-            "statements": Statement, "locks": LockTaken, "lives": Life, "troubles": Trouble,
-            "elections": Election, "registrations": Registration, "readings": Reading, "healings": Healing,
-            "health_reports": HealthReport, "outages": Outage,
+            "statements": Statement, "locks": LockTaken, "lives": ProcessEvent, "troubles": FaultPeriod,
+            "elections": Election, "registrations": Registration, "readings": RegistrationSnapshot,
+            "healings": Healing, "health_reports": HealthReport, "outages": Outage,
         }  # fmt: skip
         for name, kind in kinds.items():
             read[name] = [
-                kind(**{key: tuple(v) if isinstance(v, list) else v for key, v in one.items()})
-                for one in read.get(name, ())
+                kind(**{key: tuple(v) if isinstance(v, list) else v for key, v in entry.items()})
+                for entry in read.get(name, ())
             ]
         return cls(**read)
 
 
 def read_general_log(server: str, lines: Iterable[str]) -> ServerLog:
-    """Of a MySQL server. If a guard fails, the server neither executes nor logs the rest of its packet."""
+    """Parse a MySQL general log. If a guard fails, the rest of its packet is neither executed nor logged."""
     statements: list[Statement] = []
     locks: list[LockTaken] = []
     guarding: set[tuple[int, int]] = set()  # the sessions whose last statement was a guard
@@ -246,6 +248,6 @@ def read_general_log(server: str, lines: Iterable[str]) -> ServerLog:
 
 
 def _seconds(text: str) -> float:
-    """Of a time in UTC, as the general log or SYSDATE(6) writes it."""
+    """Convert a UTC time, as the general log or SYSDATE(6) writes it, to seconds since 1970."""
     plain = text.replace("T", " ").rstrip("Z")
     return datetime.fromisoformat(f"{plain}+00:00").timestamp()

@@ -19,19 +19,19 @@ from tests.support.mysql.servers import StandaloneServer
 __all__ = ["HostedBackend", "HostedTopology", "on_host"]
 
 _FIRST_PORT = 3301
-_REBUILT_BEYOND = 100_000
+_REBUILT_SERVER_ID_STEP = 100_000
 _FAST: dict[str, str | None] = {
     # the page cache survives a killed process, and power failures are not simulated
     "innodb-flush-log-at-trx-commit": "2",
     "sync-binlog": "0",
 }
 _LOGGED: dict[str, str | None] = {"general-log": "ON", "log-output": "FILE"}
-# Each killed master must be replaced. Without this option that is rightly refused if a replica dies with it.
+# Each killed master must be replaced. Without this option, failover is refused if a replica dies with it.
 _KEPT_RELAY_LOG: dict[str, str | None] = {"sync-relay-log": "1"}
 
 
 @dataclass(frozen=True, slots=True)
-class _MysqldWithin(Mysqld):
+class _MysqldOnHost(Mysqld):
     within: tuple[str, ...] = ()
 
     def spawn(self, arguments: list[str], *, log: Path, directory: Path, die_with_parent: bool) -> Child:  # type: ignore[override]
@@ -40,12 +40,12 @@ class _MysqldWithin(Mysqld):
 
 
 def on_host(host: Host, mysqld: Mysqld) -> Mysqld:
-    values = {each.name: getattr(mysqld, each.name) for each in dataclasses.fields(Mysqld)}
-    return _MysqldWithin(**values, within=host.within)
+    values = {field.name: getattr(mysqld, field.name) for field in dataclasses.fields(Mysqld)}
+    return _MysqldOnHost(**values, within=host.within)
 
 
 class HostedTopology(MySQLTopology):
-    """With general logs, which the checker reads."""
+    """A topology whose servers each run on their own host and write a general log for the checker."""
 
     def __init__(self, mysqld: Mysqld, folder: Path, spec: TopologySpec, network: Network) -> None:
         spec = dataclasses.replace(spec, options={**_FAST, **_LOGGED, **_KEPT_RELAY_LOG, **spec.options})
@@ -70,20 +70,20 @@ class HostedTopology(MySQLTopology):
         return server
 
     def rebuild(self, server: MySQLServer, source: MySQLServer) -> None:
-        """Replace its data by an empty directory, and replicate everything from its new source."""
+        """Empty the server's data directory, and replicate everything from ``source``."""
         server.kill()
         self.configure(server, is_master=False)
         shutil.rmtree(server.data_directory)
         copy_template(self._mysqld, server.data_directory)
         self._rebuilt += 1  # a new server_id, because a replica skips events that carry its own
-        server.options["server-id"] = str(server.port + _REBUILT_BEYOND * self._rebuilt)
-        closed = server.options.pop(self.flavour.read_only)
+        server.options["server-id"] = str(server.port + _REBUILT_SERVER_ID_STEP * self._rebuilt)
+        read_only = server.options.pop(self.flavour.read_only)
         server.options["skip-networking"] = None  # unreachable until it has its accounts and is read-only
         server.start()
         server.execute(*account_statements(self.accounts, self.flavour.grants))
         server.stop()
         del server.options["skip-networking"]
-        server.options[self.flavour.read_only] = closed
+        server.options[self.flavour.read_only] = read_only
         server.start()
         server.execute("SET GLOBAL sync_relay_log = 0")  # a sync for each old event would take minutes
         self._replicate(server, source)
@@ -91,7 +91,7 @@ class HostedTopology(MySQLTopology):
         server.execute(caught_up, "SET GLOBAL sync_relay_log = 1", timeout_seconds=70)
 
     def configure(self, server: MySQLServer, *, is_master: bool) -> None:
-        """Write the configuration for its next start."""
+        """Write the configuration for the server's next start."""
         if self.spec.semi_sync:
             server.options[self.flavour.semi_sync_source] = "ON" if is_master else "OFF"
         if is_master:
@@ -102,7 +102,7 @@ class HostedTopology(MySQLTopology):
 
 
 class HostedBackend(StandaloneServer):
-    """orchestray's own database."""
+    """The MySQL server that holds orchestray's store, on a host of its own."""
 
     def __init__(self, mysqld: Mysqld, folder: Path, host: Host, *, own_port: bool) -> None:
         super().__init__(on_host(host, mysqld), folder, dict(_FAST))

@@ -1,10 +1,10 @@
 """A network of hosts that can be partitioned: each host is a network namespace, and one bridge connects them.
 
 The bridge is in a namespace that this process moves into, so that it is invisible outside. To cut one host
-from another, the first gets a wrong hardware address for the second in its table of neighbours: its packets
-are lost silently, in this direction only, and no packet filter is needed.
+off from another, the first gets a wrong MAC address for the second in its neighbour table: its packets are
+dropped silently, in this direction only, and no packet filter is needed.
 
-Where namespaces cannot be made (not root) every host is 127.0.0.1, and nothing can be cut.
+Where namespaces cannot be created (without root), every host is 127.0.0.1 and nothing can be cut.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ _CLONE_NEWNET = 0x40000000
 _COMMAND_SECONDS = 20
 _PREFIX = "orcc"
 _NETWORK = "10.213"
-_OURS = f"{_NETWORK}.0.1"
+_BRIDGE_IP = f"{_NETWORK}.0.1"
 _BRIDGE_ADDRESS = "02:00:00:00:00:01"  # unless it is set, it changes as hosts come and go
 _UNUSED_ADDRESS = "02:00:00:00:ff:ff"
-_NAMES = Path("/run/netns")
+_NAMESPACE_DIRECTORY = Path("/run/netns")
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,36 +44,36 @@ class Host:
 
 
 class Network:
-    """``host(name)`` adds a host. ``cut`` and ``heal`` close and open the way from one host to another."""
+    """``host(name)`` adds a host. ``cut`` and ``heal`` block and restore traffic from one host to another."""
 
-    def __init__(self, mark: str | None) -> None:
-        """``mark``: the beginning of its namespaces' names; None if there are no namespaces."""
-        self._mark = mark
+    def __init__(self, prefix: str | None) -> None:
+        """Name the namespaces with ``prefix``. If it is None, use no namespaces."""
+        self._prefix = prefix
         self._hosts: dict[str, Host] = {}
         self._cuts: set[tuple[str, str]] = set()
         self._numbers = itertools.count(1)
 
     @property
     def can_cut(self) -> bool:
-        return self._mark is not None
+        return self._prefix is not None
 
     @property
     def cuts(self) -> frozenset[tuple[str, str]]:
-        """The pairs (from, to) between which nothing arrives."""
+        """Return the (sender, receiver) pairs whose packets are dropped."""
         return frozenset(self._cuts)
 
     def host(self, name: str) -> Host:
-        """Its address is never reused, and sorts after all earlier ones, also as text."""
+        """Add a host. Its address is never reused, and sorts after all earlier ones, also as text."""
         assert name not in self._hosts
-        alone = self._mark is None
-        made = Host(name, "127.0.0.1") if alone else self._made(name, next(self._numbers))
-        self._hosts[name] = made
-        return made
+        alone = self._prefix is None
+        host = Host(name, "127.0.0.1") if alone else self._create_host(name, next(self._numbers))
+        self._hosts[name] = host
+        return host
 
     def remove_host(self, name: str) -> None:
         self.heal([pair for pair in self.cuts if name in pair])
         del self._hosts[name]
-        _ip("netns", "delete", f"{self._mark}-{name}")
+        _ip("netns", "delete", f"{self._prefix}-{name}")
 
     def cut(self, pairs: Iterable[tuple[str, str]]) -> list[tuple[str, str]]:
         """Drop packets from the first to the second host of each pair. Returns the pairs not cut before."""
@@ -92,34 +92,34 @@ class Network:
                 "nud",
                 "permanent",
             )
-            _ip("-n", f"{self._mark}-{host.name}", *words)
+            _ip("-n", f"{self._prefix}-{host.name}", *words)
             self._cuts.add((sender, receiver))
         return new
 
     def heal(self, pairs: Iterable[tuple[str, str]]) -> None:
-        """What was cut."""
+        """Restore traffic for pairs that were cut."""
         for sender, receiver in pairs:
             to = self._hosts[receiver]
-            _ip("-n", f"{self._mark}-{sender}", "neigh", "del", to.address, "dev", "eth0")
+            _ip("-n", f"{self._prefix}-{sender}", "neigh", "del", to.address, "dev", "eth0")
             self._cuts.discard((sender, receiver))
 
-    def _made(self, name: str, number: int) -> Host:
+    def _create_host(self, name: str, number: int) -> Host:
         nsenter = shutil.which("nsenter")
         assert nsenter is not None, "util-linux has it"
-        space, wire = f"{self._mark}-{name}", f"w{number}"
+        namespace, wire = f"{self._prefix}-{name}", f"w{number}"
         address = f"{_NETWORK}.{100 + number // 100}.{100 + number % 100}"
-        _ip("netns", "add", space)
-        _ip("link", "add", wire, "type", "veth", "peer", "name", "eth0", "netns", space)
+        _ip("netns", "add", namespace)
+        _ip("link", "add", wire, "type", "veth", "peer", "name", "eth0", "netns", namespace)
         _ip("link", "set", wire, "master", "bridge", "up")
-        _ip("-n", space, "address", "add", f"{address}/16", "dev", "eth0")
+        _ip("-n", namespace, "address", "add", f"{address}/16", "dev", "eth0")
         for device in ("lo", "eth0"):
-            _ip("-n", space, "link", "set", device, "up")
-        return Host(name, address, (nsenter, f"--net={_NAMES / space}"))
+            _ip("-n", namespace, "link", "set", device, "up")
+        return Host(name, address, (nsenter, f"--net={_NAMESPACE_DIRECTORY / namespace}"))
 
     def remove(self) -> None:
-        for space in _NAMES.glob(f"{self._mark}-*") if self._mark is not None else ():
+        for namespace in _NAMESPACE_DIRECTORY.glob(f"{self._prefix}-*") if self._prefix is not None else ():
             with suppress(subprocess.SubprocessError):
-                _ip("netns", "delete", space.name)
+                _ip("netns", "delete", namespace.name)
 
 
 def loopback() -> Network:
@@ -128,38 +128,38 @@ def loopback() -> Network:
 
 @contextmanager
 def networked() -> Iterator[tuple[Network, str]]:
-    """A network, and why it cannot cut (empty if it can). This process stays in its namespace.
+    """Yield a network, and the reason why it cannot be cut (empty if it can).
 
-    For the first thread of a process that has no other yet.
+    Call this before any other thread is started. The process stays in the new namespace afterwards.
     """
     reason = why_none()
     if reason:
         yield loopback(), reason
         return
-    _remove_those_of_killed_runs()
+    _remove_stale_namespaces()
     network = Network(f"{_PREFIX}{os.getpid()}-{secrets.token_hex(2)}")
-    with ExitStack() as endings:
-        endings.callback(network.remove)
-        _enter_a_new_one()
+    with ExitStack() as cleanup:
+        cleanup.callback(network.remove)
+        _enter_new_namespace()
         _ip("link", "set", "lo", "up")
         _ip("link", "add", "name", "bridge", "address", _BRIDGE_ADDRESS, "type", "bridge")
-        _ip("address", "add", f"{_OURS}/16", "dev", "bridge")
+        _ip("address", "add", f"{_BRIDGE_IP}/16", "dev", "bridge")
         _ip("link", "set", "bridge", "up")
         yield network, ""
 
 
-def _enter_a_new_one() -> None:
+def _enter_new_namespace() -> None:
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.unshare(_CLONE_NEWNET) != 0:
         raise OSError(ctypes.get_errno(), "unshare")
 
 
-def _remove_those_of_killed_runs() -> None:
-    for space in _NAMES.glob(f"{_PREFIX}*-*-*"):
-        pid = space.name.removeprefix(_PREFIX).partition("-")[0]
+def _remove_stale_namespaces() -> None:
+    for namespace in _NAMESPACE_DIRECTORY.glob(f"{_PREFIX}*-*-*"):
+        pid = namespace.name.removeprefix(_PREFIX).partition("-")[0]
         if pid.isdigit() and not Path(f"/proc/{pid}").exists():
             with suppress(subprocess.SubprocessError):
-                _ip("netns", "delete", space.name)
+                _ip("netns", "delete", namespace.name)
 
 
 def _ip(*words: str) -> None:

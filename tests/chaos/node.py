@@ -14,7 +14,7 @@ from tests.support.nodes.node import Node
 __all__ = ["ChaosNode"]
 
 _START_SECONDS = 180
-_STARTS = 8
+_START_ATTEMPTS = 8
 
 
 class ChaosNode(Node):
@@ -26,24 +26,24 @@ class ChaosNode(Node):
         self.url = f"http://{host.address}:{self.port}"
         if host.within:
             self.configure(ListenAddress=f":{self.port}")
-        self.lives: list[str] = []
+        self.earlier_outputs: list[str] = []
 
     def launch(self) -> ChaosNode:
-        self._keep()
+        self._save_output()
         super().launch()
         return self
 
-    def _keep(self) -> None:
+    def _save_output(self) -> None:
         if self.output.exists():
-            self.lives.append(self.said)
+            self.earlier_outputs.append(self.said)
 
     def outputs(self) -> list[str]:
-        """The output of each process, in order."""
-        return [*self.lives, self.said]
+        """Return the output of each start of the node, in order."""
+        return [*self.earlier_outputs, self.said]
 
     def start_again(self) -> None:
-        """As a supervisor does: repeated until it serves, a few times at most."""
-        for remaining in reversed(range(_STARTS)):
+        """Restart the node as a supervisor would: retry until it serves HTTP, a few times at most."""
+        for remaining in reversed(range(_START_ATTEMPTS)):
             self.marked.kill_all()
             if self._process is not None:
                 self.wait_exit(20)
@@ -55,11 +55,11 @@ class ChaosNode(Node):
             assert remaining, f"{self.name} does not start:\n{self.said}"
 
     @property
-    def runs(self) -> bool:
+    def is_running(self) -> bool:
         return self._process is not None and not self.exited
 
     def freeze(self) -> list[Process]:
-        """Send SIGSTOP to all its processes, and return them."""
+        """Send SIGSTOP to all of the node's processes, and return them."""
         stopped: dict[int, Process] = {}
         for _ in range(3):  # repeated for processes that it started meanwhile
             for pid in self.marked.processes():

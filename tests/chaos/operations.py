@@ -4,21 +4,21 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.chaos.faults import Done, killed_until_replaced
-from tests.chaos.history import Trouble
+from tests.chaos.faults import InjectedFault, killed_until_replaced
+from tests.chaos.history import FaultPeriod
 
 _SETTLE_SECONDS = 2.0
 
 
 class Operator:
-    def __init__(self, world, registrar, chance):
-        self._world, self._registrar, self._chance = world, registrar, chance
-        self._routine = world.routine
+    def __init__(self, env, registrar, rng):
+        self._env, self._registrar, self._rng = env, registrar, rng
+        self._routine = env.routine
 
     def operate(self, name, after):
-        """Do the operation, and kill the master ``after`` seconds from its beginning."""
-        world, began = self._world, time.time()
-        (master,) = world.writable()
+        """Run the operation, and kill the master ``after`` seconds from its start."""
+        env, began = self._env, time.time()
+        (master,) = env.writable()
         has_majority = threading.Event()
         if name not in ("restore", "recover"):
             has_majority.set()
@@ -34,27 +34,30 @@ class Operator:
             finally:
                 has_majority.set()
             killing.result()
-        world.note_trouble(Trouble(name, "service", began, time.time()))
-        return [Done(name, "service"), Done("master-kill during an operation", str(master.key))]
+        env.record_fault(FaultPeriod(name, "service", began, time.time()))
+        return [
+            InjectedFault(name, "service"),
+            InjectedFault("master-kill during an operation", str(master.key)),
+        ]
 
     def kill_master(self):
-        (master,) = self._world.writable()
+        (master,) = self._env.writable()
         self._kill(master)
-        return [Done("master-kill after an operation", str(master.key))]
+        return [InjectedFault("master-kill after an operation", str(master.key))]
 
     def _kill(self, master, has_majority=None):
         began, name = time.time(), str(master.key)
-        with killed_until_replaced(self._world, master, has_majority):
+        with killed_until_replaced(self._env, master, has_majority):
             pass
-        self._world.note_trouble(Trouble("master-kill", name, began, time.time(), (name,)))
+        self._env.record_fault(FaultPeriod("master-kill", name, began, time.time(), (name,)))
 
-    def _any(self):
-        """The leader is chosen as often as all others together."""
+    def _random_node(self):
+        """Pick a node. The leader is chosen at least as often as all others together."""
         nodes = self._routine.nodes
-        return self._routine.leader() if self._chance.random() < 0.5 else self._chance.choice(nodes)
+        return self._routine.leader() if self._rng.random() < 0.5 else self._rng.choice(nodes)
 
     def _shuffled(self):
-        return self._chance.sample(self._routine.nodes, len(self._routine.nodes))
+        return self._rng.sample(self._routine.nodes, len(self._routine.nodes))
 
     def _upgrade_two(self):
         for node in self._shuffled()[:2]:
@@ -63,7 +66,7 @@ class Operator:
     def _roll_back(self):
         for node in self._shuffled():
             if node.release is None:
-                self._routine.install(node, self._world.earlier_release)
+                self._routine.install(node, self._env.earlier_release)
 
     def _upgrade(self):
         for node in self._shuffled():
@@ -72,17 +75,17 @@ class Operator:
 
     def _add_and_remove(self):
         self._routine.add()
-        self._routine.remove(self._any())
+        self._routine.remove(self._random_node())
 
     def _replace(self):
-        self._routine.replace(self._any(), is_dead=False)
+        self._routine.replace(self._random_node(), is_dead=False)
 
     def _replace_dead(self):
-        self._routine.replace(self._any(), is_dead=True)
+        self._routine.replace(self._random_node(), is_dead=True)
 
     def _yield(self):
         for to in self._shuffled():
-            self._routine.hand_over(to, asked=self._chance.choice(self._routine.nodes))
+            self._routine.hand_over(to, asked=self._rng.choice(self._routine.nodes))
 
     def _rotate_secret(self):
         self._routine.rotate_secret()
@@ -91,18 +94,20 @@ class Operator:
         self._routine.rotate_certificates()
 
     def _back_up(self):
-        self._routine.back_up(self._any())
+        self._routine.back_up(self._random_node())
 
     def _restore(self):
         self._without_registrations(
-            lambda: self._routine.restore(self._routine.back_up(self._any()), on=self._any())
+            lambda: self._routine.restore(self._routine.back_up(self._random_node()), on=self._random_node())
         )
 
     def _recover(self):
-        self._without_registrations(lambda: self._routine.recover(self._any()))
+        self._without_registrations(lambda: self._routine.recover(self._random_node()))
 
     def _without_registrations(self, work):
-        """A backup or a survivor may lack the last changes, as the manual says."""
+        """Pause registrations during ``work``: as the manual says, a backup or a survivor may lack the
+        latest.
+        """
         self._registrar.pause()
         try:
             time.sleep(_SETTLE_SECONDS)

@@ -1,4 +1,4 @@
-"""Shared by the tests: killing a part of a node, and the state that must survive it."""
+"""Helpers that kill an actor of a node and read the state that must survive it."""
 
 from __future__ import annotations
 
@@ -10,37 +10,41 @@ from services.sandbox.server import MySQLServer
 from tests.support.hosts.promises import Promise
 from tests.support.nodes.node import Node, Watched
 
-__all__ = ["AGAIN_SECONDS", "assert_one_of_each", "kill", "living", "memory"]
+__all__ = ["REPLACED_SECONDS", "assert_no_duplicate_actors", "kill", "persistent_state", "running_servers"]
 
-AGAIN_SECONDS = 3
+REPLACED_SECONDS = 3
 """The documented time in which a gateway, a topology, a probe or a Leader is replaced after its death."""
 
 
-def memory(node: Node) -> dict[str, Any]:
-    """The state that must survive: servers, registrations, recoveries."""
+def persistent_state(node: Node) -> dict[str, Any]:
+    """Return the state that must survive: servers, registrations and recoveries."""
     return {
-        "rules": {name: one["PromotionRule"] for name, one in node.instances().items()},
-        "recoveries": [one["UID"] for one in node.api("audit-recovery")],
-        "detections": [one["Id"] for one in node.api("audit-failure-detection")],
+        "rules": {name: instance["PromotionRule"] for name, instance in node.instances().items()},
+        "recoveries": [recovery["UID"] for recovery in node.api("audit-recovery")],
+        "detections": [detection["Id"] for detection in node.api("audit-failure-detection")],
         "clusters": node.api("clusters"),
     }
 
 
 def kill(victim: Process) -> Promise:
-    """Kill it and wait until it is dead: the documented time begins then."""
+    """Kill the process and wait until it is dead. Return the time limit for its replacement, which starts
+    then.
+    """
     assert victim.signal(signal.SIGKILL)
     assert victim.wait_for_exit(5)
-    return Promise(AGAIN_SECONDS)
+    return Promise(REPLACED_SECONDS)
 
 
-def living(watched: Watched) -> list[MySQLServer]:
+def running_servers(watched: Watched) -> list[MySQLServer]:
     return [server for server in watched.topology.servers if server.is_running]
 
 
-def assert_one_of_each(watched: Watched) -> None:
-    """One process per actor, and per server one probe; those that were killed are replaced by one."""
+def assert_no_duplicate_actors(watched: Watched) -> None:
+    """Assert that each actor has exactly one process, and each server exactly one probe."""
     node = watched.node
     for kind in ("leader", "topology", "gateway"):
         node.actor(kind)
-    assert len({node.probe_of(server) for server in living(watched)}) == len(living(watched))
+    assert len({node.probe_of(server) for server in running_servers(watched)}) == len(
+        running_servers(watched)
+    )
     assert len(node.actors("probe")) == len(watched.topology.servers), node.marked.processes()

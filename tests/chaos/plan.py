@@ -1,8 +1,8 @@
-"""The faults of a seed, as values: rounds of faults that begin together or shortly after one another.
+"""The faults that a seed produces: rounds of faults that begin together or shortly after one another.
 
-At most one node has a fault at a time; servers and the backend may have one beside it. A fault names the
-role of its target (the acting node, the master …), which is resolved when the round begins. Other rounds
-are routine operations on the service.
+At most one node has a fault at a time; servers and the backend may have one at the same time. A fault names
+the role of its target (the leader, the master …), which is resolved when the round begins. Other rounds are
+routine operations on the service.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _NODE_ROLES = ("acting", "acting", "other")
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """Begins ``after`` seconds into the round. ``way``: the direction of a cut, or the kind of actor."""
+    """A fault, starting ``after`` seconds into the round. ``way``: a cut's direction, or an actor's kind."""
 
     kind: str
     role: str
@@ -30,7 +30,7 @@ class Fault:
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """Either faults, or an ``operation`` during which the master is killed, ``after`` its beginning."""
+    """Either faults, or an ``operation`` during which the master is killed, ``after`` seconds into it."""
 
     faults: tuple[Fault, ...] = ()
     operation: str = ""
@@ -39,7 +39,7 @@ class Round:
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """``group``: a round has at most one fault of each. ``ways``: the seed chooses one of them."""
+    """A kind of fault. A round has at most one fault of each ``group``; the seed chooses one of ``ways``."""
 
     name: str
     group: str
@@ -84,7 +84,7 @@ OPERATIONS = {
     },
     "shared": {"back-up": 2, "restore": 20},
 }  # fmt: skip
-"""With the seconds that each takes, roughly."""
+"""The operations for each kind of setup, with their approximate duration in seconds."""
 STAGES = ("detection", "1", "2", "3", "4", "5")
 """The leader is paused when it begins a recovery, or after this many steps on the servers."""
 _UPGRADE_SECONDS = 10
@@ -104,44 +104,45 @@ _GROUPS: tuple[tuple[tuple[str, ...], int], ...] = (
 
 
 def rounds(seed: int, setup: str, *, can_cut: bool, upgrades: bool = False) -> Iterator[Round]:
-    """Without end, and the same for the same arguments. With ``upgrades``, the nodes run an earlier release.
+    """Yield rounds endlessly, the same for the same arguments. With ``upgrades``, begin with upgrade rounds.
 
-    Random faults alternate with operations and paused leaders. All of those occur before one is repeated.
+    Random faults alternate with operations and paused leaders. Each operation and each stage of a pause
+    occurs before any is repeated.
     """
-    chance = random.Random(f"{seed} {setup} {can_cut}")
+    rng = random.Random(f"{seed} {setup} {can_cut}")
     family = "raft" if setup == "raft" else "shared"
     for name in ("upgrade-two", "roll-back", "upgrade") if upgrades else ():
-        yield Round(operation=name, after=round(chance.uniform(0, _UPGRADE_SECONDS), 2))
-    faults = _random_faults(chance, family, can_cut=can_cut)
+        yield Round(operation=name, after=round(rng.uniform(0, _UPGRADE_SECONDS), 2))
+    faults = _random_faults(rng, family, can_cut=can_cut)
     while True:
         planned = [
-            Round(operation=name, after=round(chance.uniform(0, seconds), 2))
+            Round(operation=name, after=round(rng.uniform(0, seconds), 2))
             for name, seconds in OPERATIONS[family].items()
         ]
         kill = Fault("master-kill", "master", 0.5, _SHORTEST)
         planned += [Round((Fault("leader-pause", "acting", 0, _SHORTEST, stage), kill)) for stage in STAGES]
-        for one in chance.sample(planned, len(planned)):
-            yield one
+        for planned_round in rng.sample(planned, len(planned)):
+            yield planned_round
             yield next(faults)
 
 
-def _random_faults(chance: random.Random, family: str, *, can_cut: bool) -> Iterator[Round]:
+def _random_faults(rng: random.Random, family: str, *, can_cut: bool) -> Iterator[Round]:
     kinds = [kind for kind in KINDS if kind.setup in ("", family) and (can_cut or not kind.cuts)]
     groups = {kind.group for kind in kinds}
-    together = [(each, weight) for each, weight in _GROUPS if groups.issuperset(each)]
+    together = [(combination, weight) for combination, weight in _GROUPS if groups.issuperset(combination)]
     while True:
-        (chosen,) = chance.choices([each for each, _ in together], [weight for _, weight in together])
-        yield Round(
-            tuple(_fault(chance, [kind for kind in kinds if kind.group == group]) for group in chosen)
+        (chosen,) = rng.choices(
+            [combination for combination, _ in together], [weight for _, weight in together]
         )
+        yield Round(tuple(_fault(rng, [kind for kind in kinds if kind.group == group]) for group in chosen))
 
 
-def _fault(chance: random.Random, kinds: list[Kind]) -> Fault:
-    (kind,) = chance.choices(kinds, [kind.weight for kind in kinds])
+def _fault(rng: random.Random, kinds: list[Kind]) -> Fault:
+    (kind,) = rng.choices(kinds, [kind.weight for kind in kinds])
     return Fault(
         kind=kind.name,
-        role=chance.choice(kind.roles),
-        after=round(chance.choice([0.0, chance.uniform(0, 0.6), chance.uniform(0, 3)]), 3),
-        hold=round(chance.uniform(_SHORTEST, kind.longest), 2),
-        way=chance.choice(kind.ways),
+        role=rng.choice(kind.roles),
+        after=round(rng.choice([0.0, rng.uniform(0, 0.6), rng.uniform(0, 3)]), 3),
+        hold=round(rng.uniform(_SHORTEST, kind.longest), 2),
+        way=rng.choice(kind.ways),
     )

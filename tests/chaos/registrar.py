@@ -1,4 +1,4 @@
-"""Sends registrations to the acting node all the time, and records the replies."""
+"""Continuously sends registrations to the leader, and records the replies."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ import time
 from typing import Any
 from urllib.parse import quote
 
-from tests.chaos.history import Reading, Registration
+from tests.chaos.history import Registration, RegistrationSnapshot
 from tests.chaos.node import ChaosNode
-from tests.chaos.world import World
+from tests.chaos.world import ChaosEnvironment
 from tests.support.nodes.node import key_of
 
-__all__ = ["Registrar", "reading"]
+__all__ = ["Registrar", "read_registrations"]
 
 RULES = ("prefer", "neutral", "prefer_not")
-_ANSWER_SECONDS = 8.0
+_REPLY_SECONDS = 8.0
 _PAGES = 50
 _NOTHING_WAS_DONE = (
     "nothing was done",
@@ -24,68 +24,68 @@ _NOTHING_WAS_DONE = (
     "this node is not the leader",
     "does not lead",
 )
-"""The last is the wording of earlier releases."""
+"""The last message is the wording of earlier releases."""
 
 
 class Registrar:
-    """Promotion rules of the servers, and acknowledgements of recoveries with a comment of their own."""
+    """Registers promotion rules for servers, and acknowledges recoveries, each with a unique comment."""
 
-    def __init__(self, world: World, chance: random.Random) -> None:
-        self._world, self._chance = world, chance
+    def __init__(self, env: ChaosEnvironment, rng: random.Random) -> None:
+        self._env, self._rng = env, rng
         self._number = 0
         self._stop = threading.Event()
-        self._going = threading.Event()
+        self._running = threading.Event()
         self._idle = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
 
     def start(self) -> None:
-        self._going.set()
+        self._running.set()
         self._thread.start()
 
     def stop(self) -> None:
         self._stop.set()
-        self._going.set()
-        self._thread.join(_ANSWER_SECONDS * 3)
+        self._running.set()
+        self._thread.join(_REPLY_SECONDS * 3)
 
     def pause(self) -> None:
         """Send no more requests, and wait for the reply to the last one."""
-        self._going.clear()
-        assert self._idle.wait(_ANSWER_SECONDS * 3), "a registration hangs"
+        self._running.clear()
+        assert self._idle.wait(_REPLY_SECONDS * 3), "a registration hangs"
 
     def resume(self) -> None:
         self._idle.clear()
-        self._going.set()
+        self._running.set()
 
     def _run(self) -> None:
         while not self._stop.is_set():
-            if not self._going.is_set():
+            if not self._running.is_set():
                 self._idle.set()
-                self._going.wait()
+                self._running.wait()
                 continue
             self._register()
-            self._stop.wait(self._chance.uniform(0.2, 1.5))
+            self._stop.wait(self._rng.uniform(0.2, 1.5))
 
     def _register(self) -> None:
-        node = self._world.acting() or self._chance.choice(self._world.nodes)
+        node = self._env.leader() or self._rng.choice(self._env.nodes)
         self._number += 1
-        recovery = self._unacknowledged(node) if self._chance.random() < 0.3 else None
+        recovery = self._unacknowledged(node) if self._rng.random() < 0.3 else None
         if recovery is not None:
             value = f"comment-{self._number}"
             key, path = f"ack:{recovery}", f"ack-recovery/uid/{quote(recovery, safe='')}?comment={value}"
         else:
-            server, value = self._chance.choice(self._world.servers), self._chance.choice(RULES)
+            server, value = self._rng.choice(self._env.servers), self._rng.choice(RULES)
             key, path = f"rule:{server.key}", f"register-candidate/{server.host}/{server.port}/{value}"
         sent = time.time()
         outcome = self._outcome(node, path)
-        self._world.history.registrations.append(Registration(sent, time.time(), key, value, outcome))
+        self._env.history.registrations.append(Registration(sent, time.time(), key, value, outcome))
 
     def _unacknowledged(self, node: ChaosNode) -> str | None:
         recoveries = node.answers("audit-recovery", 5) or []
-        return next((str(one["UID"]) for one in recoveries if not one["Acknowledged"]), None)
+        return next((str(recovery["UID"]) for recovery in recoveries if not recovery["Acknowledged"]), None)
 
     def _outcome(self, node: ChaosNode, path: str) -> str:
         try:
-            status, reply = node.get(path, _ANSWER_SECONDS)
+            status, reply = node.get(path, _REPLY_SECONDS)
         except OSError:
             return "unknown"
         message = str(reply.get("Message")) if isinstance(reply, dict) else str(reply)
@@ -94,8 +94,8 @@ class Registrar:
         return "refused" if any(text in message for text in _NOTHING_WAS_DONE) else "unknown"
 
 
-def reading(node: ChaosNode) -> Reading | None:
-    """All registrations that the node returns; None if a request fails."""
+def read_registrations(node: ChaosNode) -> RegistrationSnapshot | None:
+    """Return all registrations that the node has, or None if a request fails."""
     instances: list[dict[str, Any]] | None = node.answers("all-instances", 5)
     if instances is None:
         return None
@@ -107,8 +107,10 @@ def reading(node: ChaosNode) -> Reading | None:
         recoveries += found
         if not found:
             break
-    values = {f"rule:{key_of(one['Key'])}": str(one["PromotionRule"]) for one in instances}
+    values = {f"rule:{key_of(instance['Key'])}": str(instance["PromotionRule"]) for instance in instances}
     values |= {
-        f"ack:{one['UID']}": str(one["AcknowledgedComment"]) for one in recoveries if one["Acknowledged"]
+        f"ack:{recovery['UID']}": str(recovery["AcknowledgedComment"])
+        for recovery in recoveries
+        if recovery["Acknowledged"]
     }
-    return Reading(time.time(), node.name, values)
+    return RegistrationSnapshot(time.time(), node.name, values)

@@ -1,4 +1,4 @@
-"""Each kind of actor is killed (SIGKILL): no state is lost, and none runs twice."""
+"""Each kind of actor is killed (SIGKILL): no state is lost, and no actor runs twice."""
 
 from __future__ import annotations
 
@@ -13,40 +13,47 @@ from tests.support.nodes.node import Watched
 pytestmark = pytest.mark.alone
 
 
-def test_gateway(watched: Watched, remembered: object) -> None:
+def test_a_killed_gateway_is_replaced_and_its_first_reply_is_complete(
+    watched: Watched, state_unchanged: object
+) -> None:
     node = watched.node
     promise = kill(node.actor("gateway"))
-    # It never answers before it has a topology: the first reply is whole.
+    # A gateway does not reply before it has a topology, so its first reply is complete.
     instances = promise.kept(lambda: node.answers("all-instances"))
     assert len(instances) == len(watched.topology.servers)
     wait_until(lambda: node.leads, 5)  # the Leader notifies the gateway each second
 
 
-def test_topology(watched: Watched, remembered: object) -> None:
-    """The gateway goes on replying without it; within 3 s its replies are fresh again."""
+def test_a_killed_topology_actor_is_replaced_while_the_gateway_keeps_serving(
+    watched: Watched, state_unchanged: object
+) -> None:
+    """The gateway's replies are fresh again within 3 s."""
     node = watched.node
     promise = kill(node.actor("topology"))
     assert len(node.api("all-instances")) == len(watched.topology.servers)
 
-    def fresh() -> bool:
-        """Seen after the kill, by a topology that was not there at that time."""
+    def is_fresh() -> bool:
+        """Return whether a new Topology actor has seen every server since the kill."""
         known = node.instances()
         return (
             node.answers("health") is not None
             and len(known) == len(watched.topology.servers)
             and all(
-                one["IsLastCheckValid"] and one["SecondsSinceLastSeen"]["Int64"] < promise.elapsed
-                for one in known.values()
+                instance["IsLastCheckValid"] and instance["SecondsSinceLastSeen"]["Int64"] < promise.elapsed
+                for instance in known.values()
             )
             and len(node.actors("topology")) == 1
         )
 
-    promise.kept(fresh, lambda: [(n, one["SecondsSinceLastSeen"]) for n, one in node.instances().items()])
+    promise.kept(
+        is_fresh, lambda: [(n, instance["SecondsSinceLastSeen"]) for n, instance in node.instances().items()]
+    )
 
 
 @pytest.mark.long
-def test_topology_and_gateway_at_once(watched: Watched, remembered: object) -> None:
-    """No reply ever shows an empty topology."""
+def test_killing_topology_and_gateway_together_never_shows_an_empty_topology(
+    watched: Watched, state_unchanged: object
+) -> None:
     node = watched.node
     gateway = node.actor("gateway")
     kill(node.actor("topology"))
@@ -55,8 +62,9 @@ def test_topology_and_gateway_at_once(watched: Watched, remembered: object) -> N
     assert len(instances) == len(watched.topology.servers)
 
 
-def test_probe(watched: Watched, remembered: object) -> None:
-    """Its successor polls again, and reports what has changed meanwhile."""
+def test_a_killed_probe_is_replaced_and_reports_changes_made_meanwhile(
+    watched: Watched, state_unchanged: object
+) -> None:
     node, replica = watched.node, watched.topology.replicas[1]
     promise = kill(node.probe_of(replica))
     replica.execute("SET GLOBAL super_read_only = OFF", "SET GLOBAL read_only = OFF")
@@ -68,7 +76,9 @@ def test_probe(watched: Watched, remembered: object) -> None:
     wait_until(lambda: node.instances()[name]["ReadOnly"] is True, 10)
 
 
-def test_all_at_once(watched: Watched, remembered: object) -> None:
+def test_the_node_recovers_when_all_actors_are_killed_at_once(
+    watched: Watched, state_unchanged: object
+) -> None:
     node = watched.node
     victims = [
         process for kind in ("leader", "topology", "gateway", "probe") for process in node.actors(kind)
@@ -77,6 +87,6 @@ def test_all_at_once(watched: Watched, remembered: object) -> None:
     for victim in victims:
         victim.signal(signal.SIGKILL)
     wait_until(lambda: not any(victim.is_alive for victim in victims), 5)
-    # Seven processes start at once, which takes processor time.
+    # Seven processes start at once, which takes CPU time.
     wait_until(lambda: node.leads, 60, lambda: node.said)
     node.wait_settled(watched.topology.master, watched.topology.replicas, 60)

@@ -1,4 +1,4 @@
-"""Each kind of actor is stopped (SIGSTOP): Ray never notices that. It is ended and replaced."""
+"""Each kind of actor is paused (SIGSTOP). Ray never notices that, so orchestray kills and replaces it."""
 
 from __future__ import annotations
 
@@ -7,79 +7,80 @@ import signal
 import pytest
 
 from services.sandbox.processes import Process
-from tests.chaos.parts import assert_one_of_each
+from tests.chaos.parts import assert_no_duplicate_actors
 from tests.support.hosts.promises import Promise
 from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import Watched
 
 REPLACED_SECONDS = 10
 PROBE_REPLACED_SECONDS = 20
-"""One poll interval and 2 s of silence, 5 s for an answer, then Ray takes 5 s to end a process that hangs."""
+"""One poll interval and 2 s of silence, 5 s for a reply, and 5 s for Ray to kill a hung process."""
 
-pytestmark = [pytest.mark.alone, pytest.mark.usefixtures("remembered")]
+pytestmark = [pytest.mark.alone, pytest.mark.usefixtures("state_unchanged")]
 
 
-def stop(victim: Process) -> None:
+def pause(victim: Process) -> None:
     assert victim.signal(signal.SIGSTOP)
     assert victim.wait_paused(5)
 
 
-def test_leader(watched: Watched) -> None:
+def test_a_paused_leader_actor_is_killed_and_replaced(watched: Watched) -> None:
     node = watched.node
     victim = node.actor("leader")
-    stop(victim)
+    pause(victim)
     promise = Promise(REPLACED_SECONDS)
-    wait_until(lambda: node.get("leader-check")[0] == 404, 10)  # its right to act has run out by itself
+    wait_until(lambda: node.get("leader-check")[0] == 404, 10)  # its lease has expired
     promise.kept(lambda: not victim.is_alive and node.leads, lambda: node.said)
     node.wait_said(r"supervision +leader did not respond for 5 s and was killed")
 
 
 @pytest.mark.long
-def test_topology(watched: Watched) -> None:
+def test_a_paused_topology_actor_is_killed_and_replaced(watched: Watched) -> None:
     node = watched.node
     victim = node.actor("topology")
-    stop(victim)
+    pause(victim)
     promise = Promise(REPLACED_SECONDS)
 
-    def fresh() -> bool:
+    def is_fresh() -> bool:
         known = node.instances()
         return len(known) == len(watched.topology.servers) and all(
-            one["IsLastCheckValid"] and one["SecondsSinceLastSeen"]["Int64"] <= 2 for one in known.values()
+            instance["IsLastCheckValid"] and instance["SecondsSinceLastSeen"]["Int64"] <= 2
+            for instance in known.values()
         )
 
-    promise.kept(lambda: not victim.is_alive and fresh(), lambda: node.said)
+    promise.kept(lambda: not victim.is_alive and is_fresh(), lambda: node.said)
     node.wait_said(r"supervision +topology did not respond for 5 s and was killed")
 
 
 @pytest.mark.long
-def test_gateway(watched: Watched) -> None:
+def test_a_paused_gateway_is_killed_and_replaced(watched: Watched) -> None:
     node = watched.node
     victim = node.actor("gateway")
-    stop(victim)
+    pause(victim)
     promise = Promise(REPLACED_SECONDS)
     promise.kept(lambda: not victim.is_alive and node.answers("all-instances"), lambda: node.said)
     node.wait_said(r"supervision +gateway:head did not respond for 5 s and was killed")
 
 
 @pytest.mark.long
-def test_probe(watched: Watched) -> None:
-    """The polls of the other servers go on in time meanwhile."""
+def test_a_paused_probe_is_replaced_without_delaying_polls_of_other_servers(watched: Watched) -> None:
     node, replica = watched.node, watched.topology.replicas[-1]
     name = str(replica.key)
     victim = node.probe_of(replica)
-    stop(victim)
+    pause(victim)
     promise = Promise(PROBE_REPLACED_SECONDS)
     late: set[str] = set()
 
-    def replaced() -> bool:
+    def is_replaced() -> bool:
         known = node.instances()
         late.update(
             other
-            for other, one in known.items()
-            if other != name and not (one["IsLastCheckValid"] and one["SecondsSinceLastSeen"]["Int64"] <= 4)
+            for other, instance in known.items()
+            if other != name
+            and not (instance["IsLastCheckValid"] and instance["SecondsSinceLastSeen"]["Int64"] <= 4)
         )
         return not victim.is_alive and known[name]["SecondsSinceLastSeen"]["Int64"] <= 2
 
-    promise.kept(replaced, lambda: node.instances().get(name, {}).get("SecondsSinceLastSeen"))
+    promise.kept(is_replaced, lambda: node.instances().get(name, {}).get("SecondsSinceLastSeen"))
     assert not late
-    assert_one_of_each(watched)
+    assert_no_duplicate_actors(watched)

@@ -19,8 +19,8 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(MINUTES * 60 + _START_AND_EN
 
 
 @pytest.mark.parametrize("setup", SETUPS)
-def test_random_faults(setup: str, tmp_path: Path) -> None:
-    """In a process of its own, which moves into a network of its own."""
+def test_random_faults_violate_no_rule(setup: str, tmp_path: Path) -> None:
+    """The run needs its own process, because it moves into its own network namespace."""
     report = tmp_path / "report.json"
     command = [sys.executable, "-m", "tests.chaos", "--minutes", str(MINUTES), "--seed", str(SEED)]
     with subprocess.Popen(
@@ -33,7 +33,7 @@ def test_random_faults(setup: str, tmp_path: Path) -> None:
         try:
             output, _ = process.communicate(timeout=MINUTES * 60 + _START_AND_END_SECONDS - 60)
         finally:
-            process.terminate()  # it ends what it started
+            process.terminate()  # on SIGTERM, the run stops the processes that it started
     print(output)
     assert process.returncode == 0, output
     found = json.loads(report.read_text())
@@ -44,7 +44,7 @@ def test_random_faults(setup: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.alone
-def test_faults_of_ray_workers() -> None:
+def test_faults_of_ray_workers_violate_no_rule() -> None:
     command = [
         sys.executable,
         "-m",

@@ -1,8 +1,8 @@
 """A Leader frozen in a recovery, one that outlives its Ray head, and one whose raylet is frozen.
 
-Whatever the frozen process does when it continues: on no server does a statement of a term follow one of a
-newer term, and exactly one server is writable in the end. The cluster is started as by the systemd units,
-and its masters die one after the other.
+Whatever the frozen process does when it resumes, no server runs a statement of an older term after one of a
+newer term, and exactly one server is writable in the end. The cluster is started as the systemd units start
+it, and each test kills the current master.
 """
 
 from __future__ import annotations
@@ -31,15 +31,18 @@ _TERM = re.compile(r"/\* orchestray term=(\d+) step=")
 LEASE_SECONDS = 3
 WATCHDOG_SECONDS = 5
 ORPHAN_SECONDS = 10
-GIVEN_UP_SECONDS = 20
-"""Until Ray declares a hanging raylet dead (5 × (1 + 2) s), and Topology notices that."""
-BACK_SECONDS = 150
-"""For a killed head to be back on a busy machine. How fast it can be is tested elsewhere."""
+RAYLET_DECLARED_DEAD_SECONDS = 20
+"""The time until Ray declares a hung raylet dead (5 × (1 + 2) s) and Topology notices that."""
+HEAD_RESTART_SECONDS = 150
+"""The time for a killed head to restart on a busy machine. Its speed is tested elsewhere."""
 
 
 @dataclass
-class World:
-    """``lost`` are former masters. A recovery waits in its first hook until ``hook_ends`` is there."""
+class Deployment:
+    """A Ray cluster and its servers.
+
+    ``lost`` lists the former masters. A recovery waits in its first hook until the file ``hook_ends`` exists.
+    """
 
     cluster: RayCluster
     topology: MySQLTopology
@@ -52,19 +55,19 @@ class World:
 
     @property
     def alive(self) -> list[MySQLServer]:
-        return [one for one in self.topology.servers if one not in self.lost]
+        return [server for server in self.topology.servers if server not in self.lost]
 
     @property
     def term(self) -> int:
-        """The newest term among the events of the head's gateway; awaited."""
+        """Wait for an election event from the head's gateway, and return the newest term."""
         terms = wait_until(lambda: re.findall(r"leads with term (\d+)", self.events()), 20, self.events)
         return max(int(term) for term in terms)
 
-    def begin(self) -> None:
+    def prepare_test(self) -> None:
         for file in (self.hook_began, self.hook_ends):
             file.unlink(missing_ok=True)
-        replicas = [one for one in self.alive if one is not self.master]
-        wait_until(lambda: self.cluster.leads, BACK_SECONDS, self.cluster.story)
+        replicas = [server for server in self.alive if server is not self.master]
+        wait_until(lambda: self.cluster.leads, HEAD_RESTART_SECONDS, self.cluster.story)
         self.cluster.wait_settled(self.master, replicas, 60)
 
     def kill_master(self) -> None:
@@ -80,50 +83,50 @@ class World:
         return str(self.cluster.answers("events?since=0", 5))
 
     def writable(self) -> list[MySQLServer]:
-        return [one for one in self.alive if one.variable("read_only") == "0"]
+        return [server for server in self.alive if server.variable("read_only") == "0"]
 
     def assert_fenced(self) -> None:
-        """No server has a statement of a term after one of a newer."""
+        """Assert that no server ran a statement of an older term after one of a newer term."""
         for server in self.topology.servers:
-            terms = [int(found[1]) for one in general_log(server) if (found := _TERM.search(one.text))]
+            terms = [int(found[1]) for entry in general_log(server) if (found := _TERM.search(entry.text))]
             assert terms == sorted(terms), (str(server.key), terms)
 
     def wait_recovered(self, seconds: float) -> None:
-        """One is promoted and all others replicate from it; so it stays."""
+        """Wait until one server is promoted and all others replicate from it, and record it as the master."""
         (promoted,) = wait_until(self.writable, seconds, lambda: f"{self.events()} {self.cluster.story()}")
-        self.cluster.wait_settled(promoted, [one for one in self.alive if one is not promoted], 60)
+        self.cluster.wait_settled(promoted, [server for server in self.alive if server is not promoted], 60)
         assert self.writable() == [promoted]
         self.assert_fenced()
         self.master = promoted
 
 
 @pytest.fixture(scope="module")
-def shared(mysqld: Mysqld) -> Iterator[World]:
+def shared_deployment(mysqld: Mysqld) -> Iterator[Deployment]:
     stage = Stage(mysqld)
     try:
         topology = stage.topology(TopologySpec(replicas=5, semi_sync="lossless"))
-        # One probe for all: the fewer actors a head has, the sooner it is back.
+        # Use one probe for all servers: the fewer actors a head has, the sooner it restarts.
         settings = settings_of(topology.accounts.orchestray, topology.master, ProbeActorsMax=1)
         with ray_cluster(settings) as cluster:
-            world = World(cluster, topology, topology.master)
-            hook = f"touch {world.hook_began}; until [ -e {world.hook_ends} ]; do sleep 0.05; done"
+            deployment = Deployment(cluster, topology, topology.master)
+            hook = f"touch {deployment.hook_began}; until [ -e {deployment.hook_ends} ]; do sleep 0.05; done"
             configure(cluster, PreFailoverProcesses=[hook], HookTimeoutSeconds=60)
             cluster.start()
             for server in topology.servers:
                 start_general_log(server)
-            yield world
+            yield deployment
     finally:
         stage.clear()
 
 
 @pytest.fixture
-def world(shared: World) -> World:
-    shared.begin()
-    return shared
+def deployment(shared_deployment: Deployment) -> Deployment:
+    shared_deployment.prepare_test()
+    return shared_deployment
 
 
 def configure(cluster: RayCluster, **more: object) -> None:
-    """Change the configuration file; running actors keep theirs until a reload."""
+    """Change the configuration file. Running actors keep their settings until a reload."""
     file = cluster.folder / "etc" / "orchestray.conf.json"
     file.write_text(json.dumps({**json.loads(file.read_text()), **more}))
 
@@ -139,77 +142,78 @@ def no_watchdog(cluster: RayCluster) -> Iterator[None]:
         cluster.api("reload-configuration")
 
 
-def test_frozen_in_a_recovery_and_ended_by_the_watchdog(world: World) -> None:
-    leader, term = world.cluster.actor("leader"), world.term
-    world.kill_master()
-    wait_until(world.hook_began.exists, 20)
+def test_a_leader_frozen_in_a_recovery_is_replaced_by_the_watchdog(deployment: Deployment) -> None:
+    leader, term = deployment.cluster.actor("leader"), deployment.term
+    deployment.kill_master()
+    wait_until(deployment.hook_began.exists, 20)
     assert leader.signal(signal.SIGSTOP)
-    world.hook_ends.touch()
+    deployment.hook_ends.touch()
     assert leader.wait_for_exit(WATCHDOG_SECONDS * 4)
-    world.wait_recovered(40)
-    assert world.term > term
+    deployment.wait_recovered(40)
+    assert deployment.term > term
 
 
-def test_frozen_in_a_recovery_beyond_its_lease_and_woken(world: World) -> None:
-    """Without the watchdog: it continues in the middle of a recovery, and its lease has expired.
+def test_a_leader_frozen_past_its_lease_resumes_and_completes_the_recovery(deployment: Deployment) -> None:
+    """With the watchdog off, the Leader resumes in the middle of a recovery, after its lease has expired.
 
-    No other node was elected meanwhile, so it renews its lease under the same term, and only then goes on."""
-    leader = world.cluster.actor("leader")
-    with no_watchdog(world.cluster):
-        world.kill_master()
-        wait_until(world.hook_began.exists, 20)
-        assert leader.signal(signal.SIGSTOP)
-        world.hook_ends.touch()
-        wait_until(world.no_node_leads, LEASE_SECONDS * 4)
-        assert not world.writable()
-        assert leader.signal(signal.SIGCONT)
-        world.wait_recovered(40)
-        assert world.cluster.actor("leader") == leader
-
-
-def test_orphaned_by_the_death_of_its_head(world: World) -> None:
-    """Frozen before it notices the death of its raylet, so that it does not end too: the restarted head has a
-    second Leader.
-
-    The second Leader waits for the lock, ends the first one, and completes its recovery.
+    No other node was elected meanwhile, so it renews its lease in the same term before it continues.
     """
-    cluster = world.cluster
-    orphan, term = cluster.actor("leader"), world.term
-    world.kill_master()
-    wait_until(world.hook_began.exists, 20)
+    leader = deployment.cluster.actor("leader")
+    with no_watchdog(deployment.cluster):
+        deployment.kill_master()
+        wait_until(deployment.hook_began.exists, 20)
+        assert leader.signal(signal.SIGSTOP)
+        deployment.hook_ends.touch()
+        wait_until(deployment.no_node_leads, LEASE_SECONDS * 4)
+        assert not deployment.writable()
+        assert leader.signal(signal.SIGCONT)
+        deployment.wait_recovered(40)
+        assert deployment.cluster.actor("leader") == leader
+
+
+def test_a_leader_that_outlives_its_head_is_killed_by_the_new_leader(deployment: Deployment) -> None:
+    """The Leader is frozen before it notices its raylet's death, so the restarted head has a second Leader.
+
+    The second Leader waits for the lock, kills the first one, and completes its recovery.
+    """
+    cluster = deployment.cluster
+    orphan, term = cluster.actor("leader"), deployment.term
+    deployment.kill_master()
+    wait_until(deployment.hook_began.exists, 20)
     cluster.head.spared.add(orphan.pid)
-    # In this order: a process that is stopped already gets SIGHUP and SIGCONT when its parent dies.
+    # The order matters: an already stopped process gets SIGHUP and SIGCONT when its parent dies.
     parent = parent_of(orphan.pid)
     assert cluster.ray_process("raylet").signal(signal.SIGKILL)
     wait_until(lambda: parent_of(orphan.pid) != parent, 5)
     assert orphan.signal(signal.SIGSTOP)
     wait_until(lambda: not cluster.head.is_active, 20)
-    world.hook_ends.touch()
-    wait_until(lambda: len(cluster.actors("leader")) == 2, BACK_SECONDS, cluster.marked.processes)
+    deployment.hook_ends.touch()
+    wait_until(lambda: len(cluster.actors("leader")) == 2, HEAD_RESTART_SECONDS, cluster.marked.processes)
     doubled_at = time.monotonic()
     assert orphan.is_alive
-    assert not world.writable()
+    assert not deployment.writable()
     assert orphan.wait_for_exit(ORPHAN_SECONDS * 4)
     print(f"two Leaders for {time.monotonic() - doubled_at:.1f} s")
-    world.wait_recovered(BACK_SECONDS)
-    assert world.term > term
+    deployment.wait_recovered(HEAD_RESTART_SECONDS)
+    assert deployment.term > term
 
 
-def test_the_raylet_is_frozen(world: World) -> None:
-    """As in a partition: Ray declares the head's actors lost, and they run on and cannot be called.
+def test_a_frozen_raylet_is_killed_and_the_restarted_head_recovers_the_master(deployment: Deployment) -> None:
+    """As in a partition, Ray declares the head's actors lost; they keep running but cannot be called.
 
-    Then Topology ends the raylet, systemd restarts the head, and it recovers the master that died
-    meanwhile."""
-    cluster = world.cluster
+    Topology then kills the raylet, systemd restarts the head, and the head recovers the master that died
+    meanwhile.
+    """
+    cluster = deployment.cluster
     raylet, leader, restarts = cluster.ray_process("raylet"), cluster.actor("leader"), cluster.head.restarts
-    world.hook_ends.touch()
+    deployment.hook_ends.touch()
     assert raylet.signal(signal.SIGSTOP)
     frozen_at = time.monotonic()
-    assert raylet.wait_for_exit(GIVEN_UP_SECONDS * 3)
+    assert raylet.wait_for_exit(RAYLET_DECLARED_DEAD_SECONDS * 3)
     print(f"raylet frozen, ended after {time.monotonic() - frozen_at:.1f} s")
-    world.kill_master()
+    deployment.kill_master()
     assert leader.wait_for_exit(10)
-    world.wait_recovered(BACK_SECONDS)
+    deployment.wait_recovered(HEAD_RESTART_SECONDS)
     print(f"recovered {time.monotonic() - frozen_at:.1f} s after the raylet froze")
     assert cluster.head.restarts == restarts + 1
     assert len(cluster.actors("leader")) == 1

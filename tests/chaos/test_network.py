@@ -1,4 +1,4 @@
-"""The network of the chaos test: what is cut is cut in its direction, silently, and heals."""
+"""The network of the chaos test: a cut silently drops packets in one direction until it is healed."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.support.hosts.namespaces import why_none
 
 pytestmark = pytest.mark.alone
 
-STORY = """
+SCRIPT = """
 import subprocess, sys
 from tests.chaos.network import networked
 
@@ -51,12 +51,12 @@ with networked() as (network, why):
 
 
 @pytest.mark.long
-def test_cuts() -> None:
-    """In a process of its own, which moves into the network."""
+def test_a_cut_drops_packets_in_one_direction_until_it_is_healed() -> None:
+    """The script needs its own process, because it moves into the network's namespace."""
     if reason := why_none():
         pytest.skip(reason)
     root = Path(__file__).parents[2]
     done = subprocess.run(
-        [sys.executable, "-c", STORY], cwd=root, capture_output=True, text=True, timeout=90, check=False
+        [sys.executable, "-c", SCRIPT], cwd=root, capture_output=True, text=True, timeout=90, check=False
     )
     assert done.returncode == 0, done.stderr

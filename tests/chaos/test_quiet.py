@@ -1,6 +1,6 @@
 """Short disturbances and an administrator's own work cause no failover; a real failure causes exactly one.
 
-For 10 minutes a seed chooses disturbances. Each is made and undone while a client writes.
+For 10 minutes, a seed chooses disturbances. Each is applied and undone while a client writes.
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ RESTART_SECONDS = 2.0
 
 @pytest.fixture(scope="module")
 def watched(mysqld: Mysqld) -> Iterator[Watched]:
-    with watching(mysqld, TopologySpec(semi_sync="lossless"), InstancePollSeconds=5) as both:
-        yield both
+    with watching(mysqld, TopologySpec(semi_sync="lossless"), InstancePollSeconds=5) as watched:
+        yield watched
 
 
 @pytest.fixture(scope="module")
@@ -43,64 +43,64 @@ def client(watched: Watched) -> Iterator[WritingClient]:
 class Disturbances:
     """Everyday events in a healthy cluster. Each restores the former state."""
 
-    def __init__(self, watched: Watched, chance: random.Random) -> None:
+    def __init__(self, watched: Watched, rng: random.Random) -> None:
         self._topology = watched.topology
-        self._chance = chance
+        self._rng = rng
 
-    def any(self) -> Callable[[], None]:
-        return self._chance.choice(
+    def choose(self) -> Callable[[], None]:
+        return self._rng.choice(
             [
-                self.the_master_pauses,
-                self.a_replica_pauses,
-                self.a_replica_is_stopped_for_a_backup,
-                self.all_receivers_are_stopped,
-                self.a_replica_is_restarted,
-                self.a_replica_is_locked,
-                self.idle_sessions_are_killed,
+                self.pause_the_master,
+                self.pause_a_replica,
+                self.stop_a_replica_for_a_backup,
+                self.stop_all_io_threads,
+                self.restart_a_replica,
+                self.lock_a_replica,
+                self.kill_idle_connections,
             ]
         )
 
     def _replica(self) -> MySQLServer:
-        return self._chance.choice(self._topology.replicas)
+        return self._rng.choice(self._topology.replicas)
 
     def _pause(self, server: MySQLServer, seconds: float) -> None:
         server.pause()
-        time.sleep(seconds)  # the length of the disturbance, no wait for a condition
+        time.sleep(seconds)  # the length of the disturbance, not a wait for a condition
         server.resume()
 
-    def the_master_pauses(self) -> None:
-        """Shorter than the heartbeat's time-out of 500 ms."""
-        self._pause(self._topology.master, self._chance.uniform(0.05, 0.35))
+    def pause_the_master(self) -> None:
+        """Pause the master for less than the heartbeat timeout of 500 ms."""
+        self._pause(self._topology.master, self._rng.uniform(0.05, 0.35))
 
-    def a_replica_pauses(self) -> None:
-        self._pause(self._replica(), self._chance.uniform(0.1, 3.0))
+    def pause_a_replica(self) -> None:
+        self._pause(self._replica(), self._rng.uniform(0.1, 3.0))
 
-    def a_replica_is_stopped_for_a_backup(self) -> None:
+    def stop_a_replica_for_a_backup(self) -> None:
         replica = self._replica()
         replica.execute("STOP REPLICA")
-        time.sleep(self._chance.uniform(0.5, 4.0))
+        time.sleep(self._rng.uniform(0.5, 4.0))
         replica.execute("START REPLICA")
 
-    def all_receivers_are_stopped(self) -> None:
-        """The client's writes wait meanwhile: semi-sync is lossless."""
+    def stop_all_io_threads(self) -> None:
+        """Stop every IO thread for a while. Semi-sync is lossless, so the client's writes wait meanwhile."""
         for replica in self._topology.replicas:
             replica.execute("STOP REPLICA IO_THREAD")
-        time.sleep(self._chance.uniform(0.5, 4.0))
+        time.sleep(self._rng.uniform(0.5, 4.0))
         for replica in self._topology.replicas:
             replica.execute("START REPLICA IO_THREAD")
 
-    def a_replica_is_restarted(self) -> None:
+    def restart_a_replica(self) -> None:
         self._replica().restart()
 
-    def a_replica_is_locked(self) -> None:
+    def lock_a_replica(self) -> None:
         replica = self._replica()
         with replica.root() as connection, connection.cursor() as cursor:
             cursor.execute("FLUSH TABLES WITH READ LOCK")
-            time.sleep(self._chance.uniform(0.2, 2.0))
+            time.sleep(self._rng.uniform(0.2, 2.0))
             cursor.execute("UNLOCK TABLES")
 
-    def idle_sessions_are_killed(self) -> None:
-        """Those of orchestray too: a lost connection makes it poll at once, and is no proof of a failure."""
+    def kill_idle_connections(self) -> None:
+        """Kill all idle connections. For orchestray, that triggers a poll but does not prove a failure."""
         rows = self._topology.master.query(
             "SELECT ID AS id FROM information_schema.processlist WHERE COMMAND = 'Sleep'"
         )
@@ -110,12 +110,12 @@ class Disturbances:
 
 
 @pytest.mark.timeout(QUIET_SECONDS + 300)
-def test_ten_minutes_of_disturbances_and_no_failover(watched: Watched, client: WritingClient) -> None:
+def test_ten_minutes_of_short_disturbances_cause_no_failover(watched: Watched, client: WritingClient) -> None:
     node, topology = watched.node, watched.topology
     disturbances, happened = Disturbances(watched, random.Random(SEED)), Counter[str]()
     until = time.monotonic() + QUIET_SECONDS
     while time.monotonic() < until:
-        disturbance = disturbances.any()
+        disturbance = disturbances.choose()
         disturbance()
         happened[disturbance.__name__] += 1
         node.wait_settled(topology.master, topology.replicas)
@@ -128,7 +128,7 @@ def test_ten_minutes_of_disturbances_and_no_failover(watched: Watched, client: W
 
 
 def restart_at_once(master: MySQLServer) -> None:
-    """Killed and started again, as by a supervisor."""
+    """Kill the master and restart it immediately, as a supervisor would."""
     began = time.monotonic()
     master.kill()
     master.start()
@@ -149,21 +149,24 @@ def test_with_hold_down_a_restarted_master_stays_master(watched: Watched, client
 
 
 @pytest.mark.alone
-def test_without_it_there_is_one_failover_and_the_old_master_is_fenced(
+def test_without_hold_down_there_is_one_failover_and_the_old_master_is_fenced(
     watched: Watched, client: WritingClient
 ) -> None:
-    """Rule 12 of docs/recovery.md: the old master starts writable, as configured, while another is master."""
+    """The old master restarts writable, as configured, after the failover (rule 12 of docs/recovery.md)."""
     node, topology = watched.node, watched.topology
     node.configure(FailureHoldDownMilliseconds=0)
     node.api("reload-configuration")
     old = topology.master
     old.kill()
     successor = wait_until(
-        lambda: next((one for one in topology.replicas if one.variable("read_only") == "0"), None), 10
+        lambda: next(
+            (replica for replica in topology.replicas if replica.variable("read_only") == "0"), None
+        ),
+        10,
     )
     old.start()
     wait_until(lambda: old.variable("super_read_only") == "1", 10)
-    others = [one for one in topology.replicas if one is not successor]
+    others = [replica for replica in topology.replicas if replica is not successor]
     node.wait_settled(successor, others)
     (recovery,) = node.api("audit-recovery")
     assert recovery["IsSuccessful"]

@@ -1,6 +1,8 @@
-"""The setup ``workers``: a Ray head and two workers, which die, hang, and lose either of their links.
+"""The ``workers`` setup: a Ray head and two workers, which die, hang, or lose their link to MySQL or the
+head.
 
-In about half of the rounds, the master dies too. The servers, clients and safety rules are those of a walk.
+In about half of the rounds, the master dies too. The servers, clients and safety rules are those of the
+random walks in ``tests/trials/walks``.
 """
 
 import random
@@ -32,30 +34,30 @@ _FAILOVER_SECONDS = 10  # Ray alone would take about twice as long
 _STOP = re.compile(r"\bSTOP (REPLICA|SLAVE)\b")
 
 
-def run_workers(seed, minutes, say):
-    """Return 0, or 1 after the first violation."""
-    chance = random.Random(seed)
-    with ExitStack() as endings:
-        setup = _Setup("mysql" if seed % 2 else "mariadb", endings, say)
+def run_workers(seed, minutes, log):
+    """Run rounds of faults for the given time. Return 0, or 1 at the first violation."""
+    rng = random.Random(seed)
+    with ExitStack() as cleanup:
+        setup = _Setup("mysql" if seed % 2 else "mariadb", cleanup, log)
         until = time.monotonic() + minutes * 60
         try:
             while time.monotonic() < until:
-                for fault in chance.sample(FAULTS, len(FAULTS)):
-                    setup.play(fault, chance)
+                for fault in rng.sample(FAULTS, len(FAULTS)):
+                    setup.run_round(fault, rng)
         except AssertionError as error:
-            say(f"VIOLATION: {error}\n{setup.ray.story()}")
+            log(f"VIOLATION: {error}\n{setup.ray.story()}")
             return 1
-    say("no violations")
+    log("no violations")
     return 0
 
 
 class _Setup:
-    def __init__(self, flavour, endings, say):
+    def __init__(self, flavour, cleanup, log):
         program, accounts = find_server_binary(flavour), Accounts.random()
-        self._network, why_not = endings.enter_context(networked())
+        self._network, why_not = cleanup.enter_context(networked())
         assert not why_not, why_not
-        folder, self._say = server_directory(), say
-        endings.callback(shutil.rmtree, folder, ignore_errors=True)
+        folder, self._log = server_directory(), log
+        cleanup.callback(shutil.rmtree, folder, ignore_errors=True)
         scenario = Scenario(
             name="workers",
             flavour=flavour,
@@ -66,9 +68,9 @@ class _Setup:
             policy="lossless.block",
         )
         site = self._site = Site(
-            Walk(cluster=scenario, steps=()), program, accounts, self._network, folder, say
+            Walk(cluster=scenario, steps=()), program, accounts, self._network, folder, log
         )
-        site.set_up(endings)
+        site.set_up(cleanup)
         settings = settings_of(accounts.orchestray, site[MASTER], **node_settings(site)) | {
             "InstancePollSeconds": 5,
             "ProbeActorsMax": 3,
@@ -76,7 +78,7 @@ class _Setup:
             "ReplicationCredentialsQuery": MARIADB.account_query,
         }
         head, *self._workers = map(self._network.host, (site.node_host, "w1", "w2"))
-        self.ray = endings.enter_context(ray_cluster(settings, head.address, head.within)).start()
+        self.ray = cleanup.enter_context(ray_cluster(settings, head.address, head.within)).start()
         give_cpu_share(self.ray)
         for worker in self._workers:
             self.ray.add_worker(worker.address, worker.within)
@@ -87,14 +89,14 @@ class _Setup:
     def _processes(self, worker):
         return self.ray.workers[worker.address].marked.processes()
 
-    def _polls(self, worker, server=""):
+    def _has_probe(self, worker, server=""):
         return any(title.startswith(f"ray::Probe({server}") for title in self._processes(worker).values())
 
     def _heal(self):
         def is_healed():
             moment = self._operator.look()
             self._master = writer_of(moment)
-            is_spread = all(map(self._polls, self._workers)) and "Ray worker" not in str(
+            is_spread = all(map(self._has_probe, self._workers)) and "Ray worker" not in str(
                 self.ray.answers("health", 5)
             )
             return is_sound(moment, is_managed=True) and is_spread
@@ -108,24 +110,31 @@ class _Setup:
         violations = [*second_writers(seen), *incomplete_masters(seen)]
         assert not violations, violations
 
-    def play(self, fault, chance):
+    def run_round(self, fault, rng):
         site, master = self._site, self._master
-        worker = max(self._workers, key=lambda one: (self._polls(one, site[master].key), chance.random()))
-        failure, before = chance.choice(("", "", "crashes", "hangs")), self._stops()
-        self._say(f"{worker.name} {fault}; the master {failure or 'stays up'}")
+        worker = max(
+            self._workers,
+            key=lambda candidate: (self._has_probe(candidate, site[master].key), rng.random()),
+        )
+        failure, before = rng.choice(("", "", "crashes", "hangs")), self._count_stop_statements()
+        self._log(f"{worker.name} {fault}; the master {failure or 'stays up'}")
         with self._fault(worker, fault):
             if failure:
                 self._replace_master(hangs=failure == "hangs")
                 time.sleep(2)
-                before = self._stops()
-            time.sleep(chance.uniform(7, 18))
+                before = self._count_stop_statements()
+            time.sleep(rng.uniform(7, 18))
             self._check_view(worker, fault)
         if failure:
             site.take_down(master)
             site.boot(master)
         self._heal()
         assert failure or self._master == master, "a healthy master was replaced"
-        stops = {name: count - before[name] for name, count in self._stops().items() if name != master}
+        stops = {
+            name: count - before[name]
+            for name, count in self._count_stop_statements().items()
+            if name != master
+        }
         assert max(stops.values()) <= 1, f"healthy replicas were stopped: {stops}"
 
     def _replace_master(self, *, hangs):
@@ -134,7 +143,7 @@ class _Setup:
         wait_until(
             lambda: site.clients.committing(began) - {master}, _FAILOVER_SECONDS, self._operator.findings
         )
-        self._say(f"writes resumed after {time.monotonic() - began:.2f} s")
+        self._log(f"writes resumed after {time.monotonic() - began:.2f} s")
 
     def _check_view(self, worker, fault):
         known = self.ray.instances()
@@ -147,7 +156,7 @@ class _Setup:
             with suppress(OSError):
                 assert ask(f"{self.ray.worker_url(worker.address)}/api/master/{min(known)}")[0] == 503
 
-    def _stops(self):
+    def _count_stop_statements(self):
         return {
             name: len(_STOP.findall(server.general_log_file.read_text(errors="replace")))
             for name, server in self._site.servers.items()

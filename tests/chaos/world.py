@@ -1,4 +1,4 @@
-"""The parts of a run: nodes, servers, a backend, a writing client; and the record of what happened."""
+"""The parts of a run (nodes, servers, a backend and a writing client) and the record of what happened."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
 from tests.chaos.backends import ON_LOOPBACK, start_backend
-from tests.chaos.history import Election, History, Life, Trouble, read_general_log
+from tests.chaos.history import Election, FaultPeriod, History, ProcessEvent, read_general_log
 from tests.chaos.hosted import HostedTopology
 from tests.chaos.network import Network
 from tests.chaos.node import ChaosNode
@@ -27,7 +27,7 @@ from tests.support.mysql.writing_client import TABLE, WritingClient
 from tests.support.nodes.node import settings_of
 from tests.support.nodes.routine import Routine, member_of
 
-__all__ = ["SETUPS", "World"]
+__all__ = ["SETUPS", "ChaosEnvironment"]
 
 SETUPS = ("raft", "shared", *ON_LOOPBACK)
 REPLICAS = 3
@@ -37,29 +37,32 @@ _HTTP_PASSWORD = secrets.token_hex(12)
 _ELECTED = re.compile(r"^(\d\d):(\d\d):(\d\d) leader +leads with term (\d+)$", re.MULTILINE)
 
 
-class World:
-    """``start`` starts everything, the ``endings`` end it. Times in the history are those of this host."""
+class ChaosEnvironment:
+    """Everything that a run consists of. ``start`` starts it, and closing ``cleanup`` stops it.
+
+    Times in the history are on this host's clock.
+    """
 
     def __init__(
-        self, mysqld: Mysqld, folder: Path, network: Network, endings: ExitStack, *, setup: str,
+        self, mysqld: Mysqld, folder: Path, network: Network, cleanup: ExitStack, *, setup: str,
         lossless: bool, net_timeout: int | None, nodes: int = 3,
     ) -> None:  # fmt: skip
         self.folder, self.network, self.setup = folder, network, setup
         self.history = History(lossless=lossless)
         self.began = time.time()
-        self.by_hand: list[str] = []
+        self.manual_repairs: list[str] = []
         self._recording = threading.Lock()
-        self._endings = endings
+        self._cleanup = cleanup
         spec = TopologySpec(
             replicas=REPLICAS, semi_sync="lossless" if lossless else None, replica_net_timeout=net_timeout
         )
-        # In memory: on one disk, the syncs of all relay logs would hold up those of the nodes.
+        # Keep the servers in memory: on a shared disk, their relay log syncs would delay the nodes' syncs.
         servers = server_directory()
-        endings.callback(shutil.rmtree, servers, ignore_errors=True)
+        cleanup.callback(shutil.rmtree, servers, ignore_errors=True)
         self.topology = HostedTopology(mysqld, servers / "servers", spec, network)
         self.backend = None
         self.earlier_release: Path | None = None
-        """If it is set, the nodes begin with the code in this folder."""
+        """If this is set, the nodes start with the code in this folder."""
         self._mysqld, self._numbers = mysqld, itertools.count(1)
         self.nodes = [self._node() for _ in range(nodes)]
         self.routine = Routine(self.nodes, folder, self._new_member, start=ChaosNode.start_again)
@@ -67,20 +70,20 @@ class World:
 
     def start(self) -> None:
         """Start servers, backend, nodes and the writing client."""
-        self._endings.callback(self.topology.stop)
+        self._cleanup.callback(self.topology.stop)
         self.topology.start()
-        self._lives_so_far()
+        self._record_initial_starts()
         if self.setup == "raft":
             self.routine.use_tls()
         else:
             place = self.folder / "backend"
-            self.backend = start_backend(self.setup, self._mysqld, place, self.network, self._endings)
-        self._endings.callback(self._kill_nodes)
+            self.backend = start_backend(self.setup, self._mysqld, place, self.network, self._cleanup)
+        self._cleanup.callback(self._kill_nodes)
         for node in self.nodes:
             node.configure(**self._settings(node))
             node.release = self.earlier_release
             node.start_again()
-        self._endings.callback(self._stop_writing)
+        self._cleanup.callback(self._stop_writing)
         self.topology.master.execute(TABLE)
         account = self.topology.accounts.application
         self.client = WritingClient(self.servers, account, pause_seconds=_WRITE_PAUSE_SECONDS)
@@ -97,11 +100,11 @@ class World:
         for node in self.all_nodes:
             node.destroy()
 
-    def _lives_so_far(self) -> None:
+    def _record_initial_starts(self) -> None:
         for server in self.servers:
-            self.note_life(server, begins=True, writable=server is self.topology.master)
+            self.record_process_event(server, begins=True, writable=server is self.topology.master)
 
-    # its parts
+    # nodes and servers
 
     @property
     def servers(self) -> tuple[MySQLServer, ...]:
@@ -109,22 +112,22 @@ class World:
 
     @property
     def all_nodes(self) -> list[ChaosNode]:
-        """Including the former raft members."""
+        """Return all nodes, including former raft members."""
         return list(dict.fromkeys([*self.routine.former, *self.nodes]))
 
     def server(self, name: str) -> MySQLServer | None:
-        """Of this ``host:port``."""
-        return next((one for one in self.servers if str(one.key) == name), None)
+        """Return the server with this ``host:port``."""
+        return next((server for server in self.servers if str(server.key) == name), None)
 
-    def acting(self) -> ChaosNode | None:
-        """The node that reports that it acts; None unless it is the only one."""
+    def leader(self) -> ChaosNode | None:
+        """Return the node that reports that it is the leader, or None unless exactly one does."""
         found = [node for node in self.nodes if node.leads]
         return found[0] if len(found) == 1 else None
 
     def writable(self) -> list[MySQLServer]:
-        """The servers that are not read-only, queried in parallel. One that does not answer is left out."""
+        """Return the writable servers, queried in parallel. Unreachable servers are left out."""
 
-        def is_open(server: MySQLServer) -> bool:
+        def is_writable(server: MySQLServer) -> bool:
             try:
                 with server.root(2.0) as connection, connection.cursor() as cursor:
                     cursor.execute("SELECT @@global.read_only AS closed")
@@ -134,44 +137,46 @@ class World:
             return row is not None and str(row["closed"]) == "0"
 
         with ThreadPoolExecutor(len(self.servers)) as pool:
-            answers = pool.map(is_open, self.servers)
+            answers = pool.map(is_writable, self.servers)
         return [server for server, answer in zip(self.servers, answers, strict=True) if answer]
 
-    def host_of(self, thing: ChaosNode | MySQLServer) -> str:
-        """Its name in the network."""
-        return thing.host.name if isinstance(thing, ChaosNode) else self.topology.hosts[thing.name].name
+    def host_of(self, part: ChaosNode | MySQLServer) -> str:
+        """Return the name of the host on which the node or server runs."""
+        return part.host.name if isinstance(part, ChaosNode) else self.topology.hosts[part.name].name
 
-    # what happens to servers
+    # stopping and starting servers
 
     def kill(self, server: MySQLServer) -> None:
-        self.note_life(server, begins=False)
+        self.record_process_event(server, begins=False)
         server.kill()
 
     def stop(self, server: MySQLServer) -> None:
-        self.note_life(server, begins=False)
+        self.record_process_event(server, begins=False)
         server.stop()
 
     def start_server(self, server: MySQLServer) -> None:
-        """As its supervisor does."""
+        """Start the server as its supervisor would, and record the start."""
         server.start(timeout_seconds=120)
-        self.note_life(server, begins=True, writable=self.topology.flavour.read_only not in server.options)
+        self.record_process_event(
+            server, begins=True, writable=self.topology.flavour.read_only not in server.options
+        )
 
-    def note_life(self, server: MySQLServer, *, begins: bool, writable: bool = False) -> None:
+    def record_process_event(self, server: MySQLServer, *, begins: bool, writable: bool = False) -> None:
         with self._recording:
-            self.history.lives.append(Life(time.time(), str(server.key), begins, writable))
+            self.history.lives.append(ProcessEvent(time.time(), str(server.key), begins, writable))
 
-    def note_trouble(self, trouble: Trouble) -> None:
+    def record_fault(self, trouble: FaultPeriod) -> None:
         with self._recording:
             self.history.troubles.append(trouble)
 
-    def note_by_hand(self, what: str) -> None:
+    def record_manual_repair(self, repair: str) -> None:
         with self._recording:
-            self.by_hand.append(what)
+            self.manual_repairs.append(repair)
 
     # the history
 
     def collect(self) -> History:
-        """All of it, at the end. The client has stopped."""
+        """Complete the history from the logs and return it. Call this after the client has stopped."""
         history = self.history
         for server in self.servers:
             with server.general_log_file.open(errors="replace") as lines:
@@ -188,11 +193,11 @@ class World:
     def _elections(self, name: str, life: int, output: str) -> list[Election]:
         found: dict[int, Election] = {}  # a line may be printed again after the loss of a gateway
         for hours, minutes, seconds, term in _ELECTED.findall(output):
-            at = self._near_the_run(int(hours), int(minutes), int(seconds))
+            at = self._timestamp_of(int(hours), int(minutes), int(seconds))
             found.setdefault(int(term), Election(at, name, life, int(term)))
         return list(found.values())
 
-    def _near_the_run(self, hours: int, minutes: int, seconds: int) -> float:
+    def _timestamp_of(self, hours: int, minutes: int, seconds: int) -> float:
         began = datetime.fromtimestamp(self.began, timezone.utc)
         at = began.replace(hour=hours, minute=minutes, second=seconds, microsecond=0)
         return (at + timedelta(days=1 if at < began - timedelta(minutes=5) else 0)).timestamp()
@@ -227,9 +232,9 @@ class World:
         return node
 
     def _settings(self, node: ChaosNode) -> dict[str, object]:
-        """The settings that depend on the running servers."""
+        """Return the settings that depend on the running servers."""
         found = settings_of(self.topology.accounts.orchestray, self.topology.master)
         if self.backend is None:
-            return found | {"RaftNodes": [member_of(one) for one in self.nodes]}
+            return found | {"RaftNodes": [member_of(member) for member in self.nodes]}
         shared = self.backend.settings(self.nodes.index(node))
         return {**found, **shared, "NodeDirectory": str(node.folder / "node")}

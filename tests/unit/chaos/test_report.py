@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 from tests.chaos.checker import Violation
-from tests.chaos.faults import Done
+from tests.chaos.faults import InjectedFault
 from tests.chaos.history import Healing, History
 from tests.chaos.report import as_text, summary
 
 
-def test_counts_and_what_was_done_by_hand() -> None:
+def test_the_report_counts_faults_and_lists_manual_repairs_and_violations() -> None:
     history = History(lossless=True, healings=[Healing(1, 2.0), Healing(9, 4.0)], writes=7)
-    done = [Done("master-kill", "a:1"), Done("master-kill", "b:2"), Done("actor-kill probe", "")]
-    by_hand = [
+    done = [
+        InjectedFault("master-kill", "a:1"),
+        InjectedFault("master-kill", "b:2"),
+        InjectedFault("actor-kill probe", ""),
+    ]
+    manual_repairs = [
         "a:1 was re-pointed to b:2",
         "b:2 was re-pointed to a:1",
         "a:1 was rebuilt: it alone had x:7",
     ]
-    found = summary(history, done, by_hand, [Violation("V", "1 acknowledged writes are lost: 7")])
+    found = summary(history, done, manual_repairs, [Violation("V", "1 acknowledged writes are lost: 7")])
     assert found["faults"] == {"master-kill": 2}
     assert (found["faults_total"], found["faults_without_victim"], found["rounds"]) == (2, 1, 2)
     assert found["healed_after_seconds"] == {"median": 4.0, "longest": 4.0}
