@@ -50,7 +50,7 @@ def test_two_leaders_of_a_split_pair_promote_one_replica_and_the_pair_converges(
     topology.master.kill()
 
     def writable():
-        return [one for one in topology.replicas if one.variable("read_only") == "0"]
+        return [replica for replica in topology.replicas if replica.variable("read_only") == "0"]
 
     (successor,) = wait_until(writable, 40, lambda: [node.said for node in nodes])
     for server in pair.servers:
@@ -58,7 +58,7 @@ def test_two_leaders_of_a_split_pair_promote_one_replica_and_the_pair_converges(
     pair.await_caught_up()
     wait_until(lambda: sum(node.leads for node in nodes) == 1, 60)
     for node in nodes:
-        node.wait_settled(successor, [one for one in topology.replicas if one is not successor])
+        node.wait_settled(successor, [replica for replica in topology.replicas if replica is not successor])
     assert pair.replicates(), pair.complaints()
     assert writable() == [successor]
 
@@ -94,7 +94,7 @@ def test_a_node_starts_and_monitors_without_its_backend_and_leads_when_it_return
     node.wait_said(rf"promoted {topology.replicas[0].key} in place of ", 30)
 
 
-def test_a_backend_in_a_watched_cluster_is_reported_and_its_takeover_refused(stage, make_node):
+def test_a_backend_in_a_monitored_cluster_is_reported_and_its_takeover_refused(stage, make_node):
     topology = stage.topology(TopologySpec(replicas=2))
     master, (successor, other) = topology.master, topology.replicas
     master.execute("CREATE USER store IDENTIFIED BY 'secret'", "GRANT ALL ON orchestray.* TO store")
@@ -109,7 +109,7 @@ def test_a_backend_in_a_watched_cluster_is_reported_and_its_takeover_refused(sta
     assert problem in orchestray(*takeover, "-U", node.url).stderr
     assert master.variable("read_only") == "0" and node.leads
 
-    # The documented way out, once that master has died.
+    # Follow the documented procedure for the death of that master.
     master.kill()
     node.stop()
     for replica in topology.replicas:
@@ -122,23 +122,23 @@ def test_a_backend_in_a_watched_cluster_is_reported_and_its_takeover_refused(sta
 
 
 @pytest.mark.alone
-def test_a_distant_backend_takes_100_registrations_at_once_and_a_failover_in_one_term(mysqld):
+def test_a_distant_backend_handles_100_parallel_registrations_and_a_failover_in_one_term(mysqld):
     if reason := why_none():
         pytest.skip(reason)
-    with ExitStack() as endings:
-        near, far = endings.enter_context(distant(2, round_trip=0.1))
-        endings.enter_context(near.inside())
+    with ExitStack() as cleanup:
+        near, far = cleanup.enter_context(distant(2, round_trip=0.1))
+        cleanup.enter_context(near.inside())
         folder, stage = short_directory(), Stage(mysqld)
-        endings.callback(shutil.rmtree, folder, ignore_errors=True)
-        endings.callback(stage.clear)
+        cleanup.callback(shutil.rmtree, folder, ignore_errors=True)
+        cleanup.callback(stage.clear)
         backend = HostedBackend(mysqld, folder / "db", Host("db", far.address, far.within), own_port=True)
-        endings.callback(backend.destroy)
+        cleanup.callback(backend.destroy)
         backend.set_up()
         topology = stage.topology(TopologySpec(replicas=2, semi_sync="lossless"))
         master, (_, preferred) = topology.master, topology.replicas
         store = mysql_settings(backend.port, backend.user, backend.password, backend.host)
         node = Node(folder, settings_of(topology.accounts.orchestray, master, **store))
-        endings.callback(node.destroy)
+        cleanup.callback(node.destroy)
         node.configure(NodeDirectory=str(folder / "node"))
         node.start().wait_settled(master, topology.replicas, 60)
 

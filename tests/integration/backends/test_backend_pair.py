@@ -1,4 +1,4 @@
-"""A store on an active-active pair with statement-based replication: what is done is the same on both."""
+"""A store on an active-active pair with statement-based replication stays identical on both servers."""
 
 from __future__ import annotations
 
@@ -16,9 +16,10 @@ from tests.support.paths import ROOT
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
 
-def test_all_that_the_store_promises_holds_on_a_pair_and_is_the_same_on_both(mariadbd: Mysqld) -> None:
-    """The tests of the store and of the election, once more. After each: no statement that is not safe (by
-    the warnings of its session, and by the servers' logs), no error of replication, the same rows on both."""
+def test_the_store_and_election_tests_pass_on_a_pair_without_divergence(mariadbd: Mysqld) -> None:
+    """Each of those tests is followed by checks for unsafe statements (in the session's warnings and the
+    servers' logs), for replication errors, and for rows that differ between the servers.
+    """
     done = subprocess.run(
         [
             *(sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-k", "mariadb"),
@@ -31,8 +32,8 @@ def test_all_that_the_store_promises_holds_on_a_pair_and_is_the_same_on_both(mar
         timeout=800,
         check=False,
     )
-    said = done.stdout + done.stderr
-    assert done.returncode == 0, said
-    passed = re.search(r"(\d+) passed", said)
+    output = done.stdout + done.stderr
+    assert done.returncode == 0, output
+    passed = re.search(r"(\d+) passed", output)
     assert passed is not None
-    assert int(passed[1]) > 80, said
+    assert int(passed[1]) > 80, output

@@ -1,4 +1,4 @@
-"""The split brain that two stores allow, where it can be seen: on a server on which both would act."""
+"""Two separate stores allow two leaders. A node detects that on a server that both leaders would change."""
 
 from __future__ import annotations
 
@@ -16,8 +16,10 @@ from tests.support.nodes.node import settings_of
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 
 
-def test_a_node_that_meets_a_newer_term_stops_acting_and_says_why(stage: Stage, make_node: MakeNode) -> None:
-    """Another node of the setup acts, by a store that this one does not see: here, by its locks."""
+def test_a_leader_that_finds_a_newer_term_steps_down_and_reports_why(
+    stage: Stage, make_node: MakeNode
+) -> None:
+    """The test holds the locks that a leader with a different store would hold."""
     topology = stage.topology(TopologySpec(replicas=2, semi_sync="lossless"))
     node = make_node(settings_of(topology.accounts.orchestray, topology.master)).start()
     node.wait_settled(topology.master, topology.replicas)
@@ -36,22 +38,22 @@ def test_a_node_that_meets_a_newer_term_stops_acting_and_says_why(stage: Stage, 
                     assert row["taken"] == 1
         topology.master.kill()
 
-        def complaint() -> str | None:
+        def health_error() -> str | None:
             status, reply = node.get("health")
             return str(reply["Message"]) if status == 500 else None
 
-        said = wait_until(complaint, 20, lambda: node.said)
-        assert f"a newer term than {term} acts on 127.0.0.1:" in said
-        assert "another node uses a different store" in said
+        error = wait_until(health_error, 20, lambda: node.said)
+        assert f"a newer term than {term} acts on 127.0.0.1:" in error
+        assert "another node uses a different store" in error
         assert not node.leads
         status, reply = node.get("disable-global-recoveries")
         assert (status, reply["Message"].startswith("Unauthorized")) == (500, True), reply
         wait_until(lambda: "is no longer the leader: a newer term" in node.said, 10, lambda: node.said)
         for replica in topology.replicas:
             assert replica.variable("read_only") == "1"
-            acts = [one.text for one in general_log(replica, "orchestray term=")]
-            assert acts == [], "who meets a newer term changes nothing, and ends no session of it"
-    # Nobody is there any more: it stands for election again, and finds what is to be done.
+            statements = [entry.text for entry in general_log(replica, "orchestray term=")]
+            assert statements == [], "the older term must change nothing and kill no connection"
+    # The locks are released, so the node stands for election again and performs the failover.
     wait_until(
         lambda: "0" in [replica.variable("read_only") for replica in topology.replicas],
         ASIDE_SECONDS + 30,

@@ -1,7 +1,8 @@
 """The store and its election on three synchronous database servers: one writer behind HAProxy, or all write.
 
-Seats in the election are processes of their own, each beside a server: of them one acts, whatever becomes of
-the servers. Galera, and Group Replication with one primary and with several.
+Each candidate in the election (a "seat") is a process with its own server. At most one of them leads,
+whatever happens to the servers. The tests cover Galera, and single-primary and multi-primary Group
+Replication.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ from tests.support.mysql.servers import StandaloneServer, wait_until, wait_until
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
 LENGTH, RENEW = 3.0, 1.0
-SETTLED_SECONDS = 60  # until the servers have agreed on who is left, and a seat has the lease
+SETTLED_SECONDS = 60  # until the servers have agreed on the membership, and a seat has the lease
 _numbers = count(1)
 
 
@@ -52,24 +53,24 @@ def started(request: pytest.FixtureRequest) -> Iterator[Setup]:
 
 @pytest.fixture
 def setup(started: Setup) -> Setup:
-    """With all members, and a lease that nobody holds."""
+    """Return the setup with all members up and the lease free."""
     started.make_whole()
     writer = started.cluster.servers[started.writer_of(0)]
-    if _tables(writer):
+    if _find_lease_table(writer):
         writer.execute("DELETE FROM orchestray.lease")
         for server in started.cluster.servers:
             wait_until(lambda server=server: not server.query("SELECT 1 FROM orchestray.lease"), 20)
     return started
 
 
-def _tables(server: StandaloneServer) -> Rows:
+def _find_lease_table(server: StandaloneServer) -> Rows:
     schema = "SELECT 1 FROM information_schema.tables WHERE table_schema = 'orchestray'"
     return server.query(f"{schema} AND table_name = 'lease'")
 
 
 @pytest.fixture
 async def stores(setup: Setup) -> AsyncIterator[list[Store]]:
-    """One for each server, or for each node behind the proxy."""
+    """Yield one store for each server, or for each node behind the proxy."""
     opened = [await Store.open(setup.backend(number)) for number in range(SIZE)]
     yield opened
     for store in opened:
@@ -85,26 +86,26 @@ def seats(setup: Setup, tmp_path: Path) -> Iterator[Seats]:
     seats.kill_all()
 
 
-def seated(setup: Setup, seats: Seats) -> list[int]:
-    """Pids of the seats, that of number n on server n."""
+def start_seats(setup: Setup, seats: Seats) -> list[int]:
+    """Start seat n on server n, for each server, and return the PIDs."""
     return [seats.start(str(number), backend=setup.backend(number)).pid for number in range(SIZE)]
 
 
-def acting(seats: Seats) -> Act:
+def wait_for_leader(seats: Seats) -> Act:
     asked_at = boottime()
     return seats.await_act(lambda act: act.at > asked_at, SETTLED_SECONDS)
 
 
-def next_after(seats: Seats, act: Act) -> Act:
-    """The first act of another term."""
+def wait_for_next_term(seats: Seats, act: Act) -> Act:
+    """Wait for the first action in a later term than that of ``act``, and return it."""
     return seats.await_act(lambda other: other.term > act.term, SETTLED_SECONDS)
 
 
 # the store
 
 
-async def test_nodes_that_come_at_once_to_an_empty_cluster_all_find_a_store(setup: Setup) -> None:
-    """Migrations too run on several servers at once."""
+async def test_several_nodes_can_create_the_store_concurrently(setup: Setup) -> None:
+    """The migrations run on several servers at once."""
     name = f"at_once_{next(_numbers)}"
     opened = await asyncio.gather(
         *(Store.open(dataclasses.replace(setup.backend(number), database=name)) for number in range(SIZE))
@@ -115,16 +116,16 @@ async def test_nodes_that_come_at_once_to_an_empty_cluster_all_find_a_store(setu
     statement = select(SETTINGS.c.name).order_by(SETTINGS.c.name)
     for store in opened:
 
-        async def all_are_there(store: Store = store) -> bool:
+        async def has_all_rows(store: Store = store) -> bool:
             names = await store.database.read(lambda c: list(c.execute(statement).scalars()))
             return names == [f"of {number}" for number in range(SIZE)]
 
-        await wait_until_async(all_are_there, 10)
+        await wait_until_async(has_all_rows, 10)
         await store.close()
 
 
-async def test_what_several_write_at_once_is_neither_lost_nor_an_error(stores: list[Store]) -> None:
-    """Each attempt that collides with another server's is refused there, and run again."""
+async def test_concurrent_writes_on_different_servers_all_succeed(stores: list[Store]) -> None:
+    """A transaction that conflicts with one on another server is rolled back and retried."""
     name, times = f"counter {next(_numbers)}", 15
     value = select(SETTINGS.c.value).where(SETTINGS.c.name == name)
     attempts = 0
@@ -153,7 +154,7 @@ async def test_what_several_write_at_once_is_neither_lost_nor_an_error(stores: l
 
 
 async def test_an_older_term_writes_nothing_on_any_server(stores: list[Store]) -> None:
-    """Also where the server has not heard of the newer term yet."""
+    """This holds even on a server that has not yet applied the newer term."""
     old, new = stores[1], stores[2]
     held: Lease | None = None
     for term in range(1, 11):
@@ -164,7 +165,9 @@ async def test_an_older_term_writes_nothing_on_any_server(stores: list[Store]) -
             await old.recoveries.begin(recovery(f"{next(_numbers)}:a", term=term - 1))
 
 
-async def test_of_servers_that_register_at_once_one_has_the_cluster(stores: list[Store]) -> None:
+async def test_only_one_of_several_concurrent_recoveries_of_a_cluster_is_registered(
+    stores: list[Store],
+) -> None:
     for _ in range(5):
         about = entry(cluster_id=f"cluster {next(_numbers)}")
         answers = await asyncio.gather(
@@ -174,17 +177,17 @@ async def test_of_servers_that_register_at_once_one_has_the_cluster(stores: list
         registered = [answer for answer in answers if isinstance(answer, Recovery)]
         refused = [answer for answer in answers if isinstance(answer, ClusterBusyError)]
         assert (len(registered), len(refused)) == (1, SIZE - 1), answers
-        assert {one.running.uid for one in refused} == {registered[0].uid}
+        assert {error.running.uid for error in refused} == {registered[0].uid}
 
 
 # the election
 
 
-async def test_an_attempt_that_collides_is_lost_and_no_error(stores: list[Store]) -> None:
+async def test_concurrent_election_attempts_give_one_leader_and_no_error(stores: list[Store]) -> None:
     for _ in range(5):
         seats = [LeaseElection(store.database, str(number)) for number, store in enumerate(stores)]
         terms: set[int] = set()
-        for _ in range(3):  # who lost looks again
+        for _ in range(3):  # the losers try again
             await asyncio.gather(*(seat.step() for seat in seats))
             terms |= {held.term for seat in seats if (held := seat.leadership()) is not None}
         assert [seat.last_error for seat in seats] == [""] * SIZE
@@ -195,40 +198,42 @@ async def test_an_attempt_that_collides_is_lost_and_no_error(stores: list[Store]
 
         async def is_free() -> bool:
             found = [await store.database.read(read) for store in stores]
-            return all(one is not None and not one.node_id for one in found)
+            return all(lease is not None and not lease.node_id for lease in found)
 
         await wait_until_async(is_free, 10)
 
 
-def test_the_next_acts_when_the_acting_one_is_killed(setup: Setup, seats: Seats) -> None:
-    pids = seated(setup, seats)
+def test_another_node_takes_over_when_the_leader_is_killed(setup: Setup, seats: Seats) -> None:
+    pids = start_seats(setup, seats)
     for _ in range(2):
-        holder = acting(seats)
+        holder = wait_for_leader(seats)
         os.kill(holder.pid, signal.SIGKILL)
-        taken = next_after(seats, holder)
+        taken = wait_for_next_term(seats, holder)
         assert taken.node != holder.node
         assert taken.at > seats.lasts_until(holder.term), "not before the deadline of the killed one"
     assert len({act.pid for act in seats.assert_one_at_a_time()} & set(pids)) == SIZE
 
 
-def test_the_next_acts_when_the_acting_one_is_killed_with_its_database(setup: Setup, seats: Seats) -> None:
-    seated(setup, seats)
-    holder = acting(seats)
+def test_another_node_takes_over_when_the_leader_is_killed_with_its_database(
+    setup: Setup, seats: Seats
+) -> None:
+    start_seats(setup, seats)
+    holder = wait_for_leader(seats)
     lost = setup.cluster.servers[setup.writer_of(int(holder.node))]
     os.kill(holder.pid, signal.SIGKILL)
     lost.kill()
-    taken = next_after(seats, holder)
+    taken = wait_for_next_term(seats, holder)
     assert taken.node != holder.node
     assert taken.at > seats.lasts_until(holder.term)
     setup.cluster.rejoin(lost)
-    acting(seats)
+    wait_for_leader(seats)
     seats.assert_one_at_a_time()
 
 
-def test_nobody_acts_on_a_minority(setup: Setup, seats: Seats) -> None:
-    """Two servers are not reached any more: the one that is left takes no writes."""
-    seated(setup, seats)
-    holder = acting(seats)
+def test_no_node_leads_while_a_majority_of_the_databases_is_paused(setup: Setup, seats: Seats) -> None:
+    """The remaining server accepts no writes, so the lease cannot be renewed."""
+    start_seats(setup, seats)
+    holder = wait_for_leader(seats)
     left = setup.writer_of(int(holder.node))
     with setup.cluster.paused(*(number for number in range(SIZE) if number != left)):
         paused_at = boottime()
@@ -240,17 +245,20 @@ def test_nobody_acts_on_a_minority(setup: Setup, seats: Seats) -> None:
     seats.assert_one_at_a_time()
 
 
-def test_a_holder_whose_database_hangs_stops_in_time_and_one_acts_again(setup: Setup, seats: Seats) -> None:
-    """When it goes on, its server has been left out by the others, and knows it or not. Where all write to
-    that server, all are without a store for a while: whoever is first has it then, the holder in its old
-    term too.
+def test_leadership_resumes_without_overlap_when_the_leaders_database_hangs(
+    setup: Setup, seats: Seats
+) -> None:
+    """When the hung server resumes, the others have expelled it, and it may not know that yet.
+
+    If all nodes write to that server, all are without a store for a while. Any of them may then get the
+    lease, including the former leader in its old term.
     """
-    seated(setup, seats)
-    holder = acting(seats)
+    start_seats(setup, seats)
+    holder = wait_for_leader(seats)
     hung = setup.writer_of(int(holder.node))
     with setup.cluster.paused(hung):
         if setup.proxy is None:
-            taken = next_after(seats, holder)
+            taken = wait_for_next_term(seats, holder)
             assert taken.node != holder.node
             assert taken.at > seats.lasts_until(holder.term)
         else:
@@ -262,20 +270,20 @@ def test_a_holder_whose_database_hangs_stops_in_time_and_one_acts_again(setup: S
 
 
 def test_a_database_that_is_cut_off_makes_its_node_step_down(setup: Setup, seats: Seats) -> None:
-    """It answers, and says that it belongs to no majority."""
+    """The database is reachable, and reports that it is not part of a majority."""
     cluster = setup.cluster
     if not isinstance(cluster, Galera) or setup.proxy is not None:
         pytest.skip("Galera has a switch for it; behind a proxy no node has a database of its own")
-    seated(setup, seats)
-    holder = acting(seats)
+    start_seats(setup, seats)
+    holder = wait_for_leader(seats)
     number = int(holder.node)
     cluster.isolate(number, cut_off=True)
     try:
-        taken = next_after(seats, holder)
+        taken = wait_for_next_term(seats, holder)
         assert taken.node != holder.node
         assert taken.at > seats.lasts_until(holder.term)
 
-        async def told() -> str:
+        async def read_lease() -> str:
             store = await Store.open(setup.backend(number), read_only=True)
             try:
                 await store.database.read(read)
@@ -286,7 +294,7 @@ def test_a_database_that_is_cut_off_makes_its_node_step_down(setup: Setup, seats
         with pytest.raises(
             StoreUnavailableError, match=r"outside the primary component|not an online member"
         ):
-            asyncio.run(told())
+            asyncio.run(read_lease())
         assert cluster.members_seen_by(cluster.servers[int(taken.node)]) == SIZE - 1
     finally:
         cluster.isolate(number, cut_off=False)
@@ -300,46 +308,48 @@ DAY = 86_400
 JUMPS = {"+2d": 2 * DAY, "-30d": -30 * DAY, "+0": 0}
 
 
-def test_clocks_of_the_servers_that_jump_and_differ_change_nothing(setup: Setup, seats: Seats) -> None:
+def test_jumping_and_differing_server_clocks_do_not_affect_the_election(setup: Setup, seats: Seats) -> None:
     cluster = setup.cluster
     if not cluster.clocks_can_jump:
         if isinstance(cluster, Galera):
             absent("no libfaketime (on Debian: apt-get install libfaketime)")
         pytest.skip("MySQL does not start under libfaketime; the next test is about it")
-    seated(setup, seats)
-    holder = acting(seats)
+    start_seats(setup, seats)
+    holder = wait_for_leader(seats)
     try:
         for number, offset in enumerate(JUMPS):
             cluster.set_clock(number, offset)
-            wait_until(lambda n=number, o=offset: _is_off(cluster.servers[n], JUMPS[o]), 20)  # type: ignore[misc]
-        _goes_on(seats, holder)
+            wait_until(lambda n=number, o=offset: _has_clock_offset(cluster.servers[n], JUMPS[o]), 20)  # type: ignore[misc]
+        _assert_still_leader(seats, holder)
         os.kill(holder.pid, signal.SIGKILL)
-        taken = next_after(seats, holder)
+        taken = wait_for_next_term(seats, holder)
         assert taken.at > seats.lasts_until(holder.term)
         for number in range(SIZE):
             cluster.set_clock(number, "+0")
-            wait_until(lambda n=number: _is_off(cluster.servers[n], 0), 20)  # type: ignore[misc]
-        _goes_on(seats, taken)
+            wait_until(lambda n=number: _has_clock_offset(cluster.servers[n], 0), 20)  # type: ignore[misc]
+        _assert_still_leader(seats, taken)
         seats.assert_one_at_a_time()
     finally:
         for number in range(SIZE):
             cluster.set_clock(number, "+0")
 
 
-def _is_off(server: StandaloneServer, seconds: float) -> bool:
+def _has_clock_offset(server: StandaloneServer, seconds: float) -> bool:
     (row,) = server.query("SELECT UNIX_TIMESTAMP() AS now")
     return abs(float(row["now"]) - time.time() - seconds) < 600
 
 
-def _goes_on(seats: Seats, holder: Act) -> None:
-    """Two leases later it is still the same."""
+def _assert_still_leader(seats: Seats, holder: Act) -> None:
+    """Assert that the same process leads in the same term two lease periods later."""
     since = boottime()
     later = seats.await_act(lambda act: act.at > since + 2 * LENGTH, SETTLED_SECONDS)
-    assert (later.term, later.pid) == (holder.term, holder.pid), "nobody noticed"
+    assert (later.term, later.pid) == (holder.term, holder.pid), "the leader must not change"
 
 
-def test_what_time_a_session_has_changes_nothing(setup: Setup, seats: Seats) -> None:
-    """NOW() stands still in each session of a node, at another moment and in another zone on each server."""
+def test_session_timestamps_and_time_zones_do_not_affect_the_election(setup: Setup, seats: Seats) -> None:
+    """NOW() is frozen in every session of the nodes, at a different time and in a different zone on each
+    server.
+    """
     cluster, user, password = setup.cluster, "timeless", "in-no-time"
     writer = cluster.servers[setup.writer_of(0)]
     writer.execute(
@@ -355,16 +365,18 @@ def test_what_time_a_session_has_changes_nothing(setup: Setup, seats: Seats) -> 
             server.execute(
                 f"SET GLOBAL time_zone = '{zone}'", f"SET GLOBAL init_connect = 'SET timestamp = {moment}'"
             )
-            wait_until(lambda server=server: _knows(server, user), 20)
+            wait_until(lambda server=server: _has_user(server, user), 20)
         for number in range(SIZE):
             backend = dataclasses.replace(setup.backend(number), user=user, password=Secret(password))
             seats.start(str(number), backend=backend)
-        holder = acting(seats)
+        holder = wait_for_leader(seats)
         asked = dataclasses.replace(cluster.backend(0), user=user, password=Secret(password))
-        assert asyncio.run(_session_time(asked)) > time.time() + DAY, "it does what it is to do"
-        _goes_on(seats, holder)
+        assert asyncio.run(_session_time(asked)) > time.time() + DAY, (
+            "init_connect must shift the session's clock"
+        )
+        _assert_still_leader(seats, holder)
         os.kill(holder.pid, signal.SIGKILL)
-        taken = next_after(seats, holder)
+        taken = wait_for_next_term(seats, holder)
         assert taken.at > seats.lasts_until(holder.term)
         seats.assert_one_at_a_time()
     finally:
@@ -372,7 +384,7 @@ def test_what_time_a_session_has_changes_nothing(setup: Setup, seats: Seats) -> 
             server.execute("SET GLOBAL init_connect = ''", "SET GLOBAL time_zone = '+00:00'")
 
 
-def _knows(server: StandaloneServer, user: str) -> bool:
+def _has_user(server: StandaloneServer, user: str) -> bool:
     return bool(server.query("SELECT 1 FROM mysql.user WHERE user = %s", (user,)))
 
 

@@ -1,6 +1,7 @@
-"""Whole nodes on a synchronous backend: the acting node dies with its database and a master, and all goes on.
+"""Real nodes on a synchronous backend survive the simultaneous death of the leader, its database and a
+master.
 
-One setup where each node writes to a database of its own, one where all follow the primary through HAProxy.
+In one setup each node writes to its own database; in the other, all follow the primary through HAProxy.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from tests.support.nodes.node import key_of, settings_of
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
-LEARNT_SECONDS = 40
+DISCOVERY_SECONDS = 40
 RECOVERED_SECONDS = 60
 
 
@@ -28,43 +29,51 @@ def setup(request: pytest.FixtureRequest) -> Iterator[Setup]:
         yield setup
 
 
-def test_the_next_node_takes_over_and_recovers(setup: Setup, mysqld: Mysqld) -> None:
-    """The servers of the topology are named to a node that does not act, only."""
+def test_another_node_takes_over_and_recovers_the_dead_master(setup: Setup, mysqld: Mysqld) -> None:
+    """Only a node that is not the leader has a discovery seed."""
     stage = Stage(mysqld)
     try:
         topology = stage.topology(TopologySpec(replicas=2, semi_sync="lossless"))
         account = topology.accounts.orchestray
-        told, untold = settings_of(account, topology.master), settings_of(account)
-        with nodes_on(setup, (untold, untold, told)) as nodes:
+        with_seed, without_seed = settings_of(account, topology.master), settings_of(account)
+        with nodes_on(setup, (without_seed, without_seed, with_seed)) as nodes:
             first = acting(nodes)
             assert first is nodes[0], "it was there before the others"
             for node in nodes:
-                node.wait_instances(topology.servers, LEARNT_SECONDS)
-            lost, taken, _ = take_over(setup, nodes, with_database=True, also=topology.master.signal_kill)
+                node.wait_instances(topology.servers, DISCOVERY_SECONDS)
+            lost, new_leader, _ = take_over(
+                setup, nodes, with_database=True, also=topology.master.signal_kill
+            )
             assert lost is first
             promoted = wait_until(
-                lambda: [one for one in topology.replicas if one.variable("read_only") == "0"],
+                lambda: [replica for replica in topology.replicas if replica.variable("read_only") == "0"],
                 RECOVERED_SECONDS,
-                lambda: taken.said,
+                lambda: new_leader.said,
             )
             assert len(promoted) == 1
             wait_until(
-                lambda: [one for one in taken.answers("audit-recovery") or [] if one["IsSuccessful"]],
+                lambda: [
+                    recovery
+                    for recovery in new_leader.answers("audit-recovery") or []
+                    if recovery["IsSuccessful"]
+                ],
                 RECOVERED_SECONDS,
-                lambda: taken.said,
+                lambda: new_leader.said,
             )
-            done = [one for one in taken.api("audit-recovery") if one["IsSuccessful"]]
-            assert [key_of(one["SuccessorKey"]) for one in done] == [str(promoted[0].key)]
-            assert [node for node in nodes if node is not lost and node.leads] == [taken]
+            done = [recovery for recovery in new_leader.api("audit-recovery") if recovery["IsSuccessful"]]
+            assert [key_of(recovery["SuccessorKey"]) for recovery in done] == [str(promoted[0].key)]
+            assert [node for node in nodes if node is not lost and node.leads] == [new_leader]
             setup.make_whole()
             lost.destroy()
             lost.start()
             seen = {str(server.key): server is not topology.master for server in topology.servers}
             wait_until(
-                lambda: {key: one["IsLastCheckValid"] for key, one in lost.instances().items()} == seen,
-                LEARNT_SECONDS,
+                lambda: (
+                    {key: instance["IsLastCheckValid"] for key, instance in lost.instances().items()} == seen
+                ),
+                DISCOVERY_SECONDS,
                 lambda: lost.said,
             )
-            assert [node for node in nodes if node.leads] == [taken]
+            assert [node for node in nodes if node.leads] == [new_leader]
     finally:
         stage.clear()
