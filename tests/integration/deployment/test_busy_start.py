@@ -1,4 +1,4 @@
-"""Nodes that are started where processors and memory are scarce."""
+"""Nodes that start on a machine that is short of CPU time or memory."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ MakeNode = Callable[..., Node]
 
 
 @pytest.mark.long
-def test_where_memory_is_short_no_actor_is_ended_before_ray(make_node: MakeNode) -> None:
-    """Ray gives its workers 1000: the kernel would begin with the Leader."""
+def test_actors_have_the_same_oom_score_adjustment_as_the_raylet(make_node: MakeNode) -> None:
+    """Ray gives its workers an ``oom_score_adj`` of 1000; the kernel would then kill the Leader first."""
     node = make_node().start()
     pids = {kind: node.actor(kind).pid for kind in ("leader", "topology", "gateway")}
     pids["raylet"] = node.ray_process("raylet").pid

@@ -1,6 +1,6 @@
-"""Worker processes are forks of one server, in which everything is imported: `actors.processes`.
+"""Worker processes are forked from one server that has already imported everything (`actors.processes`).
 
-A script stands for Ray's worker, this process for the raylet.
+A script stands in for Ray's worker, and this process for the raylet.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ Start = Callable[..., dict[str, object]]
 
 @pytest.fixture
 def source(tmp_path: Path) -> Path:
-    """A copy of the program, so that a test can change it."""
+    """Return a copy of the source code that a test can change."""
     for name in ("actors", "api", "services"):
         shutil.copytree(ROOT / name, tmp_path / "source" / name, ignore=shutil.ignore_patterns("__pycache__"))
     return tmp_path / "source"
@@ -44,12 +44,12 @@ def source(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def start(source: Path, tmp_path: Path) -> Iterator[Start]:
-    """Start a worker as the raylet does; what it says of itself."""
+    """Yield a function that starts a worker as the raylet does, and returns the worker's report."""
     worker = tmp_path / "worker.py"
     worker.write_text(WORKER)
     servers = set()
 
-    def started(mark: str = "", folder: Path = tmp_path) -> dict[str, object]:
+    def start_worker(mark: str = "", folder: Path = tmp_path) -> dict[str, object]:
         done = subprocess.run(
             [
                 sys.executable,
@@ -69,20 +69,22 @@ def start(source: Path, tmp_path: Path) -> Iterator[Start]:
             servers.add(facts["server"])
         return facts
 
-    yield started
+    yield start_worker
     for server in servers:
-        if _lives(server):
+        if _is_alive(server):
             os.kill(server, signal.SIGKILL)
 
 
-def _lives(pid: int) -> bool:
+def _is_alive(pid: int) -> bool:
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
     except OSError:
         return False
 
 
-def test_workers_share_a_server_and_have_their_own_surroundings(start: Start, tmp_path: Path) -> None:
+def test_workers_share_a_fork_server_but_have_their_own_environment_and_directory(
+    start: Start, tmp_path: Path
+) -> None:
     first, second = start("a"), start("b", ROOT)
     assert first["is_forked"]
     assert first["server"] == second["server"]
@@ -91,8 +93,10 @@ def test_workers_share_a_server_and_have_their_own_surroundings(start: Start, tm
 
 
 @pytest.mark.long
-def test_a_late_request_is_refused_so_that_it_is_repeated(start: Start, tmp_path: Path) -> None:
-    """As on a host whose processors are taken. It would else wait for minutes, and with it the actor."""
+def test_the_fork_server_closes_a_connection_whose_request_is_late(start: Start, tmp_path: Path) -> None:
+    """This happens on an overloaded host. The launcher then retries; otherwise it and the actor would wait
+    for minutes.
+    """
     server = start()["server"]
     with socket.socket(socket.AF_UNIX) as late:
         late.connect(f"{tmp_path}/forks")
@@ -102,7 +106,7 @@ def test_a_late_request_is_refused_so_that_it_is_repeated(start: Start, tmp_path
 
 
 @pytest.mark.long
-def test_a_server_that_was_killed_is_replaced(start: Start) -> None:
+def test_a_killed_fork_server_is_replaced(start: Start) -> None:
     server = start()["server"]
     os.kill(server, signal.SIGKILL)
     again = start()
@@ -118,17 +122,17 @@ def test_after_an_upgrade_workers_run_the_new_version(start: Start, source: Path
     again = start()
     assert again["is_forked"]
     assert again["server"] != server
-    wait_until(lambda: not _lives(server), 10)
+    wait_until(lambda: not _is_alive(server), 10)
 
 
-def test_without_a_server_the_worker_starts_all_the_same(start: Start, source: Path) -> None:
+def test_a_worker_starts_even_if_the_fork_server_is_broken(start: Start, source: Path) -> None:
     (source / "actors" / "processes" / "fork_server.py").write_text("raise SystemExit('broken')")
     assert not start()["is_forked"]
 
 
 @pytest.mark.long
-def test_the_server_ends_with_its_raylet(tmp_path: Path) -> None:
-    """Here that is the shell which starts the launcher."""
+def test_the_fork_server_exits_with_its_raylet(tmp_path: Path) -> None:
+    """The shell that starts the launcher stands in for the raylet."""
     command = f"{sys.executable} {ROOT}/actors/processes/launch.py --raylet-name={tmp_path}/other; true"
     worker = tmp_path / "worker.py"
     worker.write_text(WORKER)
@@ -140,7 +144,7 @@ def test_the_server_ends_with_its_raylet(tmp_path: Path) -> None:
         timeout=60,
     )
     server = json.loads(done.stdout)["server"]
-    wait_until(lambda: not _lives(server), 10)
+    wait_until(lambda: not _is_alive(server), 10)
 
 
 @pytest.mark.long
@@ -170,7 +174,7 @@ def _environment_of_a_dead_raylet() -> dict[str, str]:
 
 
 def test_a_launcher_whose_raylet_died_before_it_ran_leaves_no_server(tmp_path: Path) -> None:
-    """This process stands for init, which adopts the launcher and never exits."""
+    """This process stands in for init, which adopts the launcher and never exits."""
     (tmp_path / "worker.py").write_text(WORKER)
     done = subprocess.run(
         [sys.executable, f"{ROOT}/actors/processes/launch.py", f"--raylet-name={tmp_path}/raylet"],

@@ -1,4 +1,4 @@
-"""The wheel, installed where another program has packages of the same names as ours."""
+"""The wheel, installed next to another program whose packages have the same names as orchestray's."""
 
 from __future__ import annotations
 
@@ -23,7 +23,9 @@ NAMES = ("actors", "api", "services")
 
 @pytest.fixture(scope="module")
 def installed() -> Iterator[Path]:
-    """The environment's folder. It has the packages of the tests' own environment, but not orchestray's."""
+    """Yield a virtual environment with the wheel installed. It borrows only the dependencies from the tests'
+    own.
+    """
     folder = short_directory()
     try:
         home = folder / "venv"
@@ -45,8 +47,8 @@ def _pip(*words: object) -> None:
 
 
 @pytest.fixture
-def beside_others(installed: Path) -> Iterator[Path]:
-    """The same environment, with the other program in it."""
+def with_other_program(installed: Path) -> Iterator[Path]:
+    """Yield the same environment, with the other program's packages added."""
     site = next(installed.glob("lib/python*/site-packages"))
     for name in NAMES:
         assert not (site / name).exists()
@@ -67,34 +69,34 @@ def _python(home: Path, *words: str) -> str:
 
 
 @pytest.mark.long
-def test_a_node_runs_beside_another_program(beside_others: Path, make_node: MakeNode) -> None:
-    node = make_node(program=(str(beside_others / "bin" / "orchestray"),)).start()
+def test_a_node_runs_beside_another_program(with_other_program: Path, make_node: MakeNode) -> None:
+    node = make_node(program=(str(with_other_program / "bin" / "orchestray"),)).start()
     wait_until(lambda: node.leads, 20)
     assert node.api("health")["Hostname"]
     assert ask(f"{node.url}/web/main.js")[0] == 200
 
-    # What Ray starts again finds ours too.
+    # An actor that Ray restarts also imports orchestray's packages.
     topology = node.actor("topology")
     assert topology.signal(signal.SIGKILL)
-    wait_until(lambda: [one for one in node.actors("topology") if one.pid != topology.pid], 30)
+    wait_until(lambda: [actor for actor in node.actors("topology") if actor.pid != topology.pid], 30)
     wait_until(lambda: node.answers("clusters") == [] and node.leads, 30, lambda: node.said)
     assert node.stop() == 0
 
 
-def test_the_other_program_finds_its_own(beside_others: Path) -> None:
+def test_the_other_program_still_imports_its_own_packages(with_other_program: Path) -> None:
     program = "import actors, api, services; print(actors.OWNER, api.OWNER, services.OWNER, sep=', ')"
-    assert _python(beside_others, "-c", program) == ", ".join(["another program"] * 3) + "\n"
+    assert _python(with_other_program, "-c", program) == ", ".join(["another program"] * 3) + "\n"
 
 
-def test_names_of_earlier_releases_work_where_they_are_free(installed: Path) -> None:
-    """``python -m api.cli.main`` in scripts, and ``RAY_START_HOOK=actors.ray_start.lighten`` in ray.env."""
+def test_module_names_of_earlier_releases_work_if_no_other_package_uses_them(installed: Path) -> None:
+    """Scripts may use ``python -m api.cli.main``, and ray.env ``RAY_START_HOOK=actors.ray_start.lighten``."""
     assert _python(installed, "-m", "api.cli.main", "--version").startswith("orchestray ")
     hook = "from ray._common.utils import load_class; print(load_class('actors.ray_start.lighten').__name__)"
     assert _python(installed, "-c", hook) == "lighten\n"
 
 
-def test_it_brings_the_script_that_fetches_a_mysql(installed: Path, tmp_path: Path) -> None:
-    """Which runs, and here finds no apt-get."""
+def test_the_wheel_includes_the_install_mysql_script(installed: Path, tmp_path: Path) -> None:
+    """The script's complaint about the missing apt-get proves that it ran."""
     for tool in ("bash", "uname", "env", "timeout"):
         (tmp_path / tool).symlink_to(shutil.which(tool) or "")
     program = f"""

@@ -23,7 +23,7 @@ _DNS_PORT = "53"
 
 
 def _wait_for_dashboard(node: Node) -> None:
-    """Its modules run, the usage reporter among them, once it serves HTTP."""
+    """Wait until the dashboard serves HTTP. By then its modules are running, including the usage reporter."""
 
     def serves() -> bool:
         folders = re.findall(r"dashboard\.py .*--log-dir=(\S+)", "\n".join(node.marked.processes().values()))

@@ -30,25 +30,27 @@ pytestmark = [pytest.mark.alone, pytest.mark.timeout(400)]
 
 WORKER = "127.0.0.12"
 HEAD_SECONDS = 10
-"""From the death of the head to its API, with all actors. With head, worker and four servers on two
-processors 6.3 to 7.4 s were measured, most of it processor time of Ray and of the actors that start.
+"""The time from the head's death until its API and all actors are back.
+
+With a head, a worker and four servers on two processors, this takes 6.3 to 7.4 s, mostly CPU time for
+starting Ray and the actors.
 """
 PROBES_SECONDS = 30
-"""Until each server has been polled again."""
+"""The time until each server has been polled again."""
 MOVED_SECONDS = 20
-"""From the death of a worker: 5 to 6 s until Ray believes it, then the start of the probes."""
+"""The time from a worker's death until its probes run elsewhere. Ray needs 5 to 6 s to declare it dead."""
 
 
 @dataclass(frozen=True)
-class World:
-    """Three probes at most on a Ray node: too few for four servers on the head alone."""
+class Deployment:
+    """A Ray cluster with at most three probes per Ray node, too few for four servers on the head alone."""
 
     cluster: RayCluster
     topology: MySQLTopology
 
 
 @contextmanager
-def _head(mysqld: Mysqld) -> Iterator[World]:
+def _head(mysqld: Mysqld) -> Iterator[Deployment]:
     stage = Stage(mysqld)
     try:
         topology = stage.topology(TopologySpec(semi_sync="lossless"))
@@ -56,151 +58,162 @@ def _head(mysqld: Mysqld) -> Iterator[World]:
         with ray_cluster(settings) as cluster:
             cluster.start()
             cluster.wait_instances(topology.servers)
-            yield World(cluster, topology)
+            yield Deployment(cluster, topology)
     finally:
         stage.clear()
 
 
 @pytest.fixture
-def head(mysqld: Mysqld) -> Iterator[World]:
+def head(mysqld: Mysqld) -> Iterator[Deployment]:
     with _head(mysqld) as head:
         yield head
 
 
 @pytest.fixture(scope="module")
-def world(mysqld: Mysqld) -> Iterator[World]:
-    """With the worker."""
-    with _head(mysqld) as world:
-        world.cluster.add_worker(WORKER)
-        yield world
+def deployment(mysqld: Mysqld) -> Iterator[Deployment]:
+    """Yield a head with one worker."""
+    with _head(mysqld) as deployment:
+        deployment.cluster.add_worker(WORKER)
+        yield deployment
 
 
-def probes_on(world: World) -> tuple[int, int]:
-    """How many run on the head, and on the worker."""
-    worker = world.cluster.workers[WORKER].marked
+def probe_counts(deployment: Deployment) -> tuple[int, int]:
+    """Return the number of probes on the head and on the worker."""
+    worker = deployment.cluster.workers[WORKER].marked
     titles = list(worker.processes().values())
-    return len(world.cluster.actors("probe")), sum("Probe(" in title for title in titles)
+    return len(deployment.cluster.actors("probe")), sum("Probe(" in title for title in titles)
 
 
-def spread(world: World) -> bool:
-    return probes_on(world) == (2, 2)
+def is_spread(deployment: Deployment) -> bool:
+    return probe_counts(deployment) == (2, 2)
 
 
-def all_fresh(world: World) -> bool:
-    known = world.cluster.instances()
-    return len(known) == len(world.topology.servers) and all(
-        one["IsLastCheckValid"] and one["SecondsSinceLastSeen"]["Int64"] <= 2 for one in known.values()
+def all_fresh(deployment: Deployment) -> bool:
+    known = deployment.cluster.instances()
+    return len(known) == len(deployment.topology.servers) and all(
+        instance["IsLastCheckValid"] and instance["SecondsSinceLastSeen"]["Int64"] <= 2
+        for instance in known.values()
     )
 
 
-def wait_spread(world: World) -> None:
+def wait_spread(deployment: Deployment) -> None:
     wait_until(
-        lambda: spread(world) and all_fresh(world), 90, lambda: f"{probes_on(world)} {world.cluster.story()}"
+        lambda: is_spread(deployment) and all_fresh(deployment),
+        90,
+        lambda: f"{probe_counts(deployment)} {deployment.cluster.story()}",
     )
 
 
-def worker_get(world: World, path: str) -> tuple[int, object]:
+def worker_get(deployment: Deployment, path: str) -> tuple[int, object]:
     try:
-        return ask(f"{world.cluster.worker_url(WORKER)}/api/{path}", 5)
+        return ask(f"{deployment.cluster.worker_url(WORKER)}/api/{path}", 5)
     except OSError as error:
         return 0, str(error)
 
 
-def titles_of_probes(world: World) -> list[str]:
-    titles = list(world.cluster.marked.processes().values())
-    if WORKER in world.cluster.workers:
-        titles += world.cluster.workers[WORKER].marked.processes().values()
+def probe_names(deployment: Deployment) -> list[str]:
+    titles = list(deployment.cluster.marked.processes().values())
+    if WORKER in deployment.cluster.workers:
+        titles += deployment.cluster.workers[WORKER].marked.processes().values()
     return sorted(found[1] for title in titles if (found := re.match(r"ray::Probe\(([\w.:]+)\)", title)))
 
 
 @pytest.mark.long
-def test_a_worker_is_room_for_as_many_probes_again(head: World) -> None:
-    """Up to three actors share four servers on one node, by their names; on two nodes each server has one of
-    its own. Those that leave go on until the others report."""
+def test_adding_a_worker_gives_each_server_its_own_probe_without_a_gap_in_polls(head: Deployment) -> None:
+    """On one Ray node, up to three probes share the four servers by name; on two, each server has its own.
+
+    The old probes keep polling until the new ones report.
+    """
     cluster = head.cluster
 
     def story() -> str:
-        return f"{titles_of_probes(head)} {cluster.story()}"
+        return f"{probe_names(head)} {cluster.story()}"
 
     shared = (["0", "1"], ["0", "2"], ["1", "2"], ["0", "1", "2"])
-    wait_until(lambda: titles_of_probes(head) in shared, 40, story)
+    wait_until(lambda: probe_names(head) in shared, 40, story)
     cluster.add_worker(WORKER)
     servers = sorted(str(server.key) for server in head.topology.servers)
     stale: set[str] = set()
 
-    def shared_out() -> bool:
+    def has_one_probe_per_server() -> bool:
         known = cluster.instances()
         late = 4
-        stale.update(name for name, one in known.items() if one["SecondsSinceLastSeen"]["Int64"] > late)
-        return titles_of_probes(head) == servers
+        stale.update(
+            name for name, instance in known.items() if instance["SecondsSinceLastSeen"]["Int64"] > late
+        )
+        return probe_names(head) == servers
 
-    wait_until(shared_out, 90, story)
+    wait_until(has_one_probe_per_server, 90, story)
     assert not stale
 
 
 @pytest.mark.long
-def test_probes_spread_over_the_nodes(world: World) -> None:
-    wait_spread(world)
+def test_probes_spread_over_the_nodes(deployment: Deployment) -> None:
+    wait_spread(deployment)
 
 
 @pytest.mark.long
-def test_the_worker_serves_the_api(world: World) -> None:
+def test_the_worker_serves_the_api(deployment: Deployment) -> None:
     wait_until(
-        lambda: worker_get(world, "leader-check") == (200, "OK"), 30, lambda: worker_get(world, "status")
+        lambda: worker_get(deployment, "leader-check") == (200, "OK"),
+        30,
+        lambda: worker_get(deployment, "status"),
     )
-    status, instances = worker_get(world, "all-instances")
+    status, instances = worker_get(deployment, "all-instances")
     assert status == 200
     assert isinstance(instances, list)
-    assert len(instances) == len(world.topology.servers)
-    # The store is a file of the head's.
-    assert worker_get(world, "audit-recovery") == (200, [])
+    assert len(instances) == len(deployment.topology.servers)
+    # The store is a file on the head.
+    assert worker_get(deployment, "audit-recovery") == (200, [])
     # A change, requested at a worker's gateway and made by the head's actors.
-    replica = world.topology.replicas[0]
-    assert worker_get(world, f"register-candidate/127.0.0.1/{replica.port}/prefer")[0] == 200
-    wait_until(lambda: world.cluster.instances()[str(replica.key)]["PromotionRule"] == "prefer", 10)
+    replica = deployment.topology.replicas[0]
+    assert worker_get(deployment, f"register-candidate/127.0.0.1/{replica.port}/prefer")[0] == 200
+    wait_until(lambda: deployment.cluster.instances()[str(replica.key)]["PromotionRule"] == "prefer", 10)
 
 
 @pytest.mark.long
-def test_the_leader_stops_and_the_worker_says_in_time_that_nobody_leads(world: World) -> None:
-    leader = world.cluster.actor("leader")
+def test_the_workers_leader_check_fails_soon_after_the_leader_is_paused(deployment: Deployment) -> None:
+    leader = deployment.cluster.actor("leader")
     assert leader.signal(signal.SIGSTOP)
     promise = Promise(4)  # a lease of 3 s
-    promise.kept(lambda: worker_get(world, "leader-check")[0] == 404)
+    promise.kept(lambda: worker_get(deployment, "leader-check")[0] == 404)
     wait_until(lambda: not leader.is_alive, 20)
-    wait_until(lambda: worker_get(world, "leader-check")[0] == 200, 20)
+    wait_until(lambda: worker_get(deployment, "leader-check")[0] == 200, 20)
 
 
 @pytest.mark.long
-def test_a_gateway_of_a_worker_that_is_killed_serves_again(world: World) -> None:
+def test_a_killed_gateway_on_a_worker_is_restarted(deployment: Deployment) -> None:
     pids = [
         pid
-        for pid, title in world.cluster.workers[WORKER].marked.processes().items()
+        for pid, title in deployment.cluster.workers[WORKER].marked.processes().items()
         if title.startswith("ray::Gateway")
     ]
     assert len(pids) == 1
     assert Process.of(pids[0]).signal(signal.SIGKILL)
-    Promise(5).kept(lambda: worker_get(world, "all-instances")[0] == 200)
+    Promise(5).kept(lambda: worker_get(deployment, "all-instances")[0] == 200)
 
 
 @pytest.mark.long
-def test_the_death_of_a_worker_moves_its_probes(world: World) -> None:
-    """Its host dies: every process at once. When it is back, so are gateway and probes."""
-    wait_spread(world)
+def test_the_death_of_a_worker_moves_its_probes(deployment: Deployment) -> None:
+    """All of the worker's processes die at once. When the worker returns, so do its gateway and probes."""
+    wait_spread(deployment)
     promise = Promise(MOVED_SECONDS)
-    world.cluster.workers[WORKER].die()
-    promise.kept(lambda: probes_on(world) == (4, 0) and all_fresh(world), lambda: probes_on(world))
+    deployment.cluster.workers[WORKER].die()
+    promise.kept(
+        lambda: probe_counts(deployment) == (4, 0) and all_fresh(deployment), lambda: probe_counts(deployment)
+    )
     print(f"probes moved after {promise.elapsed:.1f} s")
-    world.cluster.add_worker(WORKER)
-    wait_spread(world)
-    wait_until(lambda: worker_get(world, "leader-check") == (200, "OK"), 30)
+    deployment.cluster.add_worker(WORKER)
+    wait_spread(deployment)
+    wait_until(lambda: worker_get(deployment, "leader-check") == (200, "OK"), 30)
 
 
 @pytest.mark.parametrize("victim", ["gcs_server", "ray start"])
 @pytest.mark.long
-def test_the_head_is_killed_and_is_back_with_its_actors(world: World, victim: str) -> None:
-    """Detached actors included. The worker's probes go on, until probes are distributed again."""
-    cluster = world.cluster
-    wait_spread(world)
+def test_a_killed_head_restarts_with_its_actors(deployment: Deployment, victim: str) -> None:
+    """This includes detached actors. The worker's probes keep running until probes are redistributed."""
+    cluster = deployment.cluster
+    wait_spread(deployment)
     before = cluster.head.restarts
     on_worker = {
         pid for pid, title in cluster.workers[WORKER].marked.processes().items() if "Probe(" in title
@@ -210,18 +223,18 @@ def test_the_head_is_killed_and_is_back_with_its_actors(world: World, victim: st
     assert process.signal(signal.SIGKILL)
     assert process.wait_for_exit(5)
     promise = Promise(HEAD_SECONDS)
-    # They may answer for a moment longer.
-    wait_until(lambda: not cluster.head.is_active and not any(one.is_alive for one in former), 20)
+    # The old actors may keep replying for a moment.
+    wait_until(lambda: not cluster.head.is_active and not any(actor.is_alive for actor in former), 20)
     print(f"gone after {promise.elapsed:.1f} s")
     assert on_worker <= set(cluster.workers[WORKER].marked.processes())
     promise.kept(lambda: cluster.leads, cluster.story)
     print(f"{victim} killed: leads after {promise.elapsed:.1f} s")
-    wait_until(lambda: all_fresh(world), PROBES_SECONDS, cluster.story)
+    wait_until(lambda: all_fresh(deployment), PROBES_SECONDS, cluster.story)
     print(f"and has looked at all servers after {promise.elapsed:.1f} s")
     wait_until(lambda: cluster.head.is_active, 30, cluster.story)
     assert cluster.head.restarts == before + 1
-    wait_until(lambda: worker_get(world, "leader-check") == (200, "OK"), 30)
-    wait_spread(world)
+    wait_until(lambda: worker_get(deployment, "leader-check") == (200, "OK"), 30)
+    wait_spread(deployment)
 
 
 @pytest.mark.long

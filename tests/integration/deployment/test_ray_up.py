@@ -1,6 +1,6 @@
-"""``ray up`` with the cluster.yaml of the repository, really: two hosts with sshd, a head and a worker.
+"""A real ``ray up`` with the repository's cluster.yaml, on two hosts with sshd: a head and a worker.
 
-Rewritten are only its addresses and ports; every path is below the home, which is the test's.
+Only the addresses and ports are rewritten. Every path is under the home directory, which the test provides.
 """
 
 from __future__ import annotations
@@ -39,11 +39,11 @@ SSH = ("-o", "StrictHostKeyChecking=no", "-o", "UserKnownHostsFile=/dev/null")
 UP_SECONDS = 300
 DOWN_SECONDS = 120
 GONE_SECONDS = 40
-"""Of the worker's Ray, which ends by itself 20 s after its head (RAY_gcs_rpc_server_reconnect_timeout_s)."""
+"""The worker's Ray exits by itself 20 s after its head (RAY_gcs_rpc_server_reconnect_timeout_s)."""
 
 
-def test_it_is_valid(tmp_path: Path) -> None:
-    """By Ray's own rules, whatever can be started here."""
+def test_cluster_yaml_is_valid(tmp_path: Path) -> None:
+    """Ray's own validation runs even on a machine that cannot start the cluster."""
     from ray.autoscaler._private.util import prepare_config, validate_config
 
     prepared = prepare_config(yaml.safe_load(FILE.read_text()))
@@ -59,8 +59,8 @@ def test_it_is_valid(tmp_path: Path) -> None:
     assert "RAY_enable_autoscaler_v2=0 " in starts[0]
 
 
-def test_the_part_for_a_cloud_is_valid_too() -> None:
-    """Uncommented, in place of what it replaces."""
+def test_the_cloud_example_in_cluster_yaml_is_valid() -> None:
+    """The example is uncommented and replaces the corresponding keys."""
     from ray.autoscaler._private.util import prepare_config, validate_config
 
     text = FILE.read_text()
@@ -76,7 +76,7 @@ def test_the_part_for_a_cloud_is_valid_too() -> None:
 
 
 @dataclass(frozen=True)
-class World:
+class LaunchSetup:
     launcher: Launcher
     head: SshHost
     worker: SshHost
@@ -95,14 +95,16 @@ class World:
         except OSError as error:
             return 0, str(error)
 
-    def story(self) -> str:
+    def monitor_logs(self) -> str:
         logs = sorted(self.head.home.glob("orchestray/ray/session_2*/logs/monitor.*"))
         return "\n".join(f"{log}:\n{log.read_text(errors='replace')[-4000:]}" for log in logs)
 
 
-def _environment_is_there(home: Path) -> None:
-    """A virtual environment at the path that cluster.yaml installs to, with all that orchestray needs and
-    without orchestray: nothing is fetched."""
+def _create_virtualenv(home: Path) -> None:
+    """Create a virtual environment at the path that cluster.yaml installs to.
+
+    It has all dependencies but not orchestray itself, so that nothing is downloaded.
+    """
     subprocess.run([sys.executable, "-m", "venv", home / "orchestray"], check=True, timeout=120)
     packages = next((home / "orchestray").glob("lib/python*/site-packages"))
     (packages / "test-dependencies.pth").write_text(f"{sysconfig.get_paths()['purelib']}\n")
@@ -117,8 +119,8 @@ def _environment_is_there(home: Path) -> None:
         (home / ".config" / "pip" / "pip.conf").write_text("[install]\nno-build-isolation = false\n")
 
 
-def _project(folder: Path) -> Path:
-    """A copy of the sources, in which a user would edit cluster.yaml."""
+def _copy_project(folder: Path) -> Path:
+    """Copy the sources to a folder in which a user would edit cluster.yaml."""
     project = folder / "project"
     excluded = yaml.safe_load(FILE.read_text())["rsync_exclude"]
     shutil.copytree(ROOT, project, ignore=shutil.ignore_patterns(*excluded, "tests"))
@@ -126,28 +128,28 @@ def _project(folder: Path) -> Path:
 
 
 @pytest.fixture(scope="module")
-def world(mysqld: Mysqld) -> Iterator[World]:
+def setup(mysqld: Mysqld) -> Iterator[LaunchSetup]:
     if why := why_none():
         pytest.skip(why)
     folder, ssh_port, port = short_directory(), free_port(), free_port()
-    with ExitStack() as endings:
-        endings.callback(shutil.rmtree, folder, ignore_errors=True)
+    with ExitStack() as cleanup:
+        cleanup.callback(shutil.rmtree, folder, ignore_errors=True)
         stage = Stage(mysqld)
-        endings.callback(stage.clear)
+        cleanup.callback(stage.clear)
         topology = stage.topology(TopologySpec(replicas=1, semi_sync="lossless"))
         key = make_key(folder)
-        head = endings.enter_context(host(folder / "h", HEAD, ssh_port, key))
-        worker = endings.enter_context(host(folder / "w", WORKER, ssh_port, key))
-        launcher = endings.enter_context(launched(folder / "l", ssh_port, key))
-        for each in (head, worker):
-            _environment_is_there(each.home)
-        project = _project(folder)
+        head = cleanup.enter_context(host(folder / "h", HEAD, ssh_port, key))
+        worker = cleanup.enter_context(host(folder / "w", WORKER, ssh_port, key))
+        launcher = cleanup.enter_context(launched(folder / "l", ssh_port, key))
+        for ssh_host in (head, worker):
+            _create_virtualenv(ssh_host.home)
+        project = _copy_project(folder)
         token, ports = secrets.token_hex(32), {"6380": free_port(), "8265": free_port()}
         text = FILE.read_text()
         for old, new in {**_REPLACED, **{old: str(new) for old, new in ports.items()}}.items():
             assert old in text, old
             text = text.replace(old, new)
-        for _ in range(2):  # the two share this host's ports, of which Ray gives 10002 and so on to workers
+        for _ in range(2):  # both hosts share this machine's ports, and Ray gives 10002 and up to workers
             ports_here = f"agent-listen-port={free_port()} --min-worker-port=0 --max-worker-port=0"
             text = text.replace("agent-listen-port=52365", ports_here, 1)
         (project / "cluster.yaml").write_text(text)
@@ -162,70 +164,76 @@ def world(mysqld: Mysqld) -> Iterator[World]:
         (launcher.home / ".ray").mkdir()
         (launcher.home / ".ray" / "auth_token").write_text(token)
         dashboard = f"http://127.0.0.1:{ports['8265']}"
-        yield World(launcher, head, worker, project, topology, token, port, dashboard)
+        yield LaunchSetup(launcher, head, worker, project, topology, token, port, dashboard)
 
 
 @pytest.mark.long
 @pytest.mark.alone
 @pytest.mark.timeout(900)
-def test_up_and_down(world: World) -> None:
-    done = world.ray("up", "-y", "cluster.yaml", seconds=UP_SECONDS)
+def test_ray_up_starts_a_cluster_that_fails_over_and_ray_down_stops_it(setup: LaunchSetup) -> None:
+    done = setup.ray("up", "-y", "cluster.yaml", seconds=UP_SECONDS)
     assert done.returncode == 0, done.stdout
 
-    # The head serves and acts; the worker joins, serves, and has a probe.
-    servers = {str(server.key) for server in world.topology.servers}
+    # The head serves the API and leads; the worker joins, serves the API, and runs a probe.
+    servers = {str(server.key) for server in setup.topology.servers}
 
     def all_seen(address: str) -> bool:
-        _, instances = world.get(address, "all-instances")
+        _, instances = setup.get(address, "all-instances")
         return (
             isinstance(instances, list)
-            and {key_of(one["Key"]) for one in instances if one["IsLastCheckValid"]} == servers
+            and {key_of(instance["Key"]) for instance in instances if instance["IsLastCheckValid"]} == servers
         )
 
-    wait_until(lambda: all_seen(HEAD), 60, lambda: (world.get(HEAD, "all-instances"), done.stdout))
-    wait_until(lambda: all_seen(WORKER), 120, lambda: (world.get(WORKER, "all-instances"), world.story()))
-    assert world.get(HEAD, "leader-check") == (200, "OK")
-    wait_until(lambda: world.get(WORKER, "leader-check") == (200, "OK"), 20)
-    wait_until(lambda: _probes(world.worker) == 1 and _probes(world.head) == 1, 60, world.worker.processes)
+    wait_until(lambda: all_seen(HEAD), 60, lambda: (setup.get(HEAD, "all-instances"), done.stdout))
+    wait_until(
+        lambda: all_seen(WORKER), 120, lambda: (setup.get(WORKER, "all-instances"), setup.monitor_logs())
+    )
+    assert setup.get(HEAD, "leader-check") == (200, "OK")
+    wait_until(lambda: setup.get(WORKER, "leader-check") == (200, "OK"), 20)
+    wait_until(
+        lambda: _count_probes(setup.worker) == 1 and _count_probes(setup.head) == 1,
+        60,
+        setup.worker.processes,
+    )
 
-    password = world.topology.accounts.orchestray.password
-    assert not [file for file in world.worker.home.rglob("*.conf.json") if password in file.read_text()]
-    assert (world.worker.home / "orchestray-src" / "ray-version.txt").read_text().startswith("ray==2.")
+    password = setup.topology.accounts.orchestray.password
+    assert not [file for file in setup.worker.home.rglob("*.conf.json") if password in file.read_text()]
+    assert (setup.worker.home / "orchestray-src" / "ray-version.txt").read_text().startswith("ray==2.")
 
     # The dashboard is served at its port, and requires the token.
-    assert ask(f"{world.dashboard}/api/v0/nodes")[0] == 401
-    status, reply = ask(f"{world.dashboard}/api/v0/nodes", headers={"Authorization": f"Bearer {world.token}"})
+    assert ask(f"{setup.dashboard}/api/v0/nodes")[0] == 401
+    status, reply = ask(f"{setup.dashboard}/api/v0/nodes", headers={"Authorization": f"Bearer {setup.token}"})
     assert status == 200
     assert isinstance(reply, dict)
     nodes = reply["data"]["result"]["result"]
     assert {node["node_ip"] for node in nodes if node["state"] == "ALIVE"} == {HEAD, WORKER}
 
-    # A failover under it.
-    master: MySQLServer = world.topology.master
-    (replica,) = world.topology.replicas
+    # Fail over the master.
+    master: MySQLServer = setup.topology.master
+    (replica,) = setup.topology.replicas
     master.kill()
-    wait_until(lambda: replica.variable("read_only") == "0", 30, lambda: world.get(HEAD, "audit-recovery"))
+    wait_until(lambda: replica.variable("read_only") == "0", 30, lambda: setup.get(HEAD, "audit-recovery"))
 
-    address = re.search(r"orchestray up --ray-address (\S+)", (world.project / "cluster.yaml").read_text())
+    address = re.search(r"orchestray up --ray-address (\S+)", (setup.project / "cluster.yaml").read_text())
     assert address is not None
-    down = world.ray(
+    down = setup.ray(
         "exec", "cluster.yaml", f"orchestray down --ray-address {address[1]}", seconds=DOWN_SECONDS
     )
     assert down.returncode == 0, down.stdout
-    assert _probes(world.worker) == 0
-    ended = world.ray("down", "-y", "cluster.yaml", seconds=DOWN_SECONDS)
+    assert _count_probes(setup.worker) == 0
+    ended = setup.ray("down", "-y", "cluster.yaml", seconds=DOWN_SECONDS)
     assert ended.returncode == 0, ended.stdout
-    # Ray's agents may outlive the worker's raylet; what the next ``ray up`` begins with ends them.
+    # Ray's agents may outlive the worker's raylet. The first command of the next ``ray up`` kills them.
     wait_until(
-        lambda: not world.head.processes() and not set(world.worker.processes().values()) - AGENTS,
+        lambda: not setup.head.processes() and not set(setup.worker.processes().values()) - AGENTS,
         GONE_SECONDS,
-        lambda: (world.head.processes(), world.worker.processes()),
+        lambda: (setup.head.processes(), setup.worker.processes()),
     )
     stop = yaml.safe_load(FILE.read_text())["worker_start_ray_commands"][0]
-    stopped = world.launcher.run("ssh", *SSH, WORKER, stop, directory=world.project, seconds=40)
+    stopped = setup.launcher.run("ssh", *SSH, WORKER, stop, directory=setup.project, seconds=40)
     assert stopped.returncode == 0, stopped.stdout
-    wait_until(lambda: not world.worker.processes(), 10, world.worker.processes)
+    wait_until(lambda: not setup.worker.processes(), 10, setup.worker.processes)
 
 
-def _probes(there: SshHost) -> int:
-    return sum(title.startswith("ray::Probe(") for title in there.processes().values())
+def _count_probes(ssh_host: SshHost) -> int:
+    return sum(title.startswith("ray::Probe(") for title in ssh_host.processes().values())

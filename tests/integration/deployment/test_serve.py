@@ -40,11 +40,11 @@ def work_folders() -> set[Path]:
 
 
 @pytest.mark.alone
-class TestEnding:
-    """Each ends a node of its own, without servers."""
+class TestShutdown:
+    """Each test stops its own node, which monitors no servers."""
 
-    def test_ctrl_c_is_sent_to_the_whole_group(self, make_node: MakeNode) -> None:
-        """A terminal sends it to all processes of the foreground; the node still ends in good order."""
+    def test_ctrl_c_to_the_process_group_shuts_down_cleanly(self, make_node: MakeNode) -> None:
+        """A terminal sends SIGINT to every process in the foreground group."""
         node = make_node().start()
         wait_until(lambda: node.leads, 10)
         os.killpg(os.getpgid(node.pid), signal.SIGINT)
@@ -54,7 +54,7 @@ class TestEnding:
         assert lease_of(node) == ("", 1)
 
     @pytest.mark.long
-    def test_sigterm_while_it_starts(self, make_node: MakeNode) -> None:
+    def test_sigterm_during_startup_shuts_down_cleanly(self, make_node: MakeNode) -> None:
         node = make_node().launch()
         wait_until(lambda: any("gcs_server" in title for title in node.marked.processes().values()), 30)
         node.signal(signal.SIGTERM)
@@ -70,7 +70,7 @@ class TestEnding:
             pytest.param("the parent", marks=pytest.mark.long),
         ],
     )
-    def test_ray_dies(self, make_node: MakeNode, victim: str) -> None:
+    def test_the_node_exits_with_an_error_when_ray_dies(self, make_node: MakeNode, victim: str) -> None:
         node = make_node().start()
         process = node.head_process() if victim == "the parent" else node.ray_process(victim)
         began = time.monotonic()
@@ -80,14 +80,14 @@ class TestEnding:
         assert "orchestray: Ray exited unexpectedly" in node.said
 
     @pytest.mark.long
-    def test_it_is_killed_itself_and_started_again(self, make_node: MakeNode) -> None:
-        """Nobody is there to clear away, and all goes; the next run removes the folder that stayed."""
+    def test_a_node_killed_with_sigkill_leaves_no_process_and_can_restart(self, make_node: MakeNode) -> None:
+        """No cleanup code runs, but all processes exit. The next run removes the leftover folder."""
         node = make_node().start()
         wait_until(lambda: node.leads, 10)
         folders = work_folders()
         node.signal(signal.SIGKILL)
         node.wait_exit(5)
-        # At once: what is left of the old run holds the port and the node's locks for a moment.
+        # Restart immediately, while the old run's processes still hold the port and the node's locks.
         node.start()
         assert len(work_folders() & folders) == len(folders) - 1
         wait_until(lambda: node.leads, 10)
@@ -98,8 +98,8 @@ class TestEnding:
         assert_nothing_left(node)
 
 
-def fails(node: Node, seconds: float) -> str:
-    """Start it, wait until it ends by itself without a traceback, and return its output."""
+def failed_start_output(node: Node, seconds: float) -> str:
+    """Start the node, wait until it exits with an error and no traceback, and return its output."""
     node.launch()
     assert node.wait_exit(seconds) == 1
     assert_nothing_left(node, 2)
@@ -107,51 +107,51 @@ def fails(node: Node, seconds: float) -> str:
     return node.said
 
 
-class TestThatCannotStart:
-    def test_the_configuration_is_wrong(self, make_node: MakeNode) -> None:
-        said = fails(make_node({"InstancePollSeconds": "5", "DiscoverySeed": ["db:1"]}), 5)
-        assert 'InstancePollSeconds: "5" is a string; use a whole number' in said
-        assert "DiscoverySeed: is not a known key; did you mean DiscoverySeeds?" in said
+class TestStartupErrors:
+    def test_invalid_settings_are_reported_with_a_fix(self, make_node: MakeNode) -> None:
+        output = failed_start_output(make_node({"InstancePollSeconds": "5", "DiscoverySeed": ["db:1"]}), 5)
+        assert 'InstancePollSeconds: "5" is a string; use a whole number' in output
+        assert "DiscoverySeed: is not a known key; did you mean DiscoverySeeds?" in output
 
     def test_unknown_keys_are_errors_with_strict_config(self, make_node: MakeNode) -> None:
-        assert "MyOwnKey" in fails(make_node({"MyOwnKey": 1}, "--strict-config"), 5)
+        assert "MyOwnKey" in failed_start_output(make_node({"MyOwnKey": 1}, "--strict-config"), 5)
 
-    def test_there_is_no_configuration_file(self, make_node: MakeNode) -> None:
+    def test_a_missing_configuration_file_is_reported(self, make_node: MakeNode) -> None:
         node = make_node()
         node.config.unlink()
-        assert str(node.config) in fails(node, 5)
+        assert str(node.config) in failed_start_output(node, 5)
 
-    def test_what_is_not_supported_is_refused(self, make_node: MakeNode) -> None:
-        """Doing something else instead would be worse."""
-        said = fails(make_node({"AuthenticationMethod": "oauth"}), 5)
-        assert re.search(r"orchestray: AuthenticationMethod: .*not support", said), said
+    def test_an_unsupported_authentication_method_is_refused(self, make_node: MakeNode) -> None:
+        """Falling back to another method would be worse."""
+        output = failed_start_output(make_node({"AuthenticationMethod": "oauth"}), 5)
+        assert re.search(r"orchestray: AuthenticationMethod: .*not support", output), output
 
-    def test_the_mysql_backend_is_not_all_told(self, make_node: MakeNode) -> None:
-        assert "BackendDB: is" in fails(make_node({"BackendDB": "mysql"}), 5)
-        said = fails(make_node({"BackendDB": "mysql", "MySQLOrchestratorHost": "db"}), 5)
-        assert "MySQLOrchestratorDatabase: is empty" in said
+    def test_incomplete_mysql_backend_settings_are_reported(self, make_node: MakeNode) -> None:
+        assert "BackendDB: is" in failed_start_output(make_node({"BackendDB": "mysql"}), 5)
+        output = failed_start_output(make_node({"BackendDB": "mysql", "MySQLOrchestratorHost": "db"}), 5)
+        assert "MySQLOrchestratorDatabase: is empty" in output
 
-    def test_the_port_is_taken(self, make_node: MakeNode) -> None:
+    def test_a_port_in_use_is_reported(self, make_node: MakeNode) -> None:
         node = make_node()
         with socket.create_server(("127.0.0.1", node.port)):
             node.launch()
             assert node.wait_exit(10) == 1
         assert f"ListenAddress: cannot listen on 127.0.0.1:{node.port}: Address already in use" in node.said
 
-    def test_the_directory_cannot_be_made(self, make_node: MakeNode) -> None:
+    def test_a_store_directory_that_cannot_be_created_is_reported(self, make_node: MakeNode) -> None:
         node = make_node()
         file = node.folder / "file"
         file.write_text("")
         node.configure(SQLite3DataFile=str(file / "orchestray.db"))
-        said = fails(node, 5)
-        assert str(file) in said
-        assert "SQLite3DataFile" in said
+        output = failed_start_output(node, 5)
+        assert str(file) in output
+        assert "SQLite3DataFile" in output
 
     @pytest.mark.parametrize(
         "kind",
         [pytest.param(k, marks=pytest.mark.long) for k in ("corrupt", "directory", "of another program")],
     )
-    def test_the_store_cannot_be_used(self, make_node: MakeNode, kind: str) -> None:
+    def test_an_unusable_store_file_is_reported(self, make_node: MakeNode, kind: str) -> None:
         node = make_node()
         if kind == "corrupt":
             node.database.write_bytes(b"SQLite format 3\0" + b"garbage" * 1000)
@@ -160,19 +160,19 @@ class TestThatCannotStart:
         else:
             with sqlite3.connect(node.database) as connection:
                 connection.execute("CREATE TABLE invoices (id INTEGER)")
-        said = fails(node, 30)
-        assert f"{node.database} " in said
+        output = failed_start_output(node, 30)
+        assert f"{node.database} " in output
         assert {"corrupt": "damaged", "directory": "is a directory", "of another program": "invoices"}[
             kind
-        ] in said
+        ] in output
 
 
 SECRETS = ("s3cret-of-mysql", "s3cret-of-http")
 
 
 @pytest.fixture
-def plain() -> Iterator[Node]:
-    """Watches what is not there, and its API refuses changes."""
+def read_only_node() -> Iterator[Node]:
+    """Yield a node whose seeds are unreachable and whose API refuses changes."""
     folder = short_directory()
     mysql, http = SECRETS
     node = Node(
@@ -199,105 +199,119 @@ def plain() -> Iterator[Node]:
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def _says_where_it_is_and_what_it_sees(plain: Node) -> None:
-    plain.wait_said(r"check +127.0.0.1:1: connection refused")
-    plain.wait_said(r"check +no-such-host.invalid:3306: the name 'no-such-host.invalid' does not resolve")
-    said = plain.said.splitlines()
-    assert said[0] == f"configuration: {plain.config}: MyOwnKey: is not a known key and is ignored; " + (
+def _check_startup_output(read_only_node: Node) -> None:
+    read_only_node.wait_said(r"check +127.0.0.1:1: connection refused")
+    read_only_node.wait_said(
+        r"check +no-such-host.invalid:3306: the name 'no-such-host.invalid' does not resolve"
+    )
+    lines = read_only_node.said.splitlines()
+    assert lines[
+        0
+    ] == f"configuration: {read_only_node.config}: MyOwnKey: is not a known key and is ignored; " + (
         "remove it or correct its name"
     )
-    assert said[1] == f"starting on {plain.url}, state in {plain.folder}"
-    assert said[2] == f"serving {plain.url}  (Ctrl-C stops everything)"
-    assert len(said) <= 8
-    assert any("MyOwnKey" in warning for warning in plain.api("health")["Warnings"])
+    assert lines[1] == f"starting on {read_only_node.url}, state in {read_only_node.folder}"
+    assert lines[2] == f"serving {read_only_node.url}  (Ctrl-C stops everything)"
+    assert len(lines) <= 8
+    assert any("MyOwnKey" in warning for warning in read_only_node.api("health")["Warnings"])
 
 
-def _no_password_is_told(plain: Node) -> None:
-    """Not in command lines, output and logs; not for others in files."""
-    titles = plain.marked.processes().values()
+def _check_no_password_is_leaked(read_only_node: Node) -> None:
+    """Check command lines, output and logs, and that other users cannot read any file that has a password."""
+    titles = read_only_node.marked.processes().values()
     runs = {run.parent for run in work_folders() if any(f"{run.parent}/" in title for title in titles)}
     logs = [path for run in runs for path in run.rglob("*") if path.is_file()]
     assert len([path for path in logs if path.name.startswith("worker-")]) >= 10  # of the actors
     texts = {str(path): path.read_text(errors="replace") for path in logs}
-    texts |= {"output": plain.said, "command lines": "\n".join(titles)}
+    texts |= {"output": read_only_node.said, "command lines": "\n".join(titles)}
     for name, text in texts.items():
         assert not [secret for secret in SECRETS if secret in text], name
-    holders = [path for path in plain.folder.rglob("*") if path.is_file() and _tells(path)]
-    assert plain.config in holders
+    holders = [path for path in read_only_node.folder.rglob("*") if path.is_file() and _contains_secret(path)]
+    assert read_only_node.config in holders
     assert all(path.stat().st_mode & 0o077 == 0 for path in holders)
 
 
-def _tells(path: Path) -> bool:
+def _contains_secret(path: Path) -> bool:
     return any(secret in path.read_text(errors="replace") for secret in SECRETS)
 
 
-def _a_second_one_on_the_same_state_is_refused(plain: Node, make_node: MakeNode) -> None:
-    """The second one reports it and ends; the first is not disturbed."""
-    token = plain.node_file("ray-token").read_text()
+def _check_a_second_node_on_the_same_state_is_refused(read_only_node: Node, make_node: MakeNode) -> None:
+    """Check that the second node reports the conflict and exits without disturbing the first."""
+    token = read_only_node.node_file("ray-token").read_text()
     second = make_node()
-    second.configure(SQLite3DataFile=str(plain.database), NodeDirectory=str(plain.node_file(".")))
-    said = fails(second, 10)
-    assert f"is already running on {plain.node_file('.')} (process {plain.pid})" in said
-    assert plain.node_file("ray-token").read_text() == token
-    wait_until(lambda: plain.leads, 10)
+    second.configure(
+        SQLite3DataFile=str(read_only_node.database), NodeDirectory=str(read_only_node.node_file("."))
+    )
+    output = failed_start_output(second, 10)
+    assert f"is already running on {read_only_node.node_file('.')} (process {read_only_node.pid})" in output
+    assert read_only_node.node_file("ray-token").read_text() == token
+    wait_until(lambda: read_only_node.leads, 10)
 
 
-def _reload_by_sighup(plain: Node) -> None:
-    """All or nothing, with the result in its output, also when the API requires a login."""
+def _check_reload_on_sighup(read_only_node: Node) -> None:
+    """Check that a reload is all or nothing, logs its result, and works although the API requires a login."""
 
     def filters() -> list[str]:
-        found = plain.answers("automated-recovery-filters", 5) or {}
+        found = read_only_node.answers("automated-recovery-filters", 5) or {}
         return found.get("RecoverMasterClusterFilters", [])
 
     assert filters() == ["alpha"]
-    assert plain.get("reload-configuration")[0] == 500  # ReadOnly
-    plain.configure(RecoverMasterClusterFilters=["beta"], ListenAddress="127.0.0.1:1")
-    plain.signal(signal.SIGHUP)
+    assert read_only_node.get("reload-configuration")[0] == 500  # ReadOnly
+    read_only_node.configure(RecoverMasterClusterFilters=["beta"], ListenAddress="127.0.0.1:1")
+    read_only_node.signal(signal.SIGHUP)
     late = r"ListenAddress, HTTPAuthPassword \(\$\{ORC_HTTP\} is read from the environment at start only"
-    plain.wait_said(f"configuration reloaded; restart required for: {late}", 30)
+    read_only_node.wait_said(f"configuration reloaded; restart required for: {late}", 30)
     assert filters() == ["beta"]
-    plain.wait_said(r"reload .*changed: RecoverMasterClusterFilters; restart required for: ListenAddress")
+    read_only_node.wait_said(
+        r"reload .*changed: RecoverMasterClusterFilters; restart required for: ListenAddress"
+    )
 
-    plain.configure(RecoverMasterClusterFilters=["gamma"], InstancePollSeconds="often")
-    plain.signal(signal.SIGHUP)
-    plain.wait_said(r'not reloaded, nothing has changed: .*InstancePollSeconds: "often" is a string', 30)
+    read_only_node.configure(RecoverMasterClusterFilters=["gamma"], InstancePollSeconds="often")
+    read_only_node.signal(signal.SIGHUP)
+    read_only_node.wait_said(
+        r'not reloaded, nothing has changed: .*InstancePollSeconds: "often" is a string', 30
+    )
     assert filters() == ["beta"]
 
-    # Actors that are restarted now go on with what is in force, on the port that it has.
+    # Actors that restart now use the settings in force and the original port.
     for kind in ("gateway", "topology", "leader"):
-        plain.actor(kind).signal(signal.SIGKILL)
-    wait_until(lambda: plain.leads and plain.answers("health") and filters() == ["beta"], 30)
+        read_only_node.actor(kind).signal(signal.SIGKILL)
+    wait_until(
+        lambda: read_only_node.leads and read_only_node.answers("health") and filters() == ["beta"], 30
+    )
 
-    plain.configure(RecoverMasterClusterFilters=["gamma"], InstancePollSeconds=1)
-    plain.signal(signal.SIGHUP)
-    wait_until(lambda: filters() == ["gamma"], 30, lambda: plain.said)
+    read_only_node.configure(RecoverMasterClusterFilters=["gamma"], InstancePollSeconds=1)
+    read_only_node.signal(signal.SIGHUP)
+    wait_until(lambda: filters() == ["gamma"], 30, lambda: read_only_node.said)
 
 
-def _sigterm(plain: Node) -> None:
+def _check_shutdown_on_sigterm(read_only_node: Node) -> None:
     folders = work_folders()
     began = time.monotonic()
-    plain.signal(signal.SIGTERM)
-    assert plain.wait_exit(GONE_SECONDS) == 0, plain.said
-    assert_nothing_left(plain, GONE_SECONDS - (time.monotonic() - began))
+    read_only_node.signal(signal.SIGTERM)
+    assert read_only_node.wait_exit(GONE_SECONDS) == 0, read_only_node.said
+    assert_nothing_left(read_only_node, GONE_SECONDS - (time.monotonic() - began))
     assert len(folders - work_folders()) >= 1
-    assert "stopping" in plain.said.splitlines()
-    assert "Traceback" not in plain.said
-    # The lease was given back: another node need not wait until it runs out.
-    assert lease_of(plain)[0] == ""
+    assert "stopping" in read_only_node.said.splitlines()
+    assert "Traceback" not in read_only_node.said
+    # The lease was released, so another node need not wait for it to expire.
+    assert lease_of(read_only_node)[0] == ""
 
 
 @pytest.mark.alone
 @pytest.mark.timeout(240)
-def test_a_node_from_its_start_through_reloads_to_sigterm(plain: Node, make_node: MakeNode) -> None:
-    _says_where_it_is_and_what_it_sees(plain)
-    _no_password_is_told(plain)
-    _a_second_one_on_the_same_state_is_refused(plain, make_node)
-    _reload_by_sighup(plain)
-    _sigterm(plain)
+def test_a_node_starts_reloads_on_sighup_and_stops_on_sigterm(
+    read_only_node: Node, make_node: MakeNode
+) -> None:
+    _check_startup_output(read_only_node)
+    _check_no_password_is_leaked(read_only_node)
+    _check_a_second_node_on_the_same_state_is_refused(read_only_node, make_node)
+    _check_reload_on_sighup(read_only_node)
+    _check_shutdown_on_sigterm(read_only_node)
 
 
 def test_the_sandbox_fails_over(make_node: MakeNode) -> None:
-    """The line that it prints to kill the master is typed, and the failover is seen in its output."""
+    """The test kills the PID that the sandbox prints for the master, and finds the failover in its output."""
     node = make_node(None, "--sandbox").start()
     pid = int(node.wait_said(r"kill the master:  kill -9 (\d+)\n")[1])
     master = re.search(rf"(127\.0\.0\.1:\d+) +pid {pid} +master", node.said)
@@ -305,7 +319,10 @@ def test_the_sandbox_fails_over(make_node: MakeNode) -> None:
     servers = re.findall(r"(127\.0\.0\.1:\d+) +pid \d+ ", node.said)
     assert len(servers) == 4
     wait_until(
-        lambda: len(seen := node.instances()) == 4 and all(one["IsLastCheckValid"] for one in seen.values()),
+        lambda: (
+            len(seen := node.instances()) == 4
+            and all(instance["IsLastCheckValid"] for instance in seen.values())
+        ),
         40,
         lambda: node.said,
     )
@@ -331,7 +348,7 @@ def test_the_sandbox_fails_over(make_node: MakeNode) -> None:
     ids=["pidfd", "private module of Ray"],
 )
 @pytest.mark.long
-def test_it_runs_without(
+def test_failover_works_without_pidfd_or_a_private_module_of_ray(
     make_node: MakeNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lack: str, is_plain: bool
 ) -> None:
     (tmp_path / "sitecustomize.py").write_text(f"import os, signal, sys\n{lack}\n")
@@ -339,7 +356,7 @@ def test_it_runs_without(
     node = make_node(None, "--sandbox", "--replicas", "2").start()
     assert ("using a plain `ray start`" in node.said) == is_plain
     pid = int(node.wait_said(r"kill the master:  kill -9 (\d+)\n")[1])
-    wait_until(lambda: sum(one["IsLastCheckValid"] for one in node.instances().values()) == 3, 60)
+    wait_until(lambda: sum(instance["IsLastCheckValid"] for instance in node.instances().values()) == 3, 60)
     os.kill(pid, signal.SIGKILL)
     node.wait_said("promoted .* in place of", 30)
     assert node.stop() == 0
@@ -361,7 +378,9 @@ def test_the_self_healing_sandbox_brings_a_killed_master_back(make_node: MakeNod
 
 
 @pytest.mark.long
-def test_the_sandbox_of_mariadb_is_found(make_node: MakeNode, mariadbd: Mysqld) -> None:
+def test_a_mariadb_sandbox_with_an_intermediate_master_is_discovered(
+    make_node: MakeNode, mariadbd: Mysqld
+) -> None:
     options = ("--sandbox", "mariadb", "--replicas", "1", "--intermediate", "--no-semi-sync")
     node = make_node(None, *options).start()
     node.wait_said(r"sandbox: 3 MariaDB servers, asynchronous replication with GTID\n")
@@ -369,7 +388,10 @@ def test_the_sandbox_of_mariadb_is_found(make_node: MakeNode, mariadbd: Mysqld) 
     master, middle, leaf = (server for server, _ in servers)
     assert [source for _, source in servers] == ["", master, middle]
     wait_until(
-        lambda: len(seen := node.instances()) == 3 and all(one["IsLastCheckValid"] for one in seen.values()),
+        lambda: (
+            len(seen := node.instances()) == 3
+            and all(instance["IsLastCheckValid"] for instance in seen.values())
+        ),
         40,
         lambda: node.said,
     )
@@ -380,7 +402,7 @@ def test_the_sandbox_of_mariadb_is_found(make_node: MakeNode, mariadbd: Mysqld) 
 
 
 @pytest.mark.long
-def test_the_sandbox_is_told_to_stop_while_it_starts(make_node: MakeNode) -> None:
+def test_sigterm_while_the_sandbox_starts_leaves_no_process(make_node: MakeNode) -> None:
     node = make_node(None, "--sandbox").launch()
     wait_until(lambda: any("mysqld" in title for title in node.marked.processes().values()), 30)
     node.signal(signal.SIGTERM)
