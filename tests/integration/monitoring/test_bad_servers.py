@@ -1,4 +1,4 @@
-"""Many servers that do not answer do not delay the polls of those that do."""
+"""Many unreachable servers do not delay the polls of the healthy ones."""
 
 from __future__ import annotations
 
@@ -31,32 +31,32 @@ _POLLS = (
 
 @pytest.fixture
 def topologies(mariadbd: Mysqld) -> Iterator[list[MySQLTopology]]:
-    accounts, made = Accounts.random(), []
-    with ExitStack() as endings:
+    accounts, started = Accounts.random(), []
+    with ExitStack() as cleanup:
         folder = short_directory()
-        endings.callback(shutil.rmtree, folder, ignore_errors=True)
+        cleanup.callback(shutil.rmtree, folder, ignore_errors=True)
         for number in range(CLUSTERS):
             spec = TopologySpec(replicas=REPLICAS)
             topology = MySQLTopology(mariadbd, folder / f"t{number}", spec, die_with_parent=True)
             topology.accounts = accounts
-            endings.callback(topology.stop)
-            made.append(topology.start())
-        yield made
+            cleanup.callback(topology.stop)
+            started.append(topology.start())
+        yield started
 
 
 @pytest.fixture
-def bad() -> Iterator[tuple[list[InstanceKey], list[Hung]]]:
+def bad_servers() -> Iterator[tuple[list[InstanceKey], list[Hung]]]:
     holes, hung = [Blackhole() for _ in range(UNREACHABLE)], [Hung() for _ in range(HUNG)]
     keys = [closed_port() for _ in range(CLOSED)]
-    yield [*keys, *(one.key for one in holes), *(one.key for one in hung)], hung
+    yield [*keys, *(server.key for server in holes), *(server.key for server in hung)], hung
     for hole in holes:
         hole.close()
-    for one in hung:
-        one.close()
+    for server in hung:
+        server.close()
 
 
 def staleness(gaps: Sequence[float], share: float) -> float:
-    """What the time since the last poll does not exceed in this share of all time, in seconds."""
+    """Return the ``share`` quantile, over all time, of the seconds since the last poll."""
     total = sum(gaps)
     low, high = 0.0, max(gaps)
     while high - low > 0.001:
@@ -68,8 +68,8 @@ def staleness(gaps: Sequence[float], share: float) -> float:
     return high
 
 
-def polls_of(servers: Sequence[MySQLServer], seconds: float) -> list[float]:
-    """The pauses between the polls of each, as its own general log has them."""
+def measure_poll_gaps(servers: Sequence[MySQLServer], seconds: float) -> list[float]:
+    """Return the gaps between the polls of each server, taken from its general log."""
     for server in servers:
         server.execute(
             "SET GLOBAL log_output = 'TABLE'", "TRUNCATE mysql.general_log", "SET GLOBAL general_log = ON"
@@ -88,12 +88,12 @@ def polls_of(servers: Sequence[MySQLServer], seconds: float) -> list[float]:
 @pytest.mark.long
 @pytest.mark.alone
 @pytest.mark.timeout(600)
-def test_sixty_servers_of_which_twenty_five_are_bad(
+def test_25_bad_servers_do_not_delay_the_polls_of_35_healthy_servers(
     topologies: list[MySQLTopology],
-    bad: tuple[list[InstanceKey], list[Hung]],
+    bad_servers: tuple[list[InstanceKey], list[Hung]],
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    keys, hung = bad
+    keys, hung = bad_servers
     healthy = [server for topology in topologies for server in topology.servers]
     seeds: list[MySQLServer | InstanceKey] = [topology.master for topology in topologies]
     seeds += keys
@@ -103,29 +103,29 @@ def test_sixty_servers_of_which_twenty_five_are_bad(
         "DeadInstancePollSecondsMultiplyFactor": 2,
         "DeadInstancePollSecondsMax": 15,
     }
-    with ExitStack() as endings:
+    with ExitStack() as cleanup:
         folder = short_directory()
-        endings.callback(shutil.rmtree, folder, ignore_errors=True)
+        cleanup.callback(shutil.rmtree, folder, ignore_errors=True)
         node = Node(folder, settings_of(topologies[0].accounts.orchestray, *seeds, **more))
-        endings.callback(node.destroy)
+        cleanup.callback(node.destroy)
         node.start()
 
         def all_known() -> bool:
             known = node.instances()
-            seen = [key for key, one in known.items() if one["IsLastCheckValid"]]
+            seen = [key for key, instance in known.items() if instance["IsLastCheckValid"]]
             return len(known) == len(healthy) + len(keys) and len(seen) == len(healthy)
 
         wait_until(all_known, 120, lambda: f"{len(node.instances())} known; {node.said[-3000:]}")
         wait_until(lambda: len(node.actors("probe")) == ACTORS, 30, lambda: str(node.actors("probe")))
         began = time.monotonic()
-        gaps = polls_of(healthy, MEASURED_SECONDS)
+        gaps = measure_poll_gaps(healthy, MEASURED_SECONDS)
         known = node.instances()
         processes = len(node.actors("probe"))
     p99, p50 = staleness(gaps, 0.99), staleness(gaps, 0.5)
     pauses = [
         after - before
-        for one in hung
-        for before, after in pairwise([at for at in one.dialled if at > began - 30])
+        for server in hung
+        for before, after in pairwise([at for at in server.dialled if at > began - 30])
     ]
     with capsys.disabled():
         print(

@@ -1,4 +1,4 @@
-"""Binary log readers hide no replica, are not listed as servers, and hinder no change of master."""
+"""Binary log readers do not hide replicas, are not listed as servers, and do not block a change of master."""
 
 import json
 from contextlib import ExitStack, contextmanager
@@ -42,7 +42,7 @@ def readers_on(source):
         yield
 
 
-def check(cluster, tmp_path):
+def run_check_command(cluster, tmp_path):
     file = tmp_path / "check.json"
     file.write_text(
         json.dumps(cluster.settings(BackendDB="sqlite", SQLite3DataFile=str(tmp_path / "unused.db")))
@@ -51,11 +51,11 @@ def check(cluster, tmp_path):
     return report
 
 
-def test_readers_are_not_servers_and_hinder_nothing(program, tmp_path):
+def test_readers_are_not_listed_and_do_not_block_takeover_or_failover(program, tmp_path):
     with cluster_without_report_host(program) as cluster:
         first, second, _ = cluster.servers
         with readers_on(first), readers_on(second):
-            report = check(cluster, tmp_path)
+            report = run_check_command(cluster, tmp_path)
             assert (report["CountInstances"], report["PlanLimit"]) == (3, "")
             assert ".invalid" not in str(report["Problems"])
             assert "connect.invalid:3306" in str(report["Notes"])
@@ -79,6 +79,6 @@ def test_an_unreachable_replica_is_reported_beside_readers(program, tmp_path):
         hidden.restart()
         cluster.until(lambda: cluster.source_of(hidden))
         with readers_on(master):
-            report = check(cluster, tmp_path)
+            report = run_check_command(cluster, tmp_path)
         assert f"replica.invalid:{hidden.port} cannot be read" in str(report["Problems"])
         assert report["PlanLimit"]

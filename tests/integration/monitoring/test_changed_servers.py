@@ -26,7 +26,7 @@ POLICY = WatchPolicy(poll=0.25, heartbeat=0.2)
 
 
 class Polls:
-    """What a watcher reports, each with the moment when the poll began."""
+    """The instances that a watcher reports, each with the time at which its poll began."""
 
     def __init__(self) -> None:
         self.seen: list[tuple[float, Instance]] = []
@@ -36,9 +36,11 @@ class Polls:
             self.seen.append((time.monotonic() - observation.age_seconds, observation.instance))
 
     async def next(self) -> Instance:
-        """The first poll that begins from now on."""
+        """Wait for the first poll that begins after this call, and return its instance."""
         now = time.monotonic()
-        return await wait_until_async(lambda: next((one for at, one in self.seen if at > now), None), 5)
+        return await wait_until_async(
+            lambda: next((instance for at, instance in self.seen if at > now), None), 5
+        )
 
 
 @asynccontextmanager
@@ -48,7 +50,7 @@ async def watched(key: InstanceKey, login: Login) -> AsyncIterator[Polls]:
     watcher.start()
     try:
         await polls.next()
-        await polls.next()  # from here on it is compared with an earlier one
+        await polls.next()  # from now on, each poll is compared with an earlier one
         yield polls
     finally:
         await watcher.stop()
@@ -64,21 +66,23 @@ def topology(request: pytest.FixtureRequest) -> MySQLTopology:
     return make(replicas=2)
 
 
-def _readers(server: MySQLServer) -> set[int]:
+def _dump_thread_ids(server: MySQLServer) -> set[int]:
     sessions = server.query("SHOW PROCESSLIST")
     return {row["Id"] for row in sessions if str(row["Command"]).startswith("Binlog Dump")}
 
 
 def _has_replicas(server: MySQLServer, word: str, *replicas: MySQLServer) -> bool:
-    """These are registered and read, and no others."""
+    """Return whether exactly these replicas are registered and have a binlog dump thread."""
     listed = server.query("SHOW SLAVE HOSTS" if word == "SLAVE" else "SHOW REPLICAS")
-    return {row["Port"] for row in listed} == {one.port for one in replicas} and len(_readers(server)) == len(
-        replicas
-    )
+    return {row["Port"] for row in listed} == {replica.port for replica in replicas} and len(
+        _dump_thread_ids(server)
+    ) == len(replicas)
 
 
 @pytest.mark.long
-async def test_settings_threads_and_sources_of_a_replica(topology: MySQLTopology) -> None:
+async def test_the_next_poll_shows_changed_settings_threads_and_source_of_a_replica(
+    topology: MySQLTopology,
+) -> None:
     flavour, (other, replica) = topology.flavour, topology.replicas
     word = "SLAVE" if flavour.name == "mariadb" else "REPLICA"
     account = topology.accounts.replication
@@ -86,12 +90,12 @@ async def test_settings_threads_and_sources_of_a_replica(topology: MySQLTopology
         host=other.host, port=other.port, user=account.user, password=account.password
     )
     steps: list[tuple[tuple[str, ...], Callable[[Instance], object], object]] = [
-        (("SET GLOBAL read_only = 0",), lambda one: one.read_only, False),
-        (("SET GLOBAL read_only = 1",), lambda one: one.read_only, True),
-        ((f"STOP {word} SQL_THREAD",), lambda one: one.applier_state, ThreadState.STOPPED),
-        ((f"STOP {word}", change_source), lambda one: one.master_key, other.key),
-        ((f"START {word}",), lambda one: one.applier_state, ThreadState.RUNNING),
-        ((f"STOP {word}", f"RESET {word} ALL"), lambda one: one.is_replica, False),
+        (("SET GLOBAL read_only = 0",), lambda instance: instance.read_only, False),
+        (("SET GLOBAL read_only = 1",), lambda instance: instance.read_only, True),
+        ((f"STOP {word} SQL_THREAD",), lambda instance: instance.applier_state, ThreadState.STOPPED),
+        ((f"STOP {word}", change_source), lambda instance: instance.master_key, other.key),
+        ((f"START {word}",), lambda instance: instance.applier_state, ThreadState.RUNNING),
+        ((f"STOP {word}", f"RESET {word} ALL"), lambda instance: instance.is_replica, False),
     ]
     async with watched(replica.key, login_of(topology)) as polls:
         for statements, field, expected in steps:
@@ -103,18 +107,18 @@ async def test_settings_threads_and_sources_of_a_replica(topology: MySQLTopology
 
 
 @pytest.mark.long
-async def test_replicas_that_come_and_go(topology: MySQLTopology) -> None:
+async def test_the_next_poll_shows_replicas_that_disconnect_and_reconnect(topology: MySQLTopology) -> None:
     master, (first, second) = topology.master, topology.replicas
     word = "SLAVE" if topology.flavour.name == "mariadb" else "REPLICA"
     async with watched(master.key, login_of(topology)) as polls:
         assert (await polls.next()).replicas == tuple(sorted((first.key, second.key)))
         for _ in range(2):
             second.execute(f"STOP {word}")
-            killed = _readers(master)  # an idle source does not notice that one is gone
+            killed = _dump_thread_ids(master)  # an idle source does not notice that a replica is gone
             for reader in killed:
-                with contextlib.suppress(pymysql.err.OperationalError):  # it has ended by itself meanwhile
+                with contextlib.suppress(pymysql.err.OperationalError):  # the thread has already exited
                     master.execute(f"KILL {reader}")
-            wait_until(lambda: _has_replicas(master, word, first) and not _readers(master) & killed)  # noqa: B023
+            wait_until(lambda: _has_replicas(master, word, first) and not _dump_thread_ids(master) & killed)  # noqa: B023
             assert (await polls.next()).replicas == (first.key,)
             second.execute(f"START {word}")
             wait_until(lambda: _has_replicas(master, word, first, second))
@@ -123,7 +127,7 @@ async def test_replicas_that_come_and_go(topology: MySQLTopology) -> None:
 
 @pytest.mark.parametrize("fixture", ["stage", "mariadb_stage"])
 @pytest.mark.long
-async def test_a_server_that_is_restarted_with_another_name_and_id(
+async def test_the_next_poll_shows_a_new_report_host_and_server_id_after_a_restart(
     request: pytest.FixtureRequest, fixture: str
 ) -> None:
     stage: Stage = request.getfixturevalue(fixture)
@@ -140,10 +144,10 @@ async def test_a_server_that_is_restarted_with_another_name_and_id(
 
 
 @pytest.mark.long
-async def test_another_server_behind_the_same_address(
+async def test_the_next_poll_shows_a_different_server_behind_the_same_address(
     mysql_server: StandaloneServer, mariadb_server: StandaloneServer
 ) -> None:
-    """As after an upgrade, or where a proxy or an address has moved."""
+    """This happens after an upgrade, or when a proxy or an IP address is moved."""
     for server in (mysql_server, mariadb_server):
         server.execute(
             "CREATE USER either@'%' IDENTIFIED BY 'x'", "GRANT ALL PRIVILEGES ON *.* TO either@'%'"
@@ -165,10 +169,10 @@ async def test_another_server_behind_the_same_address(
 
 
 @pytest.mark.long
-async def test_a_requested_check_is_made_and_reported_at_once_in_a_series_too(
+async def test_a_requested_check_is_reported_immediately_even_during_a_burst(
     mariadb_server: StandaloneServer,
 ) -> None:
-    """Within a series, checks that find nothing new are not reported."""
+    """The checks of the burst itself are not reported if they find nothing new."""
     polls, login = Polls(), Login(mariadb_server.user, mariadb_server.password)
     watcher = Watcher(mariadb_server.key, login, WatchPolicy(poll=60.0), polls.add)
     watcher.start()
@@ -179,6 +183,6 @@ async def test_a_requested_check_is_made_and_reported_at_once_in_a_series_too(
         began = time.monotonic()
         watcher.check_now()
         await polls.next()
-        assert time.monotonic() - began < 0.5, "the series takes 0.8 s"
+        assert time.monotonic() - began < 0.5, "the burst takes 0.8 s"
     finally:
         await watcher.stop()

@@ -1,4 +1,4 @@
-"""What queries of the configuration tell of a server, and that they cannot harm its watching."""
+"""The configured detection queries classify a server, and cannot disturb its monitoring."""
 
 from __future__ import annotations
 
@@ -24,57 +24,59 @@ ALL = ClassifyingQueries(
 )
 
 
-class Seen:
+class Recorder:
     def __init__(self, server: StandaloneServer, queries: ClassifyingQueries) -> None:
         self.all: list[Observation] = []
         login = Login(server.user, server.password)
         self.watcher = Watcher(server.key, login, replace(QUICK, queries=queries), self.all.append)
         self.watcher.start()
 
-    def told(self, name: str) -> object:
+    def latest(self, name: str) -> object:
         instance = self.all[-1].instance if self.all else None
         return getattr(instance, name, None)
 
 
 @pytest.fixture
-async def made() -> AsyncIterator[list[Seen]]:
-    made: list[Seen] = []
-    yield made
-    for seen in made:
-        await seen.watcher.stop()
+async def recorders() -> AsyncIterator[list[Recorder]]:
+    recorders: list[Recorder] = []
+    yield recorders
+    for recorder in recorders:
+        await recorder.watcher.stop()
 
 
-async def test_queries_tell_place_and_lag_and_one_that_fails_or_is_empty_tells_nothing(
-    mysql_server: StandaloneServer, made: list[Seen]
+async def test_queries_detect_data_center_and_lag_and_failed_or_null_queries_detect_nothing(
+    mysql_server: StandaloneServer, recorders: list[Recorder]
 ) -> None:
     mysql_server.execute(
         "CREATE DATABASE IF NOT EXISTS meta",
         "CREATE TABLE IF NOT EXISTS meta.place (place VARCHAR(9))",
         "REPLACE INTO meta.place VALUES ('east')",
     )
-    made.append(Seen(mysql_server, ALL))
-    await wait_until_async(lambda: made[0].told("data_center") == "east")
-    assert made[0].told("region") == made[0].told("physical_environment") == ""
-    await wait_until_async(lambda: made[0].told("replication_lag_seconds") == 12)
+    recorders.append(Recorder(mysql_server, ALL))
+    await wait_until_async(lambda: recorders[0].latest("data_center") == "east")
+    assert recorders[0].latest("region") == recorders[0].latest("physical_environment") == ""
+    await wait_until_async(lambda: recorders[0].latest("replication_lag_seconds") == 12)
     mysql_server.execute("DROP TABLE meta.place")
     until = time.monotonic() + 0.5
     await wait_until_async(lambda: time.monotonic() > until)
-    assert made[0].told("data_center") == "east", "what was told stays"
-    assert {one.outcome for one in made[0].all} == {CheckOutcome.OK}
+    assert recorders[0].latest("data_center") == "east", "the last value is kept"
+    assert {observation.outcome for observation in recorders[0].all} == {CheckOutcome.OK}
 
 
 @pytest.mark.parametrize(
     "query", ["SELECT 1 FROM (SELECT 1) AS t WHERE SLEEP(60)", "SELECT 'no number'", "DO 1", "no sql"]
 )
-async def test_a_query_that_hangs_or_is_wrong_does_not_harm_the_watching(
-    mysql_server: StandaloneServer, made: list[Seen], query: str
+async def test_a_hanging_or_invalid_query_does_not_disturb_polls(
+    mysql_server: StandaloneServer, recorders: list[Recorder], query: str
 ) -> None:
     queries = ClassifyingQueries(data_center="SELECT 'east'", replication_lag_seconds=query)
-    made.append(Seen(mysql_server, queries))
-    await wait_until_async(lambda: made[0].told("data_center") == "east")
-    assert made[0].told("replication_lag_seconds") is None
-    assert {one.outcome for one in made[0].all} == {CheckOutcome.OK}
-    assert all(one.latency_seconds < 0.9 for one in made[0].all), "no poll has waited for it"
+    recorders.append(Recorder(mysql_server, queries))
+    await wait_until_async(lambda: recorders[0].latest("data_center") == "east")
+    assert recorders[0].latest("replication_lag_seconds") is None
+    assert {observation.outcome for observation in recorders[0].all} == {CheckOutcome.OK}
+    assert all(observation.latency_seconds < 0.9 for observation in recorders[0].all), (
+        "no poll has waited for it"
+    )
     assert len(_sleeping(mysql_server)) <= 1
 
 
@@ -94,8 +96,8 @@ ALL_CLASSES = ClassifyingQueries(
 
 
 @pytest.mark.parametrize("fixture", ["mysql_server", "mariadb_server"])
-async def test_every_query_of_classification_and_what_it_tells_later(
-    request: pytest.FixtureRequest, made: list[Seen], monkeypatch: pytest.MonkeyPatch, fixture: str
+async def test_detected_fields_follow_the_query_results_and_ignore_invalid_values(
+    request: pytest.FixtureRequest, recorders: list[Recorder], monkeypatch: pytest.MonkeyPatch, fixture: str
 ) -> None:
     monkeypatch.setattr(classification, "_CLASSES_SECONDS", 0.2)
     server: StandaloneServer = request.getfixturevalue(fixture)
@@ -104,38 +106,46 @@ async def test_every_query_of_classification_and_what_it_tells_later(
         "CREATE OR REPLACE VIEW meta.classes AS "
         "SELECT 'shop' AS alias, 'shop.example' AS domain, 'prefer_not' AS rule, 3 AS priority",
     )
-    made.append(Seen(server, ALL_CLASSES))
-    seen = made[0]
-    await wait_until_async(lambda: seen.told("detected_promotion_rule") == "prefer_not")
-    await wait_until_async(lambda: seen.told("using_pseudo_gtid") is True)
-    assert (seen.told("instance_alias"), seen.told("suggested_cluster_alias")) == ("db one", "shop")
-    assert (seen.told("detected_cluster_domain"), seen.told("semi_sync_priority")) == ("shop.example", 3)
-    assert seen.all[-1].detected_fields == frozenset(ALL_CLASSES.non_lag_queries)
+    recorders.append(Recorder(server, ALL_CLASSES))
+    recorder = recorders[0]
+    await wait_until_async(lambda: recorder.latest("detected_promotion_rule") == "prefer_not")
+    await wait_until_async(lambda: recorder.latest("using_pseudo_gtid") is True)
+    assert (recorder.latest("instance_alias"), recorder.latest("suggested_cluster_alias")) == (
+        "db one",
+        "shop",
+    )
+    assert (recorder.latest("detected_cluster_domain"), recorder.latest("semi_sync_priority")) == (
+        "shop.example",
+        3,
+    )
+    assert recorder.all[-1].detected_fields == frozenset(ALL_CLASSES.non_lag_queries)
     server.execute(
         "CREATE OR REPLACE VIEW meta.classes AS "
         "SELECT NULL AS alias, 'new.example' AS domain, 'must' AS rule, -1 AS priority"
     )
-    await wait_until_async(lambda: seen.told("detected_cluster_domain") == "new.example")
-    await wait_until_async(lambda: seen.told("suggested_cluster_alias") == "")
-    assert seen.told("detected_promotion_rule") == "prefer_not", "must is for people to register"
-    assert seen.told("semi_sync_priority") == 3, "a number below 0 is none"
+    await wait_until_async(lambda: recorder.latest("detected_cluster_domain") == "new.example")
+    await wait_until_async(lambda: recorder.latest("suggested_cluster_alias") == "")
+    assert recorder.latest("detected_promotion_rule") == "prefer_not", "a query cannot set the rule 'must'"
+    assert recorder.latest("semi_sync_priority") == 3, "a negative priority is ignored"
     server.execute("DROP VIEW meta.classes")
     until = time.monotonic() + 0.5
     await wait_until_async(lambda: time.monotonic() > until)
-    assert seen.told("detected_cluster_domain") == "new.example", "what was told stays"
-    assert {one.outcome for one in seen.all} == {CheckOutcome.OK}
+    assert recorder.latest("detected_cluster_domain") == "new.example", "the last value is kept"
+    assert {observation.outcome for observation in recorder.all} == {CheckOutcome.OK}
 
 
-async def test_a_rule_without_a_row_is_none(mysql_server: StandaloneServer, made: list[Seen]) -> None:
+async def test_a_promotion_rule_query_without_rows_gives_an_empty_rule(
+    mysql_server: StandaloneServer, recorders: list[Recorder]
+) -> None:
     query = "SELECT 'prefer' FROM (SELECT 1) AS t WHERE FALSE"
-    made.append(Seen(mysql_server, ClassifyingQueries(detected_promotion_rule=query)))
+    recorders.append(Recorder(mysql_server, ClassifyingQueries(detected_promotion_rule=query)))
     await wait_until_async(
-        lambda: bool(made[0].all) and "detected_promotion_rule" in made[0].all[-1].detected_fields
+        lambda: bool(recorders[0].all) and "detected_promotion_rule" in recorders[0].all[-1].detected_fields
     )
-    assert made[0].told("detected_promotion_rule") == ""
+    assert recorders[0].latest("detected_promotion_rule") == ""
 
 
-async def test_one_round_gives_what_was_told_before_a_query_hangs(mysql_server: StandaloneServer) -> None:
+async def test_query_once_keeps_the_results_from_before_a_query_hangs(mysql_server: StandaloneServer) -> None:
     endless = "SELECT COUNT(*) FROM {0} a, {0} b, {0} c, {0} d".format("information_schema.collations")
     queries = ClassifyingQueries(data_center="SELECT 'east'", region=endless)
     login = Login(mysql_server.user, mysql_server.password)

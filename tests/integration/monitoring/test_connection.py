@@ -1,4 +1,4 @@
-"""Every kind of bad server: shown as what it is, within its time-out, and at nobody else's expense."""
+"""Every kind of bad server is classified correctly and within the timeout, without delaying other servers."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from tests.support.mysql.servers import Stage, StandaloneServer, connect, wait_u
 
 QUICK = WatchPolicy(poll=0.2, heartbeat=0.2, connect_timeout=0.5, read_timeout=0.8)
 PATIENT = WatchPolicy(poll=0.2, heartbeat=3.0, connect_timeout=3.0, read_timeout=3.0)
-"""For a real server, whose login can exceed QUICK's heartbeat on a busy machine."""
+"""The policy for a real server, whose login can exceed QUICK's heartbeat on a busy machine."""
 _GREETING = b"\xff\xff\xff\x00\x0a" + b"9.7.0-a-server-with-very-much-to-say "
 """A greeting that announces 16 MB."""
 
@@ -51,8 +51,8 @@ def login(server: StandaloneServer) -> Login:
 
 
 @dataclass
-class Watched:
-    """A watcher and what it reported, with when."""
+class WatcherLog:
+    """A watcher and its observations, each with the time at which it was reported."""
 
     watcher: Watcher
     seen: list[tuple[float, Observation]] = field(default_factory=list)
@@ -63,36 +63,40 @@ class Watched:
 
     async def first(self, *outcomes: CheckOutcome, timeout: float = 5.0) -> Observation:
         def found() -> Observation | None:
-            return next((one for _, one in self.seen if one.outcome in outcomes), None)
+            return next(
+                (observation for _, observation in self.seen if observation.outcome in outcomes), None
+            )
 
         return await wait_until_async(found, timeout, lambda: f"{outcomes}; seen: {self.seen}")
 
 
-class Watching:
+class Watchers:
     """Watchers in this event loop, stopped at the end of the test."""
 
     def __init__(self) -> None:
-        self.all: list[Watched] = []
+        self.all: list[WatcherLog] = []
 
-    def watch(self, key: InstanceKey, login: Login, policy: WatchPolicy = QUICK) -> Watched:
+    def watch(self, key: InstanceKey, login: Login, policy: WatchPolicy = QUICK) -> WatcherLog:
         seen: list[tuple[float, Observation]] = []
-        watcher = Watcher(key, login, policy, lambda one: seen.append((time.monotonic(), one)))
-        watched = Watched(watcher, seen)
+        watcher = Watcher(
+            key, login, policy, lambda observation: seen.append((time.monotonic(), observation))
+        )
+        watched = WatcherLog(watcher, seen)
         self.all.append(watched)
         watcher.start()
         return watched
 
 
 @pytest.fixture
-async def watching() -> AsyncIterator[Watching]:
-    watching = Watching()
-    yield watching
-    for watched in watching.all:
+async def watchers() -> AsyncIterator[Watchers]:
+    watchers = Watchers()
+    yield watchers
+    for watched in watchers.all:
         await watched.watcher.stop()
 
 
-async def _refusal(key: InstanceKey, login: Login, timeout: float = 0.5) -> ConnectError:
-    """How a connection fails, within its time-out."""
+async def _connect_error(key: InstanceKey, login: Login, timeout: float = 0.5) -> ConnectError:
+    """Assert that connecting fails within the timeout, and return the error."""
     began = time.monotonic()
     with pytest.raises(ConnectError) as failed:
         await Connection.open(key, login, timeout=timeout)
@@ -101,7 +105,7 @@ async def _refusal(key: InstanceKey, login: Login, timeout: float = 0.5) -> Conn
     return failed.value
 
 
-# One connection
+# Connecting
 
 
 async def _say_nothing(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -149,53 +153,53 @@ BAD = {
 
 
 @pytest.mark.parametrize("kind", BAD)
-async def test_a_bad_server_is_called_what_it_is_in_time(kind: str, login: Login) -> None:
+async def test_a_bad_server_is_classified_within_the_timeout(kind: str, login: Login) -> None:
     serve, outcome, text = BAD[kind]
     async with bad_server(serve) as key:
-        error = await _refusal(key, login)
+        error = await _connect_error(key, login)
     assert error.outcome is outcome
     assert text in str(error)
 
 
-async def test_a_name_that_does_not_resolve(login: Login) -> None:
-    error = await _refusal(InstanceKey("no-such-host.invalid", 3306), login)
+async def test_an_unknown_hostname_is_reported_as_unresolved(login: Login) -> None:
+    error = await _connect_error(InstanceKey("no-such-host.invalid", 3306), login)
     assert error.outcome is CheckOutcome.UNRESOLVED
     assert "'no-such-host.invalid'" in str(error)
 
 
 @pytest.mark.parametrize("name", ["x" * 300, "a..b", "\udcff"])
-async def test_a_name_that_no_host_has(name: str, login: Login) -> None:
-    assert (await _refusal(InstanceKey(name, 3306), login)).outcome is CheckOutcome.UNRESOLVED
+async def test_a_malformed_hostname_is_reported_as_unresolved(name: str, login: Login) -> None:
+    assert (await _connect_error(InstanceKey(name, 3306), login)).outcome is CheckOutcome.UNRESOLVED
 
 
-async def test_a_port_at_which_nobody_listens(login: Login) -> None:
-    error = await _refusal(InstanceKey("127.0.0.1", free_port()), login)
+async def test_a_closed_port_is_reported_as_refused(login: Login) -> None:
+    error = await _connect_error(InstanceKey("127.0.0.1", free_port()), login)
     assert error.outcome is CheckOutcome.REFUSED
     assert "connection refused" in str(error)
 
 
-async def test_a_paused_server_is_silent(stage: Stage) -> None:
+async def test_a_paused_server_is_reported_as_silent(stage: Stage) -> None:
     server = stage.server()
     server.pause()
-    error = await _refusal(server.key, Login(server.user, server.password))
+    error = await _connect_error(server.key, Login(server.user, server.password))
     assert error.outcome is CheckOutcome.SILENT
 
 
-async def test_wrong_credentials(server: StandaloneServer) -> None:
-    error = await _refusal(server.key, Login(server.user, "hunter2"), timeout=2)
+async def test_a_wrong_password_is_reported_as_denied_and_not_shown(server: StandaloneServer) -> None:
+    error = await _connect_error(server.key, Login(server.user, "hunter2"), timeout=2)
     assert (error.outcome, error.errno) == (CheckOutcome.DENIED, 1045)
     assert "check MySQLTopologyUser and MySQLTopologyPassword" in str(error)
     assert "hunter2" not in str(error)
 
 
-async def test_a_locked_account(server: StandaloneServer) -> None:
+async def test_a_locked_account_is_reported_as_denied_with_the_fix(server: StandaloneServer) -> None:
     server.execute("CREATE USER IF NOT EXISTS shut@'%' IDENTIFIED BY 'x' ACCOUNT LOCK")
-    error = await _refusal(server.key, Login("shut", "x"), timeout=2)
+    error = await _connect_error(server.key, Login("shut", "x"), timeout=2)
     assert (error.outcome, error.errno) == (CheckOutcome.DENIED, 3118)
     assert "ACCOUNT UNLOCK" in str(error)
 
 
-async def test_a_full_server_is_alive(server: StandaloneServer) -> None:
+async def test_a_server_at_max_connections_counts_as_up(server: StandaloneServer) -> None:
     server.execute("CREATE USER IF NOT EXISTS plain@'%' IDENTIFIED BY 'x'")
     with server.root() as keeper, keeper.cursor() as cursor, contextlib.ExitStack() as others:
         cursor.execute("SET GLOBAL max_connections = 1")
@@ -209,25 +213,25 @@ async def test_a_full_server_is_alive(server: StandaloneServer) -> None:
             return None
 
         wait_until(is_full)
-        error = await _refusal(server.key, Login("plain", "x"), timeout=2)
+        error = await _connect_error(server.key, Login("plain", "x"), timeout=2)
     assert (error.outcome, error.errno) == (CheckOutcome.REJECTED, 1040)
     assert error.outcome.has_replied
     assert "raise max_connections" in str(error)
 
 
-async def test_a_user_with_too_many_sessions_is_rejected_by_a_living_server(
+async def test_exceeding_max_user_connections_is_reported_as_rejected(
     server: StandaloneServer,
 ) -> None:
     server.execute("CREATE USER IF NOT EXISTS one@'%' IDENTIFIED BY 'x' WITH MAX_USER_CONNECTIONS 1")
     first = await Connection.open(server.key, Login("one", "x"), timeout=2)
-    error = await _refusal(server.key, Login("one", "x"), timeout=2)
+    error = await _connect_error(server.key, Login("one", "x"), timeout=2)
     await first.close()
     assert error.outcome is CheckOutcome.REJECTED
     assert "max_user_connections" in str(error)
 
 
-async def test_garbage_is_an_error_of_ours_whatever_it_is(login: Login) -> None:
-    """Greetings with sound headers and nonsense in them: no other exception, and not beyond the time-out."""
+async def test_a_garbage_greeting_always_raises_connect_error(login: Login) -> None:
+    """The greetings have valid headers and random bodies. The error must come within the timeout."""
     for seed in range(60):
         noise = random.Random(seed)
         body = bytes([0x0A]) + noise.randbytes(noise.choice([0, 3, 40, 90]))
@@ -245,22 +249,24 @@ async def test_garbage_is_an_error_of_ours_whatever_it_is(login: Login) -> None:
             writer.close()
 
         async with bad_server(speak) as key:
-            await _refusal(key, login)
+            await _connect_error(key, login)
 
 
-async def test_garbage_in_a_reply_is_an_error_of_ours(server: StandaloneServer, login: Login) -> None:
+async def test_a_corrupted_reply_raises_no_exception_other_than_mysql_error(
+    server: StandaloneServer, login: Login
+) -> None:
     for seed in range(60):
         noise = random.Random(seed)
 
-        async def spoil(
+        async def corrupt_replies(
             reader: asyncio.StreamReader, writer: asyncio.StreamWriter, noise: random.Random = noise
         ) -> None:
-            there, back = await asyncio.open_connection(server.host, server.port)
-            asking = False
+            upstream_reader, upstream_writer = await asyncio.open_connection(server.host, server.port)
+            query_sent = False
 
             async def replies() -> None:
-                while data := bytearray(await there.read(65536)):
-                    if asking and len(data) > 12:
+                while data := bytearray(await upstream_reader.read(65536)):
+                    if query_sent and len(data) > 12:
                         for _ in range(3):
                             data[noise.randrange(5, len(data))] = noise.randrange(256)
                     writer.write(bytes(data))
@@ -269,13 +275,13 @@ async def test_garbage_in_a_reply_is_an_error_of_ours(server: StandaloneServer, 
             passing = asyncio.ensure_future(replies())
             try:
                 while data := await reader.read(65536):
-                    asking = asking or b"@@version" in data
-                    back.write(data)
+                    query_sent = query_sent or b"@@version" in data
+                    upstream_writer.write(data)
             finally:
                 passing.cancel()
-                back.transport.abort()
+                upstream_writer.transport.abort()
 
-        async with bad_server(spoil) as key:
+        async with bad_server(corrupt_replies) as key:
             connection = await Connection.open(key, login, timeout=2)
             sql = "SELECT @@version AS v, 1 AS a; SHOW GLOBAL VARIABLES LIKE 'r%'"
             with contextlib.suppress(MySQLError):
@@ -283,12 +289,10 @@ async def test_garbage_in_a_reply_is_an_error_of_ours(server: StandaloneServer, 
             connection.abort()
 
 
-# One operation
+# Queries
 
 
-async def test_an_operation_ends_at_its_time_out_and_closes_the_connection(
-    server: StandaloneServer, login: Login
-) -> None:
+async def test_a_query_that_times_out_closes_the_connection(server: StandaloneServer, login: Login) -> None:
     connection = await Connection.open(server.key, login, timeout=2)
     began = time.monotonic()
     with pytest.raises(LostError, match=r"no response within 0\.2 s") as lost:
@@ -302,7 +306,7 @@ async def test_an_operation_ends_at_its_time_out_and_closes_the_connection(
 
 
 @pytest.mark.parametrize(("cuts", "outcome"), [(False, CheckOutcome.STALLED), (True, CheckOutcome.LOST)])
-async def test_a_server_that_stops_in_the_middle_of_a_reply(
+async def test_a_truncated_reply_is_reported_as_stalled_or_lost(
     server: StandaloneServer, login: Login, cuts: bool, outcome: CheckOutcome
 ) -> None:
     async with Proxy(server.key) as proxy:
@@ -316,7 +320,9 @@ async def test_a_server_that_stops_in_the_middle_of_a_reply(
         assert lost.value.outcome is outcome
 
 
-async def test_a_server_that_dribbles_its_reply(server: StandaloneServer, login: Login) -> None:
+async def test_a_poll_times_out_if_the_reply_arrives_too_slowly(
+    server: StandaloneServer, login: Login
+) -> None:
     async with Proxy(server.key) as proxy:
         polled = await PolledServer.connect(proxy.key, login, timeout=2)
         proxy.dribble(0.05)
@@ -336,7 +342,7 @@ async def test_an_error_packet_leaves_the_connection_usable(server: StandaloneSe
     await connection.close()
 
 
-async def test_a_session_that_the_server_ended_is_lost(server: StandaloneServer, login: Login) -> None:
+async def test_a_killed_connection_is_reported_as_lost(server: StandaloneServer, login: Login) -> None:
     connection = await Connection.open(server.key, login, timeout=2)
     server.execute(f"KILL {connection.thread_id}")
     with pytest.raises(LostError) as lost:
@@ -353,7 +359,7 @@ async def test_connections_are_kept_no_longer_than_their_lifetime(
     watcher = Watcher(server.key, login, policy, seen.append)
     kept: set[tuple[int, int]] = set()
 
-    def several() -> bool:
+    def has_reconnected_twice() -> bool:
         of_polls, of_queries = watcher._server, watcher._classifier._connection
         if of_polls is not None and of_queries is not None:
             kept.add((of_polls.connection.thread_id, of_queries.thread_id))
@@ -361,24 +367,24 @@ async def test_connections_are_kept_no_longer_than_their_lifetime(
 
     watcher.start()
     try:
-        await wait_until_async(several)
+        await wait_until_async(has_reconnected_twice)
         polls = len(seen)
     finally:
         await watcher.stop()
-    assert {one.outcome for one in seen} == {CheckOutcome.OK}
-    assert polls > len(kept), "nor thrown away before"
+    assert {observation.outcome for observation in seen} == {CheckOutcome.OK}
+    assert polls > len(kept), "connections are reused within their lifetime"
 
 
 # TLS
 
 
-async def test_an_account_that_demands_tls_gets_it_and_a_wrong_password_is_told_as_such(
+async def test_mixed_tls_connects_a_require_ssl_account_and_still_reports_a_wrong_password(
     server: StandaloneServer,
 ) -> None:
-    """Such an account is refused with 1045, as if the password were wrong."""
+    """Without TLS, such an account is refused with error 1045, as if the password were wrong."""
     server.execute("CREATE USER secure@'%' IDENTIFIED BY 'x' REQUIRE SSL")
     try:
-        error = await _refusal(server.key, Login("secure", "x"), timeout=5)
+        error = await _connect_error(server.key, Login("secure", "x"), timeout=5)
         assert (error.outcome, error.errno) == (CheckOutcome.DENIED, 1045)
         mixed = Login("secure", "x", tls=TlsFiles(verify=False))
         connection = await Connection.open(server.key, mixed, timeout=5)
@@ -387,14 +393,14 @@ async def test_an_account_that_demands_tls_gets_it_and_a_wrong_password_is_told_
         await connection.close()
         for files in (TlsFiles(verify=False), TlsFiles(ca="/no/such/file.pem")):
             wrong = Login("secure", "y", tls=files)
-            error = await _refusal(server.key, wrong, timeout=5)
+            error = await _connect_error(server.key, wrong, timeout=5)
             assert (error.outcome, error.errno) == (CheckOutcome.DENIED, 1045)
     finally:
         server.execute("DROP USER secure@'%'")
 
 
 @pytest.mark.parametrize("always", [True, False])
-async def test_tls_is_spoken_always_or_where_the_server_demands_it(
+async def test_tls_is_used_always_or_only_when_the_server_requires_it(
     server: StandaloneServer, login: Login, always: bool
 ) -> None:
     tls = Login(login.user, login.password, tls=TlsFiles(verify=False), tls_always=always)
@@ -410,17 +416,17 @@ async def test_tls_is_spoken_always_or_where_the_server_demands_it(
     try:
         assert await cipher()
         if not always:
-            error = await _refusal(server.key, login, timeout=2)
+            error = await _connect_error(server.key, login, timeout=2)
             assert (error.outcome, error.errno) == (CheckOutcome.DENIED, 3159)
             assert "MySQLTopologyUseMixedTLS" in str(error)
     finally:
         server.execute("SET GLOBAL require_secure_transport = OFF")
 
 
-async def test_an_unknown_certificate_is_no_connection(server: StandaloneServer, login: Login) -> None:
+async def test_an_untrusted_certificate_fails_the_connection(server: StandaloneServer, login: Login) -> None:
     other = server.data_directory / "client-cert.pem"  # not the authority that signed the server's
     tls = Login(login.user, login.password, tls=TlsFiles(ca=str(other)), tls_always=True)
-    error = await _refusal(server.key, tls, timeout=5)
+    error = await _connect_error(server.key, tls, timeout=5)
     assert not error.outcome.has_replied
     assert "certificate" in str(error).lower()
 
@@ -436,7 +442,7 @@ async def test_an_unknown_certificate_is_no_connection(server: StandaloneServer,
     ],
 )
 async def test_a_missing_privilege_is_named(
-    server: StandaloneServer, watching: Watching, grants: str, missing: tuple[str, ...], basics: bool
+    server: StandaloneServer, watchers: Watchers, grants: str, missing: tuple[str, ...], basics: bool
 ) -> None:
     server.execute(
         "DROP USER IF EXISTS poor@'%'",
@@ -450,14 +456,14 @@ async def test_a_missing_privilege_is_named(
     assert all(name in str(partial.value) for name in missing)
     assert "privilege" in str(partial.value)
     assert partial.value.basics_read is basics
-    watched = watching.watch(server.key, Login("poor", "x"))
+    watched = watchers.watch(server.key, Login("poor", "x"))
     observation = await watched.first(CheckOutcome.FAILED)
     assert observation.partial_success
     assert observation.instance is None
     assert missing[0] in observation.error
 
 
-async def test_without_the_list_of_replicas_the_process_list_will_do(server: StandaloneServer) -> None:
+async def test_a_poll_succeeds_with_a_warning_if_show_replicas_is_denied(server: StandaloneServer) -> None:
     server.execute(
         "DROP USER IF EXISTS poor@'%'",
         "CREATE USER poor@'%' IDENTIFIED BY 'x'",
@@ -493,16 +499,18 @@ async def test_a_poll_is_one_round_trip(server: StandaloneServer, login: Login) 
 # Watchers
 
 
-async def test_bad_servers_delay_nobody(server: StandaloneServer, login: Login, watching: Watching) -> None:
-    """All of them at once, in one event loop with a good one that is polled each 0.2 s."""
-    good = watching.watch(server.key, login, PATIENT)
+async def test_bad_servers_do_not_delay_the_polls_of_a_healthy_server(
+    server: StandaloneServer, login: Login, watchers: Watchers
+) -> None:
+    """All kinds of bad server share one event loop with a healthy server that is polled every 0.2 s."""
+    good = watchers.watch(server.key, login, PATIENT)
     await good.first(CheckOutcome.OK)
-    wanted: list[tuple[str, Watched, CheckOutcome]] = []
+    wanted: list[tuple[str, WatcherLog, CheckOutcome]] = []
     async with AsyncExitStack() as stack:
         http = stack.enter_context(_http_server())
         for kind, (serve, outcome, _) in BAD.items():
             key = await stack.enter_async_context(bad_server(serve))
-            wanted.append((kind, watching.watch(key, login), outcome))
+            wanted.append((kind, watchers.watch(key, login), outcome))
         proxy = await stack.enter_async_context(Proxy(server.key))
         proxy.dribble(0.2)
         others = {
@@ -512,14 +520,14 @@ async def test_bad_servers_delay_nobody(server: StandaloneServer, login: Login, 
             "has no address": (InstanceKey("no-such-host.invalid", 3306), login, CheckOutcome.UNRESOLVED),
         }
         for kind, (key, its_login, outcome) in others.items():
-            wanted.append((kind, watching.watch(key, its_login), outcome))
-        denied = watching.watch(server.key, Login(server.user, "wrong"), PATIENT)
+            wanted.append((kind, watchers.watch(key, its_login), outcome))
+        denied = watchers.watch(server.key, Login(server.user, "wrong"), PATIENT)
         wanted.append(("denies", denied, CheckOutcome.DENIED))
         began = time.monotonic()
         for kind, watched, outcome in wanted:
             seen = await watched.first(*CheckOutcome, timeout=3)
             assert seen.outcome is outcome, f"one that {kind}: {seen}"
-            assert watched.seen[0][0] - began < 1.5, f"one that {kind} took too long to be seen through"
+            assert watched.seen[0][0] - began < 1.5, f"one that {kind} took too long to classify"
         until = time.monotonic() + 1.5
         await wait_until_async(lambda: time.monotonic() > until, 5)
         times = [at for at, _ in good.seen if at > began]
@@ -542,7 +550,7 @@ class _Handler(BaseHTTPRequestHandler):
 
 @contextlib.contextmanager
 def _http_server() -> Iterator[InstanceKey]:
-    """Python's own: it waits for a request."""
+    """Run Python's own HTTP server, which sends nothing until it gets a request."""
     with ThreadingHTTPServer(("127.0.0.1", 0), _Handler) as http:
         http.daemon_threads = True
         http.block_on_close = False
@@ -555,17 +563,19 @@ def _http_server() -> Iterator[InstanceKey]:
             thread.join(5)
 
 
-async def test_a_killed_server_is_noticed_at_once_and_answers_again(stage: Stage, watching: Watching) -> None:
+async def test_a_killed_server_is_noticed_at_once_and_polled_again_after_a_restart(
+    stage: Stage, watchers: Watchers
+) -> None:
     server = stage.server()
     login = Login(server.user, server.password)
-    watched = watching.watch(server.key, login, WatchPolicy(poll=60.0, dead_factor=1.0))
+    watched = watchers.watch(server.key, login, WatchPolicy(poll=60.0, dead_factor=1.0))
     await watched.first(CheckOutcome.OK)
     await wait_until_async(lambda: watched.watcher._server is not None)
     killed_at = time.monotonic()
     server.signal_kill()
     await watched.first(CheckOutcome.REFUSED, CheckOutcome.LOST, timeout=2)
-    noticed_at = next(at for at, one in watched.seen if one.outcome is not CheckOutcome.OK)
-    assert noticed_at - killed_at < 0.5, "polls are each minute: it was the event that told"
+    noticed_at = next(at for at, observation in watched.seen if observation.outcome is not CheckOutcome.OK)
+    assert noticed_at - killed_at < 0.5, "the closed socket, not the next poll, must reveal it"
     await watched.first(CheckOutcome.REFUSED, timeout=2)
     server.kill()
     watched.watcher.set_fast_reconnect(True)
@@ -574,21 +584,21 @@ async def test_a_killed_server_is_noticed_at_once_and_answers_again(stage: Stage
     await watched.first(CheckOutcome.OK, timeout=3)
 
 
-async def test_an_event_is_noticed_under_tls_too(stage: Stage, watching: Watching) -> None:
+async def test_a_killed_server_is_noticed_at_once_over_tls(stage: Stage, watchers: Watchers) -> None:
     server = stage.server()
     login = Login(server.user, server.password, tls=TlsFiles(verify=False), tls_always=True)
-    watched = watching.watch(server.key, login, WatchPolicy(poll=60.0))
+    watched = watchers.watch(server.key, login, WatchPolicy(poll=60.0))
     await watched.first(CheckOutcome.OK)
     server.signal_kill()
     await watched.first(CheckOutcome.REFUSED, CheckOutcome.LOST, timeout=1)
 
 
-async def test_a_hung_master_is_noticed_by_its_ping(make_topology: MakeTopology, watching: Watching) -> None:
-    """Who has replicas is pinged between polls; silence is what a fresh connection meets."""
+async def test_a_hung_master_is_noticed_by_its_ping(make_topology: MakeTopology, watchers: Watchers) -> None:
+    """A server with replicas is pinged between polls. It is silent if a new connection gets no greeting."""
     topology = make_topology(replicas=1)
     account = topology.accounts.orchestray
     policy = WatchPolicy(poll=60.0, heartbeat=0.2, connect_timeout=0.5)
-    watched = watching.watch(topology.master.key, Login(account.user, account.password), policy)
+    watched = watchers.watch(topology.master.key, Login(account.user, account.password), policy)
     found = await watched.first(CheckOutcome.OK)
     assert found.instance is not None
     assert found.instance.replicas == (topology.replicas[0].key,)
@@ -603,26 +613,28 @@ async def test_a_hung_master_is_noticed_by_its_ping(make_topology: MakeTopology,
     await watched.first(CheckOutcome.OK, timeout=3)
 
 
-async def test_a_poll_that_waits_is_told_from_a_server_that_is_silent(
-    server: StandaloneServer, login: Login, watching: Watching
+async def test_a_slow_poll_is_reported_as_stalled_not_silent(
+    server: StandaloneServer, login: Login, watchers: Watchers
 ) -> None:
     """The poll hangs and a fresh connection succeeds: the server is slow, not dead."""
     async with Proxy(server.key) as proxy:
         policy = WatchPolicy(poll=0.1, heartbeat=0.1, connect_timeout=0.5, read_timeout=0.6)
-        watched = watching.watch(proxy.key, login, policy)
+        watched = watchers.watch(proxy.key, login, policy)
         await watched.first(CheckOutcome.OK)
         polled = watched.watcher._server
         assert polled is not None
         polled._queries = (PollQuery(Topic.VARIABLES, "DO SLEEP(3)", is_vital=True),)
         watched.seen.clear()
         seen = await watched.first(*CheckOutcome)
-        assert seen.outcome is CheckOutcome.STALLED, "its own timeout, and no silence before"
+        assert seen.outcome is CheckOutcome.STALLED, "the read timeout, with no SILENT before it"
         await watched.first(CheckOutcome.OK)
 
 
-async def test_a_watcher_that_is_stopped_leaves_nothing(server: StandaloneServer, login: Login) -> None:
-    watching = Watching()
-    watched = watching.watch(server.key, login)
+async def test_a_stopped_watcher_closes_its_connections_and_stops_reporting(
+    server: StandaloneServer, login: Login
+) -> None:
+    watchers = Watchers()
+    watched = watchers.watch(server.key, login)
     await watched.first(CheckOutcome.OK)
     await watched.watcher.stop()
     count = len(watched.seen)

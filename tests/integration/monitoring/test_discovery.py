@@ -1,4 +1,4 @@
-"""How a whole node finds servers, and forgets them."""
+"""How a real node discovers servers and forgets them."""
 
 from __future__ import annotations
 
@@ -32,8 +32,8 @@ def folder() -> Iterator[Path]:
     shutil.rmtree(folder, ignore_errors=True)
 
 
-def _reading_the_binary_log(server: StandaloneServer) -> pymysql.connections.Connection:  # type: ignore[type-arg]
-    """A client that reads the binary log and registers nowhere: a backup, or change data capture."""
+def _start_binlog_reader(server: StandaloneServer) -> pymysql.connections.Connection:  # type: ignore[type-arg]
+    """Connect a client that reads the binary log without registering, as a backup or CDC tool does."""
     reader = pymysql.connect(
         host=server.host,
         port=server.port,
@@ -52,15 +52,17 @@ def _reading_the_binary_log(server: StandaloneServer) -> pymysql.connections.Con
     return reader
 
 
-def test_replicas_by_process_list_and_by_registration(mysqld: Mysqld, folder: Path) -> None:
-    with ExitStack() as endings:
+def test_a_replica_is_found_in_the_process_list_unless_its_user_is_ignored(
+    mysqld: Mysqld, folder: Path
+) -> None:
+    with ExitStack() as cleanup:
         stage = Stage(mysqld)
-        endings.callback(stage.clear)
+        cleanup.callback(stage.clear)
         master = stage.server()
         replica = StandaloneServer(mysqld, folder / "replica")
         replica.port = master.port  # the process list shows no port: the source's own is assumed
         replica.options = {"bind-address": REPLICA, "report-host": "", "server-id": "7", "read-only": "ON"}
-        endings.callback(replica.destroy)
+        cleanup.callback(replica.destroy)
         replica.set_up()
         replica.execute("RESET BINARY LOGS AND GTIDS")
         master.execute("RESET BINARY LOGS AND GTIDS")
@@ -71,19 +73,19 @@ def test_replicas_by_process_list_and_by_registration(mysqld: Mysqld, folder: Pa
             f"ALTER USER {replica.user}@'%' IDENTIFIED BY '{master.password}'",
             "START REPLICA",
         )
-        reader = _reading_the_binary_log(master)
-        endings.callback(reader.close)
+        reader = _start_binlog_reader(master)
+        cleanup.callback(reader.close)
         node = Node(folder, settings_of(master.account, master))
-        endings.callback(node.destroy)
+        cleanup.callback(node.destroy)
         node.start()
         found = f"{REPLICA}:{master.port}"
         wait_until(lambda: set(node.instances()) == {str(master.key), found}, 40, lambda: node.said)
-        seen = wait_until(lambda: (one := node.instances()[found])["IsLastCheckValid"] and one, 20)
+        seen = wait_until(lambda: (instance := node.instances()[found])["IsLastCheckValid"] and instance, 20)
         assert key_of(seen["MasterKey"]) == str(master.key)
         assert seen["ClusterName"] == str(master.key)
         assert set(node.instances()) == {str(master.key), found}
         threads = "SELECT HOST FROM information_schema.processlist WHERE COMMAND LIKE 'Binlog Dump%'"
-        assert any(row["HOST"].startswith(READER) for row in master.query(threads)), "it reads on"
+        assert any(row["HOST"].startswith(READER) for row in master.query(threads)), "still connected"
 
         node.configure(DiscoveryIgnoreReplicationUsernameFilters=[f"^{master.user}$"])
         node.api("reload-configuration")
@@ -93,16 +95,16 @@ def test_replicas_by_process_list_and_by_registration(mysqld: Mysqld, folder: Pa
         assert set(node.instances()) == {str(master.key)}
 
 
-def test_who_is_unseen_for_long_is_forgotten(mysqld: Mysqld) -> None:
-    """By the store it was last seen 11 days ago. A node looks for ten minutes first, here for 5 s."""
+def test_a_server_unseen_for_too_long_is_forgotten(mysqld: Mysqld) -> None:
+    """The store says that it was last seen 11 days ago. A node first polls for ten minutes, here for 5 s."""
     patched = short_directory()
     (patched / "sitecustomize.py").write_text(
         "import services.monitoring.poll_times\nservices.monitoring.poll_times._WATCHED_SECONDS = 5.0\n"
     )
-    with ExitStack() as endings:
-        endings.callback(shutil.rmtree, patched, ignore_errors=True)
-        both = endings.enter_context(watching(mysqld, TopologySpec(replicas=2)))
-        node, (lost, other) = both.node, both.topology.replicas
+    with ExitStack() as cleanup:
+        cleanup.callback(shutil.rmtree, patched, ignore_errors=True)
+        watched = cleanup.enter_context(watching(mysqld, TopologySpec(replicas=2)))
+        node, (lost, other) = watched.node, watched.topology.replicas
         assert node.stop() == 0
         lost.kill()
         long_ago = add_seconds(utc_now(), -11 * 24 * 3600.0)
@@ -115,22 +117,24 @@ def test_who_is_unseen_for_long_is_forgotten(mysqld: Mysqld) -> None:
                     "UPDATE known_instances SET facts = ?, last_seen = ? WHERE host = ? AND port = ?",
                     (facts, long_ago, host, port),
                 )
-        again = Node(
+        restarted = Node(
             node.folder, {**node.settings, "ListenAddress": None}, environment={"PYTHONPATH": str(patched)}
         )
-        again.configure(
-            ListenAddress=f"127.0.0.1:{again.port}",
+        restarted.configure(
+            ListenAddress=f"127.0.0.1:{restarted.port}",
             DiscoverySeeds=[],
             NodeDirectory=str(node.node_file(".")),
             UnseenInstanceForgetHours=240,
         )
-        endings.callback(again.destroy)
-        again.start()
-        assert str(lost.key) in wait_until(again.instances, 20), "it is known from the store, and looked for"
-        kept = [both.topology.master, other]
-        again.wait_instances(kept, 100)
-        with closing(sqlite3.connect(again.database)) as store:
+        cleanup.callback(restarted.destroy)
+        restarted.start()
+        assert str(lost.key) in wait_until(restarted.instances, 20), (
+            "it is known from the store, and looked for"
+        )
+        kept = [watched.topology.master, other]
+        restarted.wait_instances(kept, 100)
+        with closing(sqlite3.connect(restarted.database)) as store:
             assert {port for (port,) in store.execute("SELECT port FROM known_instances")} == {
                 server.port for server in kept
             }
-        again.wait_said(f"forgot {lost.key}")
+        restarted.wait_said(f"forgot {lost.key}")

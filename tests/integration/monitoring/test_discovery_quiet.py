@@ -1,4 +1,4 @@
-"""Healthy servers that a new node gets to know: nothing is wrong with them, however late it watches them."""
+"""A new node reports no problem for healthy servers, however long it takes to start polling them."""
 
 from __future__ import annotations
 
@@ -24,20 +24,22 @@ _WATCHED_SECONDS = 15
 
 @pytest.fixture(scope="module")
 def topologies(mariadbd: Mysqld) -> Iterator[list[MySQLTopology]]:
-    with ExitStack() as endings:
-        accounts, made = Accounts.random(), []
+    with ExitStack() as cleanup:
+        accounts, started = Accounts.random(), []
         for _ in range(5):
             topology = MySQLTopology(
                 mariadbd, short_directory(), TopologySpec(replicas=2), die_with_parent=True
             )
             topology.accounts = accounts
-            endings.callback(topology.stop)
-            made.append(topology.start())
-        yield made
+            cleanup.callback(topology.stop)
+            started.append(topology.start())
+        yield started
 
 
-def _discovered_quietly(make_node: MakeNode, topologies: list[MySQLTopology], folder: Path) -> None:
-    """Discover the masters on a new node, and look at what it says of them and does."""
+def _check_discovery_reports_no_problem(
+    make_node: MakeNode, topologies: list[MySQLTopology], folder: Path
+) -> None:
+    """Discover the masters on a new node, and assert that it detects no failure and runs no hook."""
     hooks = folder / "hooks"
     account = topologies[0].accounts.orchestray
     node = make_node(
@@ -51,38 +53,38 @@ def _discovered_quietly(make_node: MakeNode, topologies: list[MySQLTopology], fo
     )
     node.start()
     with ThreadPoolExecutor(len(topologies)) as threads:
-        keys = [f"discover/{one.master.host}/{one.master.port}" for one in topologies]
+        keys = [f"discover/{topology.master.host}/{topology.master.port}" for topology in topologies]
         for found in threads.map(lambda path: node.get(path, 60), keys):
             assert found[0] == 200, found
-    found_wrong = set()
+    problems = set()
     until = time.monotonic() + _WATCHED_SECONDS
     while time.monotonic() < until:
-        for one in node.answers("replication-analysis", 5) or []:
-            found_wrong.add((one["AnalyzedInstanceKey"]["Port"], one["Analysis"]))
+        for entry in node.answers("replication-analysis", 5) or []:
+            problems.add((entry["AnalyzedInstanceKey"]["Port"], entry["Analysis"]))
         time.sleep(0.2)
     node.wait_instances([server for topology in topologies for server in topology.servers], 60)
     detected = node.api("audit-failure-detection")
     node.destroy()
-    said = node.said
-    print(said)
-    assert not found_wrong, said
-    assert not detected, said
+    output = node.said
+    print(output)
+    assert not problems, output
+    assert not detected, output
     assert not hooks.exists(), hooks.read_text()
 
 
 @pytest.mark.long
-def test_healthy_servers_are_discovered_without_a_finding(
+def test_discovering_healthy_servers_reports_no_problem(
     make_node: MakeNode, topologies: list[MySQLTopology], tmp_path: Path
 ) -> None:
-    _discovered_quietly(make_node, topologies, tmp_path)
+    _check_discovery_reports_no_problem(make_node, topologies, tmp_path)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("time_over", range(10))
-def test_healthy_servers_are_discovered_without_a_finding_each_time(
+def test_repeated_discovery_of_healthy_servers_reports_no_problem(
     make_node: MakeNode, topologies: list[MySQLTopology], tmp_path: Path, time_over: int
 ) -> None:
-    """Every other time while others take all processors."""
+    """Every second repetition runs while other processes use all CPUs."""
     with busy_machine() if time_over % 2 else contextlib.nullcontext():
-        _discovered_quietly(make_node, topologies, tmp_path)
+        _check_discovery_reports_no_problem(make_node, topologies, tmp_path)

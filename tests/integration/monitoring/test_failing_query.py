@@ -1,4 +1,4 @@
-"""A classification query of the configuration that fails."""
+"""A configured classification query that fails."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.timeout(240)
 
 
 @pytest.mark.long
-def test_it_is_reported_once_and_by_its_key(stage: Stage, make_node: MakeNode) -> None:
+def test_a_failing_query_is_logged_once_with_its_configuration_key(stage: Stage, make_node: MakeNode) -> None:
     topology = stage.topology(TopologySpec(replicas=1))
     query = "SELECT alias FROM no_such_database.clusters"
     node = make_node(

@@ -1,4 +1,4 @@
-"""The responders of ``scripts/bench fleet`` look like the clusters that they stand for."""
+"""The responders of ``scripts/bench fleet`` look like the clusters that they simulate."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ async def connected(fleet: Fleet, server: Identity) -> AsyncIterator[PolledServe
     await polled.connection.close()
 
 
-async def instance(fleet: Fleet, server: Identity) -> Instance:
+async def poll(fleet: Fleet, server: Identity) -> Instance:
     async with connected(fleet, server) as polled:
         return await polled.poll(timeout=5)
 
@@ -51,13 +51,13 @@ def keys(servers: list[Identity]) -> list[InstanceKey]:
     return sorted(InstanceKey(server.host, server.port) for server in servers)
 
 
-async def test_each_is_polled_as_a_server_of_its_own_cluster(fleet: Fleet) -> None:
+async def test_each_responder_is_polled_as_a_server_of_its_own_cluster(fleet: Fleet) -> None:
     for cluster in fleet.clusters:
-        master = await instance(fleet, cluster.master)
+        master = await poll(fleet, cluster.master)
         assert list(master.replicas) == keys(list(cluster.replicas))
         assert (master.server_id, master.reported_host) == (cluster.master.server_id, cluster.master.host)
         assert not master.read_only
-        replica = await instance(fleet, cluster.replicas[1])
+        replica = await poll(fleet, cluster.replicas[1])
         assert [replica.master_key] == keys([cluster.master])
         assert replica.receiver_state is replica.applier_state is ThreadState.RUNNING
         assert f"0-{cluster.master.server_id}-" in replica.gtid_slave_pos
@@ -65,7 +65,7 @@ async def test_each_is_polled_as_a_server_of_its_own_cluster(fleet: Fleet) -> No
     assert str(fleet.clusters[0].replicas[2]) in fleet.unpolled()
 
 
-async def test_what_changes_a_server_is_refused(fleet: Fleet) -> None:
+async def test_responders_refuse_statements_that_change_a_server(fleet: Fleet) -> None:
     async with connected(fleet, fleet.clusters[0].master) as server:
         for statement in ("SET GLOBAL read_only = 1", "SELECT 1; STOP SLAVE", "SELECT GET_LOCK('a', 0)"):
             with pytest.raises(StatementError, match="responder of scripts/bench fleet"):
@@ -74,7 +74,7 @@ async def test_what_changes_a_server_is_refused(fleet: Fleet) -> None:
     assert rows == [[{"a": "STOP; SLAVE"}]]
 
 
-async def test_some_die_in_each_way(fleet: Fleet) -> None:
+async def test_dead_responders_refuse_hang_or_drop_connections(fleet: Fleet) -> None:
     deaths = fleet.die(0.5)
     found = {}
     for name, death in deaths.items():

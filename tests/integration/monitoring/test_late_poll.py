@@ -1,4 +1,4 @@
-"""Polls that are late, or whose result will not last: neither waits for the usual time."""
+"""Polls that are late, or whose result is transient, are handled without waiting for the usual interval."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.conftest import MakeTopology
 from tests.support.mysql.servers import StandaloneServer, wait_until_async
 
 
-async def test_a_poll_that_does_not_end_is_told_as_a_check_that_failed(
+async def test_a_hanging_poll_is_reported_as_a_failed_check(
     mariadb_server: StandaloneServer,
 ) -> None:
     seen: list[Observation] = []
@@ -25,7 +25,7 @@ async def test_a_poll_that_does_not_end_is_told_as_a_check_that_failed(
         polled._queries = (PollQuery(Topic.VARIABLES, "DO SLEEP(4)", is_vital=True),)
         await wait_until_async(lambda: seen[-1].outcome is CheckOutcome.FAILED, 3, lambda: seen[-1])
         assert seen[-1].error.startswith("accepts connections, but has not responded to a poll for ")
-        assert not any(one.outcome.is_connection_failure for one in seen), "it is alive"
+        assert not any(observation.outcome.is_connection_failure for observation in seen), "it is alive"
     finally:
         await watcher.stop()
 
@@ -34,7 +34,7 @@ async def test_a_replica_that_mysql_counts_twice_is_counted_again_soon(make_topo
     topology, counts = make_topology(replicas=2), []
     account = topology.accounts.orchestray
 
-    def note(seen: Observation) -> None:
+    def record(seen: Observation) -> None:
         if seen.instance is not None:
             counts.append(seen.instance.semi_sync_master_clients)
 
@@ -48,7 +48,9 @@ async def test_a_replica_that_mysql_counts_twice_is_counted_again_soon(make_topo
                 return True
         return False
 
-    watcher = Watcher(topology.master.key, Login(account.user, account.password), WatchPolicy(poll=600), note)
+    watcher = Watcher(
+        topology.master.key, Login(account.user, account.password), WatchPolicy(poll=600), record
+    )
     watcher.start()
     try:
         await wait_until_async(is_counted_twice, 40)

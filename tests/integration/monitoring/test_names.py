@@ -25,7 +25,9 @@ QUICK = WatchPolicy(poll=0.2, heartbeat=0.5, connect_timeout=1.0, read_timeout=1
 
 
 @pytest.mark.parametrize("fixture", ["mysql_server", "mariadb_server"])
-async def test_whether_two_endpoints_are_one_server(request: pytest.FixtureRequest, fixture: str) -> None:
+async def test_two_names_of_one_server_are_recognised_as_the_same_server(
+    request: pytest.FixtureRequest, fixture: str
+) -> None:
     server: StandaloneServer = request.getfixturevalue(fixture)
     login, other = Login(server.user, server.password), InstanceKey("localhost", server.port)
     assert await is_same_server(server.key, other, login, timeout=5) is True
@@ -33,7 +35,7 @@ async def test_whether_two_endpoints_are_one_server(request: pytest.FixtureReque
     assert await is_same_server(server.key, closed, login, timeout=5) is None
 
 
-async def test_two_servers_are_never_one_though_they_say_the_same_of_themselves(
+async def test_two_servers_with_the_same_account_are_not_the_same_server(
     mysql_server: StandaloneServer, mariadb_server: StandaloneServer
 ) -> None:
     name, password = "same", "x"
@@ -47,10 +49,10 @@ async def test_two_servers_are_never_one_though_they_say_the_same_of_themselves(
             server.execute(f"DROP USER '{name}'@'%'")
 
 
-async def test_clones_that_report_the_same_of_themselves_are_two_servers(
+async def test_clones_that_report_the_same_identity_are_two_servers(
     mysql_server: StandaloneServer, mariadb_server: StandaloneServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Two containers of one image, started together: the lock alone tells them apart."""
+    """Two containers of one image, started together, can be told apart only by a lock."""
     monkeypatch.setattr(names, "_IDENTITY", "SELECT 'same' AS identity; SHOW GLOBAL STATUS LIKE 'Uptime'")
     monkeypatch.setattr(names, "_UPTIME_SECONDS", 10**9)
     name, password = "clones", "x"
@@ -67,7 +69,7 @@ async def test_clones_that_report_the_same_of_themselves_are_two_servers(
             server.execute(f"DROP USER '{name}'@'%'")
 
 
-async def test_whether_another_server_answers_under_a_name(mysql_server: StandaloneServer) -> None:
+async def test_another_server_at_an_address_is_detected_by_its_uuid(mysql_server: StandaloneServer) -> None:
     login = Login(mysql_server.user, mysql_server.password)
     own = str(mysql_server.query("SELECT @@server_uuid AS uuid")[0]["uuid"])
     assert await is_other_server(mysql_server.key, own, login, timeout=5) is False
@@ -76,7 +78,7 @@ async def test_whether_another_server_answers_under_a_name(mysql_server: Standal
     assert await is_other_server(closed, "another", login, timeout=5) is False
 
 
-async def test_why_a_registered_name_cannot_be_used(mysql_server: StandaloneServer) -> None:
+async def test_an_unusable_registered_name_is_explained(mysql_server: StandaloneServer) -> None:
     login, own = Login(mysql_server.user, mysql_server.password), mysql_server.key
 
     async def why(host: str, port: int = own.port) -> str:
@@ -87,8 +89,10 @@ async def test_why_a_registered_name_cannot_be_used(mysql_server: StandaloneServ
     assert "is unreachable" in await why("localhost", free_port())
 
 
-async def test_a_watcher_tells_where_its_server_wants_to_be_known(mysql_server: StandaloneServer) -> None:
-    """It reports 127.0.0.1 as its host."""
+async def test_a_watcher_reports_the_servers_own_name_if_it_differs_from_the_polled_name(
+    mysql_server: StandaloneServer,
+) -> None:
+    """The server's report_host is 127.0.0.1."""
     seen: list[Observation] = []
     policy = replace(QUICK, names=NamePolicy(own_method="@@report_host"))
     login = Login(mysql_server.user, mysql_server.password)
@@ -100,11 +104,11 @@ async def test_a_watcher_tells_where_its_server_wants_to_be_known(mysql_server: 
             await wait_until_async(lambda: len(seen) >= 2)
         finally:
             await watcher.stop()
-        assert [one.own_key for one in seen] == [own] * len(seen)
-        assert all(one.error == "" for one in seen)
+        assert [observation.own_key for observation in seen] == [own] * len(seen)
+        assert all(observation.error == "" for observation in seen)
 
 
-async def test_looking_up_names() -> None:
+async def test_names_are_resolved_by_ip_or_cname_and_invalid_names_give_none() -> None:
     assert await resolved_name("localhost", "ip", timeout=5) == "127.0.0.1"
     assert await resolved_name("127.0.0.1", "ip", timeout=5) == "127.0.0.1"
     assert await resolved_name("localhost", "cname", timeout=5)
@@ -112,20 +116,20 @@ async def test_looking_up_names() -> None:
         assert await resolved_name("no host name..", method, timeout=5) is None
 
 
-# in a node
+# On a real node
 
 
 @pytest.fixture(scope="module")
 def renamed(mysqld: Mysqld) -> Iterator[Watched]:
-    """Servers that call themselves localhost; they were found, and replicate, as 127.0.0.1."""
+    """Yield servers whose report_host is localhost, but which were discovered and replicate as 127.0.0.1."""
     spec = TopologySpec(replicas=2, options={"report-host": "localhost"})
     settings: dict[str, object] = {
         "MySQLHostnameResolveMethod": "@@report_host",
         "DiscoverByShowSlaveHosts": True,
     }
     known_as = {"known_as": lambda key: f"localhost:{key.port}"}
-    with watching(mysqld, spec, **known_as, **settings) as both:  # type: ignore[arg-type]
-        yield both
+    with watching(mysqld, spec, **known_as, **settings) as watched:  # type: ignore[arg-type]
+        yield watched
 
 
 @pytest.mark.long
@@ -136,10 +140,10 @@ def test_servers_are_known_under_their_own_names_and_stay_one_cluster(renamed: W
 
     def settled() -> bool:
         known = node.instances()
-        return set(known) == own and {one["ClusterName"] for one in known.values()} == {master}
+        return set(known) == own and {instance["ClusterName"] for instance in known.values()} == {master}
 
     wait_until(settled, 30, lambda: str({k: v["ClusterName"] for k, v in node.instances().items()}))
-    assert [one["ClusterName"] for one in node.api("clusters-info")] == [master]
+    assert [cluster["ClusterName"] for cluster in node.api("clusters-info")] == [master]
     found = wait_until(lambda: node.answers(f"instance/127.0.0.1/{topology.master.port}"), 30)
     assert found["Key"] == {"Hostname": "localhost", "Port": topology.master.port}, (
         "found under its other name"
@@ -147,7 +151,7 @@ def test_servers_are_known_under_their_own_names_and_stay_one_cluster(renamed: W
 
 
 @pytest.mark.long
-def test_the_names_are_shown_reset_and_learned_again(renamed: Watched) -> None:
+def test_the_hostname_resolve_cache_is_shown_and_refilled_after_a_reset(renamed: Watched) -> None:
     node = renamed.node
     cache = node.api("hostname-resolve-cache")
     assert cache["127.0.0.1"]["Object"] == "localhost"
@@ -156,5 +160,5 @@ def test_the_names_are_shown_reset_and_learned_again(renamed: Watched) -> None:
     assert node.api("reset-hostname-resolve-cache") is None
     wait_until(lambda: "127.0.0.1" in node.api("hostname-resolve-cache"), 30)
     master = f"localhost:{renamed.topology.master.port}"
-    wait_until(lambda: {one["ClusterName"] for one in node.instances().values()} == {master}, 30)
+    wait_until(lambda: {instance["ClusterName"] for instance in node.instances().values()} == {master}, 30)
     assert node.leads

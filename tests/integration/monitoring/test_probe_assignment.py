@@ -1,4 +1,4 @@
-"""More servers than probes: each probe has the share that it should have, and every server is polled."""
+"""With more servers than probes, each probe gets its assigned servers, and every server is polled."""
 
 from __future__ import annotations
 
@@ -40,39 +40,39 @@ async def forget_most(name):
 connect(sys.argv[1])
 asyncio.run(forget_most(sys.argv[2]))
 """
-"""Has a probe the share that it would have if it had missed the call that told it another."""
+"""A script that leaves a probe with one server, as if it had missed the call with its new assignment."""
 
 
 @contextlib.contextmanager
 def clusters(mariadbd: Mysqld, number: int, replicas: int) -> Iterator[list[MySQLTopology]]:
-    with ExitStack() as endings:
-        accounts, made = Accounts.random(), []
+    with ExitStack() as cleanup:
+        accounts, started = Accounts.random(), []
         spec = TopologySpec(replicas=replicas)
         for _ in range(number):
             topology = MySQLTopology(mariadbd, short_directory(), spec, die_with_parent=True)
             topology.accounts = accounts
-            endings.callback(topology.stop)
-            made.append(topology.start())
-        yield made
+            cleanup.callback(topology.stop)
+            started.append(topology.start())
+        yield started
 
 
 def servers_of(topologies: Sequence[MySQLTopology]) -> list[MySQLServer]:
     return [server for topology in topologies for server in topology.servers]
 
 
-def packed(make_node: MakeNode, topologies: Sequence[MySQLTopology], probes: int) -> Node:
-    """A new node that finds all from their masters."""
+def start_node(make_node: MakeNode, topologies: Sequence[MySQLTopology], probes: int) -> Node:
+    """Start a node that discovers all servers from their masters."""
     account = topologies[0].accounts.orchestray
     seeds = [topology.master for topology in topologies]
     return make_node(settings_of(account, *seeds, ProbeActorsMax=probes)).start()
 
 
-def unpolled(node: Node) -> list[str]:
-    return [one for one in node.api("health")["Warnings"] if "not polled" in one]
+def unpolled_warnings(node: Node) -> list[str]:
+    return [warning for warning in node.api("health")["Warnings"] if "not polled" in warning]
 
 
-def miss_share(node: Node, probe: str) -> set[int]:
-    """Ports of the servers that it does not watch any more."""
+def drop_assignment(node: Node, probe: str) -> set[int]:
+    """Make the probe drop all but one of its servers, and return the ports of the dropped servers."""
     raylet = Path(f"/proc/{node.ray_process('raylet').pid}/cmdline").read_bytes().decode()
     address = re.search(r"--gcs-address=([\d.:]+)", raylet)
     assert address is not None, raylet
@@ -95,25 +95,27 @@ def miss_share(node: Node, probe: str) -> set[int]:
     return {int(port) for port in done.stdout.split()}
 
 
-def polls(server: MySQLServer) -> int:
+def select_count(server: MySQLServer) -> int:
     return int(server.status("Com_select"))
 
 
 @pytest.mark.long
-def test_a_probe_that_missed_its_share_has_it_within_three_intervals(
+def test_a_probe_that_missed_its_assignment_gets_it_within_three_intervals(
     mariadbd: Mysqld, make_node: MakeNode
 ) -> None:
     with clusters(mariadbd, 2, 2) as topologies:
-        node = packed(make_node, topologies, probes=2)
+        node = start_node(make_node, topologies, probes=2)
         servers = servers_of(topologies)
         node.wait_instances(servers)
-        wait_until(lambda: not unpolled(node), 20, lambda: unpolled(node))
-        missed = miss_share(node, "probe-pack:1")
+        wait_until(lambda: not unpolled_warnings(node), 20, lambda: unpolled_warnings(node))
+        missed = drop_assignment(node, "probe-pack:1")
         promise = Promise(3)
-        assert missed  # which server falls to which probe depends on their ports
+        assert missed  # the assignment of servers to probes depends on their ports
         lost = [server for server in servers if server.port in missed]
-        before = [polls(server) for server in lost]
-        promise.kept(lambda: all(polls(one) > had for one, had in zip(lost, before, strict=True)))
+        before = [select_count(server) for server in lost]
+        promise.kept(
+            lambda: all(select_count(server) > count for server, count in zip(lost, before, strict=True))
+        )
 
 
 @pytest.mark.long
@@ -125,7 +127,11 @@ def test_forty_servers_are_all_polled_however_busy_the_machine_is(
         servers = servers_of(topologies)
         for _ in range(5):
             with busy_machine():
-                node = packed(make_node, topologies, probes=4)
+                node = start_node(make_node, topologies, probes=4)
                 node.wait_instances(servers, 120)
-                wait_until(lambda node=node: not unpolled(node), 60, lambda node=node: unpolled(node))
+                wait_until(
+                    lambda node=node: not unpolled_warnings(node),
+                    60,
+                    lambda node=node: unpolled_warnings(node),
+                )
             node.destroy()

@@ -1,4 +1,4 @@
-"""A replica that reports an endpoint at which nobody listens, as one in a container does, on a real node."""
+"""A real node monitors a replica that reports an unreachable address, as a replica in a container does."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.support.nodes.node import watching
 
 @pytest.mark.long
 @pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
-def test_it_is_one_instance_and_is_promoted_when_its_master_dies(
+def test_a_replica_with_a_wrong_report_port_is_listed_once_and_can_be_promoted(
     request: pytest.FixtureRequest, flavour: str
 ) -> None:
     program: Mysqld = request.getfixturevalue(flavour)
@@ -25,8 +25,8 @@ def test_it_is_one_instance_and_is_promoted_when_its_master_dies(
         "DiscoverByShowSlaveHosts": True,
         "RecoverMasterClusterFilters": ["*"],
     }
-    with watching(program, spec, seed=lambda topology: topology.replicas[0], **settings) as both:
-        node, topology = both.node, both.topology
+    with watching(program, spec, seed=lambda topology: topology.replicas[0], **settings) as watched:
+        node, topology = watched.node, watched.topology
         master, replica = topology.master, topology.replicas[0]
 
         def is_matched() -> bool:

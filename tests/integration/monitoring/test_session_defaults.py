@@ -28,7 +28,11 @@ OTHER_VERSIONS = {"5.7": find_mysqld, "8.0": find_mysqld, "10.5": find_mariadbd,
 
 @pytest.fixture(
     scope="module",
-    params=["mysql", "mariadb", *(pytest.param(one, marks=pytest.mark.long) for one in OTHER_VERSIONS)],
+    params=[
+        "mysql",
+        "mariadb",
+        *(pytest.param(version, marks=pytest.mark.long) for version in OTHER_VERSIONS),
+    ],
 )
 def any_server(request):
     if request.param not in OTHER_VERSIONS:
@@ -43,7 +47,7 @@ def any_server(request):
 
 @pytest.fixture
 def server(any_server):
-    """A shared server with a table, and an account for which init_connect runs."""
+    """Yield a shared server with a table and an account for which init_connect runs."""
     server = any_server
     monitor = "SLAVE MONITOR, REPLICATION MASTER ADMIN, " * (server.flavour.name == "mariadb")
     server.execute(
@@ -73,7 +77,7 @@ def with_globals(server, values):
         )
 
 
-async def test_own_statements_mean_the_same_under_unusual_defaults(server):
+async def test_built_in_statements_behave_the_same_under_unusual_defaults(server):
     text = "a\\b'é\N{SNOWMAN}"
     with with_globals(server, unusual_defaults(server)):
         polled = await PolledServer.connect(server.key, LOGIN, timeout=5)

@@ -1,4 +1,4 @@
-"""What a poll reads of real servers, and how much of it at a time."""
+"""The state that a poll reads from real servers, and the statements that it sends to do so."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def with_channels(request: pytest.FixtureRequest) -> Iterator[tuple[str, Standal
         server.execute(*RESET[request.param])
 
 
-async def test_every_channel_is_read_and_the_last_is_that_of_the_single_fields(
+async def test_all_channels_are_read_and_the_last_fills_the_top_level_fields(
     with_channels: tuple[str, StandaloneServer],
 ) -> None:
     flavour, server = with_channels
@@ -96,17 +96,17 @@ async def test_every_channel_is_read_and_the_last_is_that_of_the_single_fields(
     assert (shown["MasterKey"]["Port"], shown["SQLDelay"], shown["HasReplicationFilters"]) == (3308, 0, True)
     assert [
         (
-            one["ChannelName"],
-            one["MasterKey"]["Port"],
-            one["SQLDelay"],
-            one["HasReplicationFilters"],
-            one["AllowTLS"],
+            channel["ChannelName"],
+            channel["MasterKey"]["Port"],
+            channel["SQLDelay"],
+            channel["HasReplicationFilters"],
+            channel["AllowTLS"],
         )
-        for one in shown["ReplicationChannels"]
+        for channel in shown["ReplicationChannels"]
     ] == [("east", 3307, 60, False, east.allow_tls), ("west", 3308, 0, True, True)]
 
 
-async def test_the_tls_settings_of_a_channel(with_channels: tuple[str, StandaloneServer]) -> None:
+async def test_the_tls_settings_of_a_channel_are_read(with_channels: tuple[str, StandaloneServer]) -> None:
     flavour, server = with_channels
     seen = await read(server)
     tls = seen.replication_tls
@@ -121,7 +121,7 @@ async def test_the_tls_settings_of_a_channel(with_channels: tuple[str, Standalon
     assert (shown["ReplicationTLSVersion"], shown["ReplicationTLSCiphersuites"]) == expected
 
 
-async def test_a_delayed_replica_on_an_encrypted_channel_while_it_replicates(
+async def test_delay_tls_and_filters_are_read_from_a_running_replica(
     make_topology: MakeTopology,
 ) -> None:
     topology = make_topology(replicas=1)
@@ -137,23 +137,23 @@ async def test_a_delayed_replica_on_an_encrypted_channel_while_it_replicates(
     server = await PolledServer.connect(replica.key, login, timeout=5)
     try:
 
-        async def late() -> Instance | None:
+        async def poll_if_lagging() -> Instance | None:
             seen = await server.poll(timeout=5)
             return seen if seen.seconds_behind_master and seen.retrieved_gtid_set else None
 
-        seen = await wait_until_async(late, 20)
+        seen = await wait_until_async(poll_if_lagging, 20)
     finally:
         await server.connection.close()
     assert (seen.receiver_state, seen.applier_state) == (ThreadState.RUNNING, ThreadState.RUNNING)
     assert (seen.sql_delay_seconds, seen.allow_tls, seen.has_replication_filters) == (600, True, True)
-    assert seen.read_coordinates > seen.exec_coordinates, "it has it, and waits"
+    assert seen.read_coordinates > seen.exec_coordinates, "received but not yet applied"
     shown = instance_to_wire(seen)
     assert (shown["SQLDelay"], shown["AllowTLS"], shown["HasReplicationFilters"]) == (600, True, True)
     assert shown["ReplicationLagSeconds"] == {"Int64": seen.seconds_behind_master, "Valid": True}
 
 
 @pytest.mark.parametrize(("fixture", "recorded"), [(MYSQL, "MySQL 9.7"), (MARIADB, "MariaDB 10.11")])
-async def test_the_recorded_columns_are_those_of_real_servers(
+async def test_the_recorded_replies_have_only_columns_that_real_servers_return(
     request: pytest.FixtureRequest, fixture: str, recorded: str
 ) -> None:
     server: StandaloneServer = request.getfixturevalue(fixture)
@@ -170,7 +170,7 @@ async def test_the_recorded_columns_are_those_of_real_servers(
         server.execute(*RESET[fixture])
 
 
-def counted(server: PolledServer) -> list[str]:
+def record_queries(server: PolledServer) -> list[str]:
     sent: list[str] = []
     query = server.connection.query_texts
 
@@ -191,12 +191,12 @@ async def test_a_light_poll_reads_semi_sync_without_show_variables(make_topology
         replica.execute(
             "SET GLOBAL rpl_semi_sync_replica_enabled = 0, GLOBAL rpl_semi_sync_source_timeout = 1234"
         )
-        sent = counted(server)
+        sent = record_queries(server)
         light = await server.poll_replica(known, timeout=5, with_status=True)
         assert len(sent) == 1 and "SHOW GLOBAL VARIABLES" not in sent[0]
         assert (light.semi_sync_replica_enabled, light.semi_sync_master_timeout_ms) == (False, 1234)
         full = await server.poll(timeout=5)
-        names = [one.name for one in fields(Instance) if one.name.startswith("semi_sync")]
+        names = [field.name for field in fields(Instance) if field.name.startswith("semi_sync")]
         assert [getattr(light, name) for name in names] == [getattr(full, name) for name in names]
 
         replica.execute("SET GLOBAL super_read_only = 0", "UNINSTALL PLUGIN rpl_semi_sync_source")
@@ -206,24 +206,24 @@ async def test_a_light_poll_reads_semi_sync_without_show_variables(make_topology
 
 
 @pytest.mark.parametrize("fixture", [MYSQL, MARIADB])
-async def test_what_changes_rarely_is_asked_once_a_minute_in_the_same_round_trip(
+async def test_rarely_changing_values_are_read_only_periodically_in_the_same_round_trip(
     request: pytest.FixtureRequest, fixture: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with polled(request.getfixturevalue(fixture)) as server:
-        sent = counted(server)
+        sent = record_queries(server)
         first = await server.poll(timeout=5)
         second = await server.poll(timeout=5)
         monkeypatch.setattr(polling, "RARE_SECONDS", 0.0)
         await server.poll(timeout=5)
     assert len(sent) == 3
-    assert ["SHOW GRANTS" in each for each in sent] == [True, False, True]
-    assert ["version_comment" in each for each in sent] == [True, False, True]
-    assert all("read_only" in each for each in sent)
-    assert replace(second, uptime_seconds=first.uptime_seconds) == first, "what was not asked again is known"
+    assert ["SHOW GRANTS" in sql for sql in sent] == [True, False, True]
+    assert ["version_comment" in sql for sql in sent] == [True, False, True]
+    assert all("read_only" in sql for sql in sent)
+    assert replace(second, uptime_seconds=first.uptime_seconds) == first, "cached values are kept"
 
 
 @pytest.mark.parametrize("fixture", [MYSQL, MARIADB])
-async def test_what_is_refused_beside_the_vital_stays_as_it_was_and_is_told(
+async def test_a_failing_optional_query_keeps_the_old_values_and_is_reported(
     request: pytest.FixtureRequest, fixture: str
 ) -> None:
     """An error in a secondary read does not make a healthy server count as unseen."""
@@ -231,26 +231,28 @@ async def test_what_is_refused_beside_the_vital_stays_as_it_was_and_is_told(
         before = await server.poll(timeout=5)
         good = server._queries
         server._queries = tuple(
-            PollQuery(each.topic, "SELECT @@global.no_such_variable") if each.topic is Topic.STATUS else each
-            for each in good
+            PollQuery(query.topic, "SELECT @@global.no_such_variable")
+            if query.topic is Topic.STATUS
+            else query
+            for query in good
         )
         seen = await server.poll(timeout=5)
         assert seen == before
         assert "no_such_variable" in server.complaint
-        sent = counted(server)
+        sent = record_queries(server)
         await server.poll(timeout=5)
-        assert len(sent) == 1, "what is refused is left out until the rest is asked again"
+        assert len(sent) == 1, "the refused query is skipped until the next full poll"
         assert "no_such_variable" in server.complaint
         server._queries = tuple(
-            PollQuery(each.topic, each.statement, is_vital=True) if each.topic is Topic.STATUS else each
-            for each in good
+            PollQuery(query.topic, query.statement, is_vital=True) if query.topic is Topic.STATUS else query
+            for query in good
         )
         server._refusals.clear()
         assert (await server.poll(timeout=5)).server_id == before.server_id
         assert server.complaint == ""
 
 
-async def test_replicas_by_registration_by_process_list_and_without_those_of_an_ignored_user(
+async def test_a_registered_replica_is_listed_even_if_its_user_is_ignored(
     make_topology: MakeTopology,
 ) -> None:
     topology = make_topology(replicas=1)
@@ -266,7 +268,7 @@ async def test_replicas_by_registration_by_process_list_and_without_those_of_an_
 
     assert await found(DiscoveryPolicy()) == (replica,)
     ignoring = DiscoveryPolicy(ignored_users=(f"^{user}$",))
-    assert await found(ignoring) == (replica,), "SHOW REPLICAS tells no users, unless it is told to"
+    assert await found(ignoring) == (replica,), "SHOW REPLICAS omits users by default"
 
 
 # Group Replication
@@ -286,10 +288,10 @@ def _member(stage: Stage, group: str, ports: tuple[int, int], number: int) -> St
     )
 
 
-async def test_whose_group_may_not_be_read_says_so_and_who_is_in_none_does_not(stage: Stage) -> None:
+async def test_an_unreadable_group_table_is_reported_only_for_a_group_member(stage: Stage) -> None:
     port = free_port()
     member = _member(stage, "aaaaaaaa-bbbb-cccc-dddd-eeeeeeeeeeee", (port, port), 0)
-    for server, told in ((member, True), (stage.server({"performance-schema": "ON"}), False)):
+    for server, is_reported in ((member, True), (stage.server({"performance-schema": "ON"}), False)):
         server.execute(
             "CREATE USER poor@'%' IDENTIFIED BY 'x'",
             "GRANT PROCESS, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO poor@'%'",
@@ -300,11 +302,11 @@ async def test_whose_group_may_not_be_read_says_so_and_who_is_in_none_does_not(s
         finally:
             await found.connection.close()
         assert Topic.GROUP in found._refusals
-        assert ("MEMBER_ID" in found.complaint) is told, found.complaint
+        assert ("MEMBER_ID" in found.complaint) is is_reported, found.complaint
 
 
 @pytest.mark.long
-async def test_members_of_a_group_with_a_single_primary(stage: Stage) -> None:
+async def test_roles_and_members_of_a_single_primary_group_are_read(stage: Stage) -> None:
     assert find_mysqld()
     group, ports = "aaaaaaaa-bbbb-cccc-dddd-eeeeeeeeeeee", (free_port(), free_port())
     members = [_member(stage, group, ports, number) for number in (0, 1)]
@@ -344,7 +346,7 @@ async def test_members_of_a_group_with_a_single_primary(stage: Stage) -> None:
     assert shown["ReplicationGroupMemberState"] == "ONLINE"
     assert shown["ReplicationGroupPrimaryInstanceKey"] == instance_to_wire(primary)["Key"]
     assert primary.master_key.hostname == secondary.master_key.hostname == "", (
-        "no channel of theirs is a source"
+        "group channels do not count as sources"
     )
     assert {channel.name for channel in secondary.channels} <= {
         "group_replication_recovery",
@@ -356,10 +358,10 @@ async def test_a_vital_statement_that_is_refused_fails_the_poll(mysql_server: St
     async with polled(mysql_server) as server:
         await server.poll(timeout=5)
         server._queries = tuple(
-            PollQuery(each.topic, "SELECT no_such_column", is_vital=True)
-            if each.topic is Topic.CHANNELS
-            else each
-            for each in server._queries
+            PollQuery(query.topic, "SELECT no_such_column", is_vital=True)
+            if query.topic is Topic.CHANNELS
+            else query
+            for query in server._queries
         )
         with pytest.raises(polling.PartialPollError) as failed:
             await server.poll(timeout=5)
