@@ -1,4 +1,4 @@
-"""What one raft member is told of, all know."""
+"""A server that one raft member discovers becomes known to all members."""
 
 from __future__ import annotations
 

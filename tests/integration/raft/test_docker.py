@@ -1,8 +1,8 @@
 """Three raft nodes in containers, cut off by ``docker network disconnect`` and frozen by ``docker pause``.
 
-Skipped where no engine runs and none can be started. The image is imported, not pulled: a frame of folders
-into which this machine's programs, the virtual environment and the sources are mounted, read-only. The nodes
-watch no servers here: what is shown is who acts.
+Skipped if no Docker engine is running and none can be started. The image is imported, not pulled: it is a
+skeleton of folders into which this machine's programs, the virtual environment and the sources are mounted
+read-only. The nodes monitor no servers; the tests check only which node leads.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ from tests.support.paths import ROOT
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
 _IMAGE = "orchestray-test-frame:1"
-_OWN = ("/usr/sbin",)
-"""The engine puts its init there, which it could not in a folder of this machine's."""
-_USR = sorted(str(path) for path in Path("/usr").iterdir() if str(path) not in _OWN)
-_LENT = (*_USR, "/bin", "/sbin", "/lib", "/lib64", "/etc/ssl", "/etc/ld.so.cache")
-"""Of this machine: what is a link there is one in the image."""
+_NOT_MOUNTED = ("/usr/sbin",)
+"""The engine puts its init there, which it could not do in a folder mounted from this machine."""
+_USR = sorted(str(path) for path in Path("/usr").iterdir() if str(path) not in _NOT_MOUNTED)
+_HOST_PATHS = (*_USR, "/bin", "/sbin", "/lib", "/lib64", "/etc/ssl", "/etc/ld.so.cache")
+"""The paths that come from this machine. A symlink here is recreated as a symlink in the image."""
 
 
 @dataclass(frozen=True)
@@ -55,23 +55,33 @@ class Setup:
     members: tuple[Member, ...]
     network: Any
 
-    def acting(self, *without: Member) -> Member | None:
-        leading = [one for one in self.members if one not in without and one.leads]
-        assert len(leading) <= 1, [one.address for one in leading]
+    def leader(self, *without: Member) -> Member | None:
+        leading = [member for member in self.members if member not in without and member.leads]
+        assert len(leading) <= 1, [member.address for member in leading]
         return leading[0] if leading else None
 
-    def story(self) -> str:
-        return "\n".join(one.container.logs(tail=15).decode(errors="replace") for one in self.members)
+    def logs(self) -> str:
+        return "\n".join(member.container.logs(tail=15).decode(errors="replace") for member in self.members)
 
 
-def _frame() -> bytes:
+def _skeleton_image() -> bytes:
     content = io.BytesIO()
     with tarfile.open(fileobj=content, mode="w") as archive:
-        for name in ("tmp", "proc", "sys", "dev", "etc", "var", "root", "usr", *(own[1:] for own in _OWN)):
+        for name in (
+            "tmp",
+            "proc",
+            "sys",
+            "dev",
+            "etc",
+            "var",
+            "root",
+            "usr",
+            *(own[1:] for own in _NOT_MOUNTED),
+        ):
             entry = tarfile.TarInfo(name)
             entry.type, entry.mode = tarfile.DIRTYPE, 0o777
             archive.addfile(entry)
-        for path in map(Path, _LENT):
+        for path in map(Path, _HOST_PATHS):
             if path.is_symlink():
                 entry = tarfile.TarInfo(str(path).lstrip("/"))
                 entry.type, entry.linkname = tarfile.SYMTYPE, str(path.readlink())
@@ -83,25 +93,25 @@ def _frame() -> bytes:
     return content.getvalue()
 
 
-def _lent() -> dict[str, dict[str, str]]:
-    lent = [path for path in map(Path, _LENT) if path.exists() and not path.is_symlink()]
-    mounted = {*lent, Path(sys.prefix), Path(sys.base_prefix), ROOT}
+def _volumes() -> dict[str, dict[str, str]]:
+    host_paths = [path for path in map(Path, _HOST_PATHS) if path.exists() and not path.is_symlink()]
+    mounted = {*host_paths, Path(sys.prefix), Path(sys.base_prefix), ROOT}
     return {str(path): {"bind": str(path), "mode": "ro"} for path in sorted(mounted)}
 
 
 @pytest.fixture(scope="module")
 def setup() -> Iterator[Setup]:
     folder = short_directory()
-    with ExitStack() as endings:
-        endings.callback(shutil.rmtree, folder, ignore_errors=True)
-        if not endings.enter_context(engine(folder)):
+    with ExitStack() as cleanup:
+        cleanup.callback(shutil.rmtree, folder, ignore_errors=True)
+        if not cleanup.enter_context(engine(folder)):
             pytest.skip("no Docker engine runs, and none can be started (as root, with dockerd on PATH)")
         import docker
 
         client = connect_docker(120)
-        endings.callback(client.close)
+        cleanup.callback(client.close)
         client.api.import_image_from_data(
-            _frame(), repository=_IMAGE.partition(":")[0], tag=_IMAGE.partition(":")[2]
+            _skeleton_image(), repository=_IMAGE.partition(":")[0], tag=_IMAGE.partition(":")[2]
         )
         subnet = f"10.{secrets.randbelow(100) + 100}.{secrets.randbelow(250)}"
         pool = docker.types.IPAMPool(subnet=f"{subnet}.0/24", gateway=f"{subnet}.1")
@@ -109,7 +119,7 @@ def setup() -> Iterator[Setup]:
         network = client.networks.create(
             name, driver="bridge", internal=True, ipam=docker.types.IPAMConfig(pool_configs=[pool])
         )
-        endings.callback(network.remove)
+        cleanup.callback(network.remove)
         addresses = [f"{subnet}.{number}" for number in (11, 12, 13)]
         settings = json.loads((ROOT / "deploy" / "docker" / "orchestray.conf.json").read_text())
         members = []
@@ -129,48 +139,47 @@ def setup() -> Iterator[Setup]:
                     "ORCHESTRAY_PASSWORD": "none",
                     "PATH": "/usr/bin:/bin",
                 },
-                volumes={**_lent(), str(own): {"bind": str(own), "mode": "ro"}},
+                volumes={**_volumes(), str(own): {"bind": str(own), "mode": "ro"}},
                 tmpfs={"/var/lib/orchestray": "", "/tmp": "exec"},
                 network=name,
                 networking_config={name: client.api.create_endpoint_config(ipv4_address=address)},
             )
-            endings.callback(container.remove, force=True)
+            cleanup.callback(container.remove, force=True)
             container.start()
             members.append(Member(container, address))
-        made = Setup(tuple(members), network)
-        wait_until(made.acting, 120, made.story)
-        yield made
+        setup = Setup(tuple(members), network)
+        wait_until(setup.leader, 120, setup.logs)
+        yield setup
 
 
-def test_paused(setup: Setup) -> None:
-    """`docker pause`: another acts; who wakes up does not, not for a moment."""
-    first = wait_until(setup.acting, 30, setup.story)
+def test_a_paused_leader_container_is_replaced_and_does_not_lead_after_unpause(setup: Setup) -> None:
+    first = wait_until(setup.leader, 30, setup.logs)
     first.container.pause()
     try:
-        second = wait_until(lambda: setup.acting(first), 10, setup.story)
+        second = wait_until(lambda: setup.leader(first), 10, setup.logs)
     finally:
         first.container.unpause()
     wait_until(lambda: ask(f"http://{first.address}:3000/api/lb-check", 2)[0] == 200, 30)
-    assert wait_until(setup.acting, 10) == second
+    assert wait_until(setup.leader, 10) == second
 
 
-def test_disconnected(setup: Setup) -> None:
-    """`docker network disconnect`: as seen from within, too, it does not act; healed, all agree again."""
-    first = wait_until(setup.acting, 30, setup.story)
+def test_a_disconnected_leader_container_steps_down_and_rejoins_when_reconnected(setup: Setup) -> None:
+    """The leader check must also fail when it is called from inside the container."""
+    first = wait_until(setup.leader, 30, setup.logs)
     setup.network.disconnect(first.container)
     try:
-        wait_until(lambda: setup.acting(first), 10, setup.story)
-        asked = (
+        wait_until(lambda: setup.leader(first), 10, setup.logs)
+        script = (
             "import urllib.request as u; print(u.urlopen('http://127.0.0.1:3000/api/leader-check').status)"
         )
-        code, said = first.container.exec_run([sys.executable, "-c", asked])
-        assert code != 0, said
-        assert b"404" in said
+        code, output = first.container.exec_run([sys.executable, "-c", script])
+        assert code != 0, output
+        assert b"404" in output
     finally:
         setup.network.connect(first.container, ipv4_address=first.address)
     healed = f"http://{first.address}:3000/api/raft-health"
-    wait_until(lambda: _status(healed) == 200, 30, setup.story)
-    assert wait_until(setup.acting, 10) is not None
+    wait_until(lambda: _status(healed) == 200, 30, setup.logs)
+    assert wait_until(setup.leader, 10) is not None
 
 
 def _status(url: str) -> int:

@@ -1,4 +1,4 @@
-"""Five whole raft nodes: without two of them a master is still recovered, without three nobody acts."""
+"""Five real raft nodes: a master is still recovered after two are lost, and no node leads after three are."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def setup(mysqld: Mysqld) -> Iterator[RaftNodes]:
         yield setup
 
 
-def test_without_two_it_goes_on_and_without_three_nobody_acts(setup: RaftNodes) -> None:
+def test_failover_works_with_two_nodes_down_but_not_with_three(setup: RaftNodes) -> None:
     topology = setup.topology
     leader = setup.leader()
     for node in setup.nodes:
@@ -28,19 +28,19 @@ def test_without_two_it_goes_on_and_without_three_nobody_acts(setup: RaftNodes) 
         node.wait_settled(topology.master, topology.replicas)
     setup.kill(leader)
     setup.kill(setup.others(leader)[0])
-    acting = setup.leader(30)
+    new_leader = setup.leader(30)
     for node in setup.living:
         wait_until(lambda node=node: node.answers("raft-health") == "healthy", 30, setup.story)
     topology.master.kill()
     promoted = wait_until(
-        lambda: next((one for one in topology.replicas if one.variable("read_only") == "0"), None),
+        lambda: next((server for server in topology.replicas if server.variable("read_only") == "0"), None),
         20,
         setup.story,
     )
-    (replica,) = [one for one in topology.replicas if one is not promoted]
-    acting.wait_settled(promoted, [replica])
+    (replica,) = [server for server in topology.replicas if server is not promoted]
+    new_leader.wait_settled(promoted, [replica])
 
-    setup.kill(acting)
+    setup.kill(new_leader)
     left = setup.living
     assert len(left) == 2
     for node in left:
@@ -57,6 +57,6 @@ def test_without_two_it_goes_on_and_without_three_nobody_acts(setup: RaftNodes) 
         status, reply = node.get("disable-global-recoveries")
         assert (status, reply["Code"]) == (500, "ERROR")
 
-    acting.launch()  # three of five are a majority again
+    new_leader.launch()  # three of five are a majority again
     wait_until(lambda: replica.variable("read_only") == "0", 90, setup.story)
-    acting.wait_said("serving http", 90)
+    new_leader.wait_said("serving http", 90)

@@ -1,5 +1,6 @@
-"""Three whole raft nodes that speak over TLS, each with its state on small disks of its own (tmpfs): another
-authority's certificate, and disks that are full."""
+"""Three real raft nodes over TLS, each with its state on its own small disks (tmpfs), face a certificate from
+another CA and full disks.
+"""
 
 from __future__ import annotations
 
@@ -36,19 +37,19 @@ def _tls(files: TlsFiles) -> dict[str, object]:
 
 
 class Disks:
-    """``raft`` and ``store`` of each node."""
+    """Two small disks for each node: one for ``raft`` and one for ``store``."""
 
-    def __init__(self, folder: Path, endings: ExitStack) -> None:
+    def __init__(self, folder: Path, cleanup: ExitStack) -> None:
         self._folder = folder
         for number in range(3):
-            for what in ("raft", "store"):
-                self._mount(self.of(number, what), endings)
+            for disk in ("raft", "store"):
+                self._mount(self.path(number, disk), cleanup)
 
-    def of(self, number: int, what: str) -> Path:
-        return self._folder / f"{what}-{number}"
+    def path(self, number: int, disk: str) -> Path:
+        return self._folder / f"{disk}-{number}"
 
     @staticmethod
-    def _mount(place: Path, endings: ExitStack) -> None:
+    def _mount(place: Path, cleanup: ExitStack) -> None:
         place.mkdir()
         done = subprocess.run(
             ["mount", "-t", "tmpfs", "-o", _DISK, "none", str(place)],
@@ -56,12 +57,12 @@ class Disks:
         )  # fmt: skip
         if done.returncode != 0:
             pytest.skip(f"no small disk can be mounted here: {done.stderr.strip()}")
-        endings.callback(subprocess.run, ["umount", "-l", str(place)], check=True, timeout=10)
+        cleanup.callback(subprocess.run, ["umount", "-l", str(place)], check=True, timeout=10)
 
     @contextmanager
-    def full(self, number: int, what: str) -> Iterator[None]:
-        """Not a byte is left."""
-        filler = self.of(number, what) / "filler"
+    def full(self, number: int, disk: str) -> Iterator[None]:
+        """Fill the disk to the last byte for the duration of the block."""
+        filler = self.path(number, disk) / "filler"
         try:
             with filler.open("wb", buffering=0) as file:
                 size = 1024 * 1024
@@ -77,15 +78,15 @@ class Disks:
 
 
 @pytest.fixture(scope="module")
-def endings() -> Iterator[ExitStack]:
-    with ExitStack() as endings:
-        yield endings
+def cleanup() -> Iterator[ExitStack]:
+    with ExitStack() as cleanup:
+        yield cleanup
 
 
 @pytest.fixture(scope="module")
-def folder(endings: ExitStack) -> Path:
+def folder(cleanup: ExitStack) -> Path:
     folder = short_directory()
-    endings.callback(shutil.rmtree, folder, ignore_errors=True)
+    cleanup.callback(shutil.rmtree, folder, ignore_errors=True)
     return folder
 
 
@@ -95,57 +96,57 @@ def authority(folder: Path) -> Authority:
 
 
 @pytest.fixture(scope="module")
-def disks(folder: Path, endings: ExitStack) -> Disks:
+def disks(folder: Path, cleanup: ExitStack) -> Disks:
     if os.geteuid() != 0:
         pytest.skip("small disks are mounted as root only")
-    return Disks(folder, endings)
+    return Disks(folder, cleanup)
 
 
 @pytest.fixture(scope="module")
-def setup(mysqld: Mysqld, folder: Path, disks: Disks, authority: Authority, endings: ExitStack) -> RaftNodes:
+def setup(mysqld: Mysqld, folder: Path, disks: Disks, authority: Authority, cleanup: ExitStack) -> RaftNodes:
     stage = Stage(mysqld)
-    endings.callback(stage.clear)
+    cleanup.callback(stage.clear)
     files = authority.files("127.0.0.1")
 
     def own(number: int) -> Mapping[str, object]:
         return {
             **_tls(files),
             "RaftSecret": None,
-            "RaftDataDir": str(disks.of(number, "raft")),
-            "SQLite3DataFile": str(disks.of(number, "store") / "orchestray.db"),
+            "RaftDataDir": str(disks.path(number, "raft")),
+            "SQLite3DataFile": str(disks.path(number, "store") / "orchestray.db"),
             "NodeDirectory": str(folder / str(number) / "node"),
         }
 
     topology = stage.topology(TopologySpec(replicas=2))
-    setup = RaftNodes(folder, topology, endings, own=own)
+    setup = RaftNodes(folder, topology, cleanup, own=own)
     setup.start()
     return setup
 
 
-def _well(setup: RaftNodes) -> None:
+def _wait_until_healthy(setup: RaftNodes) -> None:
     for node in setup.nodes:
         wait_until(lambda node=node: node.get("health")[0] == 200, 30, lambda node=node: node.get("health"))
         wait_until(lambda node=node: node.answers("raft-health") == "healthy", 30, setup.story)
 
 
-def _rule_everywhere(setup: RaftNodes, rule: str) -> None:
+def _wait_for_rule_on_all_nodes(setup: RaftNodes, rule: str) -> None:
     key = str(setup.topology.replicas[1].key)
 
-    def has(node: Node) -> bool:
+    def has_rule(node: Node) -> bool:
         known = node.instances().get(key)
         return bool(known) and known["PromotionRule"] == rule
 
     for node in setup.nodes:
-        wait_until(lambda node=node: has(node), 20, setup.story)
+        wait_until(lambda node=node: has_rule(node), 20, setup.story)
 
 
-def _nodes_agree_over_tls(setup: RaftNodes) -> None:
-    _well(setup)
+def _check_nodes_agree_over_tls(setup: RaftNodes) -> None:
+    _wait_until_healthy(setup)
     setup.leader().api(f"register-candidate/127.0.0.1/{setup.topology.replicas[1].port}/prefer")
-    _rule_everywhere(setup, "prefer")
+    _wait_for_rule_on_all_nodes(setup, "prefer")
 
 
-def _a_certificate_of_another_authority_is_not_let_in(setup: RaftNodes, folder: Path) -> None:
+def _check_a_certificate_from_another_ca_is_rejected(setup: RaftNodes, folder: Path) -> None:
     leader = setup.leader()
     node = setup.others(leader)[0]
     assert node.stop() == 0
@@ -153,46 +154,50 @@ def _a_certificate_of_another_authority_is_not_let_in(setup: RaftNodes, folder: 
     wrong = Authority(folder / "wrong")
     node.configure(**_tls(wrong.files("127.0.0.1")))
     node.start()
-    said = wait_until(lambda: _complaint(node, "raft-health", "certificate is not accepted"), 20, setup.story)
-    assert str(wrong.file) in said
-    assert "RaftSSLCAFile" in said or "signed by the authority" in said
+    error = wait_until(
+        lambda: _error_containing(node, "raft-health", "certificate is not accepted"), 20, setup.story
+    )
+    assert str(wrong.file) in error
+    assert "RaftSSLCAFile" in error or "signed by the authority" in error
     assert setup.acting is leader, "the others go on, undisturbed"
     assert len(node.api("all-instances")) == 3
     assert node.stop() == 0
     node.configure(**right)
     node.start()
-    _well(setup)
+    _wait_until_healthy(setup)
 
 
-def _complaint(node: Node, path: str, text: str) -> str | None:
+def _error_containing(node: Node, path: str, text: str) -> str | None:
     status, reply = node.get(path)
     return reply["Message"] if status == 500 and text in str(reply) else None
 
 
-def _a_leader_with_a_full_disk_steps_down_until_there_is_room(
-    setup: RaftNodes, disks: Disks, what: str, told: str
+def _check_a_leader_with_a_full_disk_steps_down(
+    setup: RaftNodes, disks: Disks, disk: str, expected_error: str
 ) -> None:
-    """Of the raft log; of the backend. Meanwhile the others decide, and nothing of that is left out."""
-    _well(setup)
+    """Check that another node leads while the disk is full, and that the old leader then catches up."""
+    _wait_until_healthy(setup)
     full, replica = setup.leader(), setup.topology.replicas[1]
     others = setup.others(full)
-    change = _changes(full, replica.port)
-    with disks.full(setup.nodes.index(full), what):
+    change = _make_writer(full, replica.port)
+    with disks.full(setup.nodes.index(full), disk):
         wait_until(lambda: change() and any(node.leads for node in others), 30, setup.story)
         wait_until(lambda: not full.leads, 10, setup.story)
-        said = wait_until(lambda: _complaint(full, "health", told), 20, lambda: full.get("health"))
-        assert str(disks.of(setup.nodes.index(full), what)) in said
-        acting = next(node for node in others if node.leads)
-        rule = "prefer_not" if what == "raft" else "neutral"
-        acting.api(f"register-candidate/127.0.0.1/{replica.port}/{rule}")
+        error = wait_until(
+            lambda: _error_containing(full, "health", expected_error), 20, lambda: full.get("health")
+        )
+        assert str(disks.path(setup.nodes.index(full), disk)) in error
+        new_leader = next(node for node in others if node.leads)
+        rule = "prefer_not" if disk == "raft" else "neutral"
+        new_leader.api(f"register-candidate/127.0.0.1/{replica.port}/{rule}")
         assert len(full.api("all-instances")) == 3, "it watches, and serves reads"
         assert not full.leads
-    _well(setup)
-    _rule_everywhere(setup, rule)
+    _wait_until_healthy(setup)
+    _wait_for_rule_on_all_nodes(setup, rule)
 
 
-def _changes(node: Node, port: int) -> Callable[[], bool]:
-    """Something to write, as long as it leads; never the same, so that the file has to grow."""
+def _make_writer(node: Node, port: int) -> Callable[[], bool]:
+    """Return a function that makes the node write to its disks, as long as it is the leader."""
 
     def change() -> bool:
         reply: Any = node.get(f"register-candidate/127.0.0.1/{port}/must_not")
@@ -201,11 +206,9 @@ def _changes(node: Node, port: int) -> Callable[[], bool]:
     return change
 
 
-def _a_master_that_dies_while_the_disk_of_who_leads_is_full_is_recovered_once(
-    setup: RaftNodes, disks: Disks
-) -> None:
-    """By whoever leads at its end: the disk may be full in the middle of it."""
-    _well(setup)
+def _check_failover_while_the_leaders_disk_is_full(setup: RaftNodes, disks: Disks) -> None:
+    """Check that the master is recovered exactly once, although the leader may change during the recovery."""
+    _wait_until_healthy(setup)
     topology = setup.topology
     full = setup.leader()
     for node in setup.nodes:
@@ -213,27 +216,32 @@ def _a_master_that_dies_while_the_disk_of_who_leads_is_full_is_recovered_once(
     with disks.full(setup.nodes.index(full), "raft"):
         topology.master.kill()
         promoted = wait_until(
-            lambda: next((one for one in topology.replicas if one.variable("read_only") == "0"), None),
+            lambda: next(
+                (server for server in topology.replicas if server.variable("read_only") == "0"), None
+            ),
             30,
             setup.story,
         )
-        (replica,) = [one for one in topology.replicas if one is not promoted]
+        (replica,) = [server for server in topology.replicas if server is not promoted]
         setup.leader(30).wait_settled(promoted, [replica])
-    _well(setup)
+    _wait_until_healthy(setup)
     for node in setup.nodes:
         successful = wait_until(
-            lambda node=node: [one for one in node.answers("audit-recovery") or [] if one["IsSuccessful"]], 20
+            lambda node=node: [
+                recovery for recovery in node.answers("audit-recovery") or [] if recovery["IsSuccessful"]
+            ],
+            20,
         )
         assert len(successful) == 1
-    assert [one for one in topology.replicas if one.variable("read_only") == "0"] == [promoted]
+    assert [server for server in topology.replicas if server.variable("read_only") == "0"] == [promoted]
 
 
 @pytest.mark.timeout(600)
 def test_members_survive_a_foreign_certificate_and_full_disks(
     setup: RaftNodes, folder: Path, disks: Disks
 ) -> None:
-    _nodes_agree_over_tls(setup)
-    _a_certificate_of_another_authority_is_not_let_in(setup, folder)
-    _a_leader_with_a_full_disk_steps_down_until_there_is_room(setup, disks, "raft", "is full")
-    _a_leader_with_a_full_disk_steps_down_until_there_is_room(setup, disks, "store", "is out of disk space")
-    _a_master_that_dies_while_the_disk_of_who_leads_is_full_is_recovered_once(setup, disks)
+    _check_nodes_agree_over_tls(setup)
+    _check_a_certificate_from_another_ca_is_rejected(setup, folder)
+    _check_a_leader_with_a_full_disk_steps_down(setup, disks, "raft", "is full")
+    _check_a_leader_with_a_full_disk_steps_down(setup, disks, "store", "is out of disk space")
+    _check_failover_while_the_leaders_disk_is_full(setup, disks)

@@ -22,7 +22,7 @@ from tests.support.mysql.faulty_ports import Proxy
 from tests.support.mysql.servers import wait_until_async
 from tests.support.nodes.raft_members import SECRET, Member, Setup
 
-pytestmark = pytest.mark.alone  # elections have their times
+pytestmark = pytest.mark.alone  # elections are sensitive to timing
 
 
 @pytest.fixture
@@ -38,7 +38,7 @@ async def setup(tmp_path: Path) -> AsyncIterator[Setup]:
 
 
 async def test_a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost(setup: Setup) -> None:
-    """Median of five of at most 1.5 s from SIGKILL to another with the right to act (design, raft)."""
+    """The median of five times from SIGKILL to a new leader with a lease is at most 1.5 s."""
     took, acknowledged = [], []
     for number in range(5):
         leader = await setup.leader()
@@ -60,7 +60,7 @@ async def test_a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost(setu
 
 
 @pytest.mark.long
-async def test_all_killed_at_once_lose_nothing(setup: Setup) -> None:
+async def test_no_command_is_lost_when_all_members_are_killed_at_once(setup: Setup) -> None:
     leader = await setup.leader()
     for number in range(20):
         await leader.ask("propose", str(number))
@@ -75,7 +75,7 @@ async def test_all_killed_at_once_lose_nothing(setup: Setup) -> None:
 
 
 @pytest.mark.long
-async def test_a_stopped_leader_may_not_act_when_it_goes_on(setup: Setup) -> None:
+async def test_a_paused_leader_has_no_lease_when_it_resumes(setup: Setup) -> None:
     leader = await setup.leader()
     term, _, _ = await leader.ask("leadership")
     leader.signal(signal.SIGSTOP)
@@ -83,23 +83,23 @@ async def test_a_stopped_leader_may_not_act_when_it_goes_on(setup: Setup) -> Non
     newer, _, _ = await successor.ask("leadership")
     assert newer > term
     leader.signal(signal.SIGCONT)
-    assert await leader.ask("leadership") is None, "its first answer: the clock went on"
+    assert await leader.ask("leadership") is None, "the lease expired during the pause"
     await setup.until(lambda states: all(state["leader"] == successor.name for state in states), "state")
 
 
-async def test_a_leader_cut_off_stops_acting_before_another_begins(tmp_path: Path) -> None:
-    """All that goes to or from A passes proxies, which then let nothing through."""
+async def test_the_lease_of_a_partitioned_leader_ends_before_the_next_begins(tmp_path: Path) -> None:
+    """All traffic to and from member A goes through proxies, which are then cut."""
     setup = Setup(tmp_path)
     async with contextlib.AsyncExitStack() as stack:
         proxies: list[Proxy] = []
 
-        async def between(sender: str, to: str) -> None:
+        async def add_proxy(sender: str, to: str) -> None:
             proxy = await stack.enter_async_context(Proxy(InstanceKey("127.0.0.1", setup.ports[to])))
             setup.members[sender].order["members"][to] = ["127.0.0.1", proxy.key.port]
             proxies.append(proxy)
 
         for sender, to in ("ab", "ac", "ba", "ca"):
-            await between(sender, to)
+            await add_proxy(sender, to)
         await setup.start()
         stack.push_async_callback(setup.stop)
         await setup.leader()
@@ -112,14 +112,14 @@ async def test_a_leader_cut_off_stops_acting_before_another_begins(tmp_path: Pat
         assert await a.ask("leadership")
         for proxy in proxies:
             proxy.cut()
-        cut_off_at_most_until = 0.0
+        old_lease_end = 0.0
         with pytest.raises(RuntimeError, match=r"CommitUnconfirmed|NotLeading"):
             await a.ask("propose", "never")
         while held := await a.ask("leadership"):
-            cut_off_at_most_until = max(cut_off_at_most_until, held[1])
+            old_lease_end = max(old_lease_end, held[1])
         successor = await setup.leader(besides="a")
         _, _, now = await successor.ask("leadership")
-        assert now > cut_off_at_most_until
+        assert now > old_lease_end
         await successor.ask("propose", "kept")
         for proxy in proxies:
             proxy.mend()
@@ -127,7 +127,7 @@ async def test_a_leader_cut_off_stops_acting_before_another_begins(tmp_path: Pat
         assert [command for _, command in await a.ask("commands")] == ["kept"]
 
 
-async def test_a_handed_over_leadership_arrives(setup: Setup) -> None:
+async def test_a_leader_can_yield_to_a_named_member_and_step_down(setup: Setup) -> None:
     leader = await setup.leader()
     successor = setup.others(leader)[0]
     await leader.ask("yield", successor.name)
@@ -149,7 +149,7 @@ async def test_a_command_that_fails_is_recorded_and_the_next_is_applied(setup: S
 
 
 @pytest.mark.long
-async def test_a_machine_that_cannot_work_now_leaves_nothing_out_and_does_not_lead(setup: Setup) -> None:
+async def test_a_member_with_a_blocked_state_machine_does_not_lead_and_skips_no_command(setup: Setup) -> None:
     leader = await setup.leader()
     await leader.ask("propose", "before")
     await leader.ask("hindrance", "no room")
@@ -166,7 +166,7 @@ async def test_a_machine_that_cannot_work_now_leaves_nothing_out_and_does_not_le
     until = time.monotonic() + 1.5  # longer than an election
     while time.monotonic() < until:
         for other in setup.others(successor):
-            assert await other.ask("leadership") is None, "nobody who cannot apply leads"
+            assert await other.ask("leadership") is None, "a blocked member must not lead"
     for other in setup.others(successor):
         await other.ask("hindrance", "")
     await setup.leader()
@@ -178,8 +178,8 @@ async def test_a_machine_that_cannot_work_now_leaves_nothing_out_and_does_not_le
 
 @pytest.mark.parametrize("what", ["defect", "memory", "os"])
 @pytest.mark.long
-async def test_an_error_of_one_member_passes_nothing_over_there(setup: Setup, what: str) -> None:
-    """It is no senseless command: others can apply it. The member says so, does not lead, and tries again."""
+async def test_a_local_error_does_not_make_a_member_skip_a_command(setup: Setup, what: str) -> None:
+    """The command is valid, and other members apply it. The failing member reports the error and retries."""
     leader = await setup.leader()
     broken = setup.others(leader)[0]
     await leader.ask("propose", "before")
@@ -187,31 +187,31 @@ async def test_an_error_of_one_member_passes_nothing_over_there(setup: Setup, wh
     await leader.ask("propose", "while broken")
     await leader.ask("propose", "after")
 
-    async def says_so() -> bool:
+    async def reports_error() -> bool:
         return "blocks all later entries" in (await broken.ask("state"))["error"]
 
-    await wait_until_async(says_so, 5)
+    await wait_until_async(reports_error, 5)
     assert (await broken.ask("state"))["failed_commands"] == 0
     await broken.ask("broken", "")
-    await setup.until(lambda states: not any(one["error"] for one in states), "state")
+    await setup.until(lambda states: not any(member_state["error"] for member_state in states), "state")
     await setup.equal()
     commands = [command for _, command in await broken.ask("commands")]
     assert commands == ["before", "while broken", "after"]
 
 
 @pytest.mark.long
-async def test_leadership_is_not_handed_to_who_is_not_there(setup: Setup) -> None:
+async def test_leadership_is_not_yielded_to_an_unreachable_member(setup: Setup) -> None:
     leader = await setup.leader()
     held, gone = await leader.ask("leadership"), setup.others(leader)[0]
     await gone.kill()
 
-    async def is_missed() -> bool:
+    async def is_unreachable() -> bool:
         return not all(peer["can_send"] for peer in await leader.ask("peers"))
 
-    await wait_until_async(is_missed, 5)
+    await wait_until_async(is_unreachable, 5)
     with pytest.raises(RuntimeError, match=f"{gone.name} is unreachable and cannot become the leader"):
         await leader.ask("yield", gone.name)
-    assert (await leader.ask("leadership"))[0] == held[0], "it goes on in its term"
+    assert (await leader.ask("leadership"))[0] == held[0], "the leader keeps its term"
     await gone.start()
 
 
@@ -225,8 +225,13 @@ async def test_a_follower_refuses_and_names_the_leader(setup: Setup) -> None:
     "state",
     ["missing", pytest.param("empty", marks=pytest.mark.long), "corrupt", "corrupt vote", "another's"],
 )
-async def test_a_log_that_is_not_there_or_not_right(setup: Setup, state: str) -> None:
-    """Never a vote out of it: missing or empty is a learner, which catches up; else an error and its mend."""
+async def test_a_member_with_a_missing_or_damaged_log_rejoins_with_a_fresh_log(
+    setup: Setup, state: str
+) -> None:
+    """With a missing or empty log, a member catches up as a learner before it votes.
+
+    With a corrupt log or that of another member, it reports an error that explains the fix.
+    """
     leader = await setup.leader()
     for number in range(5):
         await leader.ask("propose", str(number))
@@ -252,27 +257,33 @@ async def test_a_log_that_is_not_there_or_not_right(setup: Setup, state: str) ->
         follower.file.write_bytes(other.file.read_bytes())
     await follower.start()
     if state not in ("missing", "empty"):
-        said = {
+        messages = {
             "corrupt": "corrupt",
             "corrupt vote": "checksum of its term",
             "another's": "belongs to the raft",
         }
-        await setup.until(lambda states: any(said[state] in one["error"] for one in states), "state")
+        await setup.until(
+            lambda states: any(messages[state] in member_state["error"] for member_state in states), "state"
+        )
         error = (await follower.ask("state"))["error"]
         assert str(follower.file) in error
         assert "move the file" in error
         for file in follower.file.parent.glob("raft.db*"):
-            file.unlink()  # the mend; it goes on by itself
+            file.unlink()  # the suggested fix; the member then continues without a restart
     await setup.until(
-        lambda states: not any(one["is_learner"] or one["error"] for one in states), "state", seconds=15
+        lambda states: (
+            not any(member_state["is_learner"] or member_state["error"] for member_state in states)
+        ),
+        "state",
+        seconds=15,
     )
     await setup.equal()
     await (await setup.leader()).kill()
-    await setup.leader()  # the vote of who lost its disk is needed, and there
+    await setup.leader()  # this needs the vote of the member that lost its log
 
 
 @pytest.mark.long
-async def test_a_full_disk_stops_the_member_and_freeing_space_mends_it(setup: Setup) -> None:
+async def test_a_full_disk_stops_a_member_until_space_is_freed(setup: Setup) -> None:
     leader = await setup.leader()
     await leader.ask("propose", "before")
     await leader.ask("file_limit", _size_of_journal(leader.file))
@@ -284,7 +295,7 @@ async def test_a_full_disk_stops_the_member_and_freeing_space_mends_it(setup: Se
     successor = await setup.leader(besides=leader.name)
     await successor.ask("propose", "after")
     await leader.ask("file_limit", None)
-    await setup.until(lambda states: not any(one["error"] for one in states), "state")
+    await setup.until(lambda states: not any(member_state["error"] for member_state in states), "state")
     await setup.equal()
 
 
@@ -293,7 +304,7 @@ def _size_of_journal(file: Path) -> int:
 
 
 @pytest.mark.long
-async def test_a_second_process_on_one_log_takes_no_part(setup: Setup, tmp_path: Path) -> None:
+async def test_a_second_process_on_the_same_log_is_refused(setup: Setup, tmp_path: Path) -> None:
     first = setup.members["a"]
     order = {**first.order, "bind": ["127.0.0.1", free_port()]}
     second = Member("second", order, tmp_path)
@@ -307,7 +318,7 @@ async def test_a_second_process_on_one_log_takes_no_part(setup: Setup, tmp_path:
         await second.kill()
 
 
-async def test_a_wrong_secret_is_not_let_in(setup: Setup) -> None:
+async def test_a_member_with_a_wrong_secret_is_rejected(setup: Setup) -> None:
     leader = await setup.leader()
     follower = setup.others(leader)[0]
     await follower.kill()
@@ -318,14 +329,14 @@ async def test_a_wrong_secret_is_not_let_in(setup: Setup) -> None:
         assert time.monotonic() < deadline, await follower.ask("peers")
         await asyncio.sleep(0.05)
     assert not any(peer["can_receive"] for peer in await follower.ask("peers"))
-    assert (await setup.leader()).name == leader.name, "it disturbs nobody"
+    assert (await setup.leader()).name == leader.name, "the leader must not change"
     assert "another secret" in leader.log()
     assert SECRET not in leader.log()
 
 
 @pytest.mark.long
-async def test_who_is_far_behind_gets_a_snapshot_in_parts(tmp_path: Path) -> None:
-    """4 MB of state, more than one frame may have; heartbeats go on meanwhile: the leader stays."""
+async def test_a_member_that_is_far_behind_gets_a_snapshot_in_chunks(tmp_path: Path) -> None:
+    """The 4 MB of state exceed one frame. Heartbeats continue meanwhile, so the leader does not change."""
     setup = Setup(tmp_path, snapshot_every=20, keep_entries=2)
     await setup.start()
     try:
@@ -343,7 +354,7 @@ async def test_who_is_far_behind_gets_a_snapshot_in_parts(tmp_path: Path) -> Non
         await setup.stop()
 
 
-def test_without_a_secret_or_tls_nothing_beyond_loopback(tmp_path: Path) -> None:
+def test_non_loopback_addresses_require_a_secret_or_tls(tmp_path: Path) -> None:
     members = {"a": Address("a.example", 1), "b": Address("b.example", 1)}
     with pytest.raises(RaftConfigurationError, match="without TLS files or a secret"):
         RaftConfig(node_id="a", members=members, bind=Address("0.0.0.0", 1), file=tmp_path / "raft.db")

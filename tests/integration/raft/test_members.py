@@ -1,4 +1,4 @@
-"""Raft members, each a process on loopback: five of them, TLS, clocks that jump, slow disks, questions."""
+"""Raft members, each a process on loopback: five members, TLS, clock jumps, slow disks and peer queries."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ _LONGER_THAN_AN_ELECTION = 2.0
 
 
 @asynccontextmanager
-async def members(folder: Path, **how: Any) -> AsyncIterator[Setup]:
-    setup = Setup(folder, **how)
+async def members(folder: Path, **options: Any) -> AsyncIterator[Setup]:
+    setup = Setup(folder, **options)
     await setup.start()
     try:
         await setup.leader()
@@ -34,12 +34,12 @@ async def members(folder: Path, **how: Any) -> AsyncIterator[Setup]:
         await setup.stop()
 
 
-async def _refused(member: Member, command: str) -> None:
+async def _assert_proposal_fails(member: Member, command: str) -> None:
     with pytest.raises(RuntimeError, match=r"CommitUnconfirmed|NotLeading"):
         await member.ask("propose", command)
 
 
-async def test_five_go_on_without_two_and_none_acts_without_three(tmp_path: Path) -> None:
+async def test_five_members_tolerate_two_failures_but_not_three(tmp_path: Path) -> None:
     async with members(tmp_path, names="abcde") as setup:
         for number in range(2):
             leader = await setup.leader()
@@ -47,7 +47,7 @@ async def test_five_go_on_without_two_and_none_acts_without_three(tmp_path: Path
             await leader.kill()
         leader = await setup.leader()
         await leader.ask("propose", "2")
-        third = next(one for one in setup.others(leader) if one.lives)
+        third = next(member for member in setup.others(leader) if member.lives)
         await third.kill()
         until = time.monotonic() + 2 * _LONGER_THAN_AN_ELECTION
         lease = time.monotonic() + 1.0
@@ -56,7 +56,7 @@ async def test_five_go_on_without_two_and_none_acts_without_three(tmp_path: Path
                 if member.lives and time.monotonic() > lease:
                     assert await member.ask("leadership") is None, "two of five are no majority"
             await asyncio.sleep(0.05)
-        await _refused(leader, "never")
+        await _assert_proposal_fails(leader, "never")
         await third.start()
         await setup.leader()
         for member in setup.members.values():
@@ -81,7 +81,7 @@ def _tls(authorities: Mapping[str, Authority]) -> Any:
 
 @pytest.mark.parametrize("secret", [None, SECRET])
 async def test_members_agree_over_tls(tmp_path: Path, secret: str | None) -> None:
-    """With a snapshot that goes in parts."""
+    """The traffic includes a snapshot that is sent in chunks."""
     authority = Authority(tmp_path / "authority")
     own = _tls(dict.fromkeys("abc", authority))
     async with members(tmp_path, own=own, secret=secret, snapshot_every=20, keep_entries=2) as setup:
@@ -96,23 +96,23 @@ async def test_members_agree_over_tls(tmp_path: Path, secret: str | None) -> Non
         assert len(await leader.ask("ask", "what?", 2.0)) == 2
 
 
-async def test_a_certificate_of_another_authority_is_not_let_in_and_both_say_why(tmp_path: Path) -> None:
+async def test_a_certificate_from_another_ca_is_rejected_and_both_sides_report_why(tmp_path: Path) -> None:
     right, wrong = Authority(tmp_path / "right"), Authority(tmp_path / "wrong")
     setup = Setup(tmp_path, own=_tls({"a": right, "b": right, "c": wrong}), secret=None)
     await setup.start()
     try:
         c = setup.members["c"]
 
-        async def all_say_so() -> bool:
-            of_c = {one["member"]: one["error"] for one in await c.ask("peers")}
-            of_a = {one["member"]: one["error"] for one in await setup.members["a"].ask("peers")}
-            said = [of_c["a"], of_c["b"], of_a["c"]]
-            return all("its certificate is not accepted" in one for one in said)
+        async def all_report_the_error() -> bool:
+            of_c = {peer["member"]: peer["error"] for peer in await c.ask("peers")}
+            of_a = {peer["member"]: peer["error"] for peer in await setup.members["a"].ask("peers")}
+            errors = [of_c["a"], of_c["b"], of_a["c"]]
+            return all("its certificate is not accepted" in error for error in errors)
 
-        await wait_until_async(all_say_so, 10)
-        errors = [one["error"] for one in await c.ask("peers")]
+        await wait_until_async(all_report_the_error, 10)
+        errors = [peer["error"] for peer in await c.ask("peers")]
         assert all(str(wrong.file) in error for error in errors), errors
-        assert not any(one["can_receive"] for one in await c.ask("peers"))
+        assert not any(peer["can_receive"] for peer in await c.ask("peers"))
         assert not (await c.ask("state"))["leader"], "a new log needs all of them, and there are only two"
         await c.kill()
         c.order["tls"] = _tls({"c": right})("c")["tls"]
@@ -128,8 +128,8 @@ async def test_a_certificate_of_another_authority_is_not_let_in_and_both_say_why
 
 @pytest.mark.alone  # the leader must keep its lease
 @pytest.mark.skipif(not _FAKETIME, reason="libfaketime is not installed (apt-get install libfaketime)")
-async def test_wall_clocks_that_jump_change_nothing(tmp_path: Path) -> None:
-    """Of the one that leads, of those that follow, forth and back; then an election under wrong clocks."""
+async def test_wall_clock_jumps_do_not_affect_leadership(tmp_path: Path) -> None:
+    """The clocks of leader and followers jump forward and back. Then an election runs with wrong clocks."""
     clock = tmp_path / "clock"
     clock.write_text("+0")
     faked = {
@@ -168,8 +168,12 @@ async def test_wall_clocks_that_jump_change_nothing(tmp_path: Path) -> None:
 # Slow disks
 
 
-async def test_a_disk_that_is_slow_loses_no_lead_and_one_of_a_follower_slows_nobody(tmp_path: Path) -> None:
-    """Each write takes 0.15 s longer, before the real one with its fsync (patched: see raft_process)."""
+async def test_slow_disks_cause_no_election_and_one_slow_follower_delays_no_commit(
+    tmp_path: Path,
+) -> None:
+    """Each write is delayed by 0.15 s before the real write and fsync (see
+    tests/support/nodes/raft_process.py).
+    """
     async with members(tmp_path) as setup:
         leader = await setup.leader()
         term = (await leader.ask("leadership"))[0]
@@ -186,7 +190,7 @@ async def test_a_disk_that_is_slow_loses_no_lead_and_one_of_a_follower_slows_nob
         await setup.equal()
 
 
-async def test_a_disk_that_hangs_loses_the_lead_and_nothing_else(tmp_path: Path) -> None:
+async def test_a_leader_whose_disk_hangs_is_replaced_and_rejoins_as_a_follower(tmp_path: Path) -> None:
     async with members(tmp_path) as setup:
         leader = await setup.leader()
         await leader.ask("propose", "before")
@@ -203,30 +207,30 @@ async def test_a_disk_that_hangs_loses_the_lead_and_nothing_else(tmp_path: Path)
             lambda states: all(state["leader"] == successor.name for state in states), "state", 20
         )
         await setup.equal()
-        assert (await successor.ask("leadership"))[0] == held[0], "who comes back disturbs nobody"
+        assert (await successor.ask("leadership"))[0] == held[0], "the old leader's return causes no election"
 
 
 async def _successor(setup: Setup, leader: Member) -> Member:
-    """Without asking the leader, which is busy with another question."""
+    """Wait for a new leader without querying the old one, which is blocked in another request."""
 
-    async def acting() -> Member | None:
+    async def find_leader() -> Member | None:
         for other in setup.others(leader):
             if await other.ask("leadership"):
                 return other
         return None
 
-    return await wait_until_async(acting, 10)
+    return await wait_until_async(find_leader, 10)
 
 
-# Questions
+# Peer queries
 
 
-async def test_questions_are_answered_by_those_that_are_there(tmp_path: Path) -> None:
+async def test_a_peer_query_returns_only_the_replies_that_arrive_in_time(tmp_path: Path) -> None:
     own = {"c": {"answers_after": 0.6}}
     async with members(tmp_path, own=lambda name: own.get(name, {})) as setup:
         for asker, answers in (("a", {"b"}), ("b", {"a"}), ("c", {"a", "b"})):
-            said = dict(await setup.members[asker].ask("ask", f"by {asker}", 0.4))
-            assert said == {name: f"{name} heard by {asker}" for name in answers}, "c takes its time"
+            replies = dict(await setup.members[asker].ask("ask", f"by {asker}", 0.4))
+            assert replies == {name: f"{name} heard by {asker}" for name in answers}, "c replies too late"
         assert set(dict(await setup.members["a"].ask("ask", "?", 3.0))) == {"b", "c"}
         setup.members["b"].signal(signal.SIGSTOP)
         began = time.monotonic()

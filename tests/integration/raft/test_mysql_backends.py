@@ -19,23 +19,23 @@ from tests.support.nodes.raft_nodes import RaftNodes
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(300)]
 
 HANDED_OVER_SECONDS = 8.0
-"""A call of the store is bounded by 5 s."""
+"""A call to the store times out after 5 s."""
 
 
 @dataclass(frozen=True)
 class Setup:
     raft: RaftNodes
     alone: Node
-    """The node whose backend is no other's."""
-    its_backend: StandaloneServer
+    """The node that does not share its backend server."""
+    private_backend: StandaloneServer
 
 
 @pytest.fixture(scope="module")
 def setup(mysqld: Mysqld) -> Iterator[Setup]:
     stage, folder = Stage(mysqld), short_directory()
-    with ExitStack() as endings:
-        endings.callback(shutil.rmtree, folder, ignore_errors=True)
-        endings.callback(stage.clear)
+    with ExitStack() as cleanup:
+        cleanup.callback(shutil.rmtree, folder, ignore_errors=True)
+        cleanup.callback(stage.clear)
         shared, private = stage.server(), stage.server()
 
         def own(number: int) -> Mapping[str, object]:
@@ -51,29 +51,29 @@ def setup(mysqld: Mysqld) -> Iterator[Setup]:
             }
 
         topology = stage.topology(TopologySpec(replicas=2))
-        raft = RaftNodes(folder, topology, endings, own=own)
+        raft = RaftNodes(folder, topology, cleanup, own=own)
         raft.start()
         yield Setup(raft, raft.nodes[2], private)
 
 
-def _preferred(node: Node, setup: Setup) -> str | None:
+def _promotion_rule(node: Node, setup: Setup) -> str | None:
     known = node.instances().get(str(setup.raft.topology.replicas[1].key))
     return known and known["PromotionRule"]
 
 
-def _what_is_decided_is_in_every_backend(setup: Setup) -> None:
+def _check_a_change_reaches_every_backend(setup: Setup) -> None:
     raft, replica = setup.raft, setup.raft.topology.replicas[1]
     raft.leader().api(f"register-candidate/127.0.0.1/{replica.port}/prefer")
     for node in raft.nodes:
-        wait_until(lambda node=node: _preferred(node, setup) == "prefer", 15, raft.story)
-    server = setup.its_backend
+        wait_until(lambda node=node: _promotion_rule(node, setup) == "prefer", 15, raft.story)
+    server = setup.private_backend
     (row,) = server.query(
         "SELECT promotion_rule FROM orchestray2.promotion_rules WHERE port = %s", (replica.port,)
     )
     assert row["promotion_rule"] == "prefer"
 
 
-def _who_leads_and_loses_its_backend_hands_over_and_the_others_go_on(setup: Setup) -> None:
+def _check_the_leader_hands_over_when_its_backend_dies(setup: Setup) -> None:
     raft, alone, topology = setup.raft, setup.alone, setup.raft.topology
     preferred = topology.replicas[1]
     leader = raft.leader()
@@ -84,36 +84,36 @@ def _who_leads_and_loses_its_backend_hands_over_and_the_others_go_on(setup: Setu
     for node in raft.nodes:
         node.wait_settled(topology.master, topology.replicas)
     promise = Promise(HANDED_OVER_SECONDS)
-    setup.its_backend.kill()
+    setup.private_backend.kill()
     others = raft.others(alone)
-    acting = promise.kept(lambda: next((node for node in others if node.leads), None), raft.story)
+    new_leader = promise.kept(lambda: next((node for node in others if node.leads), None), raft.story)
     assert not alone.leads
     status, reply = wait_until(lambda: (s := alone.get("health"))[0] == 500 and s, 10, raft.story)
-    assert f"{setup.its_backend.port}/orchestray2 is unreachable" in reply["Message"], (status, reply)
+    assert f"{setup.private_backend.port}/orchestray2 is unreachable" in reply["Message"], (status, reply)
     topology.master.kill()
     wait_until(lambda: preferred.variable("read_only") == "0", 20, raft.story)
-    acting.wait_settled(preferred, [topology.replicas[0]])
-    wait_until(lambda: acting.api("audit-recovery"), 10, raft.story)
+    new_leader.wait_settled(preferred, [topology.replicas[0]])
+    wait_until(lambda: new_leader.api("audit-recovery"), 10, raft.story)
     assert not alone.leads
     assert len(alone.api("all-instances")) == 3, "it goes on watching, and serves reads from memory"
 
 
-def _the_backend_returns_and_nothing_was_left_out(setup: Setup) -> None:
+def _check_the_node_catches_up_when_its_backend_returns(setup: Setup) -> None:
     raft, alone = setup.raft, setup.alone
-    setup.its_backend.start()
+    setup.private_backend.start()
     wait_until(lambda: alone.get("health")[0] == 200, 30, lambda: alone.get("health"))
     preferred = setup.raft.topology.replicas[1]
     for node in raft.nodes:
         recoveries = wait_until(lambda node=node: node.answers("audit-recovery"), 20, raft.story)
-        assert [key_of(one["SuccessorKey"]) for one in recoveries if one["IsSuccessful"]] == [
+        assert [key_of(recovery["SuccessorKey"]) for recovery in recoveries if recovery["IsSuccessful"]] == [
             str(preferred.key)
         ]
-    (row,) = setup.its_backend.query("SELECT COUNT(*) AS n FROM orchestray2.recoveries")
+    (row,) = setup.private_backend.query("SELECT COUNT(*) AS n FROM orchestray2.recoveries")
     assert row["n"] == len(alone.api("audit-recovery"))
     wait_until(lambda: len(raft.leader().api("health")["AvailableNodes"]) == 3, 30, raft.story)
 
 
 def test_a_leader_that_loses_its_backend_hands_over_and_catches_up(setup: Setup) -> None:
-    _what_is_decided_is_in_every_backend(setup)
-    _who_leads_and_loses_its_backend_hands_over_and_the_others_go_on(setup)
-    _the_backend_returns_and_nothing_was_left_out(setup)
+    _check_a_change_reaches_every_backend(setup)
+    _check_the_leader_hands_over_when_its_backend_dies(setup)
+    _check_the_node_catches_up_when_its_backend_returns(setup)

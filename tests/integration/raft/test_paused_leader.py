@@ -1,6 +1,8 @@
-"""The Leader of the acting node is stopped (SIGSTOP) for longer than raft leaves it the right to act, and
-goes on after another node has been elected and has recovered the master: nothing of the older term takes
-effect on any server, by the servers' own general logs. Three whole nodes."""
+"""The Leader actor of one of three real nodes is paused (SIGSTOP) for longer than its raft lease.
+
+It resumes after another node has been elected and has recovered the master. The servers' general logs show
+that no statement of the older term takes effect after that.
+"""
 
 from __future__ import annotations
 
@@ -23,16 +25,16 @@ from tests.support.nodes.raft_nodes import RaftNodes
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
-_OF_TERM = re.compile(r"/\* orchestray term=(\d+) step=\S+ \*/")
+_TERM_COMMENT = re.compile(r"/\* orchestray term=(\d+) step=\S+ \*/")
 
 
-class Stop:
-    """A hook that stops the Leader which runs it, if ``armed``, once."""
+class PauseHook:
+    """A hook that pauses the Leader that runs it, once for each call of ``arm``."""
 
     def __init__(self, folder: Path) -> None:
         self._armed, self._done = folder / "armed", folder / "stopped"
-        said = f"echo $PPID > {self._done}.new && mv {self._done}.new {self._done}"
-        self.hook = f"if rm {self._armed} 2>/dev/null; then {said}; kill -STOP $PPID; fi"
+        write_pid = f"echo $PPID > {self._done}.new && mv {self._done}.new {self._done}"
+        self.hook = f"if rm {self._armed} 2>/dev/null; then {write_pid}; kill -STOP $PPID; fi"
 
     def arm(self) -> None:
         self._done.unlink(missing_ok=True)
@@ -51,92 +53,94 @@ def folder() -> Iterator[Path]:
 
 
 @pytest.fixture(scope="module")
-def stop(folder: Path) -> Stop:
-    return Stop(folder)
+def pause_hook(folder: Path) -> PauseHook:
+    return PauseHook(folder)
 
 
 @pytest.fixture(scope="module")
-def setup(mysqld: Mysqld, folder: Path, stop: Stop) -> Iterator[RaftNodes]:
+def setup(mysqld: Mysqld, folder: Path, pause_hook: PauseHook) -> Iterator[RaftNodes]:
     stage = Stage(mysqld)
-    with ExitStack() as endings:
-        endings.callback(stage.clear)
+    with ExitStack() as cleanup:
+        cleanup.callback(stage.clear)
         topology = stage.topology(TopologySpec(replicas=3, semi_sync="lossless"))
         setup = RaftNodes(
             folder,
             topology,
-            endings,
-            FenceProcesses=[stop.hook],  # run when all is ready, just before the candidate is opened
-            RestartLeaderAfterSeconds=120,  # nobody ends it: it is to wake up
+            cleanup,
+            FenceProcesses=[pause_hook.hook],  # runs just before the candidate is made writable
+            RestartLeaderAfterSeconds=120,  # the watchdog must not kill the paused Leader
         )
         setup.start()
         yield setup
 
 
-def _acting_besides(setup: RaftNodes, paused: Node) -> Node:
+def _wait_for_other_leader(setup: RaftNodes, paused: Node) -> Node:
     return wait_until(
         lambda: next((node for node in setup.others(paused) if node.leads), None), 20, setup.story
     )
 
 
-def _open(servers: list[MySQLServer]) -> list[MySQLServer]:
+def _writable(servers: list[MySQLServer]) -> list[MySQLServer]:
     return [server for server in servers if server.variable("read_only") == "0"]
 
 
 def _assert_no_older_term_after_a_newer(servers: list[MySQLServer]) -> set[int]:
-    """The terms that were seen. An entry is written before its statement is executed, in order."""
+    """Return the terms in the general logs, which list statements in order, before they are executed."""
     seen: set[int] = set()
     for server in servers:
         newest = 0
         for entry in general_log(server, "orchestray term="):
-            for term in map(int, _OF_TERM.findall(entry.text)):
+            for term in map(int, _TERM_COMMENT.findall(entry.text)):
                 assert term >= newest, f"{server.key}: {entry} came after term {newest}"
                 newest = max(newest, term)
                 seen.add(term)
     return seen
 
 
-def _wakes_up(setup: RaftNodes, paused: Node, leader: Process) -> None:
-    """It goes on, and finds that it is no longer the leader."""
+def _resume(setup: RaftNodes, paused: Node, leader: Process) -> None:
+    """Resume the Leader, and wait until it finds that it is no longer the leader."""
     before = paused.said.count("is no longer the leader")
     assert leader.signal(signal.SIGCONT)
     wait_until(lambda: paused.said.count("is no longer the leader") > before, 20, setup.story)
     wait_until(lambda: paused.answers("raft-state") == "Follower", 20, setup.story)
 
 
-def _stopped_in_the_middle_of_its_recovery(setup: RaftNodes, stop: Stop) -> None:
-    """Between the last preparation and the opening of the candidate."""
+def _check_a_pause_during_a_recovery(setup: RaftNodes, pause_hook: PauseHook) -> None:
+    """Pause the Leader between its last preparation and making the candidate writable."""
     topology, paused = setup.topology, setup.leader()
     leader = paused.actor("leader")
     for node in setup.nodes:
         node.wait_settled(topology.master, topology.replicas)
     for server in topology.replicas:
         start_general_log(server)
-    stop.arm()
+    pause_hook.arm()
     topology.master.kill()
-    wait_until(lambda: stop.stopped, 30, setup.story)
+    wait_until(lambda: pause_hook.stopped, 30, setup.story)
     assert leader.is_paused
-    assert not _open(list(topology.replicas)), "nobody has been opened yet"
-    acting = _acting_besides(setup, paused)
-    (promoted,) = wait_until(lambda: _open(list(topology.replicas)), 30, setup.story)
+    assert not _writable(list(topology.replicas)), "no server is writable yet"
+    new_leader = _wait_for_other_leader(setup, paused)
+    (promoted,) = wait_until(lambda: _writable(list(topology.replicas)), 30, setup.story)
     others = [server for server in topology.replicas if server is not promoted]
-    acting.wait_settled(promoted, others)
-    _wakes_up(setup, paused, leader)
+    new_leader.wait_settled(promoted, others)
+    _resume(setup, paused, leader)
     for node in setup.nodes:
         node.wait_settled(promoted, others)
-    assert _open(list(topology.replicas)) == [promoted]
+    assert _writable(list(topology.replicas)) == [promoted]
     terms = _assert_no_older_term_after_a_newer(list(topology.replicas))
     assert len(terms) == 2, f"the paused one had begun, and the other completed: {terms}"
-    recoveries = [one for one in acting.api("audit-recovery") if one["IsSuccessful"]]
+    recoveries = [recovery for recovery in new_leader.api("audit-recovery") if recovery["IsSuccessful"]]
     assert len(recoveries) == 1
-    wait_until(lambda: len(paused.api("audit-recovery")) == len(acting.api("audit-recovery")), 10)
+    wait_until(lambda: len(paused.api("audit-recovery")) == len(new_leader.api("audit-recovery")), 10)
 
 
-def _stopped_while_nothing_is_wrong(setup: RaftNodes) -> None:
-    """The master dies meanwhile, and others recover it: what it still believes then changes nothing."""
+def _check_a_pause_while_the_cluster_is_healthy(setup: RaftNodes) -> None:
+    """Kill the master while the Leader is paused. After another node's failover, its stale view must do no
+    harm.
+    """
     topology, paused = setup.topology, setup.leader()
     leader = paused.actor("leader")
     servers = list(topology.replicas)
-    (master,) = _open(servers)
+    (master,) = _writable(servers)
     rest = [server for server in servers if server is not master]
     for node in setup.nodes:
         node.wait_settled(master, rest)
@@ -144,18 +148,18 @@ def _stopped_while_nothing_is_wrong(setup: RaftNodes) -> None:
         start_general_log(server)
     assert leader.signal(signal.SIGSTOP)
     assert leader.wait_paused(5)
-    acting = _acting_besides(setup, paused)
+    new_leader = _wait_for_other_leader(setup, paused)
     master.kill()
-    (promoted,) = wait_until(lambda: _open(rest), 30, setup.story)
+    (promoted,) = wait_until(lambda: _writable(rest), 30, setup.story)
     (last,) = [server for server in rest if server is not promoted]
-    acting.wait_settled(promoted, [last])
-    _wakes_up(setup, paused, leader)
+    new_leader.wait_settled(promoted, [last])
+    _resume(setup, paused, leader)
     for node in setup.nodes:
         node.wait_settled(promoted, [last])
-    assert _open(rest) == [promoted]
+    assert _writable(rest) == [promoted]
     assert len(_assert_no_older_term_after_a_newer(rest)) == 1, "the paused one did nothing at all"
 
 
-def test_a_paused_leader_changes_nothing_when_it_resumes(setup: RaftNodes, stop: Stop) -> None:
-    _stopped_in_the_middle_of_its_recovery(setup, stop)
-    _stopped_while_nothing_is_wrong(setup)
+def test_a_paused_leader_changes_nothing_when_it_resumes(setup: RaftNodes, pause_hook: PauseHook) -> None:
+    _check_a_pause_during_a_recovery(setup, pause_hook)
+    _check_a_pause_while_the_cluster_is_healthy(setup)

@@ -1,4 +1,6 @@
-"""Three raft nodes and the servers in four regions, 200 ms apart, with TLS on all of our connections."""
+"""Three raft nodes and the servers in four regions, 200 ms apart, with TLS on all of orchestray's
+connections.
+"""
 
 from __future__ import annotations
 
@@ -24,16 +26,16 @@ pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(400)]
 def raft(request: pytest.FixtureRequest) -> Iterator[RaftNodes]:
     if reason := why_none():
         pytest.skip(reason)
-    with ExitStack() as endings:
-        *hosts, site = endings.enter_context(distant(4, round_trip=0.2))
+    with ExitStack() as cleanup:
+        *hosts, site = cleanup.enter_context(distant(4, round_trip=0.2))
         folder = short_directory()
-        endings.callback(shutil.rmtree, folder, ignore_errors=True)
+        cleanup.callback(shutil.rmtree, folder, ignore_errors=True)
         authority = Authority(folder / "tls")
         files = authority.files(site.address)
         options = {"ssl-cert": str(files.certificate), "ssl-key": str(files.key)}
         spec = TopologySpec(replicas=2, semi_sync="lossless", options=options)
         program = request.getfixturevalue(request.param)
-        topology = HostedTopology(program, spec, endings, master=site, replicas=site).start()
+        topology = HostedTopology(program, spec, cleanup, master=site, replicas=site).start()
         topology.master.execute(f"ALTER USER {topology.accounts.orchestray.user} REQUIRE SSL")
 
         def raft_tls(number: int) -> dict[str, object]:
@@ -44,7 +46,7 @@ def raft(request: pytest.FixtureRequest) -> Iterator[RaftNodes]:
                 "RaftSSLCAFile": str(own.authority),
             }
 
-        nodes = RaftNodes(folder, topology, endings, hosts=hosts, own=raft_tls)
+        nodes = RaftNodes(folder, topology, cleanup, hosts=hosts, own=raft_tls)
         nodes.start()
         yield nodes
 
@@ -60,7 +62,9 @@ def test_the_master_is_replaced_at_the_first_attempt(raft: RaftNodes, fault: str
     began = time.monotonic()
     master.kill() if fault == "killed" else master.pause()
 
-    (new,) = wait_until(lambda: [one for one in replicas if one.variable("read_only") == "0"], 60, raft.story)
+    (new,) = wait_until(
+        lambda: [replica for replica in replicas if replica.variable("read_only") == "0"], 60, raft.story
+    )
     print(f"writable after {time.monotonic() - began:.1f} s")
     leader.wait_said(rf"promoted {new.key} in place of {master.key} ", 60)
     wait_until(lambda: leader.api("audit-recovery")[0]["IsSuccessful"], 60, raft.story)

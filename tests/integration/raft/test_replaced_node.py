@@ -1,4 +1,4 @@
-"""One of three whole nodes is lost for good and replaced, as docs/raft.md describes it.
+"""One of three real nodes is permanently lost, and is replaced as docs/raft.md describes.
 
 After each step a change is accepted, and masters that die in between are recovered.
 """
@@ -17,23 +17,23 @@ from tests.support.nodes.raft_nodes import RaftNodes, raft_settings
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(600)]
 
 
-def _accepts_changes(setup: RaftNodes) -> None:
+def _assert_accepts_changes(setup: RaftNodes) -> None:
     for change in ("disable", "enable"):
         wait_until(
             lambda change=change: setup.leader().answers(f"{change}-global-recoveries", 5), 30, setup.story
         )
 
 
-def _fails_over(setup: RaftNodes, master: MySQLServer, others: list[MySQLServer]) -> MySQLServer:
-    """The master dies; the promoted server."""
+def _fail_over(setup: RaftNodes, master: MySQLServer, others: list[MySQLServer]) -> MySQLServer:
+    """Kill the master, wait for the failover, and return the promoted server."""
     setup.leader().wait_settled(master, others, 60)
     master.kill()
 
     def promoted() -> MySQLServer | None:
-        return next((one for one in others if one.variable("read_only") == "0"), None)
+        return next((server for server in others if server.variable("read_only") == "0"), None)
 
     new = wait_until(promoted, 30, setup.story)
-    setup.leader().wait_settled(new, [one for one in others if one is not new], 60)
+    setup.leader().wait_settled(new, [server for server in others if server is not new], 60)
     return new
 
 
@@ -43,7 +43,7 @@ def test_a_dead_node_is_replaced_while_the_others_work(mysqld: Mysqld) -> None:
         lost = setup.others(setup.leader())[0]
         setup.kill(lost)
         number = setup.nodes.index(lost)
-        _accepts_changes(setup)
+        _assert_accepts_changes(setup)
 
         setup.ports[number] = free_port()
         folder = lost.folder.parent / "new"
@@ -56,25 +56,25 @@ def test_a_dead_node_is_replaced_while_the_others_work(mysqld: Mysqld) -> None:
         setup.nodes[number] = new
         try:
             new.start()
-            _accepts_changes(setup)
+            _assert_accepts_changes(setup)
             first, second = setup.others(new)
             first.configure(RaftNodes=members)
             assert first.stop() == 0
             first.start()
-            _accepts_changes(setup)
+            _assert_accepts_changes(setup)
             wait_until(lambda: "has other RaftNodes" in str(first.get("health")), 20, setup.story)
             servers.remove(master)
-            master = _fails_over(setup, master, servers)
+            master = _fail_over(setup, master, servers)
             second.configure(RaftNodes=members)
             assert second.stop() == 0
             second.start()
-            _accepts_changes(setup)
+            _assert_accepts_changes(setup)
             for node in setup.nodes:
                 wait_until(lambda node=node: node.answers("raft-health") == "healthy", 30, setup.story)
                 wait_until(lambda node=node: "RaftNodes" not in str(node.get("health")), 30, setup.story)
             wait_until(lambda: new.api("check-global-recoveries") == "enabled", 20, setup.story)
             setup.kill(setup.leader())
             servers.remove(master)
-            _fails_over(setup, master, servers)
+            _fail_over(setup, master, servers)
         finally:
             new.destroy()

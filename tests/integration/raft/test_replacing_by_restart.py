@@ -1,6 +1,6 @@
-"""Members are replaced and added by restarts, one after another, while commands are agreed on.
+"""Members are replaced and added by a rolling restart while commands are being committed.
 
-Each member is a process on loopback, see ``tests/support/nodes/raft_process.py``.
+Each member is a process on loopback; see ``tests/support/nodes/raft_process.py``.
 """
 
 from __future__ import annotations
@@ -32,8 +32,8 @@ async def _restart(member: Member) -> None:
     await member.ask("state")  # a leader keeps its lease while the process boots, but cannot commit
 
 
-async def _goes_on(setup: Setup, command: str) -> None:
-    """Something is agreed on, and again when another has taken the lead."""
+async def _commit_across_an_election(setup: Setup, command: str) -> None:
+    """Commit a command, make the leader step down, and commit another."""
     leader = await setup.leader()
     await leader.ask("propose", command)
     await leader.ask("step_down")
@@ -42,22 +42,22 @@ async def _goes_on(setup: Setup, command: str) -> None:
     await setup.equal()
 
 
-async def _decided_by(setup: Setup, members: str) -> None:
+async def _wait_for_voters(setup: Setup, members: str) -> None:
     await setup.until(lambda states: all(state["voters"] == list(members) for state in states), "state")
 
 
-async def test_a_dead_member_is_replaced_and_nothing_stops(setup: Setup) -> None:
-    await _goes_on(setup, "three")
+async def test_a_dead_member_is_replaced_while_commands_keep_committing(setup: Setup) -> None:
+    await _commit_across_an_election(setup, "three")
     await setup.members.pop("c").kill()
-    await _goes_on(setup, "two of three")
+    await _commit_across_an_election(setup, "two of three")
     await setup.add("d", "abd").start()
     for name in "ab":
         setup.configure(name, "abd")
         await _restart(setup.members[name])
         await setup.leader()
         await (await setup.leader()).ask("propose", f"{name} is restarted")
-    await _decided_by(setup, "abd")
-    await _goes_on(setup, "three again")
+    await _wait_for_voters(setup, "abd")
+    await _commit_across_an_election(setup, "three again")
     await (await setup.leader()).kill()
     await (await setup.leader()).ask("propose", "without one of them, be it the old or the new")
     commands = [command for _, command in await (await setup.leader()).ask("commands")]
@@ -66,7 +66,7 @@ async def test_a_dead_member_is_replaced_and_nothing_stops(setup: Setup) -> None
 
 
 @pytest.mark.long
-async def test_who_was_alone_becomes_three(tmp_path: Path) -> None:
+async def test_a_single_member_grows_to_three_and_keeps_its_log(tmp_path: Path) -> None:
     setup = Setup(tmp_path, names="a")
     await setup.start()
     try:
@@ -75,29 +75,31 @@ async def test_who_was_alone_becomes_three(tmp_path: Path) -> None:
             await setup.add(name, "abc").start()
         setup.configure("a", "abc")
         await _restart(setup.members["a"])
-        await _decided_by(setup, "abc")
-        await _goes_on(setup, "three")
+        await _wait_for_voters(setup, "abc")
+        await _commit_across_an_election(setup, "three")
         assert (await setup.members["c"].ask("commands"))[0][1] == "alone"
     finally:
         await setup.stop()
 
 
 @pytest.mark.long
-async def test_who_was_removed_and_comes_back_with_its_old_list_disturbs_nobody(setup: Setup) -> None:
+async def test_a_removed_member_that_returns_is_rejected_and_does_not_disturb_the_leader(
+    setup: Setup,
+) -> None:
     gone = setup.members.pop("c")
     await gone.kill()
     await setup.add("d", "abd").start()
     for name in "ab":
         setup.configure(name, "abd")
         await _restart(setup.members[name])
-    await _decided_by(setup, "abd")
+    await _wait_for_voters(setup, "abd")
     leader = await setup.leader()
     term = (await leader.ask("leadership"))[0]
     await gone.start()
     try:
 
         async def is_refused() -> bool:
-            return all("is not a member" in one["error"] for one in await gone.ask("peers"))
+            return all("is not a member" in peer["error"] for peer in await gone.ask("peers"))
 
         await wait_until_async(is_refused, 10)
         assert await gone.ask("leadership") is None

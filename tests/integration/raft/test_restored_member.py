@@ -1,4 +1,4 @@
-"""What a backup of a raft member is good for: its store is restored, its raft log is not."""
+"""Restoring a raft member from a backup: its store can be restored, but its raft log cannot."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ def test_an_old_log_is_refused_and_the_store_alone_is_enough(setup: RaftNodes) -
 
     def rules() -> list[object]:
         found = node.instances()
-        return [found.get(str(one.key), {}).get("PromotionRule") for one in (first, second)]
+        return [found.get(str(replica.key), {}).get("PromotionRule") for replica in (first, second)]
 
     node.api(f"register-candidate/127.0.0.1/{first.port}/prefer")
     with closing(sqlite3.connect(node.database)) as source, closing(sqlite3.connect(backup)) as target:
-        source.backup(target)  # as ".backup" of the sqlite3 command, while the node runs
+        source.backup(target)  # like the sqlite3 command ".backup", while the node runs
     assert node.stop() == 0
     shutil.copytree(raft, old)
     node.start()

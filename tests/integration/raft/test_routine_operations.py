@@ -1,4 +1,4 @@
-"""Whole nodes during the operations of the manual. A master must be replaced after each."""
+"""Real nodes go through the routine operations in the manual. Failover must work after each."""
 
 from contextlib import ExitStack
 
@@ -16,12 +16,14 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
 
 def fail_over(routine, topology):
-    living = [one for one in topology.servers if one.is_running]
-    (master,) = [one for one in living if one.variable("read_only") in ("0", "OFF")]
-    living.remove(master)
-    routine.leader().wait_settled(master, living, 60)
+    running = [server for server in topology.servers if server.is_running]
+    (master,) = [server for server in running if server.variable("read_only") in ("0", "OFF")]
+    running.remove(master)
+    routine.leader().wait_settled(master, running, 60)
     master.kill()
-    wait_until(lambda: any(one.variable("read_only") in ("0", "OFF") for one in living), 40, routine.story)
+    wait_until(
+        lambda: any(server.variable("read_only") in ("0", "OFF") for server in running), 40, routine.story
+    )
 
 
 def prefer(routine, server):
@@ -48,7 +50,7 @@ def test_members_are_replaced_and_credentials_rotated_without_restarts(mysqld):
         routine.rotate_secret()
         routine.rotate_certificates()
         new = routine.replace(dead, is_dead=True)
-        routine.hand_over(new, asked=next(one for one in raft.nodes if not one.leads))
+        routine.hand_over(new, asked=next(node for node in raft.nodes if not node.leads))
         status = raft_command(kept, "status")
         assert status.returncode == 0, status
         assert [line.split()[0] for line in status.stdout.splitlines()[1:]] == sorted(
@@ -94,9 +96,9 @@ def test_masters_are_replaced_during_an_upgrade_and_its_rollback(
     mysqld, stage, make_node, tmp_path, has_raft
 ):
     release = check_out(RELEASES[-1], tmp_path)
-    with ExitStack() as endings:
+    with ExitStack() as cleanup:
         if has_raft:
-            raft = endings.enter_context(RaftNodes.made(mysqld, replicas=4))
+            raft = cleanup.enter_context(RaftNodes.made(mysqld, replicas=4))
             routine, topology = raft.routine, raft.topology
         else:
             backend, topology = stage.server(), stage.topology(TopologySpec(replicas=4))
@@ -121,7 +123,7 @@ def test_masters_are_replaced_during_an_upgrade_and_its_rollback(
         fail_over(routine, topology)
 
 
-def test_a_backup_moves_the_store_out_of_a_watched_cluster(stage, make_node, tmp_path):
+def test_a_backup_moves_the_store_out_of_a_monitored_cluster(stage, make_node, tmp_path):
     topology, elsewhere = stage.topology(TopologySpec(replicas=2)), stage.server()
     master = topology.master
     master.execute("CREATE USER store IDENTIFIED BY 'its password'", "GRANT ALL ON orchestray.* TO store")

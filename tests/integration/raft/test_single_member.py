@@ -1,4 +1,4 @@
-"""A whole node that is the only member of its raft: it acts at once, and remembers through a restart."""
+"""A real node that is the only raft member leads at once, and keeps its state across a restart."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def setup(mysqld: Mysqld) -> Iterator[RaftNodes]:
 
 
 @pytest.mark.long
-def test_the_only_member_acts_alone_and_goes_on_from_its_log(setup: RaftNodes) -> None:
+def test_a_single_member_leads_and_keeps_its_state_after_a_crash(setup: RaftNodes) -> None:
     (node,), topology = setup.nodes, setup.topology
     preferred, other = topology.replicas
     assert node.answers("raft-health") == "healthy"
@@ -36,5 +36,7 @@ def test_the_only_member_acts_alone_and_goes_on_from_its_log(setup: RaftNodes) -
     assert node.instances()[str(preferred.key)]["PromotionRule"] == "prefer"
     topology.master.kill()
     node.wait_settled(preferred, [other])
-    done = wait_until(lambda: [one for one in node.api("audit-recovery") if one["IsSuccessful"]], 20)
+    done = wait_until(
+        lambda: [recovery for recovery in node.api("audit-recovery") if recovery["IsSuccessful"]], 20
+    )
     assert len(done) == 1

@@ -1,4 +1,4 @@
-"""Three whole nodes that agree by raft, each with its own SQLite file."""
+"""Three real nodes that agree by raft, each with its own SQLite file."""
 
 from __future__ import annotations
 
@@ -26,33 +26,33 @@ from tests.support.outside.documented_haproxy import HAProxy
 
 pytestmark = [pytest.mark.alone, pytest.mark.timeout(300)]
 
-TOLD_SECONDS = 10
+PROPAGATION_SECONDS = 10
 RECOVERED_SECONDS = 3.0
-NEXT_ACTS_SECONDS = 1.5
-FOLLOWED_SECONDS = 1.0
-"""HAProxy looks each half a second who leads."""
+ELECTION_SECONDS = 1.5
+PROXY_SWITCH_SECONDS = 1.0
+"""HAProxy checks every half second which node leads."""
 
 
 @pytest.fixture
 def setup(mysqld: Mysqld) -> Iterator[RaftNodes]:
     stage, folder = Stage(mysqld), short_directory()
-    with ExitStack() as endings:
-        endings.callback(shutil.rmtree, folder, ignore_errors=True)
-        endings.callback(stage.clear)
+    with ExitStack() as cleanup:
+        cleanup.callback(shutil.rmtree, folder, ignore_errors=True)
+        cleanup.callback(stage.clear)
         topology = stage.topology(TopologySpec(replicas=2, semi_sync="lossless"))
-        setup = RaftNodes(folder, topology, endings)
+        setup = RaftNodes(folder, topology, cleanup)
         setup.start()
         yield setup
 
 
-def _alike(nodes: list[Node], path: str) -> Any:
-    """The reply, when it is the same from all."""
+def _common_reply(nodes: list[Node], path: str) -> Any:
+    """Wait until all nodes give the same reply, and return it."""
 
     def same() -> list[Any] | None:
         replies = [node.answers(path, 5) for node in nodes]
-        return replies if replies[0] is not None and all(one == replies[0] for one in replies) else None
+        return replies if replies[0] is not None and all(reply == replies[0] for reply in replies) else None
 
-    return wait_until(same, TOLD_SECONDS, lambda: [node.answers(path, 5) for node in nodes])[0]
+    return wait_until(same, PROPAGATION_SECONDS, lambda: [node.answers(path, 5) for node in nodes])[0]
 
 
 def _cluster(node: Node, server: MySQLServer) -> str:
@@ -61,16 +61,17 @@ def _cluster(node: Node, server: MySQLServer) -> str:
 
 
 def _term(node: Node) -> int:
-    """The newest that it said to lead in, 0 if none yet."""
+    """Return the newest term in which the node has logged that it leads, or 0."""
     return max(map(int, re.findall(r"leads with term (\d+)", node.said)), default=0)
 
 
-def _one_acts_and_all_know_it(setup: RaftNodes) -> None:
+def _check_all_nodes_report_the_same_leader(setup: RaftNodes) -> None:
     leader = setup.leader()
     address, followers = setup.member(leader), setup.others(leader)
     for node in setup.nodes:
         status = wait_until(
-            lambda node=node: (s := node.api("raft-status"))["LeaderURI"] == leader.url and s, TOLD_SECONDS
+            lambda node=node: (s := node.api("raft-status"))["LeaderURI"] == leader.url and s,
+            PROPAGATION_SECONDS,
         )
         assert status == {
             "RaftBind": setup.member(node),
@@ -86,7 +87,7 @@ def _one_acts_and_all_know_it(setup: RaftNodes) -> None:
         assert node.api("raft-health") == "healthy"
         health = node.api("health")
         assert health["ActiveNode"]["Hostname"] == address
-        wait_until(lambda node=node: len(node.api("health")["AvailableNodes"]) == 3, TOLD_SECONDS)
+        wait_until(lambda node=node: len(node.api("health")["AvailableNodes"]) == 3, PROPAGATION_SECONDS)
         assert len(node.actors("probe")) == 3, "every node watches for itself"
     for node in followers:
         assert node.get("leader-check") == (404, "Not leader")
@@ -94,8 +95,8 @@ def _one_acts_and_all_know_it(setup: RaftNodes) -> None:
     assert SECRET not in setup.story()
 
 
-def _what_is_decided_on_one_is_decided_on_all(setup: RaftNodes) -> None:
-    """Whichever is asked: a follower passes it on, and answers as the leader does."""
+def _check_changes_reach_all_nodes(setup: RaftNodes) -> None:
+    """Check also that a follower forwards a change, and replies as the leader does."""
     leader, preferred = setup.leader(), setup.topology.replicas[1]
     first, second = setup.others(leader)
     path = f"register-candidate/127.0.0.1/{preferred.port}/prefer"
@@ -110,16 +111,17 @@ def _what_is_decided_on_one_is_decided_on_all(setup: RaftNodes) -> None:
     assert first.get(refused)[0] == 500
     for node in setup.nodes:
         wait_until(
-            lambda node=node: node.instances()[str(preferred.key)]["PromotionRule"] == "prefer", TOLD_SECONDS
+            lambda node=node: node.instances()[str(preferred.key)]["PromotionRule"] == "prefer",
+            PROPAGATION_SECONDS,
         )
-        wait_until(lambda node=node: node.api("check-global-recoveries") == "disabled", TOLD_SECONDS)
+        wait_until(lambda node=node: node.api("check-global-recoveries") == "disabled", PROPAGATION_SECONDS)
     leader.api("enable-global-recoveries")
     for node in setup.nodes:
-        wait_until(lambda node=node: node.api("check-global-recoveries") == "enabled", TOLD_SECONDS)
+        wait_until(lambda node=node: node.api("check-global-recoveries") == "enabled", PROPAGATION_SECONDS)
 
 
-def _a_master_and_the_acting_node_killed_together(setup: RaftNodes) -> None:
-    """The next node acts within 1.5 s, and has the master recovered within 3 s."""
+def _check_killing_the_leader_and_the_master_together(setup: RaftNodes) -> None:
+    """Check that another node leads within 1.5 s, and recovers the master within 3 s."""
     topology, leader = setup.topology, setup.leader()
     preferred = topology.replicas[1]
     left, term = setup.others(leader), _term(leader)
@@ -127,50 +129,57 @@ def _a_master_and_the_acting_node_killed_together(setup: RaftNodes) -> None:
     began = time.monotonic()
     setup.kill(leader)
     topology.master.kill()
-    acting = wait_until(lambda: next((node for node in left if node.leads), None), 20, setup.story)
-    acts_after = time.monotonic() - began
+    new_leader = wait_until(lambda: next((node for node in left if node.leads), None), 20, setup.story)
+    election_seconds = time.monotonic() - began
     promise.kept(lambda: preferred.variable("read_only") == "0", setup.story)
-    print(f"next acts after {acts_after:.2f} s, recovered after {promise.elapsed:.2f} s")
-    check_speed(acts_after, NEXT_ACTS_SECONDS * 1.2)  # of one round; the median is a long test
-    wait_until(lambda: _term(acting) > term, 10, setup.story)
-    acting.wait_said(rf"promoted {preferred.key} in place of {topology.master.key} ", 30)
-    acting.wait_settled(preferred, [topology.replicas[0]])
-    (recovery,) = _alike(left, "audit-recovery")
+    print(f"next acts after {election_seconds:.2f} s, recovered after {promise.elapsed:.2f} s")
+    check_speed(election_seconds, ELECTION_SECONDS * 1.2)  # one sample; a long test checks the median
+    wait_until(lambda: _term(new_leader) > term, 10, setup.story)
+    new_leader.wait_said(rf"promoted {preferred.key} in place of {topology.master.key} ", 30)
+    new_leader.wait_settled(preferred, [topology.replicas[0]])
+    (recovery,) = _common_reply(left, "audit-recovery")
     assert recovery["IsSuccessful"]
     assert key_of(recovery["SuccessorKey"]) == str(preferred.key)
-    assert len(_alike(left, f"audit-recovery-steps/{recovery['UID']}")) > 5
-    wait_until(lambda: _alike(left, "audit-failure-detection"), TOLD_SECONDS)  # what is urgent comes first
+    assert len(_common_reply(left, f"audit-recovery-steps/{recovery['UID']}")) > 5
+    wait_until(
+        lambda: _common_reply(left, "audit-failure-detection"), PROPAGATION_SECONDS
+    )  # replicated after the recovery
     for node in left:
-        wait_until(lambda node=node: node.instances()[str(topology.master.key)]["IsDowntimed"], TOLD_SECONDS)
+        wait_until(
+            lambda node=node: node.instances()[str(topology.master.key)]["IsDowntimed"], PROPAGATION_SECONDS
+        )
         assert node.instances()[str(preferred.key)]["PromotionRule"] == "prefer"
         wait_until(
-            lambda node=node: _cluster(node, preferred) == str(preferred.key), TOLD_SECONDS, setup.story
+            lambda node=node: _cluster(node, preferred) == str(preferred.key),
+            PROPAGATION_SECONDS,
+            setup.story,
         )
 
 
-def _the_killed_node_catches_up(setup: RaftNodes) -> None:
+def _check_the_killed_node_catches_up(setup: RaftNodes) -> None:
     (killed,) = [node for node in setup.nodes if node not in setup.living]
     killed.start()
-    _same_everywhere(setup)
+    _assert_same_state_on_all_nodes(setup)
     assert not killed.leads or setup.acting is killed
 
 
-def _a_node_that_lost_all_its_data_gets_it_from_the_others(setup: RaftNodes) -> None:
+def _check_a_node_without_data_catches_up(setup: RaftNodes) -> None:
     lost = setup.others(setup.leader())[0]
     assert lost.stop() == 0
     setup.forget_state(lost)
     lost.start()
-    _same_everywhere(setup)
+    _assert_same_state_on_all_nodes(setup)
 
 
-def _same_everywhere(setup: RaftNodes) -> None:
-    (recovery,) = _alike(setup.nodes, "audit-recovery")
-    assert _alike(setup.nodes, f"audit-recovery-steps/{recovery['UID']}")
+def _assert_same_state_on_all_nodes(setup: RaftNodes) -> None:
+    (recovery,) = _common_reply(setup.nodes, "audit-recovery")
+    assert _common_reply(setup.nodes, f"audit-recovery-steps/{recovery['UID']}")
     preferred = setup.topology.replicas[1]
     for node in setup.nodes:
         wait_until(
             lambda node=node: (
-                (one := node.instances().get(str(preferred.key))) and one["PromotionRule"] == "prefer"
+                (instance := node.instances().get(str(preferred.key)))
+                and instance["PromotionRule"] == "prefer"
             ),
             20,
             setup.story,
@@ -179,14 +188,14 @@ def _same_everywhere(setup: RaftNodes) -> None:
         wait_until(lambda node=node: node.get("health")[0] == 200, 20, lambda node=node: node.get("health"))
 
 
-def _a_leader_process_started_again_never_goes_on_in_its_term(setup: RaftNodes) -> None:
+def _check_a_restarted_leader_actor_needs_a_new_term(setup: RaftNodes) -> None:
     leader = setup.leader()
     term = max(map(_term, setup.nodes))
     leader.actor("leader").signal(signal.SIGKILL)
     wait_until(lambda: (now := setup.acting) and _term(now) > term, 20, setup.story)
 
 
-def _yielding_and_reelection(setup: RaftNodes) -> None:
+def _check_yield_and_reelect(setup: RaftNodes) -> None:
     leader = setup.leader()
     successor = setup.others(leader)[0]
     wait_until(lambda: len(leader.api("health")["AvailableNodes"]) == 3, 30, setup.story)
@@ -200,7 +209,7 @@ def _yielding_and_reelection(setup: RaftNodes) -> None:
     assert setup.leader().api("raft-snapshot") == "snapshot created"
 
 
-def _a_minority_serves_reads_and_does_not_act(setup: RaftNodes) -> None:
+def _check_a_minority_serves_reads_but_does_not_lead(setup: RaftNodes) -> None:
     last, *killed = sorted(setup.nodes, key=lambda node: not node.leads)
     for node in killed:
         setup.kill(node)
@@ -210,7 +219,9 @@ def _a_minority_serves_reads_and_does_not_act(setup: RaftNodes) -> None:
     assert last.api("raft-state") == "Candidate"
     assert "is not reached" in last.get("raft-health")[1]["Message"]
     assert len(last.api("all-instances")) == 3
-    status, reply = wait_until(lambda: (said := last.get("health"))[0] == 500 and said, 15, setup.story)
+    status, reply = wait_until(
+        lambda: (response := last.get("health"))[0] == 500 and response, 15, setup.story
+    )
     assert "no acting node" in reply["Message"]
     shown = orchestray("-U", f"{last.url}/api", "-c", "clusters")
     assert (shown.returncode, shown.stdout.split()) == (0, last.api("clusters")), shown
@@ -223,8 +234,8 @@ def _a_minority_serves_reads_and_does_not_act(setup: RaftNodes) -> None:
         node.wait_said("serving http", 90)
 
 
-def _who_leads_with_a_store_that_fails_hands_over(setup: RaftNodes) -> None:
-    """Another process holds its file: it says so, does not act, and leaves nothing out."""
+def _check_a_leader_with_a_locked_store_hands_over(setup: RaftNodes) -> None:
+    """Lock the leader's SQLite file. The node must report that, step down, and catch up afterwards."""
     leader, replica = setup.leader(), setup.topology.replicas[0]
     others = setup.others(leader)
     with closing(sqlite3.connect(leader.database, isolation_level=None)) as holder:
@@ -233,8 +244,8 @@ def _who_leads_with_a_store_that_fails_hands_over(setup: RaftNodes) -> None:
         status, reply = leader.get("health")
         assert status == 500
         assert "locked by another process" in reply["Message"]
-        acting = next(node for node in others if node.leads)
-        acting.api(f"register-candidate/127.0.0.1/{replica.port}/prefer_not")
+        new_leader = next(node for node in others if node.leads)
+        new_leader.api(f"register-candidate/127.0.0.1/{replica.port}/prefer_not")
     for node in setup.nodes:
         wait_until(
             lambda node=node: node.instances()[str(replica.key)]["PromotionRule"] == "prefer_not",
@@ -244,7 +255,7 @@ def _who_leads_with_a_store_that_fails_hands_over(setup: RaftNodes) -> None:
         wait_until(lambda node=node: node.get("health")[0] == 200, 20, lambda node=node: node.get("health"))
 
 
-def _a_corrupt_log_is_told_and_takes_no_part(setup: RaftNodes) -> None:
+def _check_a_node_with_a_corrupt_log_reports_it_and_stays_out(setup: RaftNodes) -> None:
     node = setup.others(setup.leader())[0]
     assert node.stop() == 0
     file = node.folder / "raft" / "orchestray-raft.db"
@@ -262,17 +273,17 @@ def _a_corrupt_log_is_told_and_takes_no_part(setup: RaftNodes) -> None:
         assert "move the file" in reply["Message"]
     assert len(node.api("all-instances")) == 3
     for part in file.parent.glob("orchestray-raft.db*"):
-        part.unlink()  # the mend, upon which it goes on by itself
+        part.unlink()  # the suggested fix; the node then continues without a restart
     wait_until(lambda: node.answers("raft-health") == "healthy", 20, setup.story)
     wait_until(lambda: node.get("health")[0] == 200, 20, lambda: node.get("health"))
     assert node.stop() == 0
     node.start()
-    _same_everywhere(setup)
+    _assert_same_state_on_all_nodes(setup)
 
 
 @pytest.mark.long
-def test_a_proxy_follows_the_node_that_acts(setup: RaftNodes) -> None:
-    """HAProxy as the documentation configures it: changes go through it before and after a leader's death."""
+def test_haproxy_follows_the_leader(setup: RaftNodes) -> None:
+    """With the documented configuration, changes go through HAProxy before and after the leader's death."""
     leader = setup.leader(60)
     left = setup.others(leader)
     for node in left:
@@ -291,20 +302,22 @@ def test_a_proxy_follows_the_node_that_acts(setup: RaftNodes) -> None:
                 return str(reply["Details"]["Token"]) if status == 200 else None
             return None
 
-        def through(path: str) -> int:
+        def status_via_proxy(path: str) -> int:
             with suppress(OSError):
                 return ask(f"{url}/{path}", 5)[0]
             return 0
 
         first = leader.api("health")["Token"]
         wait_until(lambda: token() == first, 10, lambda: proxy.said)
-        assert through("disable-global-recoveries") == 200
+        assert status_via_proxy("disable-global-recoveries") == 200
         setup.kill(leader)
-        promise = Promise(NEXT_ACTS_SECONDS + FOLLOWED_SECONDS)
-        promise.kept(lambda: through("enable-global-recoveries") == 200, lambda: proxy.said + setup.story())
+        promise = Promise(ELECTION_SECONDS + PROXY_SWITCH_SECONDS)
+        promise.kept(
+            lambda: status_via_proxy("enable-global-recoveries") == 200, lambda: proxy.said + setup.story()
+        )
         print(f"a change through the proxy {promise.elapsed:.2f} s after the leader's death")
-        acting = setup.leader()
-        assert token() == acting.api("health")["Token"] != first
+        new_leader = setup.leader()
+        assert token() == new_leader.api("health")["Token"] != first
     finally:
         proxy.stop()
     leader.start()
@@ -312,8 +325,8 @@ def test_a_proxy_follows_the_node_that_acts(setup: RaftNodes) -> None:
 
 
 @pytest.mark.long
-def test_ten_times_the_acting_node_is_killed(setup: RaftNodes) -> None:
-    """Median of at most 1.5 s from SIGKILL of its processes to the next that acts."""
+def test_a_killed_leader_is_replaced_quickly_ten_times_in_a_row(setup: RaftNodes) -> None:
+    """The median time from SIGKILL of the leader's processes to a new leader is at most 1.5 s."""
     took = []
     for _ in range(10):
         leader = setup.leader(60)
@@ -327,24 +340,24 @@ def test_ten_times_the_acting_node_is_killed(setup: RaftNodes) -> None:
         leader.start()
         wait_until(lambda node=leader: node.answers("raft-state") == "Follower", 30, setup.story)
     print(f"next acts after {', '.join(f'{seconds:.2f}' for seconds in took)} s")
-    check_speed(statistics.median(took), NEXT_ACTS_SECONDS, lambda: took)
+    check_speed(statistics.median(took), ELECTION_SECONDS, lambda: took)
 
 
 def test_three_nodes_agree_and_survive_the_loss_of_the_leader_with_a_master(setup: RaftNodes) -> None:
-    _one_acts_and_all_know_it(setup)
-    _what_is_decided_on_one_is_decided_on_all(setup)
-    _a_master_and_the_acting_node_killed_together(setup)
+    _check_all_nodes_report_the_same_leader(setup)
+    _check_changes_reach_all_nodes(setup)
+    _check_killing_the_leader_and_the_master_together(setup)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
 def test_members_recover_from_lost_processes_data_and_majorities(setup: RaftNodes) -> None:
-    _what_is_decided_on_one_is_decided_on_all(setup)
-    _a_master_and_the_acting_node_killed_together(setup)
-    _the_killed_node_catches_up(setup)
-    _a_node_that_lost_all_its_data_gets_it_from_the_others(setup)
-    _a_leader_process_started_again_never_goes_on_in_its_term(setup)
-    _yielding_and_reelection(setup)
-    _a_minority_serves_reads_and_does_not_act(setup)
-    _who_leads_with_a_store_that_fails_hands_over(setup)
-    _a_corrupt_log_is_told_and_takes_no_part(setup)
+    _check_changes_reach_all_nodes(setup)
+    _check_killing_the_leader_and_the_master_together(setup)
+    _check_the_killed_node_catches_up(setup)
+    _check_a_node_without_data_catches_up(setup)
+    _check_a_restarted_leader_actor_needs_a_new_term(setup)
+    _check_yield_and_reelect(setup)
+    _check_a_minority_serves_reads_but_does_not_lead(setup)
+    _check_a_leader_with_a_locked_store_hands_over(setup)
+    _check_a_node_with_a_corrupt_log_reports_it_and_stays_out(setup)
