@@ -1,4 +1,4 @@
-"""The sandbox itself: what the other tests stand on."""
+"""The sandbox itself, on which the other tests depend."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def test_a_topology_replicates_with_gtid(make_topology: MakeTopology) -> None:
         assert replica.query("SELECT a FROM app.t") == [{"a": 7}]
         assert replica.variable("super_read_only") == "1"
     assert topology.master.variable("read_only") == "0"
-    sources = {server.key: _source(server) for server in topology.servers}
+    sources = {server.key: _source_port(server) for server in topology.servers}
     master, last = topology.master, topology.replicas[-1]
     assert sources == {
         master.key: None,
@@ -54,7 +54,7 @@ def test_a_topology_replicates_with_gtid(make_topology: MakeTopology) -> None:
 
 
 @pytest.mark.long
-def test_a_killed_server_comes_back_as_it_was_configured(make_topology: MakeTopology) -> None:
+def test_a_killed_server_restarts_with_its_configuration(make_topology: MakeTopology) -> None:
     topology = make_topology(replicas=1)
     replica, account = topology.replicas[0], topology.accounts.application
     pid, port = replica.pid, replica.port
@@ -74,7 +74,7 @@ def test_a_killed_server_comes_back_as_it_was_configured(make_topology: MakeTopo
 
 
 @pytest.mark.long
-def test_a_paused_server_keeps_its_connections_and_says_nothing(stage: Stage) -> None:
+def test_a_paused_server_does_not_reply_and_can_be_resumed_or_stopped(stage: Stage) -> None:
     server = stage.server()
     with server.root(timeout_seconds=0.3) as connection, connection.cursor() as cursor:
         server.pause()
@@ -89,7 +89,7 @@ def test_a_paused_server_keeps_its_connections_and_says_nothing(stage: Stage) ->
 
 
 @pytest.mark.long
-def test_replica_net_timeout_is_what_was_asked_for(make_topology: MakeTopology) -> None:
+def test_replica_net_timeout_is_set_on_all_servers(make_topology: MakeTopology) -> None:
     topology = make_topology(replicas=1, replica_net_timeout=2)
     assert [server.variable("replica_net_timeout") for server in topology.servers] == ["2", "2"]
 
@@ -103,8 +103,7 @@ def test_impossible_topologies_are_refused(replicas: int, below_last: int) -> No
 # ---- lossless semi-sync
 
 
-def test_lossless_semi_sync_is_really_on(make_topology: MakeTopology) -> None:
-    """A commit waits as long as no replica receives, and ends when one does."""
+def test_lossless_semi_sync_blocks_a_commit_until_a_replica_acknowledges(make_topology: MakeTopology) -> None:
     topology = make_topology(replicas=2)
     master = topology.master
     assert master.variable("rpl_semi_sync_source_wait_point") == "AFTER_SYNC"
@@ -141,13 +140,13 @@ def test_lossless_semi_sync_is_really_on(make_topology: MakeTopology) -> None:
 
 @pytest.mark.long
 def test_the_semi_sync_timeout_is_at_its_maximum(stage: Stage) -> None:
-    """The server takes the longest that fits its variable, cuts what is longer, and waits all the same."""
+    """The server rejects any larger value, and a commit still waits with this one."""
     topology = stage.topology(TopologySpec(replicas=1, semi_sync="lossless"))
     longest = topology.master.variable("rpl_semi_sync_source_timeout")
     with pytest.raises(pymysql.MySQLError):
         topology.master.execute(f"SET GLOBAL rpl_semi_sync_source_timeout = {int(longest) + 1}")
     topology.replicas[0].kill()
-    with pytest.raises(pymysql.OperationalError) as caught:  # not falling back at once, as an overflow would
+    with pytest.raises(pymysql.OperationalError) as caught:  # an overflow would fall back to async at once
         topology.master.execute("CREATE TABLE app.t (a INT)", timeout_seconds=1)
     assert caught.value.args[0] == _LOST_CONNECTION
     assert topology.master.status("Rpl_semi_sync_source_status") == "ON"
@@ -156,7 +155,7 @@ def test_the_semi_sync_timeout_is_at_its_maximum(stage: Stage) -> None:
 # ---- one server
 
 
-def test_a_port_that_is_taken_meanwhile_is_given_up(mysqld: Mysqld) -> None:
+def test_a_server_picks_another_port_if_its_port_is_taken(mysqld: Mysqld) -> None:
     server = StandaloneServer(mysqld, short_directory() / "s")
     with socket.socket() as other:
         other.bind((server.host, 0))
@@ -184,7 +183,7 @@ def test_a_folder_too_long_for_a_socket_is_refused(mysqld: Mysqld, tmp_path: Pat
 
 
 @pytest.mark.long
-def test_the_general_log_tells_who_said_what(stage: Stage) -> None:
+def test_the_general_log_records_the_connection_and_text_of_a_query(stage: Stage) -> None:
     server = stage.server()
     start_general_log(server)
     with connect(server, server.account) as session, session.cursor() as cursor:
@@ -204,8 +203,7 @@ def _await_executed(server: MySQLServer, gtids: str) -> None:
     )
 
 
-def _source(server: MySQLServer) -> int | None:
-    """The port from which it replicates."""
+def _source_port(server: MySQLServer) -> int | None:
     rows = server.query("SHOW REPLICA STATUS")
     return rows[0]["Source_Port"] if rows else None
 

@@ -1,4 +1,4 @@
-"""``orchestray sandbox``, and the processes it starts: none is left, none of others is touched."""
+"""``orchestray sandbox`` leaves none of its processes behind, and touches no other process."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.support.mysql.servers import short_directory, wait_until
 
 
 def test_servers_die_with_the_process_that_started_them(mysqld: Mysqld) -> None:
-    """Killed, not ended: no handler of it runs. Started from a thread that has ended since."""
+    """The parent gets SIGKILL, so no handler runs. The thread that started the server has already exited."""
     folder = short_directory()
     code = f"""
 import threading, sys
@@ -50,7 +50,7 @@ sys.stdin.read()
     shutil.rmtree(folder)
 
 
-def test_a_process_is_more_than_its_pid(tmp_path: Path) -> None:
+def test_a_process_with_a_reused_pid_is_not_signalled(tmp_path: Path) -> None:
     child = spawn(["/bin/sleep", "60"], log=tmp_path / "log", directory=tmp_path, die_with_parent=True)
     try:
         process = Process.of(child.pid)
@@ -69,7 +69,7 @@ def test_a_process_is_more_than_its_pid(tmp_path: Path) -> None:
 
 
 class Command:
-    """``orchestray sandbox`` with a state folder of its own."""
+    """Runs ``orchestray sandbox`` with its own state folder."""
 
     def __init__(self, state: Path) -> None:
         self.directory = state / "orchestray" / "sandbox"
@@ -98,58 +98,60 @@ def sandbox(mysqld: Mysqld, tmp_path: Path) -> Iterator[Command]:
 
 
 @pytest.mark.long
-def test_up_status_down(sandbox: Command) -> None:
-    code, said, complaint = sandbox("up", "--replicas", "2")
-    assert (code, complaint) == (0, "")
+def test_up_status_restart_and_down_manage_a_mysql_sandbox(sandbox: Command) -> None:
+    code, stdout, stderr = sandbox("up", "--replicas", "2")
+    assert (code, stderr) == (0, "")
     state = json.loads((sandbox.directory / "sandbox.json").read_text())
     folder = Path(state["folder"])
     processes = _processes(folder)
     assert len(processes) == 3
     assert all(process.is_alive for process in processes)
-    assert "3 of 3 servers running, lossless" in said
+    assert "3 of 3 servers running, lossless" in stdout
     passwords = [account["password"] for account in state["accounts"].values()]
     assert len(set(passwords)) == 3
-    assert not [password for password in passwords if password in said]
+    assert not [password for password in passwords if password in stdout]
     for file in sandbox.directory.glob("*.*"):
         assert stat.S_IMODE(file.stat().st_mode) == 0o600, file
 
     # the commands that it prints work
     master = state["servers"][0]
-    (kill,) = [line for line in said.splitlines() if line.startswith("kill the master:")]
+    (kill,) = [line for line in stdout.splitlines() if line.startswith("kill the master:")]
     subprocess.run(kill.partition(":")[2].split(), check=True)
     wait_until(lambda: sum(process.is_alive for process in processes) == 2)
-    code, said, _ = sandbox("status")
+    code, stdout, _ = sandbox("status")
     assert code == 0
-    assert "2 of 3 servers running" in said
-    (line,) = [line for line in said.splitlines() if f"127.0.0.1:{master['port']} " in line]
+    assert "2 of 3 servers running" in stdout
+    (line,) = [line for line in stdout.splitlines() if f"127.0.0.1:{master['port']} " in line]
     assert line.endswith("not running")
-    assert said.count(f"replica of 127.0.0.1:{master['port']}, not replicating") == 2
+    assert stdout.count(f"replica of 127.0.0.1:{master['port']}, not replicating") == 2
 
-    code, said, _ = sandbox("restart")
+    code, stdout, _ = sandbox("restart")
     assert code == 0
-    assert said.startswith(f"restarted: 127.0.0.1:{master['port']}\nsandbox (mysql): 3 of 3 servers running")
+    assert stdout.startswith(
+        f"restarted: 127.0.0.1:{master['port']}\nsandbox (mysql): 3 of 3 servers running"
+    )
     processes = _processes(folder)
 
-    code, said, _ = sandbox("down")
-    assert (code, said) == (0, "sandbox: 3 servers stopped, data removed\n")
+    code, stdout, _ = sandbox("down")
+    assert (code, stdout) == (0, "sandbox: 3 servers stopped, data removed\n")
     assert not any(process.is_alive for process in processes)
     assert not folder.exists()
     assert not list(sandbox.directory.glob("*.*"))
-    code, _, complaint = sandbox("down")
+    code, _, stderr = sandbox("down")
     assert code == 1
-    assert "no sandbox is up" in complaint
+    assert "no sandbox is up" in stderr
 
 
 @pytest.mark.long
-def test_up_and_status_of_mariadb(sandbox: Command, mariadbd: Mysqld) -> None:
+def test_up_starts_a_mariadb_sandbox_and_prints_each_servers_role(sandbox: Command, mariadbd: Mysqld) -> None:
     assert "--image: only valid for a docker" in sandbox("up", "mariadb", "--image", "x")[2]
     options = ("--replicas", "1", "--intermediate", "--no-semi-sync")
-    code, said, complaint = sandbox("up", "mariadb", *options)
-    assert (code, complaint) == (0, "")
-    assert "sandbox (mariadb): 3 of 3 servers running, asynchronous" in said
+    code, stdout, stderr = sandbox("up", "mariadb", *options)
+    assert (code, stderr) == (0, "")
+    assert "sandbox (mariadb): 3 of 3 servers running, asynchronous" in stdout
     state = json.loads((sandbox.directory / "sandbox.json").read_text())
     master, middle, leaf = (f"127.0.0.1:{server['port']}" for server in state["servers"])
-    roles = {words[0]: line for line in said.splitlines() if (words := line.split())}
+    roles = {words[0]: line for line in stdout.splitlines() if (words := line.split())}
     assert roles[master].endswith(" master")
     assert roles[middle].endswith(f" replica of {master}")
     assert roles[leaf].endswith(f" replica of {middle}")
@@ -161,9 +163,9 @@ def test_up_and_status_of_mariadb(sandbox: Command, mariadbd: Mysqld) -> None:
 @pytest.mark.long
 def test_a_second_sandbox_is_refused_and_the_first_left_alone(sandbox: Command) -> None:
     assert sandbox("up", "--replicas", "1")[0] == 0
-    code, _, complaint = sandbox("up")
+    code, _, stderr = sandbox("up")
     assert code == 1
-    assert "already up" in complaint
+    assert "already up" in stderr
     assert "2 of 2 servers running" in sandbox("status")[1]
 
 
@@ -177,7 +179,7 @@ def test_down_finds_the_servers_of_a_start_that_was_killed(sandbox: Command) -> 
         finally:
             starting.kill()
     processes = _processes(folder)
-    next(folder.glob("*/process")).unlink()  # killed before it had noted that one
+    next(folder.glob("*/process")).unlink()  # as if killed before it recorded this server's PID
     assert sandbox("status")[0] == 1
     assert sandbox("down")[0] == 0
     assert not any(process.is_alive for process in processes)
@@ -197,9 +199,9 @@ def _folder_of(sandbox: Command) -> Path | None:
 # ---- serve --sandbox
 
 
-def test_the_sandbox_of_serve(mysqld: Mysqld, tmp_path: Path) -> None:
+def test_the_sandbox_of_serve_provides_settings_and_cleans_up(mysqld: Mysqld, tmp_path: Path) -> None:
     leftover = tmp_path / "servers" / "master"
-    leftover.mkdir(parents=True)  # of one that was killed
+    leftover.mkdir(parents=True)  # left by a sandbox that was killed
     sandbox = start_for_serve(tmp_path, TopologySpec(replicas=1, semi_sync="lossless"))
     try:
         topology = sandbox.topology

@@ -1,4 +1,4 @@
-"""The sandbox in containers. Skipped where no engine runs and none can be started."""
+"""The sandbox in containers. Skipped if no Docker engine is running and none can be started."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.support.hosts.docker_engine import engine, import_mysql_image
 from tests.support.mysql.servers import short_directory, wait_until
 
 _IMAGE = "orchestray-test-mysql:1"
-_STARTED_HERE = """
+_START_SCRIPT = """
 import sys
 from pathlib import Path
 from services.sandbox.containers import find_in_image
@@ -37,7 +37,7 @@ sys.stdin.read()
 
 @pytest.fixture(scope="module")
 def image(mysqld: Mysqld) -> Iterator[str]:
-    """An image with MySQL; DOCKER_HOST is the address of its engine."""
+    """Yield the name of a MySQL image. DOCKER_HOST is set to the address of its engine."""
     if not (mysqld.path.resolve().parent / "root").exists():
         pytest.skip("the image is made of the MySQL that scripts/install-mysql unpacks")
     folder = short_directory()
@@ -51,13 +51,13 @@ def image(mysqld: Mysqld) -> Iterator[str]:
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def _containers() -> int:
+def _container_count() -> int:
     with contextlib.closing(connect_docker(20)) as client:
         return len(client.api.containers(all=True, filters={"label": "orchestray.sandbox"}))
 
 
 @pytest.mark.long
-def test_a_topology_of_containers_is_one_like_any_other(image: str) -> None:
+def test_servers_in_containers_replicate_and_can_be_killed_and_paused(image: str) -> None:
     topology = MySQLTopology(
         find_in_image(image),
         short_directory(),
@@ -66,7 +66,7 @@ def test_a_topology_of_containers_is_one_like_any_other(image: str) -> None:
     )
     try:
         topology.start()
-        assert _containers() == 3
+        assert _container_count() == 3
         topology.master.execute("CREATE TABLE app.t (a INT PRIMARY KEY)")
         leaf = topology.below[0]
         wait_until(
@@ -74,7 +74,7 @@ def test_a_topology_of_containers_is_one_like_any_other(image: str) -> None:
             20,
             describe=leaf.log_tail,
         )
-        os.kill(leaf.pid, signal.SIGKILL)  # as the command that the sandbox prints
+        os.kill(leaf.pid, signal.SIGKILL)  # as the command that the sandbox prints does
         wait_until(lambda: not leaf.is_running)
         leaf.start()
         assert leaf.query("SHOW TABLES FROM app") != []
@@ -84,13 +84,13 @@ def test_a_topology_of_containers_is_one_like_any_other(image: str) -> None:
     finally:
         topology.stop()
     assert not any(server.is_running for server in topology.servers)
-    wait_until(lambda: _containers() == 0, 20)
+    wait_until(lambda: _container_count() == 0, 20)
 
 
 @pytest.mark.long
 def test_containers_end_with_the_process_that_started_them(image: str) -> None:
     folder = short_directory() / "t"
-    command = [sys.executable, "-c", _STARTED_HERE, str(folder), image]
+    command = [sys.executable, "-c", _START_SCRIPT, str(folder), image]
     pipe = subprocess.PIPE
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as starter:
         try:
@@ -102,13 +102,13 @@ def test_containers_end_with_the_process_that_started_them(image: str) -> None:
             starter.kill()
     try:
         assert all(process.wait_for_exit(20) for process in processes)
-        wait_until(lambda: _containers() == 0, 20)
+        wait_until(lambda: _container_count() == 0, 20)
     finally:
         shutil.rmtree(folder.parent, ignore_errors=True)
 
 
 @pytest.mark.long
-def test_up_and_down(image: str, tmp_path: Path) -> None:
+def test_down_removes_all_containers_even_without_a_process_file(image: str, tmp_path: Path) -> None:
     environment = {**os.environ, "XDG_STATE_HOME": str(tmp_path)}
 
     def sandbox(*arguments: str) -> str:
@@ -123,13 +123,11 @@ def test_up_and_down(image: str, tmp_path: Path) -> None:
             "up", "docker", "--image", image, "--replicas", "1"
         )
         state = json.loads((tmp_path / "orchestray" / "sandbox" / "sandbox.json").read_text())
-        (
-            Path(state["folder"]) / "replica1" / "process"
-        ).unlink()  # as if it had been cut off while it started
+        (Path(state["folder"]) / "replica1" / "process").unlink()  # as if `up` had been interrupted
     finally:
-        said = sandbox("down")
-    assert "1 server stopped" in said
-    wait_until(lambda: _containers() == 0, 20)
+        output = sandbox("down")
+    assert "1 server stopped" in output
+    wait_until(lambda: _container_count() == 0, 20)
     assert not Path(state["folder"]).exists()
 
 
@@ -140,7 +138,7 @@ def test_a_server_that_cannot_start_says_why(image: str) -> None:
     topology = MySQLTopology(find_in_image(image), folder, spec, die_with_parent=True)
     with pytest.raises(ServerFailedError, match="unknown variable 'no-such-option"):
         topology.start()
-    assert _containers() == 0
+    assert _container_count() == 0
     assert not folder.exists()
 
 
@@ -157,13 +155,13 @@ def test_an_image_without_a_usable_server_is_refused(image: str) -> None:
         find_in_image("inventory.invalid/orchestray:1")
 
 
-def test_without_an_engine_it_says_so(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_an_unreachable_docker_engine_is_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/none")
     with pytest.raises(BinaryNotFoundError, match=r"no Docker engine is reachable .* DOCKER_HOST"):
         find_in_image("mysql:8.4")
 
 
-def test_without_the_package_it_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_docker_package_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "docker", None)
     with pytest.raises(BinaryNotFoundError, match=r"pip install 'orchestray\[docker\]'"):
         find_in_image("mysql:8.4")

@@ -1,4 +1,4 @@
-"""What orchestray's account must be allowed to do, shown on a real server: all of it, and no more."""
+"""The privileges of orchestray's account are necessary and sufficient, as shown on real servers."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.mysql.servers import Stage, connect
 
-# errors of a server when a privilege is missing
+# the errors that a server returns when a privilege is missing
 _ACCESS_DENIED = 1227
 _NOT_OWNER_OF_THREAD = 1095
 _TOO_MANY_CONNECTIONS = 1040
@@ -41,7 +41,7 @@ def _as_orchestray(*statements: str) -> Work:
     return run
 
 
-def _sees_sessions_of_others(topology: MySQLTopology, server: MySQLServer) -> None:
+def _list_other_users_connections(topology: MySQLTopology, server: MySQLServer) -> None:
     with (
         connect(server, topology.accounts.application) as other,
         connect(server, topology.accounts.orchestray) as session,
@@ -52,7 +52,7 @@ def _sees_sessions_of_others(topology: MySQLTopology, server: MySQLServer) -> No
             raise pymysql.OperationalError(_ACCESS_DENIED, "the list lacks other users' sessions")
 
 
-def _ends_a_session_of_another(topology: MySQLTopology, server: MySQLServer) -> None:
+def _kill_another_users_connection(topology: MySQLTopology, server: MySQLServer) -> None:
     with (
         connect(server, topology.accounts.application) as other,
         connect(server, topology.accounts.orchestray) as session,
@@ -61,37 +61,37 @@ def _ends_a_session_of_another(topology: MySQLTopology, server: MySQLServer) -> 
         cursor.execute(f"KILL {other.thread_id()}")
 
 
-def _ends_a_session_that_has_system_user(topology: MySQLTopology, server: MySQLServer) -> None:
+def _kill_a_system_user_connection(topology: MySQLTopology, server: MySQLServer) -> None:
     account = topology.accounts.application
     _as_root(server, f"GRANT SYSTEM_USER ON *.* TO '{account.user}'@'%'")
     try:
-        _ends_a_session_of_another(topology, server)
+        _kill_another_users_connection(topology, server)
     finally:
         _as_root(server, f"REVOKE SYSTEM_USER ON *.* FROM '{account.user}'@'%'")
 
 
-def _logs_in_to_a_full_server(topology: MySQLTopology, server: MySQLServer) -> None:
+def _log_in_to_a_full_server(topology: MySQLTopology, server: MySQLServer) -> None:
     with server.root() as keeper, keeper.cursor() as cursor, ExitStack() as filling:
         cursor.execute("SET @before = @@global.max_connections")
-        cursor.execute("SET GLOBAL max_connections = 10")  # MariaDB's least
+        cursor.execute("SET GLOBAL max_connections = 10")  # MariaDB's minimum
         try:
-            while (session := _one_more(server, topology.accounts.application)) is not None:
+            while (session := _try_connect(server, topology.accounts.application)) is not None:
                 filling.enter_context(session)
-            _admitted(server, topology.accounts.orchestray).close()
+            _connect_with_retries(server, topology.accounts.orchestray).close()
         finally:
             cursor.execute("SET GLOBAL max_connections = @before")
 
 
-def _admitted(server: MySQLServer, account: Account) -> Connection[DictCursor]:
-    """Whoever was refused before is counted until it has gone."""
+def _connect_with_retries(server: MySQLServer, account: Account) -> Connection[DictCursor]:
+    """Connect, retrying for 2 s: a refused connection counts against the limit until it is closed."""
     deadline = time.monotonic() + 2
-    while (session := _one_more(server, account)) is None and time.monotonic() < deadline:
+    while (session := _try_connect(server, account)) is None and time.monotonic() < deadline:
         time.sleep(0.02)
     return session or connect(server, account)
 
 
-def _one_more(server: MySQLServer, account: Account) -> Connection[DictCursor] | None:
-    """None if the server is full."""
+def _try_connect(server: MySQLServer, account: Account) -> Connection[DictCursor] | None:
+    """Connect, or return None if the server is at max_connections."""
     try:
         return connect(server, account)
     except pymysql.OperationalError as error:
@@ -100,7 +100,7 @@ def _one_more(server: MySQLServer, account: Account) -> Connection[DictCursor] |
         return None
 
 
-_OPENING = "IF(SYSDATE(6) < '2100-01-01', 0, @@global.read_only)"
+_WRITABLE_BEFORE_DEADLINE = "IF(SYSDATE(6) < '2100-01-01', 0, @@global.read_only)"
 
 
 def _settings(**values: str) -> dict[str, Work]:
@@ -108,7 +108,7 @@ def _settings(**values: str) -> dict[str, Work]:
 
 
 _MYSQL_USES: dict[str, dict[str, Work]] = {
-    "PROCESS": {"processlist": _sees_sessions_of_others},
+    "PROCESS": {"processlist": _list_other_users_connections},
     "REPLICATION CLIENT": {
         "replica status": _as_orchestray("SHOW REPLICA STATUS"),
         "binary log status": _as_orchestray("SHOW BINARY LOG STATUS"),
@@ -127,7 +127,7 @@ _MYSQL_USES: dict[str, dict[str, Work]] = {
     "RELOAD": {"reset": _as_orchestray("RESET REPLICA ALL")},
     "SYSTEM_VARIABLES_ADMIN": _settings(
         super_read_only="IF(SYSDATE(6) < '2100-01-01', 0, @@global.super_read_only)",
-        read_only=_OPENING,
+        read_only=_WRITABLE_BEFORE_DEADLINE,
         rpl_semi_sync_source_wait_point="AFTER_SYNC",
         rpl_semi_sync_source_wait_for_replica_count="1",
         rpl_semi_sync_source_timeout="18446744073709551615",
@@ -136,14 +136,14 @@ _MYSQL_USES: dict[str, dict[str, Work]] = {
         replica_net_timeout="2",
     ),
     "CONNECTION_ADMIN": {
-        "kill": _ends_a_session_of_another,
-        "log in to a full server": _logs_in_to_a_full_server,
+        "kill": _kill_another_users_connection,
+        "log in to a full server": _log_in_to_a_full_server,
     },
-    "SYSTEM_USER": {"kill": _ends_a_session_that_has_system_user},
+    "SYSTEM_USER": {"kill": _kill_a_system_user_connection},
 }
 
 _MARIADB_USES: dict[str, dict[str, Work]] = {
-    "PROCESS": {"processlist": _sees_sessions_of_others},
+    "PROCESS": {"processlist": _list_other_users_connections},
     "BINLOG MONITOR": {"binary log status": _as_orchestray("SHOW MASTER STATUS")},
     "SLAVE MONITOR": {"replica status": _as_orchestray("SHOW REPLICA STATUS")},
     "REPLICATION MASTER ADMIN": {
@@ -166,10 +166,10 @@ _MARIADB_USES: dict[str, dict[str, Work]] = {
         **_settings(rpl_semi_sync_slave_enabled="1", slave_net_timeout="2"),
     },
     "RELOAD": {"reset": _as_orchestray("RESET REPLICA ALL")},
-    "READ_ONLY ADMIN": _settings(read_only=_OPENING),
+    "READ_ONLY ADMIN": _settings(read_only=_WRITABLE_BEFORE_DEADLINE),
     "CONNECTION ADMIN": {
-        "kill": _ends_a_session_of_another,
-        "log in to a full server": _logs_in_to_a_full_server,
+        "kill": _kill_another_users_connection,
+        "log in to a full server": _log_in_to_a_full_server,
     },
 }
 
@@ -190,12 +190,14 @@ _POSITIONS = {
     MARIADB.name: "SELECT @@global.gtid_binlog_state, @@global.gtid_slave_pos, @@global.gtid_binlog_pos",
 }
 
-Served = Callable[[str], MySQLTopology]
+TopologyGetter = Callable[[str], MySQLTopology]
 
 
 @pytest.fixture(scope="module")
-def served(request: pytest.FixtureRequest) -> Iterator[Served]:
-    """A topology of each flavour; tests use its replica, and put back what they take."""
+def topology_of(request: pytest.FixtureRequest) -> Iterator[TopologyGetter]:
+    """Yield a function that returns a shared topology per flavour. Tests must undo their changes to its
+    replica.
+    """
     stages: dict[str, tuple[Stage, MySQLTopology]] = {}
 
     def get(flavour: str) -> MySQLTopology:
@@ -217,9 +219,11 @@ def served(request: pytest.FixtureRequest) -> Iterator[Served]:
 
 @pytest.mark.parametrize("flavour", _USES)
 @pytest.mark.long
-def test_the_list_of_grants_is_the_list_of_uses(served: Served, flavour: str) -> None:
+def test_the_account_has_exactly_the_privileges_that_are_used(
+    topology_of: TopologyGetter, flavour: str
+) -> None:
     assert list(_USES[flavour]) == list(FLAVOURS[flavour].grants)
-    rows = served(flavour).replicas[0].query("SHOW GRANTS FOR orchestray@'%'")
+    rows = topology_of(flavour).replicas[0].query("SHOW GRANTS FOR orchestray@'%'")
     texts = [str(text) for row in rows for text in row.values()]
     granted = [
         grant
@@ -234,9 +238,11 @@ def test_the_list_of_grants_is_the_list_of_uses(served: Served, flavour: str) ->
 
 
 @pytest.mark.long
-async def test_select_is_needed_to_see_a_group_and_who_numbers_anonymous_transactions(served: Served) -> None:
-    """And is missed where that matters: at a replica without auto-position."""
-    topology = served(MYSQL.name)
+async def test_select_is_needed_to_read_group_members_and_anonymous_gtid_assignment(
+    topology_of: TopologyGetter,
+) -> None:
+    """A poll reports the missing grant where it matters: on a replica without auto-position."""
+    topology = topology_of(MYSQL.name)
     replica, tables = topology.replicas[0], MYSQL_READS
     reading = (
         "SELECT * FROM performance_schema.replication_group_members",
@@ -248,7 +254,7 @@ async def test_select_is_needed_to_see_a_group_and_who_numbers_anonymous_transac
         "CHANGE REPLICATION SOURCE TO ASSIGN_GTIDS_TO_ANONYMOUS_TRANSACTIONS = LOCAL",
     )
     try:
-        assert (await _polled(topology, replica)).numbers_anonymous
+        assert (await _poll(topology, replica)).numbers_anonymous
         _as_root(replica, f"REVOKE SELECT ON {tables} FROM orchestray@'%'")
         for statement in reading:
             with pytest.raises(pymysql.MySQLError) as caught:
@@ -266,14 +272,18 @@ async def test_select_is_needed_to_see_a_group_and_who_numbers_anonymous_transac
             "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 1",
             "START REPLICA",
         )
-    assert not (await _polled(topology, replica)).numbers_anonymous
+    assert not (await _poll(topology, replica)).numbers_anonymous
 
 
 @pytest.mark.parametrize(("flavour", "privilege"), _PRIVILEGES)
 @pytest.mark.long
-async def test_each_privilege_is_needed_and_missed(served: Served, flavour: str, privilege: str) -> None:
-    """What needs it is refused, and the next poll names it with the mend: at once, or as what it refused."""
-    topology = served(flavour)
+async def test_each_privilege_is_needed_and_reported_when_missing(
+    topology_of: TopologyGetter, flavour: str, privilege: str
+) -> None:
+    """The statements that need it are refused, and the next poll gives the GRANT, as a warning or as its
+    error.
+    """
+    topology = topology_of(flavour)
     replica = topology.replicas[0]
     _as_root(replica, f"REVOKE {privilege} ON *.* FROM orchestray@'%'")
     try:
@@ -284,15 +294,17 @@ async def test_each_privilege_is_needed_and_missed(served: Served, flavour: str,
             assert caught.value.args[0] in refusals, f"{name} without {privilege}: {caught.value}"
         _WITHOUT_PRIVILEGE(topology, replica)
         _as_orchestray(_POSITIONS[flavour])(topology, replica)
-        assert f"GRANT {privilege} ON *.* TO " in await _told_by_a_poll(topology, replica)
+        assert f"GRANT {privilege} ON *.* TO " in await _privilege_problems(topology, replica)
     finally:
         _as_root(replica, f"GRANT {privilege} ON *.* TO orchestray@'%'")
-    assert await _told_by_a_poll(topology, replica) == ""
+    assert await _privilege_problems(topology, replica) == ""
 
 
 @pytest.mark.parametrize("make", ["make_topology", "make_mariadb_topology"])
 @pytest.mark.long
-def test_with_all_of_them_everything_works(request: pytest.FixtureRequest, make: str) -> None:
+def test_all_statements_succeed_with_the_full_set_of_privileges(
+    request: pytest.FixtureRequest, make: str
+) -> None:
     topology: MySQLTopology = request.getfixturevalue(make)(replicas=1)
     for works in _USES[topology.flavour.name].values():
         for work in works.values():
@@ -303,38 +315,40 @@ def test_with_all_of_them_everything_works(request: pytest.FixtureRequest, make:
 
 @pytest.mark.parametrize("flavour", _USES)
 @pytest.mark.long
-async def test_roles_count_as_far_as_they_are_active(served: Served, flavour: str) -> None:
-    """A role within a role gives what it has; one that is not active by default gives nothing."""
-    topology, all_of_them = served(flavour), ", ".join(FLAVOURS[flavour].grants)
+async def test_privileges_from_a_role_count_only_if_it_is_a_default_role(
+    topology_of: TopologyGetter, flavour: str
+) -> None:
+    """The privileges come from a role that is nested in another role."""
+    topology, all_privileges = topology_of(flavour), ", ".join(FLAVOURS[flavour].grants)
     replica, host = topology.replicas[0], "" if flavour == MARIADB.name else "@'%'"
     to_default = {
         MYSQL.name: "ALTER USER orchestray@'%' DEFAULT ROLE outer_role",
         MARIADB.name: "SET DEFAULT ROLE outer_role FOR orchestray@'%'",
     }[flavour]
-    acting = FLAVOURS[flavour].grants[-1]
+    revoked = FLAVOURS[flavour].grants[-1]
     _as_root(
         replica,
         f"CREATE ROLE outer_role{host}, inner_role{host}",
-        f"GRANT {all_of_them} ON *.* TO inner_role{host}",
+        f"GRANT {all_privileges} ON *.* TO inner_role{host}",
         f"GRANT inner_role{host} TO outer_role{host}",
         f"GRANT outer_role{host} TO orchestray@'%'",
-        f"REVOKE {acting} ON *.* FROM orchestray@'%'",
+        f"REVOKE {revoked} ON *.* FROM orchestray@'%'",
     )
     try:
-        told = await _told_by_a_poll(topology, replica)
-        assert told.startswith(f"{acting}: GRANT {acting} ON *.* TO ")
-        assert "as a default role" in told
+        message = await _privilege_problems(topology, replica)
+        assert message.startswith(f"{revoked}: GRANT {revoked} ON *.* TO ")
+        assert "as a default role" in message
         _as_root(replica, to_default)
-        assert await _told_by_a_poll(topology, replica) == ""
+        assert await _privilege_problems(topology, replica) == ""
     finally:
         _as_root(
             replica,
             f"DROP ROLE outer_role{host}, inner_role{host}",
-            f"GRANT {acting} ON *.* TO orchestray@'%'",
+            f"GRANT {revoked} ON *.* TO orchestray@'%'",
         )
 
 
-async def _polled(topology: MySQLTopology, server: MySQLServer) -> Instance:
+async def _poll(topology: MySQLTopology, server: MySQLServer) -> Instance:
     account = topology.accounts.orchestray
     polled = await PolledServer.connect(server.key, Login(account.user, account.password), timeout=5)
     try:
@@ -343,10 +357,10 @@ async def _polled(topology: MySQLTopology, server: MySQLServer) -> Instance:
         await polled.connection.close()
 
 
-async def _told_by_a_poll(topology: MySQLTopology, server: MySQLServer) -> str:
-    """The complaints about privileges: that some are missing, or that the poll was refused without them."""
+async def _privilege_problems(topology: MySQLTopology, server: MySQLServer) -> str:
+    """Poll the server, and return its missing privileges, or the error if the poll failed without them."""
     try:
-        return (await _polled(topology, server)).lacking_privileges
+        return (await _poll(topology, server)).lacking_privileges
     except PartialPollError as error:
         return str(error)
 

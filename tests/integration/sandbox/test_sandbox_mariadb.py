@@ -1,4 +1,4 @@
-"""The sandbox with MariaDB: as real as the one with MySQL."""
+"""The sandbox works with MariaDB as it does with MySQL."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def test_a_topology_replicates_with_gtid(make_mariadb_topology: MakeTopology) ->
     for replica in (*topology.replicas, *topology.below):
         wait_until(lambda r=replica: r.variable("gtid_slave_pos") == position, describe=replica.log_tail)
         assert replica.query("SELECT a FROM app.t") == [{"a": 7}]
-        assert replica.variable("gtid_binlog_pos") == position  # written on for those below it
+        assert replica.variable("gtid_binlog_pos") == position  # logged for its own replicas
         assert replica.variable("read_only") == "1"
         assert _channel(replica)["Using_Gtid"] == "Slave_Pos"
     assert topology.master.variable("read_only") == "0"
@@ -48,7 +48,7 @@ def test_a_topology_replicates_with_gtid(make_mariadb_topology: MakeTopology) ->
 
 
 @pytest.mark.long
-def test_a_killed_server_comes_back_as_it_was_configured(make_mariadb_topology: MakeTopology) -> None:
+def test_a_killed_server_restarts_with_its_configuration(make_mariadb_topology: MakeTopology) -> None:
     topology = make_mariadb_topology(replicas=1)
     replica = topology.replicas[0]
     pid, port = replica.pid, replica.port
@@ -64,7 +64,7 @@ def test_a_killed_server_comes_back_as_it_was_configured(make_mariadb_topology: 
     )
 
 
-def test_nobody_logs_in_over_tcp_without_a_password(mariadb_stage: Stage) -> None:
+def test_logins_over_tcp_without_a_password_are_denied(mariadb_stage: Stage) -> None:
     server = mariadb_stage.server()
     for user in ("root", ""):
         with pytest.raises(pymysql.OperationalError) as caught:
@@ -73,8 +73,10 @@ def test_nobody_logs_in_over_tcp_without_a_password(mariadb_stage: Stage) -> Non
     assert server.query("SELECT COUNT(*) AS n FROM mysql.global_priv WHERE User = ''") == [{"n": 0}]
 
 
-def test_lossless_semi_sync_is_really_on(make_mariadb_topology: MakeTopology) -> None:
-    """A commit waits as long as no replica receives, at the longest time-out too, and ends when one does."""
+def test_lossless_semi_sync_blocks_a_commit_until_a_replica_acknowledges(
+    make_mariadb_topology: MakeTopology,
+) -> None:
+    """The commit waits even with the largest possible timeout."""
     topology = make_mariadb_topology(replicas=2)
     master = topology.master
     assert master.variable("rpl_semi_sync_master_wait_point") == "AFTER_SYNC"
@@ -113,7 +115,7 @@ def test_lossless_semi_sync_is_really_on(make_mariadb_topology: MakeTopology) ->
 
 
 @pytest.mark.long
-def test_the_general_log_tells_who_said_what(mariadb_stage: Stage) -> None:
+def test_the_general_log_records_the_connection_and_text_of_a_query(mariadb_stage: Stage) -> None:
     server = mariadb_stage.server()
     start_general_log(server)
     with connect(server, server.account) as session, session.cursor() as cursor:
