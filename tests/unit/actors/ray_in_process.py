@@ -1,4 +1,4 @@
-"""Stands in for Ray: actors are objects in the test's own event loop, and none dies."""
+"""A fake Ray in which actors are plain objects in the test's event loop and never die."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class _Call:
         self._method, self._loop = method, loop
 
     def remote(self, *arguments: Any, **named: Any) -> _Call:
-        arrived = [one.value if isinstance(one, Packed) else one for one in arguments]
+        arrived = [argument.value if isinstance(argument, Packed) else argument for argument in arguments]
         self._future = asyncio.run_coroutine_threadsafe(self._method(*arrived, **named), self._loop)
         return self
 
@@ -29,36 +29,36 @@ class _Call:
 
 
 class _Handle:
-    def __init__(self, actor: Any, made: RayInProcess) -> None:
-        self._actor, self._loop, self._calls = actor, made.loop, made.calls
+    def __init__(self, actor: Any, fake_ray: RayInProcess) -> None:
+        self._actor, self._loop, self._calls = actor, fake_ray.loop, fake_ray.calls
 
     def __getattr__(self, method: str) -> _Call:
         self._calls[method] += 1
         return _Call(getattr(self._actor, method), self._loop)
 
 
-class _Remote:
-    """What ``ray.remote`` makes of a class."""
+class _RemoteClass:
+    """Imitates the actor class that ``ray.remote`` returns."""
 
-    def __init__(self, made: RayInProcess, actor_class: Any) -> None:
-        self._made, self._class = made, actor_class
+    def __init__(self, fake_ray: RayInProcess, actor_class: Any) -> None:
+        self._fake_ray, self._class = fake_ray, actor_class
 
-    def options(self, *, name: str, **_others: Any) -> _Remote:
+    def options(self, *, name: str, **_others: Any) -> _RemoteClass:
         self._name = name
         return self
 
     def remote(self, *arguments: Any) -> None:
-        self._made.loop.call_soon_threadsafe(self._made.start, self._name, self._class, arguments)
+        self._fake_ray.loop.call_soon_threadsafe(self._fake_ray.start, self._name, self._class, arguments)
 
 
 class RayInProcess:
-    """``actors`` has them by name, ``calls`` how often each method was called."""
+    """Patches Ray. ``actors`` holds the actors by name, and ``calls`` counts the calls of each method."""
 
     def __init__(self, patch: pytest.MonkeyPatch) -> None:
         self.actors: dict[str, Any] = {}
         self.calls: Counter[str] = Counter()
         self.loop = asyncio.get_running_loop()
-        patch.setattr(ray, "remote", lambda **_options: lambda actor_class: _Remote(self, actor_class))
+        patch.setattr(ray, "remote", lambda **_options: lambda actor_class: _RemoteClass(self, actor_class))
         patch.setattr(ray, "get_actor", self._handle)
         patch.setattr(ray, "nodes", list)
         patch.setattr(ray, "get_runtime_context", lambda: self)

@@ -1,4 +1,4 @@
-"""Discovery in the background: bounded, each server once, and failures are reported."""
+"""Background discovery is bounded, checks each server once, and reports failures."""
 
 from __future__ import annotations
 
@@ -16,19 +16,19 @@ from services.model.request_errors import RefusedError, UnavailableError
 A, B, C = (InstanceKey(name, 3306) for name in "abc")
 
 
-class Checks:
-    """Each check waits until ``go``; `B` does not answer."""
+class FakeChecks:
+    """Blocks each check until ``release`` is set. Server `B` is unreachable."""
 
     def __init__(self) -> None:
-        self.go = asyncio.Event()
-        self.begun: list[InstanceKey] = []
+        self.release = asyncio.Event()
+        self.started: list[InstanceKey] = []
         self.failed: list[tuple[InstanceKey, str]] = []
         self.tasks: list[asyncio.Task[None]] = []
         self.discovery = BackgroundDiscovery(self.check, self.report_failure, self.spawn)
 
     async def check(self, key: InstanceKey) -> None:
-        self.begun.append(key)
-        await self.go.wait()
+        self.started.append(key)
+        await self.release.wait()
         if key == B:
             raise RefusedError("b:3306: connection refused")
 
@@ -38,41 +38,41 @@ class Checks:
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
         self.tasks.append(asyncio.ensure_future(work))
 
-    async def end(self) -> None:
-        self.go.set()
+    async def finish(self) -> None:
+        self.release.set()
         await asyncio.wait_for(asyncio.gather(*self.tasks), 5)
 
 
-async def test_each_is_checked_once_and_failures_are_reported() -> None:
-    checks = Checks()
+async def test_each_queued_server_is_checked_once_and_failures_are_reported() -> None:
+    checks = FakeChecks()
     for key in (A, B, A, B):
         checks.discovery.add(key)
-    await checks.end()
-    assert checks.begun == [A, B]
+    await checks.finish()
+    assert checks.started == [A, B]
     assert checks.failed == [(B, "b:3306: connection refused")]
-    checks.discovery.add(A)  # it is not remembered
-    await checks.end()
-    assert checks.begun == [A, B, A]
+    checks.discovery.add(A)  # a server that has been checked can be queued again
+    await checks.finish()
+    assert checks.started == [A, B, A]
 
 
-async def test_so_many_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_number_of_concurrent_checks_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(background_discovery, "AT_ONCE", 2)
-    checks = Checks()
+    checks = FakeChecks()
     for key in (A, B, C):
         checks.discovery.add(key)
     for _ in range(10):
         await asyncio.sleep(0)
-    assert checks.begun == [A, B]
-    await checks.end()
-    assert checks.begun == [A, B, C]
+    assert checks.started == [A, B]
+    await checks.finish()
+    assert checks.started == [A, B, C]
 
 
-async def test_too_many_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_server_is_refused_if_the_queue_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(background_discovery, "WAITING_MAX", 2)
-    checks = Checks()
+    checks = FakeChecks()
     for key in (A, B, A):
         checks.discovery.add(key)
     with pytest.raises(UnavailableError, match="2 servers are already queued"):
         checks.discovery.add(C)
-    await checks.end()
-    assert C not in checks.begun
+    await checks.finish()
+    assert C not in checks.started

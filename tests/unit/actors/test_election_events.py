@@ -1,4 +1,4 @@
-"""Events about the election, as a node reports them step by step."""
+"""The events that a node reports as the election progresses."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from actors.leader.election_loop import ElectionEvents
 from actors.leadership import Lead
 from services.leadership.raft.status import CANDIDATE, FOLLOWER, LEADER, MemberStatus
 
-ME = MemberStatus(bind="a:1", advertise="a:1", state=FOLLOWER, leader="b:1")
+FOLLOWER_STATUS = MemberStatus(bind="a:1", advertise="a:1", state=FOLLOWER, leader="b:1")
 
 
 @pytest.fixture
@@ -21,22 +21,25 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> list[float]:
     return now
 
 
-def test_a_follower_reports_the_acting_node_once(clock: list[float]) -> None:
+def test_a_follower_reports_the_leader_once_per_term(clock: list[float]) -> None:
     events = ElectionEvents("node")
-    assert events.of(Lead(holder="b:1", holder_term=3, raft=ME)) == (
+    assert events.of(Lead(holder="b:1", holder_term=3, raft=FOLLOWER_STATUS)) == (
         ("leader", "b:1 is the leader (term 3)"),
     )
-    assert events.of(Lead(holder="b:1", holder_term=3, raft=ME)) == ()
-    assert events.of(Lead(holder="b:1", holder_term=4, raft=ME)) == (
+    assert events.of(Lead(holder="b:1", holder_term=3, raft=FOLLOWER_STATUS)) == ()
+    assert events.of(Lead(holder="b:1", holder_term=4, raft=FOLLOWER_STATUS)) == (
         ("leader", "b:1 is the leader (term 4)"),
     )
 
 
-def test_a_member_that_is_cut_off_reports_no_acting_node(clock: list[float]) -> None:
-    events, leading = ElectionEvents("node"), replace(ME, state=LEADER, leader="a:1")
+def test_a_partitioned_member_reports_the_loss_and_return_of_a_leader(clock: list[float]) -> None:
+    events, leading = ElectionEvents("node"), replace(FOLLOWER_STATUS, state=LEADER, leader="a:1")
     assert events.of(Lead(term=3, raft=leading)) == (("leader", "leads with term 3"),)
     alone = replace(
-        ME, state=CANDIDATE, leader="", notes=("raft has no leader: nobody acts", "b:1 is not reached: x")
+        FOLLOWER_STATUS,
+        state=CANDIDATE,
+        leader="",
+        notes=("raft has no leader: nobody acts", "b:1 is not reached: x"),
     )
     assert events.of(Lead(raft=alone)) == (
         ("leader", "is no longer the leader: no other node has taken over yet"),
@@ -48,22 +51,28 @@ def test_a_member_that_is_cut_off_reports_no_acting_node(clock: list[float]) -> 
         ("raft", "b:1 is not reached: y"),
     )
     assert events.of(Lead(raft=alone)) == ()
-    assert events.of(Lead(holder="b:1", holder_term=4, raft=ME)) == (
+    assert events.of(Lead(holder="b:1", holder_term=4, raft=FOLLOWER_STATUS)) == (
         ("leader", "b:1 is the leader (term 4)"),
         ("raft", "resolved: b:1 is not reached"),
         ("raft", "resolved: raft has no leader"),
     )
 
 
-def test_what_belongs_to_every_election_is_no_event(clock: list[float]) -> None:
+def test_a_brief_period_without_a_leader_is_not_reported(clock: list[float]) -> None:
     events = ElectionEvents("node")
-    events.of(Lead(holder="b:1", holder_term=3, raft=ME))
-    events.of(Lead(raft=replace(ME, state=CANDIDATE, leader="", notes=("raft has no leader: nobody acts",))))
+    events.of(Lead(holder="b:1", holder_term=3, raft=FOLLOWER_STATUS))
+    events.of(
+        Lead(
+            raft=replace(
+                FOLLOWER_STATUS, state=CANDIDATE, leader="", notes=("raft has no leader: nobody acts",)
+            )
+        )
+    )
     clock[0] += 1.0
-    assert events.of(Lead(holder="b:1", holder_term=3, raft=ME)) == ()
+    assert events.of(Lead(holder="b:1", holder_term=3, raft=FOLLOWER_STATUS)) == ()
 
 
-def test_on_a_shared_store_the_holder_of_the_lease_is_named(clock: list[float]) -> None:
+def test_with_a_shared_store_another_lease_holder_is_reported_as_leader(clock: list[float]) -> None:
     events = ElectionEvents("node")
     assert events.of(Lead(holder="node", holder_term=2)) == ()
     assert events.of(Lead(holder="other", holder_term=3)) == (("leader", "other is the leader (term 3)"),)

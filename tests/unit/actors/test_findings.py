@@ -1,4 +1,4 @@
-"""What is reported of problems, to the Leader and as events, and what the Leader answers."""
+"""How problems are reported to the Leader actor and as events, and how the Leader's reply is used."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ MASTER, REPLICA = InstanceKey("db1", 3306), InstanceKey("db2", 3306)
 UTC = "2026-12-17T20:46:24Z"
 
 
-class Reports:
+class FindingsHarness:
     def __init__(self, monkeypatch: pytest.MonkeyPatch, answer: tuple[Any, ...] = ()) -> None:
         self.events: list[str] = []
         self.calls: list[Coroutine[Any, Any, None]] = []
@@ -34,7 +34,7 @@ class Reports:
     async def consider(self, _view: object) -> tuple[Any, ...]:
         return self.answer
 
-    async def make(self, inventory: Inventory) -> None:
+    async def run_report(self, inventory: Inventory) -> None:
         self.findings.report(inventory)
         while self.calls:
             await self.calls.pop()
@@ -42,8 +42,8 @@ class Reports:
 
 def inventory_with(*observations: Observation) -> Inventory:
     inventory, now = Inventory(InventoryPolicy()), time.monotonic()
-    for one in observations:
-        inventory.add(one.key, now, explicit=True)
+    for observation in observations:
+        inventory.add(observation.key, now, explicit=True)
     inventory.observe(observations, now=now, utc=UTC)
     return inventory
 
@@ -54,31 +54,31 @@ def replica(**facts: Any) -> Observation:
     return Observation(key=REPLICA, outcome=CheckOutcome.OK, instance=instance)
 
 
-async def test_what_the_leader_does_not_act_upon_is_shown_with_its_reason_as_long_as_that_holds(
+async def test_the_leaders_reason_for_not_recovering_is_shown_while_it_applies(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    reports = Reports(monkeypatch, ((MASTER, "no filter matches: add one"),))
+    harness = FindingsHarness(monkeypatch, ((MASTER, "no filter matches: add one"),))
     dead = Observation(key=MASTER, outcome=CheckOutcome.REFUSED, error="nothing listens there")
     inventory = inventory_with(dead, replica(receiver_state=ThreadState.OTHER, last_io_errno=2003))
-    await reports.make(inventory)
+    await harness.run_report(inventory)
 
-    assert reports.findings.not_acted_upon == {MASTER: "no filter matches: add one"}
-    reports.answer = ()
-    reports.findings.forget_reported()
-    await reports.make(inventory)
-    assert reports.findings.not_acted_upon == {}
+    assert harness.findings.not_acted_upon == {MASTER: "no filter matches: add one"}
+    harness.answer = ()
+    harness.findings.forget_reported()
+    await harness.run_report(inventory)
+    assert harness.findings.not_acted_upon == {}
 
 
-async def test_semi_sync_that_loses_writes_is_reported_when_it_lasts_and_when_it_is_fixed(
+async def test_lossy_semi_sync_is_reported_when_it_persists_and_when_it_is_fixed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(findings, "_GAP_SECONDS", 0.0)
-    reports = Reports(monkeypatch)
+    harness = FindingsHarness(monkeypatch)
     master = Observation(key=MASTER, outcome=CheckOutcome.OK, instance=Instance(key=MASTER))
     inventory = inventory_with(master, replica(semi_sync_replica_enabled=True))
     for _ in range(4):
-        await reports.make(inventory)
-    (message,) = reports.events
+        await harness.run_report(inventory)
+    (message,) = harness.events
     assert message.startswith(f"SemiSyncNotLosslessStructureWarning: a failover from {MASTER} can lose")
     lossless = {
         "semi_sync_master_enabled": True,
@@ -92,31 +92,31 @@ async def test_semi_sync_that_loses_writes_is_reported_when_it_lasts_and_when_it
             [fixed, replica(semi_sync_replica_enabled=bool(facts))], now=time.monotonic(), utc=UTC
         )
         for _ in range(4):
-            await reports.make(inventory)
-    assert reports.events[1:] == [
+            await harness.run_report(inventory)
+    assert harness.events[1:] == [
         f"{MASTER}: semi-sync is lossless again",
         f"{MASTER}: semi-sync is disabled, but was enabled earlier",
     ]
 
 
-def test_a_text_is_reported_once_it_has_lasted() -> None:
-    lasting = Debouncer(3.0)
-    assert [lasting.changed(MASTER, "x", at) for at in (0.0, 2.9, 3.0, 9.0)] == [None, None, "x", None]
-    assert lasting.changed(MASTER, "y", 10.0) is None
-    assert lasting.changed(MASTER, "x", 11.0) is None
-    assert [lasting.changed(MASTER, "", at) for at in (20.0, 23.0)] == [None, ""]
+def test_the_debouncer_reports_a_message_only_after_it_has_persisted() -> None:
+    debouncer = Debouncer(3.0)
+    assert [debouncer.changed(MASTER, "x", at) for at in (0.0, 2.9, 3.0, 9.0)] == [None, None, "x", None]
+    assert debouncer.changed(MASTER, "y", 10.0) is None
+    assert debouncer.changed(MASTER, "x", 11.0) is None
+    assert [debouncer.changed(MASTER, "", at) for at in (20.0, 23.0)] == [None, ""]
 
 
-async def test_a_replica_that_is_not_replicating_is_logged_only_if_that_lasts(
+async def test_stopped_replication_is_logged_only_if_it_persists(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     master = Observation(key=MASTER, outcome=CheckOutcome.OK, instance=Instance(key=MASTER))
-    reports, inventory = (
-        Reports(monkeypatch),
+    harness, inventory = (
+        FindingsHarness(monkeypatch),
         inventory_with(master, replica(receiver_state=ThreadState.STOPPED)),
     )
-    await reports.make(inventory)
-    assert reports.events == []
+    await harness.run_report(inventory)
+    assert harness.events == []
     monkeypatch.setattr(findings, "_CONNECTING_SECONDS", 0.0)
-    await reports.make(inventory)
-    assert [event.partition(":")[0] for event in reports.events] == ["MasterSingleReplicaNotReplicating"]
+    await harness.run_report(inventory)
+    assert [event.partition(":")[0] for event in harness.events] == ["MasterSingleReplicaNotReplicating"]

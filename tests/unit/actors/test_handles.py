@@ -1,4 +1,4 @@
-"""What the failure of a call between actors means to its caller."""
+"""The errors that a caller gets when a call between actors fails."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from actors.handles import ActorTimeoutError
 from services.model.request_errors import NodeError, RefusedError, RequestUnconfirmedError, UnavailableError
 
 
-class Leader:
-    """Each handle to it answers all calls in the same way."""
+class FakeLeader:
+    """Uses one of ``answers`` per handle: all calls through that handle get the same result."""
 
     def __init__(self, patch: pytest.MonkeyPatch, *answers: Exception | bool | None) -> None:
         self.answers = list(answers)
@@ -45,18 +45,18 @@ class _Handle:
         return self._reply
 
 
-async def test_after_a_death_nothing_was_done_and_the_next_call_finds_the_successor(
+async def test_a_dead_actor_is_unavailable_and_the_next_call_finds_its_replacement(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    Leader(monkeypatch, ActorDiedError(), True)
+    FakeLeader(monkeypatch, ActorDiedError(), True)
     client = LeaderClient()
     with pytest.raises(UnavailableError, match="leader is not running"):
         await client.stand()
     assert await client.stand()
 
 
-async def test_an_actor_that_does_not_exist(monkeypatch: pytest.MonkeyPatch) -> None:
-    Leader(monkeypatch)
+async def test_a_missing_actor_is_unavailable(monkeypatch: pytest.MonkeyPatch) -> None:
+    FakeLeader(monkeypatch)
     with pytest.raises(UnavailableError, match="there is no actor leader"):
         await LeaderClient().stand()
 
@@ -69,10 +69,10 @@ async def test_an_actor_that_does_not_exist(monkeypatch: pytest.MonkeyPatch) -> 
         (None, ActorTimeoutError),
     ],
 )
-async def test_errors_say_whether_it_may_have_been_done(
+async def test_the_error_type_shows_whether_the_call_may_have_run(
     answer: Exception | None, raised: type[NodeError], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    Leader(monkeypatch, answer)
+    FakeLeader(monkeypatch, answer)
     with pytest.raises(raised) as error:
         await LeaderClient().ping(0.01)
     assert type(error.value) is raised

@@ -1,4 +1,4 @@
-"""When Topology analyses the reports of its probes."""
+"""When the Topology actor analyses the reports of its probes."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ REFUSED = Observation(key=MASTER, outcome=CheckOutcome.REFUSED)
 DISCONNECTED = replica(receiver_state=ThreadState.OTHER, last_io_errno=2003)
 
 
-class Reports:
-    """``analysed`` has the state of the replica's IO thread at each analysis."""
+class KnownServersHarness:
+    """Records in ``analysed`` the state of the replica's IO thread at each analysis."""
 
     def __init__(self, store, *, is_distant=False):
         master = Observation(key=MASTER, outcome=CheckOutcome.OK, instance=Instance(key=MASTER))
@@ -51,23 +51,23 @@ async def store(tmp_path):
 
 async def test_a_failure_is_analysed_once_when_the_neighbours_have_reported(store, monkeypatch):
     monkeypatch.setattr(known_servers, "_GATHER_SECONDS", 3600.0)
-    reports = Reports(store)
-    await reports.report(REFUSED)
+    harness = KnownServersHarness(store)
+    await harness.report(REFUSED)
     await asyncio.sleep(0.01)
-    assert reports.analysed == []
-    await reports.report(DISCONNECTED)
-    assert await wait_until_async(lambda: reports.analysed) == [ThreadState.OTHER]
+    assert harness.analysed == []
+    await harness.report(DISCONNECTED)
+    assert await wait_until_async(lambda: harness.analysed) == [ThreadState.OTHER]
 
 
 async def test_a_neighbour_that_does_not_report_is_not_waited_for(store):
-    reports = Reports(store)
-    await reports.report(REFUSED)
-    await wait_until_async(lambda: reports.analysed)
-    await reports.report(DISCONNECTED)
-    assert reports.analysed == [ThreadState.RUNNING, ThreadState.OTHER]
+    harness = KnownServersHarness(store)
+    await harness.report(REFUSED)
+    await wait_until_async(lambda: harness.analysed)
+    await harness.report(DISCONNECTED)
+    assert harness.analysed == [ThreadState.RUNNING, ThreadState.OTHER]
 
 
 async def test_distant_neighbours_are_not_waited_for(store):
-    reports = Reports(store, is_distant=True)
-    await reports.report(REFUSED)
-    assert reports.analysed == [ThreadState.RUNNING]
+    harness = KnownServersHarness(store, is_distant=True)
+    await harness.report(REFUSED)
+    assert harness.analysed == [ThreadState.RUNNING]

@@ -1,4 +1,4 @@
-"""The error for a change that the store did not make, or may have made."""
+"""How the Leader actor translates store errors for a write that failed or may have succeeded."""
 
 from __future__ import annotations
 
@@ -16,7 +16,9 @@ from services.store.errors import StoreError, StoreFullError, StoreTimeoutError
         (StoreFullError("no room"), UnavailableError),
     ],
 )
-async def test_only_what_was_not_done_is_unavailable(error: StoreError, expected: type[Exception]) -> None:
+async def test_a_store_timeout_is_unconfirmed_and_a_full_store_is_unavailable(
+    error: StoreError, expected: type[Exception]
+) -> None:
     async def work() -> None:
         raise error
 

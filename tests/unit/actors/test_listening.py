@@ -8,13 +8,13 @@ import socket
 from actors.gateway.actor import listen
 
 
-async def test_replies_do_not_wait_for_acknowledgements_of_their_heads() -> None:
-    """asyncio switches Nagle's algorithm off on connections of sockets that say that they are TCP."""
+async def test_accepted_connections_have_tcp_nodelay() -> None:
+    """asyncio disables Nagle's algorithm only if the listening socket declares its protocol as TCP."""
     accepted: asyncio.Queue[bool] = asyncio.Queue()
 
     async def connected(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        ours: socket.socket = writer.get_extra_info("socket")
-        accepted.put_nowait(ours.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY) != 0)
+        accepted_socket: socket.socket = writer.get_extra_info("socket")
+        accepted.put_nowait(accepted_socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY) != 0)
         writer.close()
 
     listening = listen("127.0.0.1", 0)

@@ -1,4 +1,4 @@
-"""What fails each second is logged once a minute, and all lines of a recovery have its id."""
+"""A repeated warning is logged once a minute, and all log lines of a recovery carry its id."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ Lines = Callable[[], list[dict[str, Any]]]
 
 @pytest.fixture
 def lines() -> Iterator[Lines]:
-    """Those since the last call."""
+    """Return a function that reads the log lines written since its last call."""
     written = io.StringIO()
     logs.configure_logging()
     structlog.configure(logger_factory=structlog.PrintLoggerFactory(written))
@@ -47,13 +47,13 @@ def test_a_warning_is_not_repeated_each_second(lines: Lines, monkeypatch: pytest
         log.warning("another", instance=f"a:{second % 2}")
         log.info("polls")
     found = lines()
-    assert [one["event"] for one in found if one["level"] == "warning"] == [
+    assert [line["event"] for line in found if line["level"] == "warning"] == [
         "the store cannot be read", "another", "another"
     ]  # fmt: skip
-    assert len([one for one in found if one["event"] == "polls"]) == 30
+    assert len([line for line in found if line["event"] == "polls"]) == 30
     now = 1061.0
     log.warning("the store cannot be read", reason="no answer for 61 s")
-    assert [one["repeated"] for one in lines()] == [29]
+    assert [line["repeated"] for line in lines()] == [29]
 
 
 async def test_lines_and_events_of_a_recovery_have_its_id(lines: Lines) -> None:
@@ -71,5 +71,8 @@ async def test_lines_and_events_of_a_recovery_have_its_id(lines: Lines) -> None:
     await asyncio.gather(*(asyncio.create_task(recover(uid)) for uid in ("one", "two")))
     events.report("leader", "leads with term 1", A, "")
     found = lines()
-    assert {(one["recovery"], one["by"]) for one in found if "by" in one} == {("one", "one"), ("two", "two")}
+    assert {(line["recovery"], line["by"]) for line in found if "by" in line} == {
+        ("one", "one"),
+        ("two", "two"),
+    }
     assert [event[5] for event in events._waiting] == ["one", "two", ""]

@@ -1,4 +1,4 @@
-"""After a mass failure the analysis proceeds in turns, and a dead master does not wait for them."""
+"""After a mass failure, clusters are analysed in batches, but a dead master is analysed at once."""
 
 import time
 from types import SimpleNamespace
@@ -7,7 +7,7 @@ from actors.topology import findings
 from services.model.cluster import ClusterIdentity
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.keys import InstanceKey
-from tests.unit.actors.test_findings import UTC, Reports, inventory_with
+from tests.unit.actors.test_findings import UTC, FindingsHarness, inventory_with
 
 CLUSTERS = range(100)
 
@@ -43,8 +43,10 @@ def master_dies(inventory, number):
     return observe(inventory, dead(master(number)), cut_off)
 
 
-def codes(inventory):
-    return {one.analyzed_instance_key.hostname: one.analysis for one in inventory.last_findings.all}
+def analysis_codes(inventory):
+    return {
+        finding.analyzed_instance_key.hostname: finding.analysis for finding in inventory.last_findings.all
+    }
 
 
 def test_a_dead_master_is_analysed_ahead_of_the_backlog_and_the_rest_follows():
@@ -55,13 +57,13 @@ def test_a_dead_master_is_analysed_ahead_of_the_backlog_and_the_rest_follows():
     assert waiting > 50
 
     inventory.findings(time.monotonic(), master_dies(inventory, 0).urgent)
-    assert codes(inventory)["master0"] == "DeadMaster"
+    assert analysis_codes(inventory)["master0"] == "DeadMaster"
     assert len(inventory.last_findings.backlog) == waiting
 
     for _ in range(10):
         inventory.findings(time.monotonic(), ())
     assert not inventory.has_backlog
-    assert list(codes(inventory).values()).count("MasterSingleReplicaDead") == 99
+    assert list(analysis_codes(inventory).values()).count("MasterSingleReplicaDead") == 99
 
 
 def test_a_cluster_is_analysed_only_after_its_record_was_updated():
@@ -72,35 +74,35 @@ def test_a_cluster_is_analysed_only_after_its_record_was_updated():
     inventory.findings(time.monotonic())
     observe(inventory, *(dead(replica(number)) for number in CLUSTERS))
     inventory.findings(time.monotonic(), ())
-    analysed = {name.replace("master", "id") for name in codes(inventory)}
+    analysed = {name.replace("master", "id") for name in analysis_codes(inventory)}
     assert analysed
     assert inventory.memberships.backlog.keys() == {f"id{number}" for number in CLUSTERS} - analysed
 
 
 async def test_outdated_findings_never_reach_the_leader(monkeypatch):
-    reports, inventory, views = Reports(monkeypatch), fleet(), []
+    harness, inventory, views = FindingsHarness(monkeypatch), fleet(), []
 
     async def consider(view):
         views.append(view.value)
         return ()
 
-    reports.consider = consider
+    harness.consider = consider
     for number in CLUSTERS:
         master_dies(inventory, number)
     inventory.findings(time.monotonic())
-    await reports.make(inventory)
+    await harness.run_report(inventory)
     assert len(views) == 100  # clusters that can be recovered are never postponed
 
     observe(inventory, *map(master, CLUSTERS), *map(replica, CLUSTERS))
     views.clear()
-    reports.findings.forget_reported()
-    await reports.make(inventory)
+    harness.findings.forget_reported()
+    await harness.run_report(inventory)
     assert inventory.has_backlog
     assert not [finding for view in views for finding in view.findings if finding.actionable]
 
 
-async def test_each_of_many_failures_is_repeated_in_time_for_its_detection_and_then_rarely(monkeypatch):
-    reports, inventory, clock, times = Reports(monkeypatch), fleet(), [time.monotonic()], []
+async def test_in_a_mass_failure_a_finding_is_resent_within_two_seconds_and_then_rarely(monkeypatch):
+    harness, inventory, clock, times = FindingsHarness(monkeypatch), fleet(), [time.monotonic()], []
     monkeypatch.setattr(findings, "time", SimpleNamespace(monotonic=lambda: clock[0]))
 
     async def consider(view):
@@ -108,11 +110,11 @@ async def test_each_of_many_failures_is_repeated_in_time_for_its_detection_and_t
             times.append(second)
         return ()
 
-    reports.consider = consider
+    harness.consider = consider
     observe(inventory, *(dead(server(number)) for number in CLUSTERS for server in (master, replica)))
     for second in range(15):  # noqa: B007 - `consider` reads it
         for _ in range(25):
-            await reports.make(inventory)
+            await harness.run_report(inventory)
         clock[0] += 1
     assert 1 <= times[1] <= 2
     assert len(times) <= 3

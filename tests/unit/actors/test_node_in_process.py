@@ -1,4 +1,4 @@
-"""Topology, Leader and gateway together, without Ray: how they start, pass changes on, and stop."""
+"""The Topology, Leader and gateway actors together, without Ray: startup, changes and shutdown."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ import httpx
 import pytest
 import structlog
 
-import api.app  # noqa: F401 - loaded here, as the gateway would hold up the others in this process
+import api.app  # noqa: F401 - imported early, because the gateway importing it would block the other actors
 from actors.actor_names import LEADER
 from actors.clients import GatewayClient, LeaderClient, TopologyClient
 from actors.handles import create
@@ -48,17 +48,17 @@ class RunningNode:
         self.topology, self.leader, self.gateway = TopologyClient(), LeaderClient(), GatewayClient()
 
     async def start(self) -> None:
-        """Only the Leader: it starts Topology, and that the gateway."""
+        """Start only the Leader actor, which starts Topology, which starts the gateway."""
         await create(LeaderActor, {"name": LEADER}, self.spec)
-        await self._until(self._works)
+        await self._until(self._all_actors_healthy)
 
-    async def _works(self) -> bool:
+    async def _all_actors_healthy(self) -> bool:
         try:
-            return not any([await one.ping(10) for one in (self.leader, self.topology, self.gateway)])
+            return not any([await client.ping(10) for client in (self.leader, self.topology, self.gateway)])
         except UnavailableError:
             return False
 
-    async def acts(self) -> None:
+    async def wait_until_leader(self) -> None:
         await self._until(self._is_leader)
 
     async def _is_leader(self) -> bool:
@@ -75,7 +75,7 @@ class RunningNode:
         async with httpx.AsyncClient() as client:
             return await client.get(f"http://127.0.0.1:{self.port}/api/{path}", timeout=10)
 
-    def holder(self) -> str:
+    def lease_holder(self) -> str:
         with sqlite3.connect(self.database) as store:
             return str(store.execute("SELECT node_id FROM lease").fetchone()[0])
 
@@ -84,14 +84,16 @@ class RunningNode:
 
 
 @contextlib.asynccontextmanager
-async def running(folder: Path, patch: pytest.MonkeyPatch, **settings: Any) -> AsyncIterator[RunningNode]:
-    patch.chdir(folder)  # actors change it
-    made = RayInProcess(patch)
-    node = RunningNode(folder, made.calls, **settings)
+async def running_node(
+    folder: Path, patch: pytest.MonkeyPatch, **settings: Any
+) -> AsyncIterator[RunningNode]:
+    patch.chdir(folder)  # the actors change the working directory
+    fake_ray = RayInProcess(patch)
+    node = RunningNode(folder, fake_ray.calls, **settings)
     with pytest.raises(UnavailableError, match="there is no actor leader"):
         await node.leader.ping(1)
     await node.start()
-    await node.acts()
+    await node.wait_until_leader()
     yield node
     await node.stop()
     structlog.reset_defaults()
@@ -107,7 +109,7 @@ async def node(
         "RaftBind": f"127.0.0.1:{free_port()}",
         "RaftSecret": "x" * 40,
     }
-    async with running(tmp_path, monkeypatch, **(raft if request.param == "raft" else {})) as node:
+    async with running_node(tmp_path, monkeypatch, **(raft if request.param == "raft" else {})) as node:
         yield node
 
 
@@ -126,26 +128,24 @@ async def test_an_error_of_a_call_is_raised_in_its_caller(node: RunningNode) -> 
         await node.topology.view_of(key)
 
 
-async def test_a_node_that_stands_down_is_elected_again(node: RunningNode) -> None:
+async def test_a_node_that_steps_down_is_elected_again(node: RunningNode) -> None:
     await node.leader.reelect()
     with pytest.raises(NotLeaderError, match="this node is not the leader"):
         await node.leader.reelect()
-    await node.acts()
+    await node.wait_until_leader()
 
 
-async def test_at_rest_no_actor_is_called_only_to_see_whether_it_works(node: RunningNode) -> None:
-    """A call costs both processes some ms of processor time."""
+async def test_an_idle_node_makes_few_calls_between_actors(node: RunningNode) -> None:
+    """Each call costs both processes a few milliseconds of CPU time."""
     node.calls.clear()
     await asyncio.sleep(4)
     assert node.calls.keys() <= {"leading", "lead", "push", "ping", "snapshot"}
     assert node.calls["leading"] in range(2, 6)
     assert node.calls["push"] in range(2, 6)
-    assert node.calls["ping"] <= 2, "after each break of a fifth of a second"
+    assert node.calls["ping"] <= 2, "a ping follows only a call that is 0.2 s late"
 
 
-async def test_a_node_that_stops_gives_its_lease_back(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async with running(tmp_path, monkeypatch) as node:
-        assert node.holder() != ""
-    assert node.holder() == ""
+async def test_a_node_releases_its_lease_on_shutdown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running_node(tmp_path, monkeypatch) as node:
+        assert node.lease_holder() != ""
+    assert node.lease_holder() == ""

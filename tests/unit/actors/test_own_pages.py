@@ -1,4 +1,4 @@
-"""A fork that has touched a package's code runs it with few page faults."""
+"""A forked process that has touched a package's code in advance runs it with few page faults."""
 
 import subprocess
 import sys
@@ -26,7 +26,7 @@ for packages in ((), ("services.planning",)):
 """
 
 
-def test_most_faults_are_taken_in_advance():
+def test_most_page_faults_are_taken_in_advance():
     run = subprocess.run(
         [sys.executable, "-c", _FAULTS], capture_output=True, text=True, timeout=60, check=True
     )

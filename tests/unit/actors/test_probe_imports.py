@@ -11,8 +11,8 @@ from services.config import from_mapping
 from services.model.keys import InstanceKey
 from services.policies.polling import login, watch_policy
 
-HEAVY = ("sqlalchemy", "alembic", "aiosqlite", "fastapi", "starlette", "uvicorn", "pydantic.main")
-OURS = (
+HEAVY_LIBRARIES = ("sqlalchemy", "alembic", "aiosqlite", "fastapi", "starlette", "uvicorn", "pydantic.main")
+UNNEEDED_PACKAGES = (
     "api",
     "services.config",
     "services.store",
@@ -21,7 +21,7 @@ OURS = (
     "services.analysis",
     "services.planning",
 )
-_LOADING = """
+_IMPORT_SCRIPT = """
 import pickle, sys
 import actors.probe
 pickle.loads(sys.stdin.buffer.read())
@@ -29,7 +29,7 @@ print("\\n".join(sys.modules))
 """
 
 
-def test_what_a_probe_imports() -> None:
+def test_a_probe_imports_no_heavy_libraries_or_unneeded_packages() -> None:
     loaded = from_mapping(
         {
             "BackendDB": "sqlite",
@@ -41,7 +41,7 @@ def test_what_a_probe_imports() -> None:
     settings = loaded.settings
     assignment = Assignment(login(settings), watch_policy(settings), (InstanceKey("a", 1),))
     done = subprocess.run(
-        [sys.executable, "-c", _LOADING],
+        [sys.executable, "-c", _IMPORT_SCRIPT],
         input=pickle.dumps(assignment),
         capture_output=True,
         check=True,
@@ -49,5 +49,5 @@ def test_what_a_probe_imports() -> None:
     )
     modules = set(done.stdout.decode().split())
     assert "services.mysql.watcher" in modules
-    assert {name for name in modules if name.startswith(HEAVY)} == set()
-    assert {name for name in modules if name.startswith(OURS)} == set()
+    assert {name for name in modules if name.startswith(HEAVY_LIBRARIES)} == set()
+    assert {name for name in modules if name.startswith(UNNEEDED_PACKAGES)} == set()

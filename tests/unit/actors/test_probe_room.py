@@ -1,4 +1,4 @@
-"""How many probes there are, and which server each polls."""
+"""How many probes are started, and which servers each probe polls."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def test_few_servers_have_a_probe_each(servers: int) -> None:
     assert assignments == {f"probe:{key}": (key,) for key in KEYS[:servers]}
 
 
-def test_more_than_that_are_shared() -> None:
+def test_many_servers_share_probes() -> None:
     assignments = TWO_CORES.assignments(KEYS, 1)
     assert set(assignments) == {"probe-pack:0", "probe-pack:1"}
     assert sorted(key for keys in assignments.values() for key in keys) == KEYS
@@ -29,13 +29,13 @@ def test_no_probe_is_without_a_server() -> None:
         assert len(TWO_CORES.assignments(KEYS[:servers], 1)) == 2
 
 
-def test_shared_servers_stay_with_their_probe_when_others_go() -> None:
+def test_most_servers_keep_their_shared_probe_when_others_are_removed() -> None:
     before, after = (TWO_CORES.assignments(keys, 1) for keys in (KEYS, KEYS[:30]))
     stayed = [key for name, keys in after.items() for key in keys if key in before[name]]
     assert len(stayed) >= 27
 
 
-def test_two_hosts_have_room_for_twice_as_many() -> None:
+def test_two_hosts_run_twice_as_many_probes() -> None:
     assert len(TWO_CORES.assignments(KEYS[:16], 2)) == 16
     assert len(TWO_CORES.assignments(KEYS, 2)) == 4
 
@@ -50,5 +50,7 @@ def test_two_hosts_have_room_for_twice_as_many() -> None:
         (0.5, 256, ProbeCapacity(own=1, shared=1)),
     ],
 )
-def test_the_room_of_a_host(processors: float, memory: float, room: ProbeCapacity) -> None:
+def test_probe_capacity_depends_on_cpus_and_memory(
+    processors: float, memory: float, room: ProbeCapacity
+) -> None:
     assert ProbeCapacity.of_host(processors, memory) == room

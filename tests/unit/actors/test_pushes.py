@@ -1,4 +1,4 @@
-"""Pushes to gateways: whatever is lost, late or restarted, a gateway shows what Topology has."""
+"""A gateway converges on the Topology actor's state despite lost or late pushes and restarts."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from actors.topology.pushes import PushBuilder
 from tests.support.mysql.many_servers import ManyServers
 
 
-class GatewayStandIn:
-    """Answers a push as `ApiNode.accept` does."""
+class FakeGateway:
+    """Replies to a push as `ApiNode.accept` does."""
 
     def __init__(self) -> None:
         self.shown: GatewayState | None = None
@@ -27,37 +27,35 @@ class GatewayStandIn:
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_a_gateway_catches_up_whatever_is_lost_late_or_restarted(seed: int) -> None:
-    chance, world, gateway = random.Random(seed), ManyServers(3), GatewayStandIn()
-    pushes, late = PushBuilder("first", count(1), world.state), list[Push]()
+def test_a_gateway_catches_up_after_lost_or_late_pushes_and_restarts(seed: int) -> None:
+    rng, servers, gateway = random.Random(seed), ManyServers(3), FakeGateway()
+    pushes, late = PushBuilder("first", count(1), servers.state), list[Push]()
     for step in range(60):
-        world.now += chance.choice((0.1, 1.0, 7.0))
-        some = chance.sample(world.keys, 4)
-        world.works(some)
-        world.poll(some)
+        servers.now += rng.choice((0.1, 1.0, 7.0))
+        some = rng.sample(servers.keys, 4)
+        servers.works(some)
+        servers.poll(some)
         push = pushes.next()
-        match chance.choice(
-            ("arrives",) * 4 + ("is lost", "is late", "gateway restarts", "topology restarts")
-        ):
+        match rng.choice(("arrives",) * 4 + ("is lost", "is late", "gateway restarts", "topology restarts")):
             case "arrives":
                 pushes.confirm(gateway.accept(push))
             case "is late":
                 late.append(push)
             case "gateway restarts":
-                gateway = GatewayStandIn()
+                gateway = FakeGateway()
             case "topology restarts":
-                pushes, late = PushBuilder(f"run {step}", count(1), world.state), []
-        if late and chance.random() < 0.3:
+                pushes, late = PushBuilder(f"run {step}", count(1), servers.state), []
+        if late and rng.random() < 0.3:
             gateway.accept(late.pop())
-    has = gateway.accept(push := pushes.next())
-    pushes.confirm(has)
-    if has < push.number:
+    confirmed = gateway.accept(push := pushes.next())
+    pushes.confirm(confirmed)
+    if confirmed < push.number:
         pushes.confirm(gateway.accept(pushes.next()))
     assert gateway.shown is not None
-    assert gateway.shown.topology == world.state().topology
-    assert gateway.shown.analysis == world.state().findings.all
+    assert gateway.shown.topology == servers.state().topology
+    assert gateway.shown.analysis == servers.state().findings.all
 
 
-def test_a_push_without_news_is_small() -> None:
-    world = ManyServers(20)
-    assert len(pickle.dumps(world.pushes.next())) < 2000
+def test_a_push_without_changes_is_small() -> None:
+    servers = ManyServers(20)
+    assert len(pickle.dumps(servers.pushes.next())) < 2000

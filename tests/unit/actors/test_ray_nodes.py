@@ -1,4 +1,4 @@
-"""Where probes go among Ray nodes."""
+"""How probes are distributed among Ray nodes."""
 
 from __future__ import annotations
 
@@ -16,26 +16,26 @@ HEAD = RayNode("10.0.0.1", "h", is_head=True)
 WORKERS = [RayNode(f"10.0.0.{number}", f"w{number}") for number in range(2, 6)]
 
 
-def test_of_equally_full_nodes_a_worker_is_chosen() -> None:
+def test_a_worker_is_preferred_to_an_equally_loaded_head() -> None:
     assert least_loaded_node([HEAD, WORKERS[0]], {}) == WORKERS[0]
     assert least_loaded_node([HEAD, WORKERS[0]], {"a": "w2"}) == HEAD
     assert least_loaded_node([HEAD, WORKERS[0]], {"a": "gone"}) == WORKERS[0]
     assert least_loaded_node([], {}) is None
 
 
-def test_a_new_worker_takes_some_over() -> None:
+def test_a_new_worker_takes_over_some_probes() -> None:
     placed = {f"probe:{number}": "h" for number in range(6)}
     assert len(probes_to_move([HEAD, WORKERS[0]], placed, 99)) == 3
     assert len(probes_to_move([HEAD, WORKERS[0]], placed, 2)) == 2
 
 
-def test_what_is_even_stays() -> None:
+def test_evenly_spread_probes_are_not_moved() -> None:
     placed = {"a": "h", "b": "w2", "c": "h"}
     assert probes_to_move([HEAD, WORKERS[0]], placed, 99) == ()
     assert probes_to_move([], {}, 99) == ()
 
 
-def test_where_a_probe_is_is_not_known() -> None:
+def test_probes_on_unknown_nodes_are_not_moved() -> None:
     assert probes_to_move([HEAD, WORKERS[0]], {"a": "gone", "b": "gone", "c": "gone"}, 99) == ()
 
 
@@ -44,8 +44,8 @@ def test_where_a_probe_is_is_not_known() -> None:
     st.integers(1, 5),
     st.integers(1, 5),
 )
-def test_moving_what_is_surplus_ends_evenly_spread(places: list[str], nodes: int, at_once: int) -> None:
-    """As `ProbeSet` does it: each goes to where ``least_loaded_node`` says, some at a time."""
+def test_repeated_rebalancing_spreads_probes_evenly(places: list[str], nodes: int, at_once: int) -> None:
+    """Like `ProbeSet`, the test moves a few probes at a time, each to the least loaded node."""
     alive = [HEAD, *WORKERS][:nodes]
     ids = {node.id for node in alive}
     placed = {f"probe:{number}": place for number, place in enumerate(places) if place in ids}
@@ -64,8 +64,8 @@ def test_moving_what_is_surplus_ends_evenly_spread(places: list[str], nodes: int
     assert max(load.values()) - min(load.values()) <= 1
 
 
-def test_a_node_counts_when_it_has_lived_for_a_while(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One that is restarted over and over gets no probes; one that is gone has room for ten minutes."""
+def test_a_ray_node_counts_only_after_it_has_been_up_for_a_while(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A node that keeps restarting gets no probes. A lost node's capacity still counts for ten minutes."""
     now = 1000.0
     monkeypatch.setattr(probe_hosts.time, "monotonic", lambda: now)
     probes = ProbeHosts(lambda node: True)

@@ -8,7 +8,7 @@ from actors.tasks import Periodic
 
 
 @pytest.mark.parametrize("start", [Periodic.spawn, lambda periodic, work: LeaderLinks(periodic).send(work)])
-async def test_work_that_is_cancelled_before_it_starts_is_closed(start):
+async def test_a_coroutine_that_is_cancelled_before_it_starts_is_closed(start):
     periodic, work = Periodic(), asyncio.sleep(60)
     start(periodic, work)
     periodic.stop()
