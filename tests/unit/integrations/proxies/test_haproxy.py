@@ -1,4 +1,4 @@
-"""Answers to HAProxy's agent checks. With a real HAProxy: ``integration/test_proxies.py``."""
+"""Responses to HAProxy's agent checks. ``test_proxies.py`` in tests/integration uses a real HAProxy."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from services.node.haproxy_agent import HAProxyAgent
 from tests.unit.api.app_client import memory_node
 from tests.unit.api.memory_node import ALONE, R1, M, master, replica, snapshot
 
-SILENT = {"last_check_outcome": CheckOutcome.UNREACHABLE}
-STOPPED = {"receiver_state": ThreadState.STOPPED}
+UNREACHABLE_FIELDS = {"last_check_outcome": CheckOutcome.UNREACHABLE}
+STOPPED_FIELDS = {"receiver_state": ThreadState.STOPPED}
 
 
-def _answer(line: str, of_master: dict, of_replica: dict) -> str:
+def _response(line: str, of_master: dict, of_replica: dict) -> str:
     servers = (
         master(M, suggested_cluster_alias="orders", **of_master),
         replica(R1, M, **of_replica),
@@ -36,32 +36,34 @@ def _answer(line: str, of_master: dict, of_replica: dict) -> str:
         (f"writer {M} orders", {}, {}, "ready up"),
         ("writer orders-1 c-orders", {}, {}, "ready up"),
         (f"writer {M} orders", {"read_only": True}, {}, "down #read-only"),
-        (f"writer {M} orders", SILENT, {}, ""),
+        (f"writer {M} orders", UNREACHABLE_FIELDS, {}, ""),
         (f"writer {R1} orders", {}, {"read_only": False}, "down #not the master"),
         (f"writer {ALONE} orders", {}, {}, "down #not in the cluster"),
         (f"reader {R1} orders", {}, {}, "up"),
         (f"reader {M} orders", {}, {}, "down #the master"),
         (f"reader {R1} orders", {}, {"replication_lag_seconds": 11}, "down #lags by 11 s"),
         (f"reader {R1} orders", {}, {"is_downtimed": True}, "down #downtimed"),
-        (f"reader {R1} orders", {}, STOPPED, "down #not replicating"),
-        (f"reader {R1} orders", SILENT, STOPPED, ""),
+        (f"reader {R1} orders", {}, STOPPED_FIELDS, "down #not replicating"),
+        (f"reader {R1} orders", UNREACHABLE_FIELDS, STOPPED_FIELDS, ""),
     ],
 )
-def test_answers(line: str, of_master: dict, of_replica: dict, expected: str) -> None:
-    assert _answer(line, of_master, of_replica) == expected
+def test_the_response_reflects_the_servers_role_and_state(
+    line: str, of_master: dict, of_replica: dict, expected: str
+) -> None:
+    assert _response(line, of_master, of_replica) == expected
 
 
 @pytest.mark.parametrize(
-    ("line", "mend"),
+    ("line", "hint"),
     [("", "agent-send"), (f"writer {M}", "agent-send"), ("writer db:x orders", "agent-send"),
      ("writer db9 orders", "all-instances"), (f"writer {ALONE} {ALONE}", "clusters-alias")],
 )  # fmt: skip
-def test_a_wrong_request_names_the_mend(line: str, mend: str) -> None:
-    with pytest.raises(AgentRequestError, match=mend):
-        _answer(line, {}, {})
+def test_the_error_for_an_invalid_request_says_how_to_fix_it(line: str, hint: str) -> None:
+    with pytest.raises(AgentRequestError, match=hint):
+        _response(line, {}, {})
 
 
-async def test_only_the_acting_node_has_an_opinion(tmp_path: Path) -> None:
+async def test_only_the_leader_reports_a_state_and_only_for_valid_requests(tmp_path: Path) -> None:
     listening = socket.create_server(("127.0.0.1", 0))
 
     async def ask(line: bytes) -> bytes:

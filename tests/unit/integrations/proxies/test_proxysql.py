@@ -1,4 +1,4 @@
-"""What is written to ProxySQL, and what never is. With real servers: ``integration/test_proxies.py``."""
+"""Changes made to ProxySQL. ``test_proxies.py`` in tests/integration uses real servers."""
 
 from __future__ import annotations
 
@@ -20,30 +20,32 @@ from tests.support.outside.proxysql import ADMIN, READERS, STICKY, WRITERS, Prox
 A, B, C, X, Y = (InstanceKey("127.0.0.1", port) for port in range(1, 6))
 ORDERS = PublishedMaster(cluster_id="c1", alias="orders", key=A, names={A: A, B: B, C: C})
 USERS = PublishedMaster(cluster_id="c2", alias="users", key=X, names={X: X, Y: Y})
-ON_B = replace(ORDERS, key=B)
+ORDERS_ON_B = replace(ORDERS, key=B)
 
 
-class Leader:
+class LeaderHarness:
     def __init__(self, keys: dict) -> None:
-        self.acts, self.closed, self.said = True, set(), []
+        self.acts, self.read_only_servers, self.messages = True, set(), []
         self.masters = CurrentMasters(self._confirm)
         settings = from_mapping(keys).settings
         self.proxysql = ProxySQL(
-            lambda: settings, self.masters, acts=lambda: self.acts, report=self.said.append
+            lambda: settings, self.masters, acts=lambda: self.acts, report=self.messages.append
         )
 
     async def _confirm(self, key: InstanceKey) -> bool:
-        return key not in self.closed
+        return key not in self.read_only_servers
 
     async def note(self, text: str) -> None:
-        self.said.append(text)
+        self.messages.append(text)
 
 
 @asynccontextmanager
-async def leading(proxy: ProxySQLStandIn, *masters: PublishedMaster, **keys: object) -> AsyncIterator[Leader]:
+async def running_leader(
+    proxy: ProxySQLStandIn, *masters: PublishedMaster, **keys: object
+) -> AsyncIterator[LeaderHarness]:
     login = {"ProxySQLAdminUser": ADMIN.user, "ProxySQLAdminPassword": ADMIN.password}
     hostgroups = {"ProxySQLWriterHostgroup": WRITERS, "ProxySQLReaderHostgroup": READERS}
-    leader = Leader({"ProxySQLAdminAddress": proxy.address, **login, **hostgroups, **keys})
+    leader = LeaderHarness({"ProxySQLAdminAddress": proxy.address, **login, **hostgroups, **keys})
     leader.masters.reported(masters)
     task = asyncio.create_task(leader.proxysql.run())
     try:
@@ -57,52 +59,52 @@ async def leading(proxy: ProxySQLStandIn, *masters: PublishedMaster, **keys: obj
 def proxy(monkeypatch: pytest.MonkeyPatch) -> Iterator[ProxySQLStandIn]:
     for name in ("_CHECK_SECONDS", "_AGAIN_SECONDS"):
         monkeypatch.setattr(f"services.integrations.proxies.proxysql_keeper.{name}", 0.02)
-    with ProxySQLStandIn() as found:
-        found.fill(A, B, C)
-        yield found
+    with ProxySQLStandIn() as proxy:
+        proxy.fill(A, B, C)
+        yield proxy
 
 
-async def is_left_alone(proxy: ProxySQLStandIn) -> bool:
+async def gets_no_writes(proxy: ProxySQLStandIn) -> bool:
     await until(lambda: proxy.statements.count("SELECT * FROM runtime_mysql_servers") > 2)
-    return all(one.startswith("SELECT") for one in proxy.statements)
+    return all(statement.startswith("SELECT") for statement in proxy.statements)
 
 
-async def test_the_writer_moves_with_its_limits_and_the_old_one_reads_once_it_replicates(proxy) -> None:
+async def test_the_new_writer_inherits_limits_and_the_old_one_is_a_reader_once_it_replicates(proxy) -> None:
     proxy.change("UPDATE mysql_servers SET max_connections = 77, comment = 'Zoë''s  \\' WHERE port = 1")
     proxy.change("UPDATE mysql_servers SET status = 'OFFLINE_HARD' WHERE port = 3")
-    async with leading(proxy, ON_B) as leader:
+    async with running_leader(proxy, ORDERS_ON_B) as leader:
         await until(lambda: proxy.servers(layer="disk_") == {B: "ONLINE"})
         assert proxy.servers(column="max_connections") == {B: 77}
         assert proxy.servers(READERS, layer="disk_") == {A: "OFFLINE_SOFT", B: "ONLINE", C: "OFFLINE_HARD"}
         assert proxy.statements.count("LOAD MYSQL SERVERS TO RUNTIME") == 1
-        leader.masters.reported([replace(ON_B, readers=frozenset({A}))])
+        leader.masters.reported([replace(ORDERS_ON_B, readers=frozenset({A}))])
         await until(lambda: proxy.servers(READERS)[A] == "ONLINE")
         assert proxy.servers(READERS, "comment")[A] == "Zoë's \\"
         assert proxy.servers(READERS) == {A: "ONLINE"}
-        assert leader.said == [f"ProxySQL {proxy.address}: hostgroup 10 now routes to {B} instead of {A}"]
+        assert leader.messages == [f"ProxySQL {proxy.address}: hostgroup 10 now routes to {B} instead of {A}"]
 
 
 @pytest.mark.parametrize(
     "wrong", ["DELETE FROM mysql_servers WHERE port = 1", "UPDATE mysql_servers SET hostgroup_id = 10"]
 )
-async def test_what_others_changed_is_repaired(proxy, wrong: str) -> None:
-    async with leading(proxy, ORDERS):
-        assert await is_left_alone(proxy)
+async def test_external_changes_to_the_writer_hostgroup_are_repaired(proxy, wrong: str) -> None:
+    async with running_leader(proxy, ORDERS):
+        assert await gets_no_writes(proxy)
         proxy.change(wrong)
         await until(lambda: proxy.servers() == {A: "ONLINE"})
 
 
 @pytest.mark.parametrize("status", ["OFFLINE_SOFT", "SHUNNED"])
-async def test_a_server_that_others_took_out_of_service_stays_so(proxy, status: str) -> None:
+async def test_a_server_that_was_taken_offline_externally_stays_offline(proxy, status: str) -> None:
     proxy.change(f"UPDATE mysql_servers SET status = '{status}'")
-    async with leading(proxy, replace(ORDERS, readers=frozenset({B, C}))):
-        assert await is_left_alone(proxy)
+    async with running_leader(proxy, replace(ORDERS, readers=frozenset({B, C}))):
+        assert await gets_no_writes(proxy)
 
 
-async def test_only_a_confirmed_master_is_written_and_only_by_the_acting_node(proxy) -> None:
-    async with leading(proxy, ON_B) as leader:
-        leader.closed.add(B)
-        assert await is_left_alone(proxy)
+async def test_only_a_confirmed_master_is_written_and_only_by_the_leader(proxy) -> None:
+    async with running_leader(proxy, ORDERS_ON_B) as leader:
+        leader.read_only_servers.add(B)
+        assert await gets_no_writes(proxy)
 
         async def confirm_and_lose_the_lease(_key: InstanceKey) -> bool:
             leader.acts = False
@@ -110,21 +112,22 @@ async def test_only_a_confirmed_master_is_written_and_only_by_the_acting_node(pr
 
         leader.masters.confirm = confirm_and_lose_the_lease
         await until(lambda: not leader.acts)
-        async with leader.proxysql.held("c1", A, B, leader.note):  # waits for the pass that runs
+        async with leader.proxysql.held("c1", A, B, leader.note):  # waits for the running pass
             assert proxy.servers() == {A: "ONLINE"}
 
 
-async def test_settings_for_all_clusters_never_lead_to_another_cluster(proxy) -> None:
-    async with leading(proxy, USERS, replace(ORDERS, is_verified=False)) as leader:
+async def test_global_settings_never_route_a_hostgroup_to_another_cluster(proxy) -> None:
+    async with running_leader(proxy, USERS, replace(ORDERS, is_verified=False)) as leader:
         leader.proxysql.promoted("c2", Y)
-        assert await is_left_alone(proxy)
-        assert leader.said == []
+        assert await gets_no_writes(proxy)
+        assert leader.messages == []
         leader.masters.reported([USERS])
-        await until(lambda: leader.said)
+        await until(lambda: leader.messages)
         assert (
-            f"hostgroup 10 contains {A}, but no cluster configured for that hostgroup does" in leader.said[0]
+            f"hostgroup 10 contains {A}, but no cluster configured for that hostgroup does"
+            in leader.messages[0]
         )
-        assert await is_left_alone(proxy)
+        assert await gets_no_writes(proxy)
 
 
 async def test_each_cluster_has_its_own_proxies_and_hostgroups(proxy) -> None:
@@ -132,22 +135,24 @@ async def test_each_cluster_has_its_own_proxies_and_hostgroups(proxy) -> None:
         other.fill(X, Y, first=0)
         other.fill(X, first=5)
         own = {"users": {"ProxySQLAdminAddress": other.address, "ProxySQLHostgroups": ["0/10", "5"]}}
-        async with leading(proxy, ORDERS, replace(USERS, key=Y), ClusterSettings=own):
+        async with running_leader(proxy, ORDERS, replace(USERS, key=Y), ClusterSettings=own):
             await until(lambda: other.servers(0) == other.servers(5) == {Y: "ONLINE"})
-            assert await is_left_alone(proxy)
+            assert await gets_no_writes(proxy)
 
 
-async def test_what_an_interrupted_change_left_is_not_loaded_with_the_next(proxy) -> None:
+async def test_leftovers_of_an_interrupted_change_are_not_loaded_to_runtime(proxy) -> None:
     proxy.fill(X, Y, first=30)
     proxy.sql(f"UPDATE mysql_servers SET hostgroup_id = 30 WHERE port = {Y.port}")
-    async with leading(proxy, ON_B, replace(USERS, is_verified=False), ProxySQLHostgroups=["10", "30/40"]):
+    async with running_leader(
+        proxy, ORDERS_ON_B, replace(USERS, is_verified=False), ProxySQLHostgroups=["10", "30/40"]
+    ):
         await until(lambda: B in proxy.servers())
         assert (proxy.servers(30), proxy.servers(40)) == ({X: "ONLINE"}, {Y: "ONLINE"})
 
 
-async def test_the_proxys_names_are_kept(proxy) -> None:
+async def test_the_hostnames_used_in_the_proxy_are_kept(proxy) -> None:
     proxy.change("UPDATE mysql_servers SET hostname = 'localhost'")
-    async with leading(proxy, ON_B):
+    async with running_leader(proxy, ORDERS_ON_B):
         await until(lambda: proxy.servers() == {InstanceKey("localhost", B.port): "ONLINE"})
 
 
@@ -156,14 +161,14 @@ async def test_the_proxys_names_are_kept(proxy) -> None:
 )
 async def test_hostgroups_that_the_proxy_manages_by_other_rules_are_left_alone(proxy, table: str) -> None:
     proxy.sql(f"INSERT INTO runtime_mysql_{table}")
-    async with leading(proxy, ON_B) as leader:
-        assert await is_left_alone(proxy)
-        (said,) = leader.said
-        assert f"manages hostgroup 10 itself (mysql_{table.split(maxsplit=1)[0]})" in said
-        assert leader.proxysql.problems == (said,)
+    async with running_leader(proxy, ORDERS_ON_B) as leader:
+        assert await gets_no_writes(proxy)
+        (message,) = leader.messages
+        assert f"manages hostgroup 10 itself (mysql_{table.split(maxsplit=1)[0]})" in message
+        assert leader.proxysql.problems == (message,)
 
 
-async def test_a_takeover_works_beside_the_monitor_and_keeps_the_old_master_out(proxy) -> None:
+async def test_a_takeover_works_with_the_proxysql_monitor_and_keeps_the_old_master_offline(proxy) -> None:
     proxy.change(
         f"INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES (20, '127.0.0.1', {A.port})"
     )
@@ -175,8 +180,8 @@ async def test_a_takeover_works_beside_the_monitor_and_keeps_the_old_master_out(
         await until(lambda: checked.count(C) > 2)
         return proxy.servers(), proxy.servers(READERS)
 
-    async with leading(proxy, ORDERS) as leader:
-        assert await is_left_alone(proxy)
+    async with running_leader(proxy, ORDERS) as leader:
+        assert await gets_no_writes(proxy)
         async with leader.proxysql.held("c1", A, B, leader.note):
             await after_more_checks()
             writable.clear()
@@ -187,7 +192,7 @@ async def test_a_takeover_works_beside_the_monitor_and_keeps_the_old_master_out(
         writable.add(A)  # restarted without read_only
         assert await after_more_checks() == ({B: "ONLINE"}, {A: "OFFLINE_SOFT", B: "ONLINE", C: "ONLINE"})
         writable.remove(A)
-        leader.masters.reported([replace(ON_B, readers=frozenset({A, C}))])
+        leader.masters.reported([replace(ORDERS_ON_B, readers=frozenset({A, C}))])
         await until(lambda: proxy.servers(READERS)[A] == "ONLINE")
         assert not leader.proxysql.problems
 
@@ -198,22 +203,22 @@ async def test_an_administrators_rows_survive_a_move_of_the_writer(proxy, status
     proxy.sql("INSERT INTO runtime_mysql_replication_hostgroups VALUES (30, 40)")
     proxy.fill(X, first=50)
     proxy.change(f"UPDATE mysql_servers SET status = '{status}' WHERE port = {C.port} OR hostgroup_id >= 40")
-    async with leading(proxy, replace(ON_B, readers=frozenset({A, C}))):
+    async with running_leader(proxy, replace(ORDERS_ON_B, readers=frozenset({A, C}))):
         await until(lambda: proxy.servers(layer="disk_") == {B: "ONLINE"})
     for layer in ("", "disk_"):
         assert proxy.servers(READERS, layer=layer) == {A: "ONLINE", C: status}
         assert (proxy.servers(40, layer=layer), proxy.servers(50, layer=layer)) == ({Y: status}, {X: status})
 
 
-async def test_what_the_proxy_shunned_or_still_drains_is_not_made_permanent(proxy) -> None:
+async def test_temporary_shunned_and_draining_states_are_not_saved(proxy) -> None:
     proxy.sql(f"UPDATE runtime_mysql_servers SET status = 'SHUNNED' WHERE port = {C.port}")
     proxy.count_in_use(A, 1)
-    async with leading(proxy, ON_B) as leader:
+    async with running_leader(proxy, ORDERS_ON_B) as leader:
         await until(lambda: proxy.servers(layer="disk_") == {B: "ONLINE"})
         assert proxy.servers() == {A: "OFFLINE_HARD", B: "ONLINE"}
         assert proxy.servers(READERS, layer="disk_")[C] == "ONLINE"
         proxy.statements.clear()
-        assert await is_left_alone(proxy)
+        assert await gets_no_writes(proxy)
         assert not leader.proxysql.problems
 
 
@@ -221,44 +226,46 @@ async def test_what_the_proxy_shunned_or_still_drains_is_not_made_permanent(prox
 async def test_the_new_master_is_a_reader_only_if_the_old_one_was(proxy, was_reader: bool) -> None:
     if was_reader:
         proxy.fill(A, first=READERS)
-    async with leading(proxy, replace(ON_B, readers=frozenset({C}))):
+    async with running_leader(proxy, replace(ORDERS_ON_B, readers=frozenset({C}))):
         await until(lambda: proxy.servers() == {B: "ONLINE"})
         assert (B in proxy.servers(READERS)) == was_reader
 
 
-async def test_sticky_connections_are_a_warning(proxy) -> None:
+async def test_sticky_connections_cause_a_warning(proxy) -> None:
     proxy.set_variable(STICKY, 5)
-    async with leading(proxy, ORDERS) as leader:
+    async with running_leader(proxy, ORDERS) as leader:
         (problem,) = await until(lambda: leader.proxysql.problems)
         assert f"has {STICKY} = 5" in problem
 
 
-async def test_an_unnamed_cluster_member_follows_late_and_is_a_warning(proxy) -> None:
+async def test_an_unconfigured_proxysql_cluster_member_syncs_later_and_causes_a_warning(proxy) -> None:
     with ProxySQLStandIn() as other:
         other.fill(A, B, C)
         other.join(proxy, 0.05)
         proxy.join(other, 0.05)
-        async with leading(proxy, ON_B) as leader:
+        async with running_leader(proxy, ORDERS_ON_B) as leader:
             (problem,) = await until(lambda: leader.proxysql.problems)
             assert f"is in a ProxySQL Cluster with {other.address}," in problem
             await until(lambda: other.servers() == {B: "ONLINE"})
-        async with leading(proxy, ON_B, ProxySQLAdminAddress=f"{proxy.address},{other.address}") as leader:
+        async with running_leader(
+            proxy, ORDERS_ON_B, ProxySQLAdminAddress=f"{proxy.address},{other.address}"
+        ) as leader:
             proxy.statements.clear()
-            assert await is_left_alone(proxy)
+            assert await gets_no_writes(proxy)
             assert not leader.proxysql.problems
 
 
-async def test_an_observing_node_changes_no_proxy(proxy) -> None:
-    async with leading(proxy, ON_B, ObserveOnly=True) as leader:
-        assert "ObserveOnly is set" in (await until(lambda: leader.said))[0]
-        assert await is_left_alone(proxy)
+async def test_an_observe_only_node_changes_no_proxy(proxy) -> None:
+    async with running_leader(proxy, ORDERS_ON_B, ObserveOnly=True) as leader:
+        assert "ObserveOnly is set" in (await until(lambda: leader.messages))[0]
+        assert await gets_no_writes(proxy)
 
 
-async def test_what_its_monitor_moved_in_other_hostgroups_stays(proxy) -> None:
+async def test_changes_by_the_proxysql_monitor_in_other_hostgroups_are_kept(proxy) -> None:
     proxy.fill(X, first=30)
     proxy.sql("INSERT INTO runtime_mysql_replication_hostgroups VALUES (30, 40)")
     proxy.sql(f"UPDATE runtime_mysql_servers SET port = {Y.port} WHERE hostgroup_id = 30")
-    async with leading(proxy, ON_B):
+    async with running_leader(proxy, ORDERS_ON_B):
         await until(lambda: B in proxy.servers())
         assert proxy.servers(30) == {Y: "ONLINE"}
 
@@ -266,25 +273,30 @@ async def test_what_its_monitor_moved_in_other_hostgroups_stays(proxy) -> None:
 @pytest.mark.parametrize(
     ("action", "held"), [("offline_soft", "OFFLINE_SOFT 7"), ("weight_zero", "ONLINE 0")]
 )
-async def test_a_recovery_that_promotes_nobody_puts_the_writer_back(proxy, action: str, held: str) -> None:
+async def test_a_recovery_without_a_promotion_restores_the_writer(proxy, action: str, held: str) -> None:
     proxy.change("UPDATE mysql_servers SET weight = 7")
     before = sorted(proxy.sql("SELECT * FROM runtime_mysql_servers")[1])
-    async with leading(proxy, replace(ORDERS, is_verified=False), ProxySQLPreFailoverAction=action) as leader:
+    async with running_leader(
+        proxy, replace(ORDERS, is_verified=False), ProxySQLPreFailoverAction=action
+    ) as leader:
         with leader.proxysql.kept_from_failed("c1"):
             await until(lambda: proxy.servers(column="status || ' ' || weight") == {A: held})
         await until(lambda: sorted(proxy.sql("SELECT * FROM runtime_mysql_servers")[1]) == before)
 
 
-async def test_a_proxy_that_hangs_delays_no_other_and_catches_up(proxy) -> None:
+async def test_a_hung_proxy_does_not_block_other_proxies_and_catches_up(proxy) -> None:
     with ProxySQLStandIn() as hung:
         hung.fill(A, B)
         hung.answers.clear()
-        async with leading(proxy, ORDERS, ProxySQLAdminAddress=f"{hung.address}, {proxy.address}") as leader:
-            assert await is_left_alone(proxy)
+        async with running_leader(
+            proxy, ORDERS, ProxySQLAdminAddress=f"{hung.address}, {proxy.address}"
+        ) as leader:
+            assert await gets_no_writes(proxy)
             async with leader.proxysql.held("c1", A, B, leader.note):
                 assert proxy.servers() == {A: "OFFLINE_SOFT"}
             assert any(
-                one.startswith(f"clients are not held: ProxySQL {hung.address}") for one in leader.said
+                message.startswith(f"clients are not held: ProxySQL {hung.address}")
+                for message in leader.messages
             )
             await until(lambda: proxy.servers() == {B: "ONLINE"})
             await until(lambda: leader.proxysql.problems)
@@ -292,26 +304,26 @@ async def test_a_proxy_that_hangs_delays_no_other_and_catches_up(proxy) -> None:
             await until(lambda: hung.servers() == {B: "ONLINE"} and not leader.proxysql.problems)
 
 
-async def test_a_transaction_that_does_not_end_is_waited_for_only_so_long(proxy) -> None:
+async def test_draining_times_out_if_a_transaction_does_not_end(proxy) -> None:
     proxy.count_in_use(A, 1)
-    async with leading(proxy, ORDERS, ProxySQLDrainMilliseconds=100) as leader:
-        assert await is_left_alone(proxy)
+    async with running_leader(proxy, ORDERS, ProxySQLDrainMilliseconds=100) as leader:
+        assert await gets_no_writes(proxy)
         with pytest.raises(ZeroDivisionError):
             async with leader.proxysql.held("c1", A, B, leader.note):
                 await until(lambda: proxy.servers() == {A: "OFFLINE_SOFT"})
                 raise ZeroDivisionError
-        assert f"may still be using {A} after 0.1 s (ProxySQLDrainMilliseconds)" in leader.said[0]
+        assert f"may still be using {A} after 0.1 s (ProxySQLDrainMilliseconds)" in leader.messages[0]
         await until(lambda: proxy.servers() == {A: "ONLINE"})
 
 
-async def test_a_refused_login_names_the_keys(proxy) -> None:
-    async with leading(proxy, ORDERS, ProxySQLAdminPassword="s3cret") as leader:
-        (said,) = await until(lambda: leader.said)
-        assert "check ProxySQLAdminUser and ProxySQLAdminPassword" in said
-        assert "s3cret" not in said
+async def test_a_refused_login_names_the_settings_but_not_the_password(proxy) -> None:
+    async with running_leader(proxy, ORDERS, ProxySQLAdminPassword="s3cret") as leader:
+        (message,) = await until(lambda: leader.messages)
+        assert "check ProxySQLAdminUser and ProxySQLAdminPassword" in message
+        assert "s3cret" not in message
 
 
-def test_settings_that_cannot_work_are_named() -> None:
+def test_invalid_or_incomplete_proxysql_settings_are_reported() -> None:
     for pair in ("10/10", "a", "10,20"):
         with pytest.raises(ConfigurationError, match="not a valid hostgroup entry"):
             from_mapping({"ProxySQLHostgroups": [pair]})
@@ -327,7 +339,7 @@ def test_settings_that_cannot_work_are_named() -> None:
         ("ProxySQLPreFailoverAction", "drain", "none"),
     ],
 )
-def test_a_doubtful_value_of_the_fork_keeps_no_node_from_starting(
+def test_an_invalid_value_of_an_orchestrator_fork_setting_is_replaced_with_a_warning(
     key: str, given: object, used: object
 ) -> None:
     loaded = from_mapping({key: given})
@@ -339,16 +351,16 @@ async def test_a_readers_settings_survive_its_time_as_the_master(proxy) -> None:
     own = "weight = 100, max_replication_lag = 5, max_connections = 200, comment = 'big'"
     proxy.change(f"UPDATE mysql_servers SET {own} WHERE port = {B.port}")
     before = sorted(proxy.sql("SELECT * FROM mysql_servers")[1])
-    async with leading(proxy, replace(ON_B, readers=frozenset({A, C}))):
+    async with running_leader(proxy, replace(ORDERS_ON_B, readers=frozenset({A, C}))):
         await until(lambda: proxy.servers(READERS, layer="disk_") == {A: "ONLINE", C: "ONLINE"})
-    async with leading(proxy, replace(ORDERS, readers=frozenset({B, C}))):
+    async with running_leader(proxy, replace(ORDERS, readers=frozenset({B, C}))):
         await until(lambda: sorted(proxy.sql("SELECT * FROM disk_mysql_servers")[1]) == before)
 
 
-async def test_a_held_server_that_an_administrator_disabled_stays_so(proxy) -> None:
+async def test_a_held_server_that_an_administrator_disabled_stays_disabled(proxy) -> None:
     held = "status = 'OFFLINE_HARD', comment = '[held by orchestray]'"
     proxy.change(f"UPDATE mysql_servers SET {held} WHERE port = {C.port}")
-    async with leading(proxy, replace(ON_B, readers=frozenset({A, C}))):
+    async with running_leader(proxy, replace(ORDERS_ON_B, readers=frozenset({A, C}))):
         await until(lambda: proxy.servers(READERS, layer="disk_") == {A: "ONLINE", C: "OFFLINE_HARD"})
 
 
@@ -356,15 +368,15 @@ async def test_a_deposed_master_is_held_after_the_monitor_has_moved_it(proxy) ->
     read_only = {A: None, B: True, C: True}
     proxy.monitor(0.005, read_only.get)
     await until(lambda: A in proxy.servers(READERS))
-    async with leading(proxy, replace(ORDERS, is_verified=False, readers=frozenset({B, C}))) as leader:
+    async with running_leader(proxy, replace(ORDERS, is_verified=False, readers=frozenset({B, C}))) as leader:
         read_only[B] = False
         leader.proxysql.promoted("c1", B)
         await until(lambda: proxy.servers(READERS)[A] == "OFFLINE_SOFT")
 
 
-async def test_the_last_readers_leave_only_if_their_data_is_unusable(proxy) -> None:
-    async with leading(proxy, replace(ORDERS, excluded=frozenset({B, C}))) as leader:
-        assert await is_left_alone(proxy)
+async def test_the_last_readers_are_taken_offline_only_if_their_data_is_unusable(proxy) -> None:
+    async with running_leader(proxy, replace(ORDERS, excluded=frozenset({B, C}))) as leader:
+        assert await gets_no_writes(proxy)
         leader.masters.reported([replace(ORDERS, barred=frozenset({B, C}))])
         await until(lambda: proxy.servers(READERS) == {A: "ONLINE", B: "OFFLINE_SOFT", C: "OFFLINE_SOFT"})
         leader.masters.reported([replace(ORDERS, readers=frozenset({B}), excluded=frozenset({C}))])
@@ -373,7 +385,9 @@ async def test_the_last_readers_leave_only_if_their_data_is_unusable(proxy) -> N
 
 async def test_readers_return_under_a_read_only_master_and_lag_counts_per_hostgroup(proxy) -> None:
     standby = replace(ORDERS, is_verified=False)
-    async with leading(proxy, replace(standby, readers=frozenset({B}), lagging=frozenset({C}))) as leader:
+    async with running_leader(
+        proxy, replace(standby, readers=frozenset({B}), lagging=frozenset({C}))
+    ) as leader:
         await until(lambda: proxy.servers(READERS) == {B: "ONLINE", C: "OFFLINE_SOFT"})
         leader.masters.reported([replace(standby, readers=frozenset({X}), lagging=frozenset({B, C}))])
         await until(lambda: proxy.servers(READERS) == {B: "ONLINE", C: "ONLINE"})

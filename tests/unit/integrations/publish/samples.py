@@ -1,4 +1,4 @@
-"""The context of a hook, before and after a promotion."""
+"""Sample hook contexts from before and after a promotion."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""All variables that orchestrator documents for hooks are there, with their values."""
+"""Hooks get every variable that orchestrator documents, with the right value."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ VALUES = {
     "successorBinlogCoordinates": "binlog.000007:4711",
 }
 
-REFERENCE_VARIABLES = {
+ORCHESTRATOR_VARIABLES = {
     "ORC_FAILURE_TYPE",
     "ORC_INSTANCE_TYPE",
     "ORC_IS_MASTER",
@@ -61,7 +61,7 @@ REFERENCE_VARIABLES = {
     "ORC_REPLICA_HOSTS",
     "ORC_RECOVERY_UID",
 }
-OF_A_SUCCESSOR = {
+SUCCESSOR_VARIABLES = {
     "ORC_SUCCESSOR_HOST",
     "ORC_SUCCESSOR_PORT",
     "ORC_SUCCESSOR_ALIAS",
@@ -69,7 +69,7 @@ OF_A_SUCCESSOR = {
 }
 
 
-def test_the_placeholders_are_those_of_the_reference() -> None:
+def test_the_placeholders_match_orchestrators() -> None:
     assert set(PLACEHOLDERS) == {*VALUES, "failureDescription"}
 
 
@@ -78,27 +78,27 @@ def test_each_placeholder_has_its_value(name: str) -> None:
     assert substitute_placeholders(f"<{{{name}}}>", promoted().variables()) == f"<{VALUES[name]}>"
 
 
-def test_the_environment_is_that_of_the_reference() -> None:
-    ours = {"ORC_COUNT_LOST_REPLICAS"}
-    assert set(facts().variables()) == REFERENCE_VARIABLES | ours
-    assert set(promoted().variables()) == REFERENCE_VARIABLES | ours | OF_A_SUCCESSOR
+def test_the_environment_has_all_of_orchestrators_variables() -> None:
+    additions = {"ORC_COUNT_LOST_REPLICAS"}
+    assert set(facts().variables()) == ORCHESTRATOR_VARIABLES | additions
+    assert set(promoted().variables()) == ORCHESTRATOR_VARIABLES | additions | SUCCESSOR_VARIABLES
     assert facts().variables()["ORC_IS_SUCCESSFUL"] == "false"
 
 
-def test_coordinates_that_are_not_known_are_not_told() -> None:
+def test_unknown_successor_coordinates_are_omitted() -> None:
     without = promoted(successor_binlog_coordinates="").variables()
     assert "ORC_SUCCESSOR_BINLOG_COORDINATES" not in without
     assert substitute_placeholders("{successorBinlogCoordinates}", without) == "{successorBinlogCoordinates}"
 
 
-def test_without_a_successor_its_placeholders_stay() -> None:
+def test_successor_placeholders_are_not_replaced_without_a_successor() -> None:
     text = "to {successorHost}:{successorPort} ({successorAlias})"
     assert substitute_placeholders(text, facts().variables()) == text
 
 
-def test_the_journal_gives_back_what_it_was_given() -> None:
+def test_a_context_survives_a_json_round_trip() -> None:
     assert HookContext.from_json(promoted().to_json()) == promoted()
 
 
-def test_no_variable_holds_a_nul() -> None:
+def test_nul_characters_are_removed_from_values() -> None:
     assert facts(failure_cluster_alias="a\0b").variables()["ORC_FAILURE_CLUSTER_ALIAS"] == "ab"

@@ -1,4 +1,4 @@
-"""How long a hook may take by its own words, so that it is not ended in the midst of its work."""
+"""A timeout in a hook's own command line is respected, so that the hook is not killed halfway."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ PERCONA = (
     "echo 'PreFailoverProcesses:' && /opt/percona/orc-handler failover -source {failedHost} "
     "-failure-type '{failureType}' -command '{command}' -uid {recoveryUID} -timeout 1h0m0s -on-timeout Abort"
 )
-"""As Percona's operator for MySQL writes it."""
+"""The hook that Percona's operator for MySQL configures."""
 
 
 @pytest.mark.parametrize(
@@ -21,19 +21,19 @@ PERCONA = (
         ("kubectl wait --timeout '1m30s' pod/x", 90),
         ("timeout 600 fetch {failedHost}", 600),
         ("timeout -k 10 --foreground 5m fetch; timeout 1h apply", 3900),
-        ("fetch --timeout 5000", 0),  # of what?
+        ("fetch --timeout 5000", 0),  # the unit is unknown
         ("fetch --connect-timeout 1h", 0),
         ("bash -c 'timeout 600 fetch'", 600),
         ("curl -m 5 http://x/timeout", 0),
         ("", 0),
     ],
 )
-def test_the_limit_that_a_command_gives_itself(command: str, seconds: float) -> None:
+def test_the_timeout_is_parsed_from_the_command(command: str, seconds: float) -> None:
     assert command_timeout_seconds(command) == seconds
 
 
-def test_a_hook_before_a_failover_gets_the_time_that_it_says_it_needs() -> None:
-    """Percona's waits for five minutes more than its time-out."""
+def test_a_pre_failover_hook_gets_its_own_timeout_unless_one_is_configured() -> None:
+    """Percona's hook waits five minutes longer than its timeout."""
     before, after = HookKind.PRE_FAILOVER, HookKind.POST_FAILOVER
     policy = HookPolicy(commands={})
     assert policy.timeout_for(before, PERCONA) >= 3600 + 300

@@ -40,7 +40,7 @@ CONTEXTS = (
     'v=x\\\'{failedHost}; printf %s "${v#x?}" >out',
     "cat >out <<EOF\n{failedHost}\nEOF",
 )
-AWKWARD = (
+HARD_TO_PARSE_CONTEXTS = (
     "case a in a) printf %s {failedHost};; esac >out",
     "v=$(case a in a) echo '{failedHost}';; esac); echo \"{failedHost}\" '{failedHost}' >out",
     "cat >out <<'EOF'\n{failedHost}'\nEOF\necho '{failedHost}' {failedHost}",
@@ -71,7 +71,7 @@ def assert_nothing_was_executed(folder: Path) -> None:
 
 @pytest.mark.parametrize("shell", SHELLS)
 @pytest.mark.parametrize("context", CONTEXTS)
-def test_a_hostile_value_arrives_as_it_is(context: str, shell: str, tmp_path: Path) -> None:
+def test_a_hostile_value_is_passed_literally(context: str, shell: str, tmp_path: Path) -> None:
     for value in HOSTILE:
         done = run(context, value, shell, tmp_path)
         assert_nothing_was_executed(tmp_path)
@@ -80,8 +80,8 @@ def test_a_hostile_value_arrives_as_it_is(context: str, shell: str, tmp_path: Pa
 
 
 @pytest.mark.parametrize("shell", SHELLS)
-@pytest.mark.parametrize("context", AWKWARD)
-def test_where_the_quoting_is_hard_to_read_nothing_is_executed(
+@pytest.mark.parametrize("context", HARD_TO_PARSE_CONTEXTS)
+def test_a_hostile_value_is_not_executed_even_in_complex_quoting(
     context: str, shell: str, tmp_path: Path
 ) -> None:
     for value in HOSTILE:
@@ -106,18 +106,18 @@ def test_where_the_quoting_is_hard_to_read_nothing_is_executed(
         "[[ {failedHost} -eq 1 ]]",
     ],
 )
-def test_where_another_program_would_read_it_as_code_it_is_refused(command: str) -> None:
+def test_a_hostile_value_is_refused_where_it_would_be_evaluated_as_code(command: str) -> None:
     with pytest.raises(UnsafeValueError, match="ORC_FAILED_HOST in a script"):
         substitute_placeholders(command, facts(failed_host="x'; touch y; '").variables())
     assert "db-1.example" in substitute_placeholders(command, facts(failed_host="db-1.example").variables())
 
 
-def test_our_own_descriptions_may_stand_anywhere() -> None:
+def test_the_built_in_failure_description_is_allowed_in_a_nested_command() -> None:
     text = substitute_placeholders("ssh host 'logger {failureDescription}'", facts().variables())
     assert text == ("ssh host 'logger The master cannot be reached and none of its replicas is replicating'")
 
 
-def test_an_interpreter_that_is_no_shell_gets_harmless_values_only() -> None:
+def test_a_non_shell_interpreter_gets_only_harmless_values() -> None:
     variables = facts(failure_cluster_alias='x"+evil()+"').variables()
     assert substitute_placeholders('print("{failedHost}")', variables, "/usr/bin/python3") == 'print("db1")'
     with pytest.raises(UnsafeValueError, match="for /usr/bin/python3"):
@@ -133,7 +133,7 @@ def test_an_interpreter_that_is_no_shell_gets_harmless_values_only() -> None:
         "for i in {1..{countReplicas}}; do echo $i; done",
     ],
 )
-def test_what_is_harmless_reads_as_orchestrator_would_have_it(command: str) -> None:
+def test_harmless_values_are_substituted_verbatim_as_in_orchestrator(command: str) -> None:
     values = {
         "{failureType}": "DeadMaster",
         "{failureCluster}": "db1:3306",
