@@ -1,4 +1,4 @@
-"""The rules at the head of ``services.leadership.consensus.core``, on members that the test drives."""
+"""The rules in the docstring of ``services.leadership.consensus.core``, checked message by message."""
 
 from __future__ import annotations
 
@@ -22,25 +22,25 @@ def table() -> Table:
     return Table(Raft)
 
 
-def test_the_right_to_act_begins_with_the_first_answered_entry_and_ends_by_itself(table: Table) -> None:
+def test_the_lease_begins_with_the_first_acknowledged_entry_and_expires(table: Table) -> None:
     table.time_out("a")
     for _ in range(2):
         table.deliver("a", "b")
         table.deliver("b", "a")
     assert table.raft["a"].role is Role.LEADER
     assert not table.may_act("a"), "its first entry is not applied"
-    asked = table.now
+    sent_at = table.now
     table.deliver("a", "b")
     table.pass_time(0.1)
     table.deliver("b", "a")
     held = table.raft["a"].leadership(table.now)
     assert held is not None
-    assert held.deadline == pytest.approx(asked + table.timing.lease), "counted from the asking"
+    assert held.deadline == pytest.approx(sent_at + table.timing.lease), "counted from the request"
     table.pass_time(held.deadline - table.now)
     assert not table.may_act("a")
 
 
-def test_a_prevote_changes_nobodys_term(table: Table) -> None:
+def test_a_prevote_changes_no_members_term(table: Table) -> None:
     table.time_out("c")
     table.exchange("c", "a")
     assert table.raft["c"].role is Role.LEADER
@@ -53,7 +53,7 @@ def test_a_prevote_changes_nobodys_term(table: Table) -> None:
     assert table.term("a") == before
 
 
-def test_check_quorum_a_leader_without_answers_steps_down(table: Table) -> None:
+def test_a_leader_without_replies_from_a_quorum_steps_down(table: Table) -> None:
     table.elect("a", "b", "c")
     table.pass_time(table.timing.election_max + 0.001)
     table.tick("a")
@@ -62,8 +62,8 @@ def test_check_quorum_a_leader_without_answers_steps_down(table: Table) -> None:
         table.raft["a"].propose(b"x")
 
 
-def test_who_steps_down_is_sticky_itself(table: Table) -> None:
-    """Its own answer stands in the deadlines that it gave out."""
+def test_a_leader_that_has_just_stepped_down_ignores_vote_requests(table: Table) -> None:
+    """The leases that it granted counted on its own acknowledgement too."""
     table.elect("a", "b", "c")
     table.beat("a", "b", "c")
     table.raft["a"].step_down(table.now)
@@ -71,8 +71,8 @@ def test_who_steps_down_is_sticky_itself(table: Table) -> None:
     assert table.term("a") == 2
 
 
-def test_late_answers_to_a_deposed_leader_are_nothing(table: Table) -> None:
-    """A led in term 2, is deposed and leads again: answers of then must not prolong or commit now."""
+def test_late_replies_from_an_earlier_term_are_ignored(table: Table) -> None:
+    """A leads in term 2, is deposed and leads again. Old replies must not extend its lease or commit."""
     table.elect("a", "b", "c")
     table.beat("a", "b", "c")
     table.propose("a", b"x")
@@ -95,20 +95,20 @@ def test_late_answers_to_a_deposed_leader_are_nothing(table: Table) -> None:
     assert table.raft["a"].commit_index == commit
 
 
-def test_a_late_answer_counts_from_its_asking(table: Table) -> None:
+def test_a_late_reply_extends_the_lease_from_when_the_request_was_sent(table: Table) -> None:
     table.elect("a", "b", "c")
     table.burn()
     table.pass_time(0.3)
     table.tick("a")
     table.deliver("a", "b", AppendEntries)
     late = table.take("b", "a", AppendReply)
-    asked = table.now
+    sent_at = table.now
     table.burn()
     table.pass_time(0.3)
     table.hand(late)
     held = table.raft["a"].leadership(table.now)
     assert held is not None
-    assert held.deadline == pytest.approx(asked + table.timing.lease)
+    assert held.deadline == pytest.approx(sent_at + table.timing.lease)
 
 
 def test_a_vote_is_given_once_in_a_term(table: Table) -> None:
@@ -118,18 +118,18 @@ def test_a_vote_is_given_once_in_a_term(table: Table) -> None:
     voter.step("a", RequestVote(2, 0, 0), table.now)
     replies = {
         letter.to: letter.message.granted
-        for letter in _posted(table, "c")
+        for letter in _messages_from(table, "c")
         if isinstance(letter.message, RequestVoteReply)
     }
     assert replies == {"a": True, "b": False}
 
 
-def _posted(table: Table, name: str) -> list:  # type: ignore[type-arg]
+def _messages_from(table: Table, name: str) -> list:  # type: ignore[type-arg]
     table.pump(name)
     return [letter for letter in table.post if letter.sender == name]
 
 
-def test_a_log_that_differs_is_found_by_terms_and_replaced_from_there(table: Table) -> None:
+def test_a_diverged_log_is_replaced_from_the_point_of_divergence(table: Table) -> None:
     table.elect("a", "b", "c")
     table.beat("a", "b", "c")
     for number in range(30):
@@ -149,7 +149,7 @@ def test_a_log_that_differs_is_found_by_terms_and_replaced_from_there(table: Tab
     assert table.disks["a"].read().entries == a.between(1, a.last_index)
 
 
-def test_who_is_behind_what_the_log_has_gets_the_snapshot(table: Table) -> None:
+def test_a_follower_behind_the_compacted_log_gets_the_snapshot(table: Table) -> None:
     table.elect("a", "b", "c")
     table.beat("a", "b", "c")
     for _ in range(20):
@@ -181,7 +181,7 @@ def test_a_small_lag_is_caught_up_with_entries_that_were_kept(table: Table) -> N
     assert table.raft["c"].log.last_index == table.raft["a"].log.last_index
 
 
-def test_handing_over_waits_until_no_deadline_runs(table: Table) -> None:
+def test_a_leadership_transfer_waits_for_the_lease_to_expire(table: Table) -> None:
     table.elect("a", "b", "c")
     table.beat("a", "b", "c")
     held = table.raft["a"].leadership(table.now)
@@ -202,7 +202,7 @@ def test_handing_over_waits_until_no_deadline_runs(table: Table) -> None:
     assert table.may_act("c")
 
 
-def test_a_successor_that_does_not_answer_ends_the_leadership_too(table: Table) -> None:
+def test_a_transfer_to_an_unreachable_member_still_ends_the_leadership(table: Table) -> None:
     table.elect("a", "b")
     table.beat("a", "b")
     table.raft["a"].transfer("c", table.now)
@@ -227,14 +227,14 @@ def test_a_committed_entry_is_never_replaced(table: Table) -> None:
         table.raft["b"].step("c", AppendEntries(9, 1, 1, 7, (), 0), table.now)
 
 
-def test_an_unknown_member_is_heard_only_as_a_leader_or_candidate(table: Table) -> None:
+def test_an_unknown_member_can_raise_the_term_as_a_leader_but_not_with_a_reply(table: Table) -> None:
     table.raft["a"].step("z", AppendReply(9, 1, False, 0, True), table.now)
     assert table.term("a") == 1
     table.raft["a"].step("z", AppendEntries(9, 1, 0, 0, (), 0), table.now)
     assert table.term("a") == 9
 
 
-def test_one_member_leads_alone() -> None:
+def test_a_single_member_elects_itself_and_commits_alone() -> None:
     table = Table(Raft, "a")
     table.time_out("a")
     assert table.may_act("a")
@@ -247,7 +247,7 @@ def test_one_member_leads_alone() -> None:
     assert table.may_act("a")
 
 
-def test_times_that_do_not_fit_are_refused() -> None:
+def test_an_election_timeout_below_two_heartbeats_is_refused() -> None:
     with pytest.raises(ValueError, match="two heartbeats"):
         Timing(heartbeat=0.3, election_min=0.4)
 

@@ -1,4 +1,4 @@
-"""``services.leadership.consensus.learners``: founding, and coming back without a disk."""
+"""``services.leadership.consensus.learners``: founding a cluster, and rejoining after a disk loss."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def test_a_cluster_is_founded_by_all_its_members_together() -> None:
     assert world.all_vote()
 
 
-def test_nobody_is_a_candidate_before_all_are_founded() -> None:
+def test_no_election_starts_before_all_founding_members_can_vote() -> None:
     table = empty_table()
     table.tick("a")
     table.exchange("a", "b", "c")
@@ -50,12 +50,12 @@ def test_nobody_is_a_candidate_before_all_are_founded() -> None:
         table.tick(name)
         table.exchange(*"abc")
     table.pass_time(1)
-    table.tick("a")  # learns of it
+    table.tick("a")  # a learns that b and c can vote
     table.exchange(*"abc")
     table.elect("a", "b", "c")
 
 
-def test_who_finds_a_cluster_that_lives_is_no_founder() -> None:
+def test_an_empty_member_that_finds_a_running_cluster_becomes_a_learner() -> None:
     table = Table(Raft)
     table.elect("a", "b", "c")
     lose_disk(table, "c")
@@ -66,7 +66,7 @@ def test_who_finds_a_cluster_that_lives_is_no_founder() -> None:
     assert table.disks["c"].hard.votes_after == LEARNER
 
 
-def test_a_learner_neither_votes_nor_counts() -> None:
+def test_a_learner_neither_votes_nor_counts_towards_a_commit() -> None:
     table = Table(Raft)
     table.elect("a", "b", "c")
     lose_disk(table, "c")
@@ -84,7 +84,7 @@ def test_a_learner_neither_votes_nor_counts() -> None:
     assert not reply.granted
 
 
-def test_a_learner_votes_again_in_terms_after_that_of_the_leader_whose_log_it_has() -> None:
+def test_a_learner_that_has_caught_up_votes_again_from_the_next_term() -> None:
     table = Table(Raft)
     table.elect("a", "b", "c")
     table.beat("a", "b", "c")
@@ -102,8 +102,8 @@ def test_a_learner_votes_again_in_terms_after_that_of_the_leader_whose_log_it_ha
     table.elect("c", "b")
 
 
-def test_a_learner_waits_for_the_word_of_every_member() -> None:
-    """It may have promised something to the one that is silent."""
+def test_a_learner_waits_for_a_reply_from_every_member() -> None:
+    """Before it lost its disk, the learner may have promised something to the unreachable member."""
     table = Table(Raft, "abcde")
     table.elect("a", *"bcde")
     lose_disk(table, "e")
@@ -120,7 +120,7 @@ def test_a_learner_waits_for_the_word_of_every_member() -> None:
     assert not table.raft["e"].is_learner
 
 
-def test_an_answer_to_an_earlier_life_is_nothing() -> None:
+def test_a_reply_to_an_inquiry_from_before_a_restart_is_ignored() -> None:
     table = empty_table()
     member = table.raft["c"]
     for peer in "ab":
@@ -128,8 +128,8 @@ def test_an_answer_to_an_earlier_life_is_nothing() -> None:
     assert member.is_learner
 
 
-def test_the_log_of_a_leader_before_it_answered_is_not_enough() -> None:
-    """C had acknowledged what A committed with it; only A's log of now is sure to have it."""
+def test_a_learner_needs_the_leaders_whole_log_as_of_the_leaders_reply() -> None:
+    """A committed entries with C's acknowledgement, and only A's current log is sure to contain them."""
     table = Table(Raft)
     table.elect("a", "b", "c")
     table.beat("a", "b", "c")
@@ -148,7 +148,7 @@ def test_the_log_of_a_leader_before_it_answered_is_not_enough() -> None:
     assert member.inquiries.votes_after(member.hard, "a", leader.log.last_index) == 2
 
 
-def test_a_restarted_learner_is_still_one() -> None:
+def test_a_learner_is_still_a_learner_after_a_restart() -> None:
     table = Table(Raft)
     table.elect("a", "b", "c")
     lose_disk(table, "c")
@@ -175,7 +175,7 @@ def test_a_restarted_learner_is_still_one() -> None:
         ("abc", "ade", "never elect"),
     ],
 )
-def test_with_which_members_one_may_be_configured(before: str, now: str, error: str) -> None:
-    said = configuration_error(frozenset(before), frozenset(now))
-    assert error in said
-    assert bool(error) == bool(said)
+def test_a_member_list_that_could_never_elect_a_leader_is_an_error(before: str, now: str, error: str) -> None:
+    message = configuration_error(frozenset(before), frozenset(now))
+    assert error in message
+    assert bool(error) == bool(message)

@@ -32,17 +32,17 @@ CLAIMS = Claims(
 )
 
 
-def test_what_was_signed_is_what_is_read() -> None:
+def test_signed_claims_are_verified_and_returned_unchanged() -> None:
     assert verify([SECRET], sign(SECRET, CLAIMS)) == CLAIMS
     odd = replace(CLAIMS, user="Ünal \x00 'q' \ud800", term=2**70)
     assert verify([SECRET], sign(SECRET, odd)) == odd
 
 
-def test_the_secret_is_not_in_it() -> None:
+def test_the_signed_payload_does_not_contain_the_secret() -> None:
     assert SECRET.reveal() not in base64.b64decode(sign(SECRET, CLAIMS).partition(".")[0], b"-_").decode()
 
 
-def test_another_secret_signs_nothing() -> None:
+def test_a_signature_made_with_another_secret_is_refused() -> None:
     with pytest.raises(InvalidSignatureError, match="does not match this setup's secret"):
         verify([SECRET], sign(Secret("t" * 32), CLAIMS))
 
@@ -57,7 +57,7 @@ def test_every_claim_is_signed(field: str) -> None:
 
 
 @pytest.mark.parametrize("header", ["", ".", "x", "a.b", "é.é", "AAAA.AAAA", "AAAA", "=.=" * 4000])
-def test_what_is_no_signature_is_refused(header: str) -> None:
+def test_a_malformed_header_is_refused(header: str) -> None:
     with pytest.raises(InvalidSignatureError):
         verify([SECRET], header)
 
@@ -76,8 +76,8 @@ def test_what_is_no_signature_is_refused(header: str) -> None:
 def test_claims_of_another_version_are_refused(claims: object) -> None:
     from services.leadership.forwarding import signing
 
-    said = json.dumps(claims).encode()
-    header = f"{signing._b64encode(said)}.{signing._b64encode(signing._mac(SECRET, said))}"
+    payload = json.dumps(claims).encode()
+    header = f"{signing._b64encode(payload)}.{signing._b64encode(signing._mac(SECRET, payload))}"
     with pytest.raises(InvalidSignatureError, match="another version"):
         verify([SECRET], header)
 
@@ -88,7 +88,7 @@ def test_method_path_and_body_cannot_be_shifted_into_each_other() -> None:
     assert request_digest("get", "/a", b"") == request_digest("GET", "/a", b"")
 
 
-def test_a_digest_identifies_a_node_only_to_those_that_know_its_name() -> None:
+def test_a_name_digest_distinguishes_nodes_without_revealing_their_names() -> None:
     assert name_digest("a") != name_digest("b")
     assert "node" not in name_digest("node")
 
@@ -103,7 +103,7 @@ class Clock:
         return self.now
 
 
-def test_a_challenge_is_good_once() -> None:
+def test_a_challenge_can_be_redeemed_only_once() -> None:
     challenges = Challenges(Clock())
     first, second = challenges.issue(), challenges.issue()
     assert first != second
@@ -124,14 +124,14 @@ def test_a_challenge_expires_and_is_forgotten_only_then() -> None:
     assert not challenges.redeem(early)
     assert not challenges.redeem(late), "too late"
     assert challenges.redeem(challenges.issue())
-    assert len(challenges._used) == 1, "what is over is dropped"
+    assert len(challenges._used) == 1, "expired challenges are dropped"
 
 
 @pytest.mark.parametrize("text", ["", "1-2-3", "x" * 10_000, "100000-" + "0" * 32 + "-" + "0" * 64])
-def test_what_was_not_issued_is_no_challenge(text: str) -> None:
+def test_a_challenge_that_was_never_issued_is_refused(text: str) -> None:
     assert not Challenges(Clock()).redeem(text)
 
 
-def test_another_process_s_challenge_is_none() -> None:
+def test_a_challenge_from_another_process_is_refused() -> None:
     clock = Clock()
     assert not Challenges(clock).redeem(Challenges(clock).issue())

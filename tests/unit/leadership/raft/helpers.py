@@ -2,8 +2,8 @@ from services.leadership.raft.own_end import LocalEndpoint
 from services.leadership.raft.peers import Peers
 
 
-def peers_of(config, receive):
-    """The connections of a member without a log."""
+def make_peers(config, receive):
+    """Return the peer connections of a member that has no raft log."""
     own = LocalEndpoint(config)
     own.is_ready.set()
     return Peers(own, receive)

@@ -1,4 +1,4 @@
-"""A member is behind unless it had the leader's state a moment ago."""
+"""A member counts as behind unless it recently had the leader's state."""
 
 from services.leadership.raft.state import CatchUpTracker
 
@@ -13,7 +13,7 @@ def test_a_snapshot_does_not_make_a_new_member_current():
     assert not progress.is_behind(103.0)
 
 
-def test_a_member_that_was_cut_off_is_behind_as_soon_as_it_hears_of_changes():
+def test_a_partitioned_member_is_behind_as_soon_as_it_learns_of_changes():
     progress = CatchUpTracker()
     progress.note(applied=10, committed=10, now=100.0)
     assert not progress.is_behind(160.0)

@@ -1,4 +1,4 @@
-"""The handshake and its seals, over a pair of sockets; TLS with certificates made here."""
+"""The handshake and frame encryption between raft members, and TLS with generated certificates."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from services.leadership.raft.errors import PeerError, RaftConfigurationError
 from services.leadership.raft.own_end import LocalEndpoint
 from tests.support.hosts.certificates import Authority
 from tests.support.mysql.servers import wait_until_async
-from tests.unit.leadership.raft.helpers import peers_of
+from tests.unit.leadership.raft.helpers import make_peers
 
 SECRET = "a secret of the test, long enough"
-OTHER = "the secret after a rotation"
+NEW_SECRET = "the secret after a rotation"
 
 
 def config(node_id: str, folder: Path, *, members: str = "ab", **more: object) -> RaftConfig:
@@ -33,8 +33,8 @@ def config(node_id: str, folder: Path, *, members: str = "ab", **more: object) -
     )
 
 
-class Wire:
-    """Two ends; what goes from the first to the second may be changed on the way."""
+class InMemoryConnection:
+    """Connects two channels and records the bytes sent, so that a test can replay or modify them."""
 
     def __init__(self) -> None:
         self.sent: list[bytes] = []
@@ -51,49 +51,57 @@ class Wire:
         return Channel(self.readers[number], Writer())  # type: ignore[arg-type]
 
 
-async def shake(one: RaftConfig, other: RaftConfig, *, means: str = "b") -> tuple[Wire, Channel, Channel]:
-    wire = Wire()
-    dialler, dialled = wire.end(0), wire.end(1)
+async def handshake(
+    client_config: RaftConfig, server_config: RaftConfig, *, expected_member: str = "b"
+) -> tuple[InMemoryConnection, Channel, Channel]:
+    wire = InMemoryConnection()
+    client, server = wire.end(0), wire.end(1)
 
-    async def answer() -> None:
+    async def accept() -> None:
         try:
-            await server_handshake(dialled, other, LocalEndpoint(other).standing)
-            LocalEndpoint(other).admit(dialled)
+            await server_handshake(server, server_config, LocalEndpoint(server_config).standing)
+            LocalEndpoint(server_config).admit(server)
         except PeerError:
-            wire.readers[0].feed_eof()  # it hangs up
+            wire.readers[0].feed_eof()  # the server closes the connection
             raise
 
     results = await asyncio.gather(
-        client_handshake(dialler, one, LocalEndpoint(one).standing, means, one.secret),
-        answer(),
+        client_handshake(
+            client,
+            client_config,
+            LocalEndpoint(client_config).standing,
+            expected_member,
+            client_config.secret,
+        ),
+        accept(),
         return_exceptions=True,
     )
     for result in reversed(results):
         if isinstance(result, BaseException):
             raise result
-    return wire, dialler, dialled
+    return wire, client, server
 
 
-async def test_both_know_each_other_and_nobody_else_can_read(tmp_path: Path) -> None:
-    wire, dialler, dialled = await shake(config("a", tmp_path), config("b", tmp_path))
-    assert (dialler.member, dialled.member) == ("b", "a")
-    dialler.write(b"a decision")
+async def test_the_handshake_identifies_both_members_and_frames_are_encrypted(tmp_path: Path) -> None:
+    wire, client, server = await handshake(config("a", tmp_path), config("b", tmp_path))
+    assert (client.member, server.member) == ("b", "a")
+    client.write(b"a decision")
     assert b"a decision" not in b"".join(wire.sent)
-    assert await dialled.read() == b"a decision"
+    assert await server.read() == b"a decision"
 
 
-async def test_a_frame_that_is_repeated_or_changed_ends_the_connection(tmp_path: Path) -> None:
+async def test_a_replayed_or_modified_frame_is_refused(tmp_path: Path) -> None:
     for change in (lambda frame: frame, lambda frame: frame[:-1] + bytes([frame[-1] ^ 1])):
-        wire, dialler, dialled = await shake(config("a", tmp_path), config("b", tmp_path))
-        dialler.write(b"once")
-        await dialled.read()
+        wire, client, server = await handshake(config("a", tmp_path), config("b", tmp_path))
+        client.write(b"once")
+        await server.read()
         wire.readers[1].feed_data(change(wire.sent[-1]))
         with pytest.raises(PeerError, match="modified in transit"):
-            await dialled.read()
+            await server.read()
 
 
 @pytest.mark.parametrize(
-    ("one", "other", "said"),
+    ("client_config", "server_config", "error_text"),
     [
         ({"secret": "another one, long enough too"}, {}, "another secret"),
         ({"secret": None}, {}, "another secret"),
@@ -102,62 +110,68 @@ async def test_a_frame_that_is_repeated_or_changed_ends_the_connection(tmp_path:
         ({"node_id": "c:1", "members": ("a", "b", "c:1")}, {}, "not in the RaftNodes of this node"),
     ],
 )
-async def test_who_is_not_let_in(
-    tmp_path: Path, one: dict[str, object], other: dict[str, object], said: str
+async def test_a_wrong_secret_or_an_unlisted_member_fails_the_handshake(
+    tmp_path: Path, client_config: dict[str, object], server_config: dict[str, object], error_text: str
 ) -> None:
-    caller = config(str(one.pop("node_id", "a")), tmp_path, **one)  # type: ignore[arg-type]
-    with pytest.raises(PeerError, match=said):
-        await shake(caller, config("b", tmp_path, **other))  # type: ignore[arg-type]
+    caller = config(str(client_config.pop("node_id", "a")), tmp_path, **client_config)  # type: ignore[arg-type]
+    with pytest.raises(PeerError, match=error_text):
+        await handshake(caller, config("b", tmp_path, **server_config))  # type: ignore[arg-type]
 
 
-@pytest.mark.parametrize("accepted", [{"secret": OTHER, "second_secret": SECRET}, {"second_secret": OTHER}])
+@pytest.mark.parametrize(
+    "accepted", [{"secret": NEW_SECRET, "second_secret": SECRET}, {"second_secret": NEW_SECRET}]
+)
 async def test_either_secret_is_accepted(tmp_path: Path, accepted: dict[str, str]) -> None:
-    _, dialler, dialled = await shake(config("a", tmp_path), config("b", tmp_path, **accepted))
-    dialler.write(b"sealed")
-    assert await dialled.read() == b"sealed"
+    _, client, server = await handshake(config("a", tmp_path), config("b", tmp_path, **accepted))
+    client.write(b"sealed")
+    assert await server.read() == b"sealed"
 
 
-async def test_members_whose_lists_differ_know_each_other(tmp_path: Path) -> None:
-    _, dialler, dialled = await shake(
+async def test_members_with_different_member_lists_connect_and_exchange_the_lists(tmp_path: Path) -> None:
+    _, client, server = await handshake(
         config("a", tmp_path, members="abc"), config("b", tmp_path, members="abd")
     )
-    assert (dialler.standing.members, dialled.standing.members) == (frozenset("abd"), frozenset("abc"))
+    assert (client.standing.members, server.standing.members) == (frozenset("abd"), frozenset("abc"))
 
 
 async def test_an_address_that_leads_to_another_member_is_noticed(tmp_path: Path) -> None:
     with pytest.raises(PeerError, match="an address is wrong"):
-        await shake(config("a", tmp_path, members="abc"), config("c", tmp_path, members="abc"))
+        await handshake(config("a", tmp_path, members="abc"), config("c", tmp_path, members="abc"))
 
 
-async def test_a_frame_too_long_is_not_read(tmp_path: Path) -> None:
-    _, dialler, dialled = await shake(config("a", tmp_path), config("b", tmp_path))
-    dialler.write(b"x" * (2 * 1024 * 1024))
+async def test_an_oversized_frame_is_refused(tmp_path: Path) -> None:
+    _, client, server = await handshake(config("a", tmp_path), config("b", tmp_path))
+    client.write(b"x" * (2 * 1024 * 1024))
     with pytest.raises(PeerError, match="at most"):
-        await dialled.read()
+        await server.read()
 
 
 @pytest.mark.parametrize(
-    ("certificate_of_a", "said"),
+    ("certificate_of_a", "error_text"),
     [("a", ""), ("z", "the certificate of a is issued for z"), ("foreign", "foreign")],
 )
-async def test_mutual_tls(tmp_path: Path, certificate_of_a: str, said: str) -> None:
-    """Both show a certificate of the same authority, in the member's own name."""
+async def test_mutual_tls_accepts_only_a_trusted_certificate_in_the_members_name(
+    tmp_path: Path, certificate_of_a: str, error_text: str
+) -> None:
     authority = Authority(tmp_path)
     foreign = tmp_path / "foreign"
     foreign.mkdir()
-    of_a = Authority(foreign).files("a") if said == "foreign" else authority.files(certificate_of_a)
+    of_a = Authority(foreign).files("a") if error_text == "foreign" else authority.files(certificate_of_a)
     addresses = {name: Address("127.0.0.1", free_port()) for name in "ab"}
     configs = [
         RaftConfig(node_id=name, members=addresses, bind=addresses[name], file=tmp_path / "log", tls=files)
         for name, files in (("a", of_a), ("b", authority.files("b")))
     ]
     received: list[tuple[str, Message]] = []
-    peers = [peers_of(each, lambda sender, message: received.append((sender, message))) for each in configs]
+    peers = [
+        make_peers(member_config, lambda sender, message: received.append((sender, message)))
+        for member_config in configs
+    ]
     try:
-        for each in peers:
-            await each.start()
+        for member in peers:
+            await member.start()
         a_to_b, b_to_a = peers[0].members["b"], peers[1].members["a"]
-        if said:
+        if error_text:
             await wait_until_async(
                 lambda: "not connected yet" not in b_to_a.error and b_to_a.error, 5, "b tried"
             )
@@ -166,8 +180,10 @@ async def test_mutual_tls(tmp_path: Path, certificate_of_a: str, said: str) -> N
             )
             assert not peers[1].can_receive_from("a")
             assert not a_to_b.connected
-            assert (said if said != "foreign" else "its certificate is not accepted") in b_to_a.error
-            if said == "foreign":
+            assert (
+                error_text if error_text != "foreign" else "its certificate is not accepted"
+            ) in b_to_a.error
+            if error_text == "foreign":
                 assert "its certificate is not accepted" in a_to_b.error
                 assert str(of_a.authority) in a_to_b.error
             return
@@ -175,19 +191,19 @@ async def test_mutual_tls(tmp_path: Path, certificate_of_a: str, said: str) -> N
         a_to_b.send(TimeoutNow(7))
         await wait_until_async(lambda: received == [("a", TimeoutNow(7))], 5, "b has the message")
     finally:
-        for each in peers:
-            await each.stop()
+        for member in peers:
+            await member.stop()
 
 
-def test_tls_files_that_cannot_be_used_are_named(tmp_path: Path) -> None:
+def test_unusable_tls_files_are_named_in_the_error(tmp_path: Path) -> None:
     files = TlsFiles(tmp_path / "c", tmp_path / "k", tmp_path / "a")
     with pytest.raises(RaftConfigurationError, match=str(tmp_path / "c")):
-        peers_of(config("a", tmp_path, tls=files), lambda *_: None)
+        make_peers(config("a", tmp_path, tls=files), lambda *_: None)
 
 
-async def test_a_name_that_leads_beyond_loopback_is_not_dialled_without_protection(tmp_path: Path) -> None:
+async def test_connecting_to_a_non_loopback_address_requires_tls_or_a_secret(tmp_path: Path) -> None:
     members = {"a": Address("127.0.0.1", free_port()), "b": Address("192.0.2.1", 1)}
-    peers = peers_of(
+    peers = make_peers(
         RaftConfig(node_id="a", members=members, bind=members["a"], file=tmp_path / "log"), lambda *_: None
     )
     await peers.start()

@@ -1,4 +1,4 @@
-"""The configuration of a raft member from the settings."""
+"""Building a raft member's configuration from the settings."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from services.leadership.raft.from_settings import http_uri, raft_config
 from tests.unit.config.helpers import loaded
 
 
-def test_a_member_is_named_by_its_entry_with_its_port() -> None:
+def test_a_member_id_is_its_raft_nodes_entry_with_the_port() -> None:
     settings = loaded(
         RaftEnabled=True,
         RaftDataDir="/r",
@@ -37,12 +37,12 @@ def test_a_member_is_named_by_its_entry_with_its_port() -> None:
     assert http_uri(settings) == "http://a.example:3001"
 
 
-def test_alone_without_raft_nodes() -> None:
+def test_without_raft_nodes_the_node_is_the_only_member() -> None:
     config = raft_config(loaded(RaftEnabled=True, RaftDataDir="/r").settings)
     assert set(config.members) == {config.node_id} == {"127.0.0.1:10008"}
     assert config.secret is None
 
 
-def test_the_advertised_address_of_the_http_interface() -> None:
+def test_http_advertise_sets_the_http_uri() -> None:
     settings = loaded(RaftEnabled=True, RaftDataDir="/r", HTTPAdvertise="https://orc.example:443").settings
     assert http_uri(settings) == "https://orc.example:443"

@@ -1,4 +1,4 @@
-"""Lease extensions survive a restart, and leave the wire format of earlier releases as it is."""
+"""Lease extensions survive a restart and keep the wire format compatible with earlier releases."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from services.leadership.raft.storage import Storage
 from services.leadership.raft.wire import encode, extension_frame, parse_extension
 
 
-def test_messages_have_no_new_field() -> None:
+def test_an_extension_adds_no_field_to_encoded_messages() -> None:
     assert msgpack.unpackb(encode(AppendEntries(1, 2, 3, 4, (), 5, extension=0.8))) == [3, 1, 2, 3, 4, [], 5]
     assert msgpack.unpackb(encode(AppendReply(1, 2, True, 3, True, extension=0.8))) == [
         4,
@@ -25,7 +25,7 @@ def test_messages_have_no_new_field() -> None:
     ]
 
 
-def test_an_extension_travels_as_a_reply_to_no_query() -> None:
+def test_an_extension_is_encoded_as_an_unsolicited_reply() -> None:
     frame = extension_frame(0.8)
     number, content = msgpack.unpackb(frame[1:])
     assert (frame[:1], number, type(content)) == (REPLY, -1, bytes)

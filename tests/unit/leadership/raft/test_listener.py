@@ -1,4 +1,4 @@
-"""Connections that do not authenticate: their number and their time are limited, with TLS too."""
+"""Unauthenticated connections are limited in number and duration, with and without TLS."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ from services.leadership.raft import listener
 from services.leadership.raft.config import Address, RaftConfig
 from tests.support.hosts.certificates import Authority
 from tests.support.mysql.servers import wait_until_async
-from tests.unit.leadership.raft.helpers import peers_of
+from tests.unit.leadership.raft.helpers import make_peers
 
 
-async def _hangs_up(reader: asyncio.StreamReader) -> None:
+async def _wait_until_closed(reader: asyncio.StreamReader) -> None:
     with contextlib.suppress(OSError):
         while await reader.read(4096):
             pass
 
 
 @pytest.mark.parametrize("tls", [False, True])
-async def test_callers_that_say_nothing_keep_no_member_out_for_long(
+async def test_idle_unauthenticated_connections_do_not_lock_a_member_out_for_long(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tls: bool
 ) -> None:
     monkeypatch.setattr(listener, "_UNAUTHENTICATED_MAX", 3)
@@ -33,7 +33,7 @@ async def test_callers_that_say_nothing_keep_no_member_out_for_long(
     authority = Authority(tmp_path) if tls else None
     received: list[tuple[str, Message]] = []
     peers = [
-        peers_of(
+        make_peers(
             RaftConfig(
                 node_id=name,
                 members=addresses,
@@ -49,11 +49,13 @@ async def test_callers_that_say_nothing_keep_no_member_out_for_long(
     await peers[1].start()
     silent = [await asyncio.open_connection("127.0.0.1", addresses["b"].port) for _ in range(8)]
     try:
-        beyond = [asyncio.ensure_future(_hangs_up(reader)) for reader, _ in silent]
+        closings = [asyncio.ensure_future(_wait_until_closed(reader)) for reader, _ in silent]
         await wait_until_async(
-            lambda: sum(task.done() for task in beyond) == 5, 0.4, "beyond three they are turned away at once"
+            lambda: sum(task.done() for task in closings) == 5,
+            0.4,
+            "beyond three they are turned away at once",
         )
-        await asyncio.wait_for(asyncio.gather(*beyond), 5)
+        await asyncio.wait_for(asyncio.gather(*closings), 5)
         assert peers[1].refused == (
             "refused a raft connection from 127.0.0.1: the peer did not authenticate in time",
         )
@@ -64,5 +66,5 @@ async def test_callers_that_say_nothing_keep_no_member_out_for_long(
     finally:
         for _, writer in silent:
             writer.close()
-        for each in peers:
-            await each.stop()
+        for member in peers:
+            await member.stop()

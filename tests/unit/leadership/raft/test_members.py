@@ -1,4 +1,4 @@
-"""Changes of members, recovery and rotation, with members that share one process."""
+"""Membership changes, disaster recovery and credential rotation, with all members in one process."""
 
 import asyncio
 import secrets
@@ -19,8 +19,8 @@ from tests.support.mysql.servers import wait_until_async
 SECRET, NEXT_SECRET = "the secret of this test", "the next secret of this test"
 
 
-class Machine:
-    """Keeps its commands. The first one is the id of the log."""
+class FakeStateMachine:
+    """Records the applied commands. The first command is the id of the log."""
 
     def __init__(self):
         self.commands = []
@@ -47,23 +47,23 @@ class Members:
         return f"127.0.0.1:{free_port()}"
 
     async def start(self, name, listed=(), **changes):
-        """Without ``listed``, the member keeps its configuration."""
+        """Start a member. Without ``listed``, it keeps its previous configuration."""
         if listed:
-            addresses = {one: Address("127.0.0.1", int(one.partition(":")[2])) for one in listed}
+            addresses = {member: Address("127.0.0.1", int(member.partition(":")[2])) for member in listed}
             file = self._folder / secrets.token_hex(4) / "raft.db"
             self.configs[name] = RaftConfig(
                 node_id=name, members=addresses, bind=addresses[name], file=file, secret=SECRET
             )
         self.configs[name] = replace(self.configs[name], **changes)
-        self.machines[name] = Machine()
+        self.machines[name] = FakeStateMachine()
         self.nodes[name] = RaftNode(self.configs[name], self.machines[name])
         await self.nodes[name].start()
 
-    async def found(self, names):
+    async def bootstrap(self, names):
         for name in names:
             await self.start(name, names)
         await self.propose(secrets.token_hex(8))
-        await self.settled(names)
+        await self.wait_until_settled(names)
 
     async def stop(self, *names):
         for name in names:
@@ -73,41 +73,45 @@ class Members:
         await self.until(lambda: any(node.leadership() for node in self.nodes.values()))
         return next(node for node in self.nodes.values() if node.leadership())
 
-    async def roles(self):
+    async def names_leader_first(self):
         leader = (await self.leader()).config.node_id
         return [leader, *(name for name in self.nodes if name != leader)]
 
     async def propose(self, text):
         await (await self.leader()).propose(text.encode())
 
-    async def settled(self, names):
+    async def wait_until_settled(self, names):
         def is_settled(node):
             state = node.state()
-            is_linked = all(one.can_send and one.can_receive and not one.is_learner for one in node.peers())
+            is_linked = all(
+                peer.can_send and peer.can_receive and not peer.is_learner for peer in node.peers()
+            )
             has_vote = state.is_upgraded and state.cluster and not state.is_learner
             return is_linked and has_vote and state.voters == state.members == tuple(sorted(names))
 
         await self.until(lambda: all(is_settled(self.nodes[name]) for name in names))
 
-    async def until(self, holds):
-        await wait_until_async(holds, 20, lambda: [(one.state(), one.peers()) for one in self.nodes.values()])
+    async def until(self, condition):
+        await wait_until_async(
+            condition, 20, lambda: [(node.state(), node.peers()) for node in self.nodes.values()]
+        )
 
 
 @pytest.fixture
 async def members(tmp_path):
-    made = Members(tmp_path)
-    await made.found([made.name() for _ in range(3)])
-    yield made
-    await made.stop(*made.nodes)
+    cluster = Members(tmp_path)
+    await cluster.bootstrap([cluster.name() for _ in range(3)])
+    yield cluster
+    await cluster.stop(*cluster.nodes)
 
 
-async def test_a_dead_member_is_replaced_and_the_list_outlives_the_configurations(members):
-    leader, other, dead = await members.roles()
+async def test_a_dead_member_is_replaced_and_the_new_member_list_overrides_the_configuration(members):
+    leader, other, dead = await members.names_leader_first()
     await members.stop(dead)
     new = members.name()
     await members.start(new, [leader, new])
     await members.until(
-        lambda: not any(one.can_send for one in members.nodes[leader].peers() if one.member == dead)
+        lambda: not any(peer.can_send for peer in members.nodes[leader].peers() if peer.member == dead)
     )
     await asyncio.sleep(members.configs[leader].timing.election_max)
     with pytest.raises(RaftError, match=f"raft remove {dead}"):
@@ -117,10 +121,10 @@ async def test_a_dead_member_is_replaced_and_the_list_outlives_the_configuration
 
     await members.nodes[leader].change_member(dead, is_member=False)
     await members.nodes[leader].change_member(new, is_member=True)
-    await members.settled([leader, other, new])
+    await members.wait_until_settled([leader, other, new])
     await members.stop(other)
     await members.start(other)
-    await members.settled([leader, other, new])
+    await members.wait_until_settled([leader, other, new])
 
     await members.start(dead)
     await members.stop(leader)
@@ -130,21 +134,21 @@ async def test_a_dead_member_is_replaced_and_the_list_outlives_the_configuration
 
 
 async def test_the_leader_hands_over_before_it_is_removed(members):
-    leader, *others = await members.roles()
+    leader, *others = await members.names_leader_first()
     await members.nodes[leader].change_member(leader, is_member=False)
-    await members.settled(others)
+    await members.wait_until_settled(others)
     assert (await members.leader()).config.node_id in others
 
 
 async def test_the_log_of_another_cluster_is_refused(members):
-    names = await members.roles()
+    names = await members.names_leader_first()
     foreign = members.configs[names[2]].file
     await members.stop(*names)
-    await members.found(names)
+    await members.bootstrap(names)
     await members.stop(names[2])
     await members.start(names[2], file=foreign)
     await members.until(
-        lambda: any("another raft cluster" in one.error for one in members.nodes[names[2]].peers())
+        lambda: any("another raft cluster" in peer.error for peer in members.nodes[names[2]].peers())
     )
     await members.propose("after")
     assert members.nodes[names[2]].leader is None
@@ -152,7 +156,7 @@ async def test_the_log_of_another_cluster_is_refused(members):
 
 
 async def test_a_recovered_survivor_keeps_its_log_and_retires_the_old_members(members):
-    leader, survivor, third = await members.roles()
+    leader, survivor, third = await members.names_leader_first()
     await members.propose("before")
     await members.until(lambda: "before" in members.machines[survivor].commands)
     await members.stop(leader, survivor, third)
@@ -164,13 +168,13 @@ async def test_a_recovered_survivor_keeps_its_log_and_retires_the_old_members(me
     for name in (leader, third):
         await members.start(name)
     await members.until(
-        lambda: all("is obsolete" in members.nodes[one].state().error for one in (leader, third))
+        lambda: all("is obsolete" in members.nodes[member].state().error for member in (leader, third))
     )
     assert [name for name, node in members.nodes.items() if node.leadership()] == [survivor]
 
 
 async def test_the_secret_is_rotated_one_member_at_a_time(members):
-    names = await members.roles()
+    names = await members.names_leader_first()
     for first, second in ((SECRET, NEXT_SECRET), (NEXT_SECRET, SECRET), (NEXT_SECRET, None)):
         for name in names:
             members.configs[name] = replace(members.configs[name], secret=first, second_secret=second)
@@ -178,19 +182,21 @@ async def test_the_secret_is_rotated_one_member_at_a_time(members):
             await members.propose("meanwhile")
     await members.stop(names[2])
     await members.start(names[2], secret=SECRET)
-    await members.until(lambda: all("another secret" in one.error for one in members.nodes[names[2]].peers()))
+    await members.until(
+        lambda: all("another secret" in peer.error for peer in members.nodes[names[2]].peers())
+    )
     members.nodes[names[2]].use_credentials(replace(members.configs[names[2]], secret=NEXT_SECRET))
-    await members.settled(names)
+    await members.wait_until_settled(names)
 
 
-async def test_links_return_after_restarts_of_a_member_under_load(members):
-    names = await members.roles()
+async def test_connections_recover_after_restarts_of_a_member_under_load(members):
+    names = await members.names_leader_first()
     for number in range(15):
         proposals = asyncio.gather(*(members.propose(f"{number}") for _ in range(5)), return_exceptions=True)
         await members.stop(names[2])
         await members.start(names[2])
         await proposals
-    await members.settled(names)
+    await members.wait_until_settled(names)
 
 
 def notes_of(node):
@@ -198,7 +204,7 @@ def notes_of(node):
 
 
 async def test_recovery_is_advised_and_allowed_only_without_a_majority(members):
-    leader, other, removed = await members.roles()
+    leader, other, removed = await members.names_leader_first()
     await members.nodes[leader].change_member(removed, is_member=False)
     await members.until(lambda: "not a member" in notes_of(members.nodes[removed]))
     await members.until(lambda: members.nodes[removed].leader is None)
@@ -213,21 +219,21 @@ async def test_recovery_is_advised_and_allowed_only_without_a_majority(members):
     await require_cluster_down(members.configs[removed], ())
 
 
-async def test_a_recovered_outsider_stands_back_and_retires_no_member(members):
-    leader, other, removed = await members.roles()
+async def test_recovering_a_removed_member_does_not_disturb_the_running_cluster(members):
+    leader, other, removed = await members.names_leader_first()
     await members.nodes[leader].change_member(removed, is_member=False)
-    await members.settled([leader, other])
+    await members.wait_until_settled([leader, other])
     await members.stop(removed)
     await recover(members.configs[removed], "")
     await members.start(removed)
     await members.until(lambda: "another working raft cluster" in members.nodes[removed].state().error)
     assert members.nodes[removed].leadership() is None
-    await members.settled([leader, other])
+    await members.wait_until_settled([leader, other])
     await members.propose("still")
 
 
-async def test_of_several_recovered_members_one_leads(members):
-    names = await members.roles()
+async def test_only_one_of_several_recovered_members_becomes_leader(members):
+    names = await members.names_leader_first()
     await members.stop(*names)
     for name in names:
         await recover(members.configs[name], "")
@@ -238,8 +244,8 @@ async def test_of_several_recovered_members_one_leads(members):
     assert sum(node.leadership() is not None for node in members.nodes.values()) == 1
 
 
-async def test_the_others_report_a_member_whose_disk_has_failed(members, monkeypatch):
-    _, other, failing = await members.roles()
+async def test_a_members_disk_failure_is_reported_by_its_peers(members, monkeypatch):
+    _, other, failing = await members.names_leader_first()
 
     async def fail(_persist):
         raise StorageError("the disk is full", repairable=False)
@@ -249,16 +255,16 @@ async def test_the_others_report_a_member_whose_disk_has_failed(members, monkeyp
     await members.until(lambda: f"{failing} reports: the disk is full" in notes_of(members.nodes[other]))
 
 
-async def test_a_certificate_that_the_others_would_refuse_is_not_used(members, tmp_path):
-    names, files = await members.roles(), Authority(tmp_path / "old").files("127.0.0.1")
+async def test_a_new_certificate_that_peers_would_refuse_is_not_used(members, tmp_path):
+    names, files = await members.names_leader_first(), Authority(tmp_path / "old").files("127.0.0.1")
     await members.stop(*names)
     for name in names:
         await members.start(name, tls=files)
-    await members.settled(names)
+    await members.wait_until_settled(names)
     untrusted = replace(Authority(tmp_path / "new").files("127.0.0.1"), authority=files.authority)
     for name in names:
         members.nodes[name].use_credentials(replace(members.configs[name], tls=untrusted))
         assert "still using the previous TLS files" in notes_of(members.nodes[name])
     await members.stop(names[0])
     await members.start(names[0])
-    await members.settled(names)
+    await members.wait_until_settled(names)

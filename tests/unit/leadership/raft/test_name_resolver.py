@@ -1,4 +1,4 @@
-"""Names of members: a name server that hangs or fails, and names with several addresses."""
+"""Resolving members' host names when DNS hangs or fails, or returns several addresses."""
 
 from __future__ import annotations
 
@@ -17,24 +17,24 @@ from services.leadership.raft.config import Address, RaftConfig
 from services.leadership.raft.errors import PeerError
 from services.leadership.raft.name_resolver import NameResolver
 from tests.support.mysql.servers import wait_until_async
-from tests.unit.leadership.raft.helpers import peers_of
+from tests.unit.leadership.raft.helpers import make_peers
 
 SECRET = "a secret of the test, long enough"
 PORT = 10008
 
 
-class NameServer:
-    """``answers`` by name; one that has none hangs until the end of the test."""
+class FakeNameServer:
+    """Resolves names from ``answers``. A lookup of any other name hangs until the test ends."""
 
     def __init__(self) -> None:
         self.answers: dict[str, list[str] | OSError] = {}
-        self.asked: list[str] = []
-        self.over = threading.Event()
+        self.lookups: list[str] = []
+        self.unblocked = threading.Event()
 
     def getaddrinfo(self, host: str, port: int, **_: Any) -> list[tuple[Any, ...]]:
-        self.asked.append(host)
+        self.lookups.append(host)
         if host not in self.answers:
-            self.over.wait(30)
+            self.unblocked.wait(30)
             raise socket.gaierror(socket.EAI_AGAIN, "try again")
         answer = self.answers[host]
         if isinstance(answer, OSError):
@@ -43,31 +43,33 @@ class NameServer:
 
 
 @pytest.fixture
-def names(monkeypatch: pytest.MonkeyPatch) -> Iterator[NameServer]:
-    server = NameServer()
+def names(monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeNameServer]:
+    server = FakeNameServer()
     monkeypatch.setattr(name_resolver, "_ANSWER_SECONDS", 0.05)
     monkeypatch.setattr(name_resolver.socket, "getaddrinfo", server.getaddrinfo)
     yield server
-    server.over.set()
+    server.unblocked.set()
 
 
-async def test_who_hangs_is_asked_once_and_delays_nobody(names: NameServer) -> None:
+async def test_a_hung_lookup_is_not_repeated_and_does_not_block_other_lookups(names: FakeNameServer) -> None:
     names.answers["well"] = ["127.0.0.1"]
-    hangs = [NameResolver(Address(f"hangs{number}", PORT)) for number in range(8)]
+    hanging = [NameResolver(Address(f"hangs{number}", PORT)) for number in range(8)]
     for _ in range(3):
-        for one in hangs:
+        for resolver in hanging:
             with pytest.raises(PeerError, match="not resolved in time"):
-                await one.addresses()
-    assert sorted(names.asked) == sorted(f"hangs{number}" for number in range(8))
-    well = NameResolver(Address("well", PORT))
-    assert await well.addresses() == ("127.0.0.1",)
+                await resolver.addresses()
+    assert sorted(names.lookups) == sorted(f"hangs{number}" for number in range(8))
+    healthy = NameResolver(Address("well", PORT))
+    assert await healthy.addresses() == ("127.0.0.1",)
     assert await asyncio.wait_for(asyncio.to_thread(lambda: "at once"), 5) == "at once"
-    for one in (*hangs, well):
-        one.end()
+    for resolver in (*hanging, healthy):
+        resolver.end()
 
 
 @pytest.mark.parametrize("fails", [None, socket.gaierror(socket.EAI_NONAME, "no such name")])
-async def test_the_last_answer_holds_when_there_is_none(names: NameServer, fails: OSError | None) -> None:
+async def test_the_last_known_address_is_used_if_a_lookup_hangs_or_fails(
+    names: FakeNameServer, fails: OSError | None
+) -> None:
     names.answers["member"] = ["192.0.2.1"]
     member = NameResolver(Address("member", PORT))
     assert (await member.addresses(), member.error) == (("192.0.2.1",), "")
@@ -77,14 +79,16 @@ async def test_the_last_answer_holds_when_there_is_none(names: NameServer, fails
     assert await member.addresses() == ("192.0.2.1",)
     assert "'member'" in member.error
     names.answers["member"] = ["192.0.2.2"]
-    names.over.set()
+    names.unblocked.set()
     await wait_until_async(lambda: member._pending is None or member._pending.done())
     await member.addresses()  # the answer to the earlier query
     assert (await member.addresses(), member.error) == (("192.0.2.2",), "")
     member.end()
 
 
-async def test_a_name_that_is_none_is_said_to_be(names: NameServer, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_invalid_host_name_is_reported(
+    names: FakeNameServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.undo()
     member = NameResolver(Address("a..b", PORT))
     with pytest.raises(PeerError, match=r"'a\.\.b' is not a valid host name"):
@@ -93,9 +97,9 @@ async def test_a_name_that_is_none_is_said_to_be(names: NameServer, monkeypatch:
 
 
 async def test_a_member_is_found_at_its_second_address_and_again_without_a_name_server(
-    names: NameServer, tmp_path: Path
+    names: FakeNameServer, tmp_path: Path
 ) -> None:
-    """As with a name for IPv6 and IPv4 whose member listens at one of them."""
+    """This happens when a name has IPv6 and IPv4 addresses and the member listens on only one."""
     ports = {name: free_port() for name in "ab"}
     names.answers = {
         "a.test": ["127.0.0.1"],
@@ -104,7 +108,7 @@ async def test_a_member_is_found_at_its_second_address_and_again_without_a_name_
     }
     members = {name: Address(f"{name}.test", port) for name, port in ports.items()}
     both = [
-        peers_of(
+        make_peers(
             RaftConfig(
                 node_id=name,
                 members=members,
@@ -117,16 +121,16 @@ async def test_a_member_is_found_at_its_second_address_and_again_without_a_name_
         for name, port in ports.items()
     ]
     try:
-        for each in both:
-            await each.start()
+        for peers in both:
+            await peers.start()
         b = both[0].members["b"]
         await wait_until_async(lambda: b.connected, 5, lambda: b.error)
         names.answers["b.test"] = socket.gaierror(socket.EAI_AGAIN, "no name server")
         await both[1].stop()
         await wait_until_async(lambda: "no name server; at its last known" in b.error, 5, lambda: b.error)
-        both[1] = peers_of(both[1]._own.config, lambda *_: None)
+        both[1] = make_peers(both[1]._own.config, lambda *_: None)
         await both[1].start()
         await wait_until_async(lambda: b.connected, 5, lambda: b.error)
     finally:
-        for each in both:
-            await each.stop()
+        for peers in both:
+            await peers.stop()

@@ -1,4 +1,4 @@
-"""A raft log that was replaced by an older copy of itself, as by a restored backup."""
+"""A raft log that was replaced by an older copy of itself, for example by restoring a backup."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from services.leadership.raft.node import RaftNode
 from tests.support.mysql.servers import wait_until_async
 
 
-class Store:
-    """What was applied, which outlives the member."""
+class FakeStateMachine:
+    """Remembers the applied index across restarts of the member."""
 
     log_id = ""
 
@@ -46,7 +46,7 @@ class Store:
 
 
 @asynccontextmanager
-async def running(file: Path, store: Store) -> AsyncIterator[RaftNode]:
+async def running_node(file: Path, store: FakeStateMachine) -> AsyncIterator[RaftNode]:
     address = Address("127.0.0.1", free_port())
     node = RaftNode(RaftConfig(node_id="a", members={"a": address}, bind=address, file=file), store)
     await node.start()
@@ -56,21 +56,21 @@ async def running(file: Path, store: Store) -> AsyncIterator[RaftNode]:
         await node.stop()
 
 
-async def _elected(node: RaftNode) -> None:
+async def _wait_until_elected(node: RaftNode) -> None:
     await wait_until_async(lambda: node.leadership() is not None, 10, "elected")
 
 
-async def test_an_older_copy_of_the_log_is_refused_with_the_mend(tmp_path: Path) -> None:
-    file, store = tmp_path / "raft.db", Store()
-    async with running(file, store) as node:
-        await _elected(node)
+async def test_an_older_copy_of_the_log_is_refused_with_instructions(tmp_path: Path) -> None:
+    file, store = tmp_path / "raft.db", FakeStateMachine()
+    async with running_node(file, store) as node:
+        await _wait_until_elected(node)
         await node.propose(b"before the backup")
     shutil.copy(file, tmp_path / "backup")
-    async with running(file, store) as node:
-        await _elected(node)
+    async with running_node(file, store) as node:
+        await _wait_until_elected(node)
         await node.propose(b"after the backup")
     shutil.copy(tmp_path / "backup", file)
-    async with running(file, store) as node:
+    async with running_node(file, store) as node:
         await wait_until_async(lambda: "is an older copy" in node.state().error, 10, "refused")
         assert "move the file (and its -wal) away" in node.state().error
         assert not node.state().takes_part
@@ -78,21 +78,21 @@ async def test_an_older_copy_of_the_log_is_refused_with_the_mend(tmp_path: Path)
 
 
 async def test_a_log_that_is_as_new_as_the_store_is_used(tmp_path: Path) -> None:
-    file, store = tmp_path / "raft.db", Store()
+    file, store = tmp_path / "raft.db", FakeStateMachine()
     for _ in range(3):
-        async with running(file, store) as node:
-            await _elected(node)
+        async with running_node(file, store) as node:
+            await _wait_until_elected(node)
             await node.propose(b"something")
 
 
-async def test_a_member_that_learns_anew_is_not_refused_for_what_its_store_has() -> None:
-    store = Store()
+async def test_a_learner_whose_store_is_ahead_of_its_log_starts_over() -> None:
+    store = FakeStateMachine()
     store.applied = 500
     applier = Applier(store, snapshot_every=100, keep=10, wake=lambda: None)
     learnt = Stored(HardState(3, None, LEARNER), entries=(Entry(1, 3, None),))
     applier.begin(Raft("a", ("a", "b"), learnt, 0.0, random=Random(1)), is_new=False)
     working = asyncio.ensure_future(applier.run())
-    await wait_until_async(lambda: store.applied == 0, 10, "begun anew")
+    await wait_until_async(lambda: store.applied == 0, 10, "the store is reset")
     await cancel_and_wait([working])
     assert not applier.is_ahead
     assert applier.at == 0

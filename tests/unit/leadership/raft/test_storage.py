@@ -1,4 +1,4 @@
-"""``services.leadership.raft.storage``: what was written is there again, and what is refused."""
+"""``services.leadership.raft.storage`` reads back its writes and refuses damaged or foreign logs."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ async def storage(tmp_path: Path) -> AsyncIterator[Storage]:
     storage.end()
 
 
-async def reopened(file: Path, node_id: str = "a", members: frozenset[str] = MEMBERS) -> Stored:
+async def reopen(file: Path, node_id: str = "a", members: frozenset[str] = MEMBERS) -> Stored:
     storage = Storage(file, node_id, members)
     try:
         return await storage.open()
@@ -37,12 +37,13 @@ async def reopened(file: Path, node_id: str = "a", members: frozenset[str] = MEM
         storage.end()
 
 
-async def test_nothing_is_an_empty_member(storage: Storage) -> None:
+async def test_a_missing_file_opens_as_an_empty_log(storage: Storage) -> None:
     assert await storage.open() == Stored()
 
 
-async def test_what_was_written_is_there_again_whatever_it_was(storage: Storage, tmp_path: Path) -> None:
-    """The same transactions as on the disk of the simulator: the same is read."""
+async def test_random_writes_are_read_back_as_from_the_simulated_disk(
+    storage: Storage, tmp_path: Path
+) -> None:
     random, disk = Random(1), Disk()
     disk.founders = MEMBERS
     await storage.open()
@@ -64,10 +65,10 @@ async def test_what_was_written_is_there_again_whatever_it_was(storage: Storage,
             disk.write(compacted)
             await storage.write(compacted)
     await storage.close()
-    assert await reopened(tmp_path / "log" / "raft.db") == disk.read()
+    assert await reopen(tmp_path / "log" / "raft.db") == disk.read()
 
 
-async def written(storage: Storage) -> None:
+async def write_sample_log(storage: Storage) -> None:
     await storage.open()
     await storage.write(Persist(HardState(3, "b", 0), None, None, 1, (Entry(1, 3, b"x"), Entry(2, 3, b"y"))))
     await storage.close()
@@ -84,57 +85,57 @@ async def written(storage: Storage) -> None:
         "DROP TABLE log",
     ],
 )
-async def test_damage_is_an_error_that_names_the_file_and_the_mend(
+async def test_a_damaged_log_raises_an_error_that_names_the_file(
     storage: Storage, tmp_path: Path, damage: str
 ) -> None:
-    await written(storage)
+    await write_sample_log(storage)
     file = tmp_path / "log" / "raft.db"
     with contextlib.closing(sqlite3.connect(file)) as connection, connection:
         connection.execute(damage)
     with pytest.raises(StorageError, match=str(file)):
-        await reopened(file)
+        await reopen(file)
 
 
 async def test_the_log_of_another_member_is_not_used(storage: Storage, tmp_path: Path) -> None:
-    await written(storage)
+    await write_sample_log(storage)
     with pytest.raises(StorageError, match="belongs to the raft member a"):
-        await reopened(tmp_path / "log" / "raft.db", node_id="b")
+        await reopen(tmp_path / "log" / "raft.db", node_id="b")
 
 
-async def test_too_great_a_change_of_members_is_refused(storage: Storage, tmp_path: Path) -> None:
-    await written(storage)
+async def test_replacing_too_many_members_at_once_is_refused(storage: Storage, tmp_path: Path) -> None:
+    await write_sample_log(storage)
     file = tmp_path / "log" / "raft.db"
     with pytest.raises(StorageError, match="Change fewer"):
-        await reopened(file, members=frozenset("axy"))
-    stored = await reopened(file, members=frozenset("abcde"))
+        await reopen(file, members=frozenset("axy"))
+    stored = await reopen(file, members=frozenset("abcde"))
     assert (stored.hard, stored.founders) == (HardState(3, "b", 0), MEMBERS)
 
 
-async def test_who_decides_stands_in_the_log_and_not_in_the_configuration(
+async def test_the_voters_in_the_log_take_precedence_over_the_configuration(
     storage: Storage, tmp_path: Path
 ) -> None:
-    await written(storage)
+    await write_sample_log(storage)
     await storage.open()
     changed = Entry(3, 3, ListKind.VOTERS.command(frozenset("axy")))
     await storage.write(Persist(None, None, None, 3, (changed,)))
     await storage.close()
     file = tmp_path / "log" / "raft.db"
-    assert (await reopened(file, members=frozenset("axz"))).entries[-1] == changed
+    assert (await reopen(file, members=frozenset("axz"))).entries[-1] == changed
     with pytest.raises(StorageError, match=r"the voting raft members in .* are a, x, y"):
-        await reopened(file)
+        await reopen(file)
 
 
-async def test_who_has_it_open_has_it_alone(storage: Storage, tmp_path: Path) -> None:
+async def test_an_open_log_cannot_be_opened_a_second_time(storage: Storage, tmp_path: Path) -> None:
     await storage.open()
     with pytest.raises(StorageError, match="used by another process"):
-        await reopened(tmp_path / "log" / "raft.db")
+        await reopen(tmp_path / "log" / "raft.db")
 
 
-async def test_a_transaction_that_fails_leaves_nothing(storage: Storage, tmp_path: Path) -> None:
-    await written(storage)
+async def test_a_failed_write_is_rolled_back(storage: Storage, tmp_path: Path) -> None:
+    await write_sample_log(storage)
     await storage.open()
     twice = Persist(HardState(9, None, 0), None, None, 3, (Entry(3, 9, b"x"), Entry(3, 9, b"x")))
     with pytest.raises(StorageError):
         await storage.write(twice)
     await storage.close()
-    assert (await reopened(tmp_path / "log" / "raft.db")).hard == HardState(3, "b", 0)
+    assert (await reopen(tmp_path / "log" / "raft.db")).hard == HardState(3, "b", 0)

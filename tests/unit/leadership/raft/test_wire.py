@@ -1,4 +1,4 @@
-"""Messages as bytes: each comes back as it was, and nothing else comes in."""
+"""Encoding and decoding of raft messages."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from services.leadership.raft.wire import decode, encode
     ],
     ids=lambda message: type(message).__name__,
 )
-def test_a_message_comes_back(message: Message) -> None:
+def test_a_message_survives_a_round_trip(message: Message) -> None:
     assert decode(encode(message)) == message
 
 
@@ -61,6 +61,6 @@ def test_a_message_comes_back(message: Message) -> None:
     ],
     ids=repr,
 )
-def test_what_is_no_message_is_refused(value: object) -> None:
+def test_a_malformed_message_is_refused(value: object) -> None:
     with pytest.raises(PeerError, match="malformed"):
         decode(value if isinstance(value, bytes) else msgpack.packb(value))

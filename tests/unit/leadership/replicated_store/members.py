@@ -1,4 +1,4 @@
-"""Members of a raft setup in this process: a seat each, with a store of its own."""
+"""Runs raft members in this process, each with its own election and store."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ TIMING = Timing(heartbeat=0.02, election_min=0.1, election_max=0.2)
 
 @dataclass
 class Member:
-    """``local`` is its own store, ``store`` the agreed one."""
+    """A running member. ``local`` is its own database, and ``store`` writes through the raft log."""
 
     seat: RaftElection
     local: Store
     store: Store
     changed: list[str]
-    _turning: asyncio.Task[None]
+    _election_task: asyncio.Task[None]
 
     @property
     def name(self) -> str:
@@ -39,24 +39,24 @@ class Member:
     def acts(self) -> bool:
         return self.seat.leadership() is not None
 
-    async def until_acting(self) -> None:
+    async def wait_until_leader(self) -> None:
         await wait_until_async(lambda: self.acts, 10, self.seat.status)
 
-    async def until_applied(self, index: int) -> None:
+    async def wait_until_applied(self, index: int) -> None:
         await wait_until_async(
             lambda: self.seat.node.state().applied_index >= index, 10, self.seat.node.state
         )
 
     async def stop(self) -> None:
-        """As if it had died. Once more does no harm."""
-        if self._turning.done():
+        """Stop the member as if it had crashed. This is idempotent."""
+        if self._election_task.done():
             return
-        await cancel_and_wait([self._turning])
+        await cancel_and_wait([self._election_task])
         await self.seat.node.stop()
         await self.local.close()
 
 
-async def _turns(seat: RaftElection) -> None:
+async def _run_election(seat: RaftElection) -> None:
     while True:
         await seat.step()
         await seat.wait()
@@ -91,33 +91,33 @@ async def start(
         config, local.database, uri=f"http://node-{number}:3000", prepare=prepared, applied=changed.append
     )
     await seat.start()
-    turning = asyncio.ensure_future(_turns(seat))
-    return Member(seat, local, make_replicated_store(local, seat.propose), changed, turning)
+    election_task = asyncio.ensure_future(_run_election(seat))
+    return Member(seat, local, make_replicated_store(local, seat.propose), changed, election_task)
 
 
 @asynccontextmanager
 async def alone(folder: Path, backend: Backend | None = None) -> AsyncIterator[Member]:
-    """A setup of one, which acts."""
+    """Run a single-member cluster, and yield the member once it is the leader."""
     member = await start(folder, [free_port()], backend=backend)
     try:
-        await member.until_acting()
+        await member.wait_until_leader()
         yield member
     finally:
         await member.stop()
 
 
 @asynccontextmanager
-async def three(folder: Path, **more: int) -> AsyncIterator[list[Member]]:
-    """The one that acts first."""
+async def three_members(folder: Path, **more: int) -> AsyncIterator[list[Member]]:
+    """Run three members, and yield them once one is the leader."""
     ports = [free_port() for _ in range(3)]
-    async with AsyncExitStack() as endings:
+    async with AsyncExitStack() as exit_stack:
         members = []
         for number in range(3):
             members.append(await start(folder, ports, number, **more))
-            endings.push_async_callback(_stopped, members, number)
+            exit_stack.push_async_callback(_stop_member, members, number)
         await wait_until_async(lambda: any(member.acts for member in members), 15)
         yield members
 
 
-async def _stopped(members: list[Member], number: int) -> None:
+async def _stop_member(members: list[Member], number: int) -> None:
     await members[number].stop()

@@ -1,4 +1,4 @@
-"""Applied once, whatever comes between; a whole state in place of another; whose store it is."""
+"""The replicated store: applying each entry exactly once, snapshots, and which member owns a store."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from tests.store.samples import MASTER, OTHER, REPLICA, T0, recovery
 from tests.support.mysql.servers import wait_until_async
-from tests.unit.leadership.replicated_store.members import alone, start, three
+from tests.unit.leadership.replicated_store.members import alone, start, three_members
 
 LATER = "2026-11-22T21:00:00Z"
 A_YEAR_LATER = "2027-11-22T21:00:00Z"
@@ -37,11 +37,11 @@ def _command(name: str, *arguments: Any, **named: Any) -> bytes:
     return encode(OPERATIONS[name], *arguments, **named)
 
 
-def _note(message: str) -> bytes:
+def _audit_command(message: str) -> bytes:
     return _command("audit.add", AuditEntry(at=T0, type="t", message=message))
 
 
-async def _notes(store: Store) -> list[tuple[int, str]]:
+async def _audit_entries(store: Store) -> list[tuple[int, str]]:
     return [(entry.id, entry.message) for entry in await store.audit.page()]
 
 
@@ -58,18 +58,18 @@ async def _machine(store: Store, member: str = "a", *, is_new: bool = False) -> 
     return machine
 
 
-async def test_what_was_applied_is_not_applied_again(store: Store) -> None:
-    """A process that dies between the effect and raft's knowing of it is given the entry again."""
+async def test_an_applied_entry_is_not_applied_again(store: Store) -> None:
+    """If a process dies after applying an entry but before raft records that, it gets the entry again."""
     machine = await _machine(store)
-    await machine.apply(1, _note("one"))
-    await machine.apply(2, _note("two"))
+    await machine.apply(1, _audit_command("one"))
+    await machine.apply(2, _audit_command("two"))
     again = StoreStateMachine(store.database, "a")
     assert await again.begin(is_new=False) == 2
-    await again.apply(2, _note("two"))
-    assert await _notes(store) == [(2, "two"), (1, "one")]
+    await again.apply(2, _audit_command("two"))
+    assert await _audit_entries(store) == [(2, "two"), (1, "one")]
 
 
-async def test_what_is_refused_or_makes_no_sense_is_applied_too(store: Store) -> None:
+async def test_a_refused_or_invalid_command_still_advances_the_applied_index(store: Store) -> None:
     machine = await _machine(store)
     outcome = await machine.apply(7, _command("journal.add_step", "none", "x", at=T0))
     assert isinstance(outcome.error, StoreRefusedError)
@@ -83,24 +83,24 @@ async def test_what_is_refused_or_makes_no_sense_is_applied_too(store: Store) ->
     assert await machine.begin(is_new=False) == 9
 
 
-async def test_a_store_that_fails_leaves_nothing_out(store: Store, tmp_path: Path) -> None:
-    """Another process holds the file: the entry stays where it is, and is applied when that has ended."""
+async def test_an_entry_is_not_skipped_if_the_store_is_locked(store: Store, tmp_path: Path) -> None:
+    """The entry stays pending while another process locks the file, and is applied afterwards."""
     machine = await _machine(store)
     with closing(sqlite3.connect(tmp_path / "store.db", isolation_level=None)) as holder:
         holder.execute("BEGIN IMMEDIATE")
         with pytest.raises(StateMachineUnavailableError, match="locked by another process"):
-            await machine.apply(1, _note("one"))
+            await machine.apply(1, _audit_command("one"))
         holder.execute("ROLLBACK")
     assert await machine.begin(is_new=False) == 0
-    assert (await machine.apply(1, _note("one"))).error is None
-    assert await _notes(store) == [(1, "one")]
+    assert (await machine.apply(1, _audit_command("one"))).error is None
+    assert await _audit_entries(store) == [(1, "one")]
 
 
 @pytest.mark.parametrize("error", [MemoryError("no memory"), OSError("no disk"), AttributeError("a defect")])
-async def test_an_error_that_is_not_the_commands_is_none_of_it(
+async def test_a_local_error_is_not_recorded_as_the_commands_outcome(
     store: Store, monkeypatch: pytest.MonkeyPatch, error: Exception
 ) -> None:
-    """It is not recorded as what came of the command: other members may apply it."""
+    """Other members may apply the same command successfully."""
     machine = await _machine(store)
     with monkeypatch.context() as patched:
 
@@ -109,13 +109,13 @@ async def test_an_error_that_is_not_the_commands_is_none_of_it(
 
         patched.setattr(machine._parts["audit"], "add", add)
         with pytest.raises(type(error)):
-            await machine.apply(1, _note("one"))
+            await machine.apply(1, _audit_command("one"))
     assert await machine.begin(is_new=False) == 0
-    assert (await machine.apply(1, _note("one"))).error is None
-    assert await _notes(store) == [(1, "one")]
+    assert (await machine.apply(1, _audit_command("one"))).error is None
+    assert await _audit_entries(store) == [(1, "one")]
 
 
-async def test_a_number_that_no_row_can_have_is_refused_alike(store: Store) -> None:
+async def test_an_out_of_range_integer_is_refused_and_the_applied_index_advances(store: Store) -> None:
     machine = await _machine(store)
     outcome = await machine.apply(1, _command("founding.lead", "a", 2**70, "http://a:3000"))
     assert isinstance(outcome.error, StoreRefusedError)
@@ -129,25 +129,25 @@ async def test_a_command_of_a_newer_version_is_waited_for(store: Store) -> None:
     assert await machine.begin(is_new=False) == 0
 
 
-async def test_two_members_on_one_store_are_found(store: Store) -> None:
+async def test_a_store_that_belongs_to_another_member_is_refused(store: Store) -> None:
     await _machine(store, "a")
     with pytest.raises(StateMachineUnavailableError, match="belongs to raft member a, but this node is b"):
         await _machine(store, "b")
     with pytest.raises(StateMachineUnavailableError, match="belongs to raft member a"):
-        await StoreStateMachine(store.database, "b").apply(1, _note("one"))
-    assert await _notes(store) == []
+        await StoreStateMachine(store.database, "b").apply(1, _audit_command("one"))
+    assert await _audit_entries(store) == []
 
 
-async def test_restoring_replaces_what_is_agreed_and_keeps_what_was_observed(tmp_path: Path) -> None:
-    """A downtime that was ended while a node was away is gone there (orchestrator keeps it)."""
+async def test_a_restore_replaces_replicated_data_and_keeps_local_observations(tmp_path: Path) -> None:
+    """A downtime that ended while a node was down is removed from that node too (orchestrator keeps it)."""
     theirs, ours = await Store.open(tmp_path / "theirs.db"), await Store.open(tmp_path / "ours.db")
     leader, away = await _machine(theirs, "a"), await _machine(ours, "b")
     common = [
         _command("founding.found", "log", ""),
         _command("instances.discover", [MASTER, REPLICA]),
         _command("registrations.begin_downtime", DOWNTIME),
-        _note("one"),
-        _note("two"),
+        _audit_command("one"),
+        _audit_command("two"),
     ]
     for index, command in enumerate(common, 1):
         await leader.apply(index, command)
@@ -165,17 +165,17 @@ async def test_restoring_replaces_what_is_agreed_and_keeps_what_was_observed(tmp
         (MASTER, "seen here"),
     ]
     assert (away.leader.term, away.leader.uri) == (5, "http://a:3000")
-    for machine in (leader, away):  # the numbers of what was purged are not given again
-        await machine.apply(11, _note("three"))
-    assert await _notes(ours) == await _notes(theirs) == [(3, "three")]
+    for machine in (leader, away):  # the ids of purged rows are not reused
+        await machine.apply(11, _audit_command("three"))
+    assert await _audit_entries(ours) == await _audit_entries(theirs) == [(3, "three")]
     assert await ours.database.read(dump) == await theirs.database.read(dump)
     assert await StoreStateMachine(ours.database, "b").begin(is_new=False) == 11
     await theirs.close()
     await ours.close()
 
 
-async def test_a_log_begins_with_what_its_first_leader_had(tmp_path: Path) -> None:
-    """A node that was alone before it became a member of a raft setup loses nothing."""
+async def test_a_new_log_is_seeded_from_the_first_leaders_store(tmp_path: Path) -> None:
+    """A standalone node loses no data when it becomes a raft member."""
     before = await Store.open(tmp_path / "0" / "store.db")
     await before.registrations.begin_downtime(DOWNTIME)
     await before.audit.add(AuditEntry(at=T0, type="t", message="long ago"))
@@ -183,10 +183,10 @@ async def test_a_log_begins_with_what_its_first_leader_had(tmp_path: Path) -> No
     async with alone(tmp_path) as member:
         assert await member.store.registrations.downtimes(LATER) == (DOWNTIME,)
         await member.store.audit.add(AuditEntry(at=T0, type="t", message="now"))
-        assert await _notes(member.store) == [(2, "now"), (1, "long ago")]
+        assert await _audit_entries(member.store) == [(2, "now"), (1, "long ago")]
 
 
-async def test_what_is_agreed_on_while_a_snapshot_is_taken_is_applied(
+async def test_an_entry_committed_during_a_snapshot_is_applied(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with alone(tmp_path) as member:
@@ -206,54 +206,54 @@ async def test_what_is_agreed_on_while_a_snapshot_is_taken_is_applied(
         await wait_until_async(lambda: applier._queue, 10)
         ends.set()
         await adding
-        assert await _notes(member.store) == [(1, "meanwhile")]
+        assert await _audit_entries(member.store) == [(1, "meanwhile")]
 
 
-async def test_a_process_started_again_goes_on_in_a_newer_term_only(tmp_path: Path) -> None:
+async def test_a_restarted_member_leads_only_in_a_newer_term(tmp_path: Path) -> None:
     ports = [free_port()]
     first = await start(tmp_path, ports)
-    await first.until_acting()
+    await first.wait_until_leader()
     held = first.seat.leadership()
     await first.store.audit.add(AuditEntry(at=T0, type="t", message="kept"))
     await first.stop()
     second = await start(tmp_path, ports)
     assert second.seat.leadership() is None
-    await second.until_acting()
+    await second.wait_until_leader()
     newer = second.seat.leadership()
     assert held is not None
     assert newer is not None
     assert newer.term > held.term
-    assert await _notes(second.store) == [(1, "kept")]
+    assert await _audit_entries(second.store) == [(1, "kept")]
     await second.stop()
 
 
-async def test_a_member_that_lost_its_log_and_one_that_lost_its_store(tmp_path: Path) -> None:
-    """Of a setup of one: the log begins anew with what the store has; a lost store is made from the log."""
+async def test_a_single_member_recovers_from_losing_its_log_or_its_store(tmp_path: Path) -> None:
+    """A lost log is seeded from the store, and a lost store is rebuilt from the log."""
     ports = [free_port()]
     member = await start(tmp_path, ports)
-    await member.until_acting()
+    await member.wait_until_leader()
     await member.store.audit.add(AuditEntry(at=T0, type="t", message="kept"))
     await member.stop()
     for file in (tmp_path / "0").glob("raft.db*"):
         file.unlink()
     member = await start(tmp_path, ports)
-    await member.until_acting()
+    await member.wait_until_leader()
     await member.store.audit.add(AuditEntry(at=T0, type="t", message="after"))
-    assert await _notes(member.store) == [(2, "after"), (1, "kept")]
+    assert await _audit_entries(member.store) == [(2, "after"), (1, "kept")]
     await member.stop()
     for file in (tmp_path / "0").glob("store.db*"):
         file.unlink()
     member = await start(tmp_path, ports)
-    await member.until_acting()
-    assert await _notes(member.store) == [(2, "after"), (1, "kept")]
+    await member.wait_until_leader()
+    assert await _audit_entries(member.store) == [(2, "after"), (1, "kept")]
     await member.stop()
 
 
 async def test_the_log_replaces_a_store_that_was_used_without_raft_meanwhile(tmp_path: Path) -> None:
-    """What was done to it alone is not agreed on; nothing of the log is passed over because of it."""
+    """Changes made without raft were never replicated, and must not cause log entries to be skipped."""
     ports = [free_port()]
     member = await start(tmp_path, ports)
-    await member.until_acting()
+    await member.wait_until_leader()
     await member.store.audit.add(AuditEntry(at=T0, type="t", message="agreed"))
     await member.stop()
     store = await Store.open(tmp_path / "0" / "store.db")
@@ -261,13 +261,13 @@ async def test_the_log_replaces_a_store_that_was_used_without_raft_meanwhile(tmp
     await store.audit.add(AuditEntry(at=T0, type="t", message="alone"))
     await store.close()
     member = await start(tmp_path, ports)
-    await member.until_acting()
-    assert await _notes(member.store) == [(1, "agreed")]
+    await member.wait_until_leader()
+    assert await _audit_entries(member.store) == [(1, "agreed")]
     await member.stop()
 
 
 async def test_three_members_agree_and_the_next_leader_has_everything(tmp_path: Path) -> None:
-    async with three(tmp_path, snapshot_every=10, keep_entries=2) as members:
+    async with three_members(tmp_path, snapshot_every=10, keep_entries=2) as members:
         leader = next(member for member in members if member.acts)
         held = leader.seat.leadership()
         assert held is not None
@@ -286,21 +286,21 @@ async def test_three_members_agree_and_the_next_leader_has_everything(tmp_path: 
         ports = [int(member.name.rpartition(":")[2]) for member in members]
         members[number] = late = await start(tmp_path, ports, number, snapshot_every=10, keep_entries=2)
         at = leader.seat.node.state().applied_index
-        await late.until_applied(at)
-        await follower.until_applied(at)
+        await late.wait_until_applied(at)
+        await follower.wait_until_applied(at)
         assert "registrations" in late.changed
         expected = await leader.local.database.read(dump)
         assert await late.local.database.read(dump) == await follower.local.database.read(dump) == expected
         await leader.stop()
         left = [member for member in members if member is not leader]
         await wait_until_async(lambda: any(member.acts for member in left), 10)
-        next_one = next(member for member in left if member.acts)
-        newer = next_one.seat.leadership()
+        next_leader = next(member for member in left if member.acts)
+        newer = next_leader.seat.leadership()
         assert newer is not None
         assert newer.term > held.term
-        (open_one,) = await next_one.store.journal.open_recoveries()
-        assert open_one.recovery.uid == "1:a"
+        (unfinished,) = await next_leader.store.journal.open_recoveries()
+        assert unfinished.recovery.uid == "1:a"
         with pytest.raises(StoreRefusedError, match=f"term {held.term} is over"):
-            await next_one.store.recoveries.begin(recovery("2:b", term=held.term))
+            await next_leader.store.recoveries.begin(recovery("2:b", term=held.term))
         with pytest.raises(StoreUnavailableError):
             await leader.store.audit.add(AuditEntry(at=T0, type="t", message="too late"))
