@@ -1,4 +1,4 @@
-"""What happens in a few servers costs as much among many others as among few."""
+"""The cost of handling a change in a few servers does not grow with the total number of servers."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from services.model.instance import CheckOutcome, Observation
 from tests.support.mysql.many_servers import PER_CLUSTER, ManyServers
 
 FEW, MANY = 10, 60
-"""Clusters."""
+"""Numbers of clusters."""
 
 
-def calls_of(action: Callable[[], object]) -> int:
-    """How many functions are called: unlike time, the same in each run."""
+def count_calls(action: Callable[[], object]) -> int:
+    """Count the function calls made by ``action``. Unlike CPU time, this count is deterministic."""
     number = 0
 
     def count(_frame: Any, event: str, _argument: object) -> None:
@@ -33,41 +33,43 @@ def calls_of(action: Callable[[], object]) -> int:
     return number
 
 
-def show(world: ManyServers) -> None:
-    """As Topology does each second, and sooner after a change."""
-    world.now += 1.0
-    world.inventory.findings(world.now)
-    world.show()
+def show(fleet: ManyServers) -> None:
+    """Do what the Topology actor does every second, and sooner after a change."""
+    fleet.now += 1.0
+    fleet.inventory.findings(fleet.now)
+    fleet.show()
 
 
-def nothing(world: ManyServers) -> None:
-    world.poll(world.keys[:PER_CLUSTER])
+def nothing_changes(fleet: ManyServers) -> None:
+    fleet.poll(fleet.keys[:PER_CLUSTER])
 
 
-def moves(world: ManyServers) -> None:
-    world.works(world.keys[:PER_CLUSTER])
-    world.poll(world.keys[:PER_CLUSTER])
+def positions_advance(fleet: ManyServers) -> None:
+    fleet.works(fleet.keys[:PER_CLUSTER])
+    fleet.poll(fleet.keys[:PER_CLUSTER])
 
 
-def a_master_dies(world: ManyServers) -> None:
-    dead = Observation(key=world.keys[0], outcome=CheckOutcome.REFUSED, error="refused")
-    world.inventory.observe([dead], now=world.now, utc="2026-11-22T20:46:24Z")
-    assert world.inventory.findings(world.now).found
+def a_master_dies(fleet: ManyServers) -> None:
+    dead = Observation(key=fleet.keys[0], outcome=CheckOutcome.REFUSED, error="refused")
+    fleet.inventory.observe([dead], now=fleet.now, utc="2026-11-22T20:46:24Z")
+    assert fleet.inventory.findings(fleet.now).found
 
 
-def a_replica_becomes_writable(world: ManyServers) -> None:
-    key = world.keys[1]
-    world.servers[key] = replace(world.servers[key], read_only=not world.servers[key].read_only)
-    world.poll([key])
+def a_replica_becomes_writable(fleet: ManyServers) -> None:
+    key = fleet.keys[1]
+    fleet.servers[key] = replace(fleet.servers[key], read_only=not fleet.servers[key].read_only)
+    fleet.poll([key])
 
 
-@pytest.mark.parametrize("action", [nothing, moves, a_master_dies, a_replica_becomes_writable])
+@pytest.mark.parametrize(
+    "action", [nothing_changes, positions_advance, a_master_dies, a_replica_becomes_writable]
+)
 def test_a_change_costs_the_same_among_many_servers(
     action: Callable[[ManyServers], None],
 ) -> None:
-    def calls(world: ManyServers) -> int:
-        show(world)
-        return calls_of(lambda: action(world)) + calls_of(lambda: show(world))
+    def calls(fleet: ManyServers) -> int:
+        show(fleet)
+        return count_calls(lambda: action(fleet)) + count_calls(lambda: show(fleet))
 
     few, many = calls(ManyServers(FEW)), calls(ManyServers(MANY))
     assert many < 1.5 * few, f"{few} calls with {FEW} clusters, {many} with {MANY}"

@@ -1,4 +1,4 @@
-"""What is registered shows on the instances, on a real store, until it is over."""
+"""Registrations from a real store are applied to instances until they expire."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ T0 = "2026-11-22T20:00:00Z"
 A, B, C = InstanceKey("db1", 3306), InstanceKey("db1", 3307), InstanceKey("db2", 3306)
 
 
-async def test_what_is_registered_shows_until_it_is_over(tmp_path: Path) -> None:
+async def test_registrations_are_applied_to_instances_until_they_expire(tmp_path: Path) -> None:
     store = await Store.open(tmp_path / "orchestray.db")
     inventory = Inventory(InventoryPolicy())
     inventory.restore([Instance(key=key) for key in (A, B, C)])
@@ -41,24 +41,35 @@ async def test_what_is_registered_shows_until_it_is_over(tmp_path: Path) -> None
     registered = await CurrentRegistrations.read(registrations, T0)
     await store.close()
 
-    def shown(now: str) -> tuple[object, ...]:
+    def fields_at(now: str) -> tuple[object, ...]:
         registered.apply(inventory, now)
-        one = inventory.instances[A]
-        down = (one.is_downtimed, one.downtime_owner, one.downtime_reason, one.downtime_end_timestamp)
-        return one.promotion_rule, one.is_candidate, down, one.maintenance, one.unresolved_hostname
+        instance = inventory.instances[A]
+        down = (
+            instance.is_downtimed,
+            instance.downtime_owner,
+            instance.downtime_reason,
+            instance.downtime_end_timestamp,
+        )
+        return (
+            instance.promotion_rule,
+            instance.is_candidate,
+            down,
+            instance.maintenance,
+            instance.unresolved_hostname,
+        )
 
     down, up = (True, "dba", "upgrade", ends[2]), (False, "", "", "")
-    assert shown(T0) == ("prefer", True, down, "me: disk", "vip")
+    assert fields_at(T0) == ("prefer", True, down, "me: disk", "vip")
     began = inventory.instances[A].downtimed_at
     assert began is not None
     assert time.monotonic() - began == pytest.approx(-seconds_until(T0), abs=2.0)
     inventory.set_registered(A, downtimed_at=None)  # as after a restart
     registered.apply(inventory, T0)
     assert inventory.instances[A].downtimed_at is not None
-    assert inventory.instances[B].unresolved_hostname == "vip", "it is the host that has the name"
+    assert inventory.instances[B].unresolved_hostname == "vip", "the name applies to the whole host"
     assert inventory.instances[C] == Instance(key=C)
-    assert shown(ends[1]) == ("neutral", False, down, "me: disk", "vip")
-    assert shown(ends[2]) == ("neutral", False, up, "me: disk", "vip")
-    assert shown(ends[3]) == ("neutral", False, up, "", "vip")
-    assert shown(ends[4]) == ("neutral", False, up, "", "")
+    assert fields_at(ends[1]) == ("neutral", False, down, "me: disk", "vip")
+    assert fields_at(ends[2]) == ("neutral", False, up, "me: disk", "vip")
+    assert fields_at(ends[3]) == ("neutral", False, up, "", "vip")
+    assert fields_at(ends[4]) == ("neutral", False, up, "", "")
     assert inventory.instances[A] == Instance(key=A)

@@ -1,4 +1,4 @@
-"""What others did to a cluster (rule 12): a deposed master that rejoined, a master put above another."""
+"""Topology changes made outside orchestray: a deposed master rejoins, or the master is changed."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ from services.store.store import Store
 from tests.unit.monitoring.test_store_sync import CLUSTER, NEW, OLD, OTHER, UTC, master, replica
 
 
-class Node:
-    """One that acts, with a cluster whose master is NEW and that OLD, deposed, once had."""
+class StoreSyncNode:
+    """A leader with one cluster, in which NEW has replaced the deposed master OLD."""
 
     def __init__(self, store: Store) -> None:
         self.store = store
-        self.said: list[str] = []
+        self.messages: list[str] = []
         self.inventory = Inventory(InventoryPolicy())
         self.store_sync = StoreSync(store, self.inventory, self._event)
         self.store_sync.acts = True
@@ -34,8 +34,8 @@ class Node:
     def _event(self, _kind: str, text: str, *_: object) -> None:
         with closing(sqlite3.connect(self.store.database.path)) as connection:
             audited = connection.execute("SELECT message FROM audit_log").fetchall()
-        assert (text,) in audited, "what is told can be read already"
-        self.said.append(text)
+        assert (text,) in audited, "the audit entry is written before the event"
+        self.messages.append(text)
 
     async def start(self, *, seen_again: bool = True) -> None:
         await self.store.clusters.create(ClusterRecord(id=CLUSTER, master_key=OLD))
@@ -52,15 +52,18 @@ class Node:
             await self.store.clusters.seen_again(CLUSTER, OLD, UTC)
         await self.store_sync.synchronise()
 
-    async def see(self, *instances: Instance, now: float = 1.0) -> frozenset[InstanceKey]:
+    async def observe(self, *instances: Instance, now: float = 1.0) -> frozenset[InstanceKey]:
         for instance in instances:
             self.inventory.add(instance.key, 1.0, explicit=True)
-        seen = [Observation(key=one.key, outcome=CheckOutcome.OK, instance=one) for one in instances]
+        seen = [
+            Observation(key=instance.key, outcome=CheckOutcome.OK, instance=instance)
+            for instance in instances
+        ]
         self.inventory.observe(seen, now=now, utc=UTC)
         return await self.store_sync.clusters.record_external_changes(self.inventory.topology(now))
 
     async def deposed(self) -> list[InstanceKey]:
-        return [one.key for one in await self.store.clusters.deposed_masters()]
+        return [deposed.key for deposed in await self.store.clusters.deposed_masters()]
 
     async def master(self) -> InstanceKey:
         (record,) = await self.store.clusters.load()
@@ -68,18 +71,18 @@ class Node:
 
 
 @pytest.fixture
-async def node(tmp_path: Path) -> AsyncIterator[Node]:
+async def node(tmp_path: Path) -> AsyncIterator[StoreSyncNode]:
     store = await Store.open(tmp_path / "orchestray.db")
-    yield Node(store)
+    yield StoreSyncNode(store)
     await store.close()
 
 
 @pytest.mark.parametrize("source", [NEW, OTHER], ids=["directly", "through another"])
-async def test_a_deposed_master_that_replicates_from_the_new_one_is_deposed_no_more(
-    node: Node, source: InstanceKey
+async def test_a_master_that_replicates_from_its_successor_is_no_longer_deposed(
+    node: StoreSyncNode, source: InstanceKey
 ) -> None:
     await node.start()
-    ended = await node.see(master(NEW), replica(OTHER, of=NEW), replica(OLD, of=source))
+    ended = await node.observe(master(NEW), replica(OTHER, of=NEW), replica(OLD, of=source))
     assert ended == {OLD}
     assert await node.deposed() == []
     assert node.store_sync.clusters.deposed_to_recheck(UTC) == frozenset()
@@ -87,7 +90,7 @@ async def test_a_deposed_master_that_replicates_from_the_new_one_is_deposed_no_m
     assert entry.type == "deposed"
     assert f"replicates from {NEW}" in entry.message
     assert await node.store_sync.clusters.record_external_changes(node.inventory.topology(1.0)) == frozenset()
-    assert len(await node.store.audit.page()) == 1, "told once"
+    assert len(await node.store.audit.page()) == 1, "reported once"
 
 
 @pytest.mark.parametrize(
@@ -100,11 +103,11 @@ async def test_a_deposed_master_that_replicates_from_the_new_one_is_deposed_no_m
     ],
     ids=str,
 )
-async def test_one_that_does_not_quite_replicate_stays_deposed(
-    node: Node, instead: dict[str, object]
+async def test_a_master_stays_deposed_unless_it_is_a_working_read_only_replica(
+    node: StoreSyncNode, instead: dict[str, object]
 ) -> None:
     await node.start()
-    assert await node.see(master(NEW), replace(replica(OLD, of=NEW), **instead)) == frozenset()  # type: ignore[arg-type]
+    assert await node.observe(master(NEW), replace(replica(OLD, of=NEW), **instead)) == frozenset()  # type: ignore[arg-type]
     assert await node.deposed() == [OLD]
 
 
@@ -114,34 +117,36 @@ async def test_one_that_does_not_quite_replicate_stays_deposed(
     ids=str,
 )
 async def test_a_read_only_replica_in_another_cluster_is_no_longer_deposed(
-    node: Node, instead: dict[str, object], is_ended: bool
+    node: StoreSyncNode, instead: dict[str, object], is_ended: bool
 ) -> None:
     await node.store.clusters.create(ClusterRecord(id="another", master_key=OTHER))
     await node.start()
-    await node.see(master(NEW), master(OTHER), replace(replica(OLD, of=OTHER), **instead))
+    await node.observe(master(NEW), master(OTHER), replace(replica(OLD, of=OTHER), **instead))
     assert await node.deposed() == ([] if is_ended else [OLD])
 
 
-async def test_one_that_has_not_been_polled_again_stays_deposed(node: Node) -> None:
+async def test_a_master_stays_deposed_until_it_has_been_polled_again(node: StoreSyncNode) -> None:
     await node.start(seen_again=False)
-    assert await node.see(master(NEW), replica(OLD, of=NEW)) == frozenset()
+    assert await node.observe(master(NEW), replica(OLD, of=NEW)) == frozenset()
     assert await node.deposed() == [OLD]
 
 
-async def test_another_master_that_people_set_is_recorded(node: Node) -> None:
+async def test_a_manual_change_of_master_is_recorded(node: StoreSyncNode) -> None:
     await node.start()
-    await node.see(replica(NEW, of=OTHER), master(OTHER))
+    await node.observe(replica(NEW, of=OTHER), master(OTHER))
     assert await node.master() == OTHER
     identity = node.inventory.identity(CLUSTER)
     assert identity is not None
     assert identity.master_key == OTHER
-    assert any(f"{OTHER} is the new master; the old master {NEW}" in line for line in node.said)
+    assert any(f"{OTHER} is the new master; the old master {NEW}" in line for line in node.messages)
 
 
-async def test_a_deposed_master_above_the_new_one_is_not_followed(node: Node) -> None:
-    """Not before a person has ended its deposal."""
+async def test_a_writable_deposed_master_is_reinstated_only_after_its_deposal_is_ended(
+    node: StoreSyncNode,
+) -> None:
+    """Making the successor its replica is not enough: an operator has to end the deposal."""
     await node.start()
-    await node.see(replica(NEW, of=OLD), master(OLD))
+    await node.observe(replica(NEW, of=OLD), master(OLD))
     assert await node.master() == NEW
     await node.store.clusters.rejoined(CLUSTER, OLD)
     await node.store_sync.synchronise()
@@ -149,17 +154,17 @@ async def test_a_deposed_master_above_the_new_one_is_not_followed(node: Node) ->
     assert await node.master() == OLD
 
 
-async def test_a_node_that_does_not_act_records_no_changes(node: Node) -> None:
+async def test_a_follower_records_no_changes(node: StoreSyncNode) -> None:
     await node.start()
     node.store_sync.acts = False
-    assert await node.see(master(NEW), replica(OLD, of=NEW)) == frozenset()
+    assert await node.observe(master(NEW), replica(OLD, of=NEW)) == frozenset()
     assert await node.deposed() == [OLD]
 
 
-async def test_a_node_that_does_not_act_reports_promotions_by_another(tmp_path: Path) -> None:
+async def test_a_follower_reports_the_leaders_promotion_once(tmp_path: Path) -> None:
     store = await Store.open(tmp_path / "orchestray.db")
-    said: list[str] = []
-    store_sync = StoreSync(store, Inventory(InventoryPolicy()), lambda _kind, text, *_: said.append(text))
+    messages: list[str] = []
+    store_sync = StoreSync(store, Inventory(InventoryPolicy()), lambda _kind, text, *_: messages.append(text))
     try:
         await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=OLD))
         await store_sync.load()
@@ -169,38 +174,42 @@ async def test_a_node_that_does_not_act_reports_promotions_by_another(tmp_path: 
         await store.clusters.promote(CLUSTER, expected=OLD, master=NEW, at=UTC, term=1, deposed=deposed)
         for _ in range(2):
             await store_sync.synchronise()
-        assert said == [f"{NEW} was promoted to replace {OLD}"]
+        assert messages == [f"{NEW} was promoted to replace {OLD}"]
     finally:
         await store_sync.close()
 
 
 @pytest.mark.parametrize("receiver", [ThreadState.RUNNING, ThreadState.OTHER])
 async def test_a_deposed_master_is_reinstated_once_its_successor_replicates_from_it(
-    node: Node, receiver: ThreadState
+    node: StoreSyncNode, receiver: ThreadState
 ) -> None:
     await node.start()
-    await node.see(replace(master(OLD), read_only=True), replace(replica(NEW), receiver_state=receiver))
+    await node.observe(replace(master(OLD), read_only=True), replace(replica(NEW), receiver_state=receiver))
     expected = (OLD, []) if receiver is ThreadState.RUNNING else (NEW, [OLD])
     assert (await node.master(), await node.deposed()) == expected
     assert node.store_sync.clusters.deposed_keys == set(expected[1])
 
 
 async def test_a_poll_from_before_the_end_of_the_failover_does_not_reinstate_the_old_master(
-    node: Node,
+    node: StoreSyncNode,
 ) -> None:
     await node.start()
     node.store_sync.clusters.promoted(CLUSTER, OLD, NEW)
     servers = replace(master(OLD), read_only=True), replica(NEW)
 
-    await node.see(*servers)
+    await node.observe(*servers)
     assert await node.master() == NEW
 
-    await node.see(*servers, now=2.0)
+    await node.observe(*servers, now=2.0)
     assert await node.master() == OLD
 
 
-async def test_an_empty_server_at_the_address_of_a_deposed_master_is_not_reinstated(node: Node) -> None:
+async def test_an_empty_server_at_the_address_of_a_deposed_master_is_not_reinstated(
+    node: StoreSyncNode,
+) -> None:
     await node.start()
     empty = replace(master(OLD), read_only=True, executed_gtid_set="")
-    await node.see(empty, replace(replica(NEW), executed_gtid_set="00000000-0000-0000-0000-000000000001:1-9"))
+    await node.observe(
+        empty, replace(replica(NEW), executed_gtid_set="00000000-0000-0000-0000-000000000001:1-9")
+    )
     assert (await node.master(), await node.deposed()) == (NEW, [OLD])

@@ -1,4 +1,4 @@
-"""Whose reports count when Ray workers poll servers."""
+"""Which reports count when Ray workers poll servers and the head polls as a fallback."""
 
 from services.model.instance import CheckOutcome, Observation
 from services.model.keys import InstanceKey
@@ -24,7 +24,7 @@ def test_the_head_polls_a_server_for_as_long_as_its_worker_cannot():
     assert not polls.keys and not polls.warnings()
 
 
-def test_a_confirmed_failure_is_dated_from_the_workers_check_and_not_blamed_on_it():
+def test_a_confirmed_failure_is_dated_from_the_workers_check_and_causes_no_warning():
     polls = FallbackPolls()
     polls.from_worker("w1", DOWN, 10, is_trusted=True)
     assert polls.from_fallback(DOWN, 10.5)[0][1].observation.age_seconds == 1
@@ -33,7 +33,7 @@ def test_a_confirmed_failure_is_dated_from_the_workers_check_and_not_blamed_on_i
     assert not polls.warnings()
 
 
-def test_delayed_reports_of_a_silent_worker_do_not_count():
+def test_delayed_reports_of_an_untrusted_worker_are_ignored():
     polls = FallbackPolls()
     assert polls.from_worker("w1", UP, 10, is_trusted=False) == [] and polls.keys == {KEY}
     assert polls.from_head(DOWN) == DOWN and not polls.keys

@@ -1,4 +1,4 @@
-"""What reports change about the live topology."""
+"""How poll reports update the inventory of servers."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def inventory_with(*observations: Observation, policy: InventoryPolicy | None = 
     return inventory
 
 
-def test_from_any_server_its_source_and_its_replicas_are_found() -> None:
+def test_polling_a_server_discovers_its_source_and_its_replicas() -> None:
     inventory = Inventory(InventoryPolicy())
     inventory.add(REPLICA, 1.0, explicit=True)
     changes = inventory.observe([replica()], now=1.0, utc=UTC)
@@ -54,14 +54,14 @@ def test_from_any_server_its_source_and_its_replicas_are_found() -> None:
     assert set(inventory.instances) == {MASTER, REPLICA, LEAF}
 
 
-def test_filters_keep_servers_out_even_if_they_are_named() -> None:
+def test_filters_exclude_servers_even_if_they_are_added_explicitly() -> None:
     policy = InventoryPolicy(ignores_host=lambda key: key == LEAF, ignores_master=lambda key: key == MASTER)
     inventory = inventory_with(replica(), policy=policy)
     assert set(inventory.instances) == {REPLICA}
     assert not inventory.add(LEAF, 1.0, explicit=True)
 
 
-def test_a_listed_replica_without_a_server_is_a_binlog_reader() -> None:
+def test_a_listed_replica_that_refuses_connections_is_dropped_as_a_binlog_reader() -> None:
     inventory = inventory_with(replica())
     changes = inventory.observe([failed(MASTER), failed(LEAF)], now=2.0, utc=UTC)
     inventory.observe([replica()], now=60.0, utc=UTC)
@@ -72,7 +72,7 @@ def test_a_listed_replica_without_a_server_is_a_binlog_reader() -> None:
     assert LEAF in inventory.instances
 
 
-def test_a_report_about_a_server_that_is_not_known_any_more_is_dropped() -> None:
+def test_a_report_about_a_forgotten_server_is_dropped() -> None:
     inventory = inventory_with(master(), replica())
     inventory.forget([REPLICA], 2.0)
     changes = inventory.observe([replica()], now=3.0, utc=UTC)
@@ -80,7 +80,7 @@ def test_a_report_about_a_server_that_is_not_known_any_more_is_dropped() -> None
     assert not changes.affects_analysis
 
 
-def test_a_forgotten_server_is_not_found_again_for_three_polls_but_by_name() -> None:
+def test_a_forgotten_server_is_not_rediscovered_for_three_polls_unless_added_explicitly() -> None:
     inventory = inventory_with(master(), replica())
     inventory.forget([REPLICA], 100.0)
     inventory.observe([master()], now=114.0, utc=UTC)
@@ -106,19 +106,19 @@ def test_a_forgotten_server_is_found_again_although_its_source_reports_nothing_n
     assert REPLICA in poll(116.0) | poll(121.0)
 
 
-def test_the_neighbours_of_a_server_that_stops_answering_are_polled_at_once() -> None:
+def test_the_neighbours_of_a_server_that_becomes_unreachable_are_polled_at_once() -> None:
     inventory = inventory_with(master(), replica())
     assert inventory.observe([failed(MASTER)], now=2.0, utc=UTC).poll_now == {REPLICA}
     assert inventory.observe([failed(MASTER)], now=3.0, utc=UTC).poll_now == frozenset()
 
 
-def test_the_source_of_a_receiver_that_stops_is_polled_at_once() -> None:
+def test_the_source_is_polled_at_once_when_an_io_thread_disconnects() -> None:
     inventory = inventory_with(master(), replica())
     stopped = replica(receiver_state=ThreadState.OTHER, last_io_errno=2003)
     assert inventory.observe([stopped], now=2.0, utc=UTC).poll_now == {MASTER}
 
 
-def test_a_source_that_is_known_not_to_answer_is_not_polled_again_at_once() -> None:
+def test_a_source_that_is_known_to_be_unreachable_is_not_polled_again_at_once() -> None:
     inventory = inventory_with(master(), replica())
     inventory.observe([failed(MASTER)], now=2.0, utc=UTC)
     stopped = replica(receiver_state=ThreadState.OTHER, last_io_errno=2003)
@@ -138,17 +138,19 @@ def test_operators_get_a_message_when_a_server_is_discovered_fails_and_is_back()
     inventory = Inventory(InventoryPolicy())
     inventory.add(MASTER, 1.0, explicit=True)
 
-    def told(observation: Observation, now: float) -> list[str]:
+    def messages_after(observation: Observation, now: float) -> list[str]:
         return [text for _, text in inventory.observe([observation], now=now, utc=UTC).messages]
 
-    assert told(master(version="9.7.4", flavor="MySQL"), 1.0) == ["db1:3306: MySQL 9.7.4, master, writable"]
-    assert told(master(), 2.0) == []
-    assert told(failed(MASTER), 3.0) == ["db1:3306: why"]
-    assert told(failed(MASTER), 4.0) == []
-    assert told(master(), 5.0) == ["db1:3306: reachable again"]
+    assert messages_after(master(version="9.7.4", flavor="MySQL"), 1.0) == [
+        "db1:3306: MySQL 9.7.4, master, writable"
+    ]
+    assert messages_after(master(), 2.0) == []
+    assert messages_after(failed(MASTER), 3.0) == ["db1:3306: why"]
+    assert messages_after(failed(MASTER), 4.0) == []
+    assert messages_after(master(), 5.0) == ["db1:3306: reachable again"]
 
 
-def test_facts_survive_the_store() -> None:
+def test_an_instance_survives_a_json_round_trip() -> None:
     instance = Instance(
         key=REPLICA,
         master_key=MASTER,
@@ -164,14 +166,14 @@ def test_facts_survive_the_store() -> None:
     assert instance_from_json(instance_to_json(instance)) == instance
 
 
-def test_facts_of_another_version_of_the_program_are_read_as_far_as_they_go() -> None:
+def test_unknown_fields_in_a_stored_instance_are_ignored() -> None:
     text = instance_to_json(Instance(key=REPLICA, version="9.7.4")).replace(
         '"version"', '"invented":1,"version"'
     )
     assert instance_from_json(text).version == "9.7.4"
 
 
-def test_what_only_moves_is_not_news_for_the_store() -> None:
+def test_advancing_uptime_and_gtids_do_not_count_as_changes_to_store() -> None:
     instance = Instance(key=REPLICA, uptime_seconds=5, executed_gtid_set="x", read_only=True)
     assert lasting_facts(instance) == lasting_facts(
         replace(instance, uptime_seconds=9, executed_gtid_set="y")
@@ -179,8 +181,8 @@ def test_what_only_moves_is_not_news_for_the_store() -> None:
     assert lasting_facts(instance) != lasting_facts(replace(instance, read_only=False))
 
 
-def test_servers_of_a_cluster_that_have_not_been_polled_are_awaited_for_a_while() -> None:
-    """A restart knows them from the store, as they once were."""
+def test_a_clusters_unpolled_servers_are_awaited_for_a_limited_time() -> None:
+    """After a restart, the node has only the stored state of these servers, which may be outdated."""
     inventory = Inventory(InventoryPolicy())
     old, stale = InstanceKey("db4", 3306), InstanceKey("db5", 3306)
     inventory.restore(
@@ -189,7 +191,7 @@ def test_servers_of_a_cluster_that_have_not_been_polled_are_awaited_for_a_while(
             Instance(key=REPLICA, master_key=MASTER, using_oracle_gtid=True),
             Instance(key=LEAF),
             Instance(key=old),
-            Instance(key=stale, master_key=old, using_oracle_gtid=True),  # was re-pointed since
+            Instance(key=stale, master_key=old, using_oracle_gtid=True),  # has been re-pointed since
         ]
     )
     inventory.set_identities([ClusterIdentity(id="c", master_key=MASTER, deposed=frozenset({old}))])
@@ -203,7 +205,7 @@ def test_servers_of_a_cluster_that_have_not_been_polled_are_awaited_for_a_while(
     )
     inventory.observe([master(), failed(old)], now=101.0, utc=UTC)
     assert inventory.polls.awaiting_first_poll(cluster, inventory.topology(101.0), 101.0) == (REPLICA, stale)
-    # A replica that the master tells of, and that nobody has asked of whom it is one.
+    # The master lists LEAF as a replica, but LEAF's own source has not been read yet.
     inventory.observe([ok(Instance(key=MASTER, replicas=(REPLICA, LEAF)))], now=102.0, utc=UTC)
     assert inventory.polls.awaiting_first_poll(cluster, inventory.topology(102.0), 102.0) == (
         REPLICA,
@@ -230,7 +232,7 @@ def test_missing_privileges_are_reported_once_and_when_they_are_granted() -> Non
     assert notes() == []
 
 
-def test_a_failed_witness_speaks_against_its_master_until_that_answers_or_time_has_passed() -> None:
+def test_a_failed_witness_counts_until_it_expires_or_the_master_is_reachable() -> None:
     inventory = inventory_with(master(), replica())
     inventory.observe([failed(MASTER, CheckOutcome.SILENT)], now=2.0, utc=UTC)
     inventory.evidence.witnessed(MASTER, 3.0)
@@ -245,8 +247,8 @@ def test_a_failed_witness_speaks_against_its_master_until_that_answers_or_time_h
 @pytest.mark.parametrize("has_record", [True, False])
 def test_after_a_restore_of_the_store_a_dead_master_waits_for_all_possible_replicas(has_record: bool) -> None:
     """A backup has the names of the servers, but not their poll results."""
-    inventory, stranger = Inventory(InventoryPolicy()), InstanceKey("db9", 3306)
-    inventory.restore([Instance(key=key) for key in (MASTER, REPLICA, LEAF, stranger)])
+    inventory, unrelated = Inventory(InventoryPolicy()), InstanceKey("db9", 3306)
+    inventory.restore([Instance(key=key) for key in (MASTER, REPLICA, LEAF, unrelated)])
     inventory.set_identities([ClusterIdentity(id="c", master_key=MASTER)])
     if has_record:
         members = tuple(Member(key=key) for key in (MASTER, REPLICA, LEAF))
@@ -255,4 +257,4 @@ def test_after_a_restore_of_the_store_a_dead_master_waits_for_all_possible_repli
     topology = inventory.topology(100.0)
     awaited = inventory.polls.awaiting_first_poll(topology.cluster_of(MASTER), topology, 100.0)
     assert LEAF in awaited
-    assert (stranger in awaited) is not has_record
+    assert (unrelated in awaited) is not has_record

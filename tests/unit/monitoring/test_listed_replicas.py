@@ -12,7 +12,7 @@ from services.planning.semi_sync.commit_holders import clients_of
 from tests.unit.monitoring.test_inventory import MASTER, UTC, failed, inventory_with, ok
 
 FLAVOURS = pytest.mark.parametrize("version", ["8.4.0", "10.11.9-MariaDB"])
-SILENT = CheckOutcome.UNREACHABLE
+UNREACHABLE = CheckOutcome.UNREACHABLE
 
 
 def client(server_id, origin, user="repl", name="", port=3306, *, has_uuid=True, registers=True):
@@ -45,8 +45,8 @@ def replica(server_id, host, user="repl", **facts):
     )
 
 
-def discover(master, *servers, outcome=SILENT):
-    """Poll every address that is tried, the real servers first. Returns the inventory and the shown hosts."""
+def discover(master, *servers, outcome=UNREACHABLE):
+    """Poll every candidate address, real servers first. Return the inventory and the visible hosts."""
     inventory, real = inventory_with(ok(master)), {server.key: server for server in servers}
     while unpolled := [key for key, known in inventory.instances.items() if not known.checked_at]:
         key = min(unpolled, key=lambda key: key not in real)
@@ -71,7 +71,7 @@ READERS = {
 
 @FLAVOURS
 @pytest.mark.parametrize("kind", READERS)
-def test_a_reader_hides_no_replica_and_is_no_server(kind, version):
+def test_a_reader_neither_hides_a_replica_nor_appears_as_a_server(kind, version):
     inventory, shown = discover(source(*PAIR, READERS[kind], version=version), *SERVERS)
     assert shown == ["db1", "db2", "db3"]
     assert len(inventory.instances) == 3
@@ -79,7 +79,7 @@ def test_a_reader_hides_no_replica_and_is_no_server(kind, version):
 
 @FLAVOURS
 @pytest.mark.parametrize("name", ["", "far"])
-@pytest.mark.parametrize("outcome", [SILENT, CheckOutcome.UNRESOLVED, CheckOutcome.DENIED])
+@pytest.mark.parametrize("outcome", [UNREACHABLE, CheckOutcome.UNRESOLVED, CheckOutcome.DENIED])
 def test_an_unreachable_replica_is_reported_beside_a_reader(version, name, outcome):
     master = source(*PAIR, client(4, "far", name=name), READERS["unregistered"], version=version)
     _, shown = discover(master, *SERVERS, outcome=outcome)
@@ -88,7 +88,7 @@ def test_an_unreachable_replica_is_reported_beside_a_reader(version, name, outco
 
 
 @FLAVOURS
-def test_accounts_prove_nothing_if_each_replica_has_its_own(version):
+def test_a_different_account_does_not_imply_a_reader_if_each_replica_has_its_own(version):
     master = source(*(client(n, f"db{n}", f"repl{n}", f"db{n}") for n in (2, 3, 4)), version=version)
     assert "db4" in discover(master, replica(2, "db2", "repl2"), replica(3, "db3", "repl3"))[1]
 
@@ -119,7 +119,9 @@ def test_many_readers_with_one_account_are_not_replicas_that_share_an_id():
 
 
 def test_a_reader_that_acknowledges_commits_is_still_an_unknown_semi_sync_client():
-    servers = [replace(one, semi_sync_replica_enabled=True, semi_sync_replica_status=True) for one in SERVERS]
+    servers = [
+        replace(server, semi_sync_replica_enabled=True, semi_sync_replica_status=True) for server in SERVERS
+    ]
     for count, unknown in ((2, 0), (3, 1)):
         inventory, _ = discover(source(*PAIR, READERS["own UUID"], semi_sync_master_clients=count), *servers)
         assert clients_of(inventory.topology(2.0).instances[MASTER], servers).unknown == unknown
@@ -127,7 +129,9 @@ def test_a_reader_that_acknowledges_commits_is_still_an_unknown_semi_sync_client
 
 @FLAVOURS
 def test_the_thread_that_a_restarted_replica_left_behind_is_not_blamed_on_a_reader(version):
-    servers = [replace(one, semi_sync_replica_enabled=True, semi_sync_replica_status=True) for one in SERVERS]
+    servers = [
+        replace(server, semi_sync_replica_enabled=True, semi_sync_replica_status=True) for server in SERVERS
+    ]
     clients = *PAIR, client(2, "db2", registers=False), client(9, "10.0.0.9", "cdc", "pod", has_uuid=False)
     for count, unknown in ((3, 0), (4, 1)):
         inventory, _ = discover(source(*clients, version=version, semi_sync_master_clients=count), *servers)
@@ -138,7 +142,7 @@ def test_the_thread_that_a_restarted_replica_left_behind_is_not_blamed_on_a_read
 def test_a_replica_that_has_just_restarted_may_be_counted_but_not_listed(uptime, unknown):
     master = source(PAIR[0], client(9, "10.0.0.9", "cdc", "pod", has_uuid=False), semi_sync_master_clients=2)
     facts = {"is_last_check_valid": True, "last_check_outcome": CheckOutcome.OK, "uptime_seconds": uptime}
-    servers = [replace(one, semi_sync_replica_enabled=True, **facts) for one in SERVERS]
+    servers = [replace(server, semi_sync_replica_enabled=True, **facts) for server in SERVERS]
     assert clients_of(master, servers).unknown == unknown
 
 
@@ -147,6 +151,6 @@ def test_a_reader_is_not_listed_after_a_failover_has_moved_the_replicas(count):
     master = source(*PAIR[:count], client(9, "10.0.0.9", "cdc", "pod"), version="10.11.9-MariaDB")
     inventory, _ = discover(master, *SERVERS[:count])
     promoted = Instance(key=SERVERS[0].key, server_id=2, server_uuid="u2")
-    followers = [ok(replace(one, master_key=promoted.key)) for one in SERVERS[1:count]]
-    inventory.observe([failed(MASTER, SILENT), ok(promoted), *followers], now=3.0, utc=UTC)
+    followers = [ok(replace(server, master_key=promoted.key)) for server in SERVERS[1:count]]
+    inventory.observe([failed(MASTER, UNREACHABLE), ok(promoted), *followers], now=3.0, utc=UTC)
     assert InstanceKey("pod", 3306) not in inventory.topology(3.0).instances

@@ -1,4 +1,4 @@
-"""When the downtime of a server that a recovery lost ends."""
+"""When the downtime of a server that was lost in a recovery is ended or renewed."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ YEAR = 365 * 86400
 
 
 def topology_of(**lost: object) -> Topology:
-    """``new`` was promoted in place of ``old``; ``lost`` is a replica, of ``new`` if not said otherwise."""
-    well = Instance(key=NEW, last_check_outcome=CheckOutcome.OK, checked_at=99.0, seen_at=99.0)
+    """Build a topology in which NEW has replaced OLD. By default, LOST is a working replica of NEW."""
+    healthy = Instance(key=NEW, last_check_outcome=CheckOutcome.OK, checked_at=99.0, seen_at=99.0)
     replica = replace(
-        well,
+        healthy,
         key=LOST,
         master_key=NEW,
         using_oracle_gtid=True,
@@ -31,7 +31,7 @@ def topology_of(**lost: object) -> Topology:
     )
     identity = ClusterIdentity(id="c", master_key=NEW, deposed=frozenset({OLD}))
     changed = replace(replica, **lost)  # type: ignore[arg-type]
-    return derive([well, replace(well, key=OLD), changed], [identity], TreePolicy(), 100.0)
+    return derive([healthy, replace(healthy, key=OLD), changed], [identity], TreePolicy(), 100.0)
 
 
 def downtime(age_seconds: float = 61, reason: str = "lost-in-recovery", lasts: float = YEAR) -> Downtime:
@@ -41,7 +41,7 @@ def downtime(age_seconds: float = 61, reason: str = "lost-in-recovery", lasts: f
     )
 
 
-def test_a_replica_that_replicates_again_is_not_lost() -> None:
+def test_the_downtime_ends_when_the_replica_replicates_again() -> None:
     assert due_changes([downtime()], topology_of(), NOW).lifted == (downtime(),)
 
 
@@ -53,31 +53,33 @@ def test_a_replica_that_replicates_again_is_not_lost() -> None:
         {"last_check_outcome": CheckOutcome.REFUSED},
         {"master_key": OLD},
     ],
-    ids=["does not receive", "does not apply", "is silent", "replicates from the deposed master"],
+    ids=["IO thread not running", "SQL thread stopped", "unreachable", "replicates from the deposed master"],
 )
-def test_a_replica_stays_lost_that(lost: dict[str, object]) -> None:
+def test_the_downtime_stays_unless_the_replica_replicates_from_the_new_master(
+    lost: dict[str, object],
+) -> None:
     assert due_changes([downtime()], topology_of(**lost), NOW).lifted == ()
 
 
-def test_a_downtime_of_less_than_a_minute_or_of_a_person_stays() -> None:
+def test_a_downtime_stays_if_it_is_under_a_minute_old_or_was_set_by_an_operator() -> None:
     assert due_changes([downtime(age_seconds=59)], topology_of(), NOW).lifted == ()
     assert due_changes([downtime(reason="upgrade")], topology_of(), NOW).lifted == ()
 
 
-def test_a_server_of_its_own_is_not_lost() -> None:
-    own = {"master_key": NO_KEY, "receiver_state": ThreadState.NO_THREAD, "using_oracle_gtid": False}
-    assert due_changes([downtime()], topology_of(**own), NOW).lifted == (downtime(),)
+def test_the_downtime_ends_when_the_server_becomes_standalone() -> None:
+    standalone = {"master_key": NO_KEY, "receiver_state": ThreadState.NO_THREAD, "using_oracle_gtid": False}
+    assert due_changes([downtime()], topology_of(**standalone), NOW).lifted == (downtime(),)
 
 
-def test_the_deposed_master_stays_lost() -> None:
+def test_the_downtime_of_the_deposed_master_stays() -> None:
     of_old = replace(downtime(), key=OLD)
     assert due_changes([of_old], topology_of(), NOW).lifted == ()
 
 
-def test_what_lasts_is_renewed_before_it_runs_out() -> None:
-    silent = topology_of(last_check_outcome=CheckOutcome.REFUSED)
-    assert due_changes([downtime()], silent, NOW).renewed == (), "it has nearly the year"
-    (renewed,) = due_changes([downtime(age_seconds=2 * 86400)], silent, NOW).renewed
+def test_a_year_long_downtime_is_renewed_but_a_shorter_one_is_not() -> None:
+    unreachable = topology_of(last_check_outcome=CheckOutcome.REFUSED)
+    assert due_changes([downtime()], unreachable, NOW).renewed == (), "almost a year is left"
+    (renewed,) = due_changes([downtime(age_seconds=2 * 86400)], unreachable, NOW).renewed
     assert renewed.ends_at == add_seconds(NOW, YEAR)
     shorter = downtime(age_seconds=2 * 86400, lasts=3 * 86400)
-    assert due_changes([shorter], silent, NOW).renewed == (), "somebody configured how long"
+    assert due_changes([shorter], unreachable, NOW).renewed == (), "its length was configured"

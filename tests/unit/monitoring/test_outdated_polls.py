@@ -19,7 +19,7 @@ def report_late(site, name, seconds, **facts):
     site.inventory.observe([seen], now=site.now, utc="2026-11-23T08:00:00Z")
 
 
-def codes(site):
+def analysis_codes(site):
     return [finding.analysis for finding in site.inventory.analysis(site.now)]
 
 
@@ -33,14 +33,14 @@ def test_a_poll_from_before_a_promotion_does_not_make_the_successor_a_replica_ag
     assert not site["a"].is_replica and not site["a"].read_only
 
 
-def test_a_poll_from_the_middle_of_a_change_raises_a_finding_only_once_a_later_one_confirms_it():
+def test_a_poll_during_a_change_raises_a_finding_only_if_a_later_poll_confirms_it():
     site = Site("a")
     site.now += 1
     site.inventory.changed([key("a")], site.now)
     report_late(site, "a", 0.5, receiver_state=ThreadState.STOPPED)
-    assert codes(site) == []
+    assert analysis_codes(site) == []
     site.set("a", receiver_state=ThreadState.STOPPED)
-    assert codes(site) == [AnalysisCode.MASTER_SINGLE_REPLICA_NOT_REPLICATING]
+    assert analysis_codes(site) == [AnalysisCode.MASTER_SINGLE_REPLICA_NOT_REPLICATING]
 
 
 def test_a_change_does_not_hide_a_finding_that_was_already_there():
@@ -48,7 +48,7 @@ def test_a_change_does_not_hide_a_finding_that_was_already_there():
     site.set("a", receiver_state=ThreadState.STOPPED)
     site.inventory.changed([key("a"), key("m")], site.now + 1)
     report_late(site, "m", 0.5, executed_gtid_set="")
-    assert codes(site) == [AnalysisCode.MASTER_SINGLE_REPLICA_NOT_REPLICATING]
+    assert analysis_codes(site) == [AnalysisCode.MASTER_SINGLE_REPLICA_NOT_REPLICATING]
 
 
 def test_an_unreachable_replica_does_not_hold_back_the_finding_of_a_dead_master():
@@ -60,26 +60,26 @@ def test_an_unreachable_replica_does_not_hold_back_the_finding_of_a_dead_master(
     assert site.finding().actionable
 
 
-def age(delays, sent_at, now, host="worker"):
+def reported_age(delays, sent_at, now, host="worker"):
     reports = [(key("a"), DeltaReport(1, 1, 0.0, 0.0, 0, ()))]
     return delays.with_delay(reports, "probe", host, sent_at=sent_at, now=now)[0][1].age_seconds
 
 
-def test_the_wait_of_a_report_counts_towards_the_age_of_its_polls_whatever_the_clocks_show():
+def test_a_reports_delay_is_added_to_its_age_despite_a_clock_offset():
     delays = ReportDelays()
-    assert age(delays, 7000.0, 100.0) == 0
-    assert age(delays, 7001.0, 103.0) == pytest.approx(2.0, abs=0.01)
-    assert age(delays, 7004.0, 104.0) == 0
+    assert reported_age(delays, 7000.0, 100.0) == 0
+    assert reported_age(delays, 7001.0, 103.0) == pytest.approx(2.0, abs=0.01)
+    assert reported_age(delays, 7004.0, 104.0) == 0
 
 
 def test_a_slower_clock_or_another_host_does_not_look_like_a_delay():
     delays = ReportDelays()
-    assert not any(age(delays, second * 0.9995, second) for second in range(0, 100_000, 5))
-    assert age(delays, 3.0, 100_000.0, host="head") == 0
+    assert not any(reported_age(delays, second * 0.9995, second) for second in range(0, 100_000, 5))
+    assert reported_age(delays, 3.0, 100_000.0, host="head") == 0
 
 
 def test_the_error_after_a_clock_has_stood_still_is_limited_by_the_previous_report():
     delays = ReportDelays()
-    age(delays, 10.0, 10.0)
-    age(delays, 11.0, 611.0)
-    assert age(delays, 11.1, 611.1) <= 0.11
+    reported_age(delays, 10.0, 10.0)
+    reported_age(delays, 11.0, 611.0)
+    assert reported_age(delays, 11.1, 611.1) <= 0.11

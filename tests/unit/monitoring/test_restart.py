@@ -1,4 +1,4 @@
-"""What of the topology survives a restart of everything, on a real store."""
+"""Which parts of the topology survive a restart of the node, with a real store."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ LOSSLESS: dict[str, Any] = {
 }
 
 
-class Process:
-    """One life of a node: a inventory over the store in ``path``."""
+class NodeProcess:
+    """One run of a node: an inventory that is synchronised with ``store``."""
 
     def __init__(self, store: Store, *, acts: bool = True) -> None:
         self.store = store
@@ -40,7 +40,7 @@ class Process:
         self.store_sync = StoreSync(store, self.inventory, lambda *_: None)
         self.store_sync.acts = acts
 
-    def see(self, key: InstanceKey, now: float, **facts: Any) -> Instance:
+    def observe(self, key: InstanceKey, now: float, **facts: Any) -> Instance:
         if key not in self.inventory.instances:
             self.inventory.add(key, now, explicit=True)
         seen = Observation(key=key, outcome=CheckOutcome.OK, instance=Instance(key=key, **facts))
@@ -50,84 +50,86 @@ class Process:
 
 
 @pytest.fixture
-async def lives(tmp_path: Path) -> AsyncIterator[Any]:
-    """``await lives()``: a process that has loaded what the ones before it left; they have ended."""
-    running: list[Process] = []
+async def restart(tmp_path: Path) -> AsyncIterator[Any]:
+    """Provide ``await restart()``, which stops the running nodes and starts one on the same store."""
+    running: list[NodeProcess] = []
 
-    async def end() -> None:
+    async def stop_all() -> None:
         while running:
             await running.pop().store_sync.close()
 
-    async def begin(*, acts: bool = True, beside: bool = False) -> Process:
+    async def start(*, acts: bool = True, beside: bool = False) -> NodeProcess:
         if not beside:
-            await end()
-        process = Process(await Store.open(tmp_path / "orchestray.db"), acts=acts)
+            await stop_all()
+        process = NodeProcess(await Store.open(tmp_path / "orchestray.db"), acts=acts)
         await process.store_sync.load()
         running.append(process)
         return process
 
-    yield begin
-    await end()
+    yield start
+    await stop_all()
 
 
-async def test_servers_are_known_again_and_not_taken_for_checked(lives: Any) -> None:
-    first = await lives()
-    first.see(M, 10.0, server_uuid="u-m", version="9.7.0", replicas=(A,))
-    first.see(A, 11.0, master_key=M, using_oracle_gtid=True, receiver_state=ThreadState.RUNNING)
-    second = await lives()
+async def test_servers_are_restored_but_do_not_count_as_checked(restart: Any) -> None:
+    first = await restart()
+    first.observe(M, 10.0, server_uuid="u-m", version="9.7.0", replicas=(A,))
+    first.observe(A, 11.0, master_key=M, using_oracle_gtid=True, receiver_state=ThreadState.RUNNING)
+    second = await restart()
     assert set(second.inventory.instances) == {M, A}
     known = second.inventory.instances[A]
     assert (known.master_key, known.receiver_state) == (M, ThreadState.RUNNING)
-    assert (known.seen_at, known.checked_at) == (0.0, 0.0), "of a clock that has ended"
+    assert (known.seen_at, known.checked_at) == (0.0, 0.0), "monotonic times do not survive a restart"
     assert known.last_check_outcome is CheckOutcome.UNKNOWN
 
 
-async def test_rule_3_that_a_master_was_lossless_survives_a_restart(lives: Any) -> None:
-    """Should it die before it is seen again, its unreachable replicas still count."""
-    first = await lives()
-    assert first.see(M, 10.0, **{**LOSSLESS, "semi_sync_master_no_tx": 0}).semi_sync_unbroken
-    second = await lives()
+async def test_a_masters_lossless_semi_sync_state_survives_a_restart(restart: Any) -> None:
+    """If the master dies before it is polled again, its unreachable replicas must still count."""
+    first = await restart()
+    assert first.observe(M, 10.0, **{**LOSSLESS, "semi_sync_master_no_tx": 0}).semi_sync_unbroken
+    second = await restart()
     assert second.inventory.instances[M].semi_sync_unbroken
-    assert second.see(M, 20.0, **{**LOSSLESS, "semi_sync_master_no_tx": 0}).semi_sync_unbroken
+    assert second.observe(M, 20.0, **{**LOSSLESS, "semi_sync_master_no_tx": 0}).semi_sync_unbroken
 
 
-async def test_rule_3_the_servers_counter_shows_a_lapse_during_a_restart(lives: Any) -> None:
-    first = await lives()
-    known = merge(None, _seen(LOSSLESS | {"semi_sync_master_no_tx": 0}), now=10.0, utc="")
+async def test_the_no_tx_counter_reveals_a_semi_sync_lapse_during_a_restart(restart: Any) -> None:
+    first = await restart()
+    known = merge(None, _observation(LOSSLESS | {"semi_sync_master_no_tx": 0}), now=10.0, utc="")
     assert known.semi_sync_unbroken
-    first.see(M, 10.0, **{**LOSSLESS, "semi_sync_master_no_tx": 0})
-    second = await lives()
-    assert not second.see(M, 20.0, **LOSSLESS).semi_sync_unbroken, "three commits that nobody acknowledged"
+    first.observe(M, 10.0, **{**LOSSLESS, "semi_sync_master_no_tx": 0})
+    second = await restart()
+    assert not second.observe(M, 20.0, **LOSSLESS).semi_sync_unbroken, (
+        "three commits that nobody acknowledged"
+    )
 
 
-def _seen(facts: dict[str, Any]) -> Observation:
+def _observation(facts: dict[str, Any]) -> Observation:
     return Observation(key=M, outcome=CheckOutcome.OK, instance=Instance(key=M, **facts))
 
 
-async def test_facts_that_cannot_be_read_do_not_lose_the_server(lives: Any) -> None:
-    first = await lives()
-    first.see(M, 10.0)
-    second = await lives()
+async def test_a_server_is_restored_even_if_its_stored_state_is_corrupt(restart: Any) -> None:
+    first = await restart()
+    first.observe(M, 10.0)
+    second = await restart()
     (stored,) = await second.store.instances.load_all()
     await second.store.instances.upsert_many([replace(stored, facts="{not json")])
-    third = await lives()
+    third = await restart()
     assert third.inventory.instances[M] == Instance(key=M)
 
 
-async def test_only_the_acting_node_writes(lives: Any) -> None:
-    idle = await lives(acts=False)
-    idle.see(M, 10.0)
-    after = await lives()
+async def test_a_follower_does_not_store_servers(restart: Any) -> None:
+    follower = await restart(acts=False)
+    follower.observe(M, 10.0)
+    after = await restart()
     assert not after.inventory.instances
 
 
-async def _stored(process: Process, count: int) -> bool:
+async def _has_stored_servers(process: NodeProcess, count: int) -> bool:
     return len(await process.store.instances.load_all()) == count
 
 
-async def test_what_people_registered_is_applied_and_taken_back(lives: Any) -> None:
-    process = await lives()
-    process.see(A, 10.0)
+async def test_registrations_are_applied_and_an_ended_downtime_is_removed(restart: Any) -> None:
+    process = await restart()
+    process.observe(A, 10.0)
     now = utc_now()
     rule = CandidateRule(key=A, promotion_rule="prefer", last_suggested=now, expires_at=add_seconds(now, 60))
     await process.store.registrations.register_candidate(rule)
@@ -142,26 +144,26 @@ async def test_what_people_registered_is_applied_and_taken_back(lives: Any) -> N
     assert not process.inventory.instances[A].is_downtimed
 
 
-async def test_a_cluster_gets_one_identity_once_its_top_was_seen(lives: Any) -> None:
-    process = await lives()
-    process.see(A, 10.0, master_key=M, using_oracle_gtid=True)
+async def test_a_cluster_gets_one_identity_once_its_master_has_been_polled(restart: Any) -> None:
+    process = await restart()
+    process.observe(A, 10.0, master_key=M, using_oracle_gtid=True)
     await process.store_sync.identify(process.inventory.topology(10.0))
     assert await process.store.clusters.load() == (), "its master was never read"
-    process.see(M, 11.0, replicas=(A,))
+    process.observe(M, 11.0, replicas=(A,))
     topology = process.inventory.topology(11.0)
     await process.store_sync.identify(topology)
     await process.store_sync.identify(topology)
     (record,) = await process.store.clusters.load()
     assert record.master_key == M
     assert process.inventory.topology(11.0).clusters[0].id == record.id
-    again = await lives()
+    again = await restart()
     assert again.inventory.identity(record.id) is not None
 
 
-async def test_forgotten_servers_are_not_known_again(lives: Any) -> None:
-    first = await lives()
-    first.see(M, 10.0)
-    await wait_until_async(lambda: _stored(first, 1))
+async def test_forgotten_servers_are_not_restored(restart: Any) -> None:
+    first = await restart()
+    first.observe(M, 10.0)
+    await wait_until_async(lambda: _has_stored_servers(first, 1))
     await first.store_sync.forget([M])
-    second = await lives()
+    second = await restart()
     assert not second.inventory.instances

@@ -17,7 +17,7 @@ from tests.unit.planning.stories import LOSSLESS, acknowledging, decide, key, ma
 
 
 class Polls:
-    """Master m with the semi-sync replicas a and b."""
+    """Simulates polls of master m and its semi-sync replicas a and b."""
 
     def __init__(self, absent_seconds=5.0):
         self.inventory = Inventory(InventoryPolicy(absent_seconds=lambda *_: absent_seconds))
@@ -26,7 +26,7 @@ class Polls:
         self.replica("a")
         self.replica("b")
 
-    def see(self, name, outcome, instance=None):
+    def observe(self, name, outcome, instance=None):
         self.now += 0.1
         self.inventory.add(key(name), self.now)
         return self.inventory.observe(
@@ -37,23 +37,26 @@ class Polls:
         self.now += after
         listed = tuple(ReportedReplica(server_id=ord(name)) for name in sorted(set(connected)))
         usual = {**LOSSLESS, "semi_sync_master_clients": len(connected), "registered_replicas": listed}
-        return self.see("m", CheckOutcome.OK, master(executed, **usual | facts))
+        return self.observe("m", CheckOutcome.OK, master(executed, **usual | facts))
 
     def replica(self, name, executed="m:1-5", **facts):
         usual = {"uptime_seconds": 5000, "master_server_id": ord("m")}
-        return self.see(name, CheckOutcome.OK, acknowledging(name, executed, **usual | facts))
+        return self.observe(name, CheckOutcome.OK, acknowledging(name, executed, **usual | facts))
 
     def down(self, name):
-        self.see(name, CheckOutcome.REFUSED)
+        self.observe(name, CheckOutcome.REFUSED)
 
     def known(self, name):
         return self.inventory.instances[key(name)]
 
-    def fails_over(self):
-        replicas = [one for one in self.inventory.instances.values() if one.master_key == key("m")]
-        up = [one for one in replicas if one.last_check_outcome is CheckOutcome.OK]
+    def can_fail_over(self):
+        replicas = [
+            replica for replica in self.inventory.instances.values() if replica.master_key == key("m")
+        ]
+        up = [replica for replica in replicas if replica.last_check_outcome is CheckOutcome.OK]
         return isinstance(
-            decide(self.known("m"), *up, gone=[one for one in replicas if one not in up]), FailoverPlan
+            decide(self.known("m"), *up, gone=[replica for replica in replicas if replica not in up]),
+            FailoverPlan,
         )
 
 
@@ -63,7 +66,7 @@ def polls():
 
 
 def restart_node(polls):
-    stored = [instance_to_json(one) for one in polls.inventory.instances.values()]
+    stored = [instance_to_json(instance) for instance in polls.inventory.instances.values()]
     polls.inventory, polls.now = Inventory(polls.inventory.policy), 1.0
     polls.inventory.restore(map(instance_from_json, stored), polls.now)
 
@@ -71,16 +74,16 @@ def restart_node(polls):
 def release_b(polls):
     polls.down("b")
     polls.master("a", after=5)
-    assert polls.fails_over()
+    assert polls.can_fail_over()
 
 
-def test_an_absent_replica_is_released_when_all_three_conditions_hold(polls):
+def test_an_absent_replica_is_released_after_the_delay_if_disconnected_and_not_ahead(polls):
     polls.down("b")
     polls.master("a", after=4)
-    assert not polls.fails_over(), "too early"
+    assert not polls.can_fail_over(), "too early"
     assert key("m") in polls.inventory.semi_sync.servers_to_poll_early(polls.now)
     polls.master("ab", after=2)
-    assert not polls.fails_over(), "it is connected"
+    assert not polls.can_fail_over(), "it is connected"
     assert absent_but_connected_replicas(polls.known("m"), [polls.known("a"), polls.known("b")]) == [
         polls.known("b")
     ]
@@ -88,7 +91,7 @@ def test_an_absent_replica_is_released_when_all_three_conditions_hold(polls):
     assert not polls.known("m").departures[0].is_released, "it may have the only copy of m:6"
     ((_, message),) = polls.replica("a", "m:1-6").messages
     assert "no longer blocks failover" in message
-    assert polls.fails_over()
+    assert polls.can_fail_over()
     assert not polls.inventory.semi_sync.servers_to_poll_early(polls.now)
 
 
@@ -97,14 +100,14 @@ def test_a_replica_that_vanishes_with_the_master_is_never_released(polls):
     polls.down("m")
     polls.now += 3600
     polls.replica("a")
-    assert not polls.fails_over()
+    assert not polls.can_fail_over()
 
 
-def test_zero_seconds_never_release():
+def test_an_absent_replica_is_never_released_if_the_delay_is_zero():
     polls = Polls(absent_seconds=0)
     polls.down("b")
     polls.master("a", after=3600)
-    assert not polls.fails_over()
+    assert not polls.can_fail_over()
 
 
 @pytest.mark.parametrize(
@@ -112,7 +115,7 @@ def test_zero_seconds_never_release():
     [
         lambda polls: polls.master("ab"),
         lambda polls: polls.master("ax"),
-        lambda polls: polls.see("b", CheckOutcome.DENIED),
+        lambda polls: polls.observe("b", CheckOutcome.DENIED),
         lambda polls: (polls.replica("b"), polls.down("b")),
     ],
     ids=["reconnects", "unexplained client", "error packet", "seen briefly"],
@@ -120,7 +123,7 @@ def test_zero_seconds_never_release():
 def test_any_sign_of_life_ends_a_release(polls, sign):
     release_b(polls)
     sign(polls)
-    assert not polls.fails_over()
+    assert not polls.can_fail_over()
 
 
 def test_a_release_survives_a_restart_of_the_node(polls):
@@ -129,23 +132,23 @@ def test_a_release_survives_a_restart_of_the_node(polls):
     polls.down("m")
     polls.down("b")
     polls.replica("a")
-    assert polls.fails_over()
+    assert polls.can_fail_over()
 
 
-def test_clients_are_matched_by_identity(polls):
+def test_only_an_unidentified_semi_sync_client_blocks_failover(polls):
     polls.master("abb")
-    assert polls.fails_over(), "b is counted twice after it reconnected"
+    assert polls.can_fail_over(), "b is counted twice after it reconnected"
     polls.master("abx", semi_sync_master_clients=2)
-    assert polls.fails_over(), "x reads the binary log without acknowledging"
+    assert polls.can_fail_over(), "x reads the binary log without acknowledging"
     polls.master("abx")
-    assert not polls.fails_over()
+    assert not polls.can_fail_over()
 
 
 def test_a_moved_replica_explains_its_old_connection_but_its_transactions_count(polls):
     polls.replica("b", "m:1-6", master_key=key("a"))
-    assert not polls.fails_over()
+    assert not polls.can_fail_over()
     polls.replica("a", "m:1-6")
-    assert polls.fails_over()
+    assert polls.can_fail_over()
     polls.master("a")
     assert not polls.known("m").departures
 
@@ -153,27 +156,27 @@ def test_a_moved_replica_explains_its_old_connection_but_its_transactions_count(
 RESTARTED = {"uptime_seconds": 1, "master_server_id": 0, "relay_log_recovery": True}
 
 
-def test_a_lost_relay_log_blocks_until_the_master_was_seen_again(polls):
+def test_a_lost_relay_log_blocks_failover_until_the_master_is_polled_again(polls):
     assert key("m") in polls.replica("b", **RESTARTED).recheck
     polls.replica("b", **RESTARTED)
-    assert not polls.fails_over()
+    assert not polls.can_fail_over()
     polls.master("ab")
-    assert polls.fails_over()
+    assert polls.can_fail_over()
 
 
-def test_a_restart_that_keeps_the_relay_log_blocks_nothing(polls):
+def test_a_restart_that_keeps_the_relay_log_does_not_block_failover(polls):
     polls.replica("b", **RESTARTED | {"relay_log_recovery": False})
-    assert polls.fails_over()
+    assert polls.can_fail_over()
 
 
 def test_a_released_replica_may_restart_after_the_master_died(polls):
     release_b(polls)
     polls.down("m")
     polls.replica("b", **RESTARTED)
-    assert polls.fails_over()
+    assert polls.can_fail_over()
 
 
-def test_the_guarantee_returns_when_a_replica_has_passed_the_lapse(polls):
+def test_semi_sync_is_lossless_again_once_a_replica_has_caught_up_past_the_lapse(polls):
     polls.master("ab", semi_sync_master_timeout_ms=10_000)
     polls.master("ab", "m:1-7")
     polls.master("ab", "m:1-9")
@@ -200,10 +203,10 @@ def test_a_lost_relay_log_is_remembered_through_a_later_outage(polls):
     polls.replica("b", **RESTARTED)
     polls.down("b")
     polls.replica("b", **RESTARTED | {"uptime_seconds": 60})
-    assert not polls.fails_over()
+    assert not polls.can_fail_over()
 
 
-def test_a_second_failover_needs_what_only_the_first_successor_had_acknowledged(polls):
+def test_a_second_failover_needs_the_transactions_acknowledged_by_the_first_successor(polls):
     polls.replica("a", "m:1-5", retrieved="m:6")
     polls.down("m")
     polls.inventory.promoted(key("a"), key("m"))
@@ -212,19 +215,23 @@ def test_a_second_failover_needs_what_only_the_first_successor_had_acknowledged(
     assert isinstance(decide(polls.known("a"), current), FailoverPlan)
 
 
-def test_a_stored_bound_does_not_cover_what_a_replica_acknowledged_while_no_node_ran(polls):
+def test_a_stored_release_does_not_cover_acknowledgements_while_the_node_was_down(polls):
     release_b(polls)
     restart_node(polls)
     polls.down("m")
     polls.replica("a")
     polls.replica("b", **RESTARTED)
-    assert not polls.fails_over()
+    assert not polls.can_fail_over()
 
 
-def test_a_replica_may_have_acknowledged_before_its_restart_although_its_last_poll_says_otherwise(polls):
-    silent = {"semi_sync_replica_enabled": False, "semi_sync_replica_status": False, "started_at": 1000}
-    polls.replica("b", **silent)
+def test_a_restarted_replica_blocks_failover_even_if_last_polled_with_semi_sync_off(polls):
+    semi_sync_off = {
+        "semi_sync_replica_enabled": False,
+        "semi_sync_replica_status": False,
+        "started_at": 1000,
+    }
+    polls.replica("b", **semi_sync_off)
     polls.master("a", after=1)
     polls.down("m")
     polls.replica("b", **RESTARTED | {"started_at": 6000, "master_server_id": 0})
-    assert not polls.fails_over()
+    assert not polls.can_fail_over()

@@ -1,4 +1,4 @@
-"""What of the topology survives, on a real store; two nodes of which one acts."""
+"""Synchronising the inventory with a real store, as the leader and as a follower."""
 
 from __future__ import annotations
 
@@ -61,46 +61,48 @@ async def store(tmp_path: Path) -> AsyncIterator[Store]:
     await opened.close()
 
 
-def node(store: Store, *, acts: bool = False) -> tuple[Inventory, StoreSync]:
+def make_node(store: Store, *, acts: bool = False) -> tuple[Inventory, StoreSync]:
     inventory = Inventory(InventoryPolicy())
     store_sync = StoreSync(store, inventory, lambda *_: None)
     store_sync.acts = acts
     return inventory, store_sync
 
 
-def see(inventory: Inventory, *instances: Instance, now: float = 1.0) -> None:
+def observe(inventory: Inventory, *instances: Instance, now: float = 1.0) -> None:
     for instance in instances:
         inventory.add(instance.key, now, explicit=True)
-    seen = [Observation(key=one.key, outcome=CheckOutcome.OK, instance=one) for one in instances]
+    seen = [
+        Observation(key=instance.key, outcome=CheckOutcome.OK, instance=instance) for instance in instances
+    ]
     inventory.observe(seen, now=now, utc=UTC)
 
 
-async def keep(store: Store, *instances: Instance) -> None:
-    known = [KnownInstance(key=one.key, facts=instance_to_json(one)) for one in instances]
+async def store_instances(store: Store, *instances: Instance) -> None:
+    known = [KnownInstance(key=instance.key, facts=instance_to_json(instance)) for instance in instances]
     await store.instances.upsert_many(known)
 
 
-async def test_reports_of_two_servers_at_once_give_their_cluster_one_identity(store: Store) -> None:
-    inventory, store_sync = node(store, acts=True)
-    see(inventory, master(), replica(NEW))
+async def test_concurrent_calls_give_a_cluster_only_one_identity(store: Store) -> None:
+    inventory, store_sync = make_node(store, acts=True)
+    observe(inventory, master(), replica(NEW))
     snapshot = inventory.topology(1.0)
     await asyncio.gather(*(store_sync.identify(snapshot) for _ in range(4)))
     assert [record.master_key for record in await store.clusters.load()] == [OLD]
 
 
-async def test_one_that_does_not_act_gives_no_identity(store: Store) -> None:
-    inventory, store_sync = node(store)
-    see(inventory, master())
+async def test_a_follower_creates_no_cluster_identity(store: Store) -> None:
+    inventory, store_sync = make_node(store)
+    observe(inventory, master())
     await store_sync.identify(inventory.topology(1.0))
     assert await store.clusters.load() == ()
 
 
-async def test_one_that_does_not_act_follows_what_the_other_finds_and_forgets(store: Store) -> None:
-    inventory, store_sync = node(store)
+async def test_a_follower_adds_and_forgets_servers_as_the_leader_does(store: Store) -> None:
+    inventory, store_sync = make_node(store)
     await store_sync.load()
-    see(inventory, master())  # found by itself, not in the store
+    observe(inventory, master())  # discovered locally, so it is not in the store
     assert await store_sync.synchronise() is False
-    await keep(store, replica(NEW), replica(OTHER))
+    await store_instances(store, replica(NEW), replica(OTHER))
     assert await store_sync.synchronise() is True
     assert set(inventory.instances) == {OLD, NEW, OTHER}
     await store.instances.forget([OTHER])
@@ -110,16 +112,16 @@ async def test_one_that_does_not_act_follows_what_the_other_finds_and_forgets(st
 
 
 async def test_a_cluster_without_servers_is_forgotten_with_its_alias(store: Store) -> None:
-    inventory, store_sync = node(store, acts=True)
-    see(inventory, master(), replica(NEW))
+    inventory, store_sync = make_node(store, acts=True)
+    observe(inventory, master(), replica(NEW))
     await store_sync.identify(inventory.topology(1.0))
     (record,) = await store.clusters.load()
     await store.clusters.set_alias(record.id, "shop", AuditEntry(at=UTC, type="set-cluster-alias"))
     await store_sync.synchronise()
     await store_sync.clusters.forget_empty(10.0, 60.0)
-    inventory.forget([OLD], 10.0)  # its replica is left
+    inventory.forget([OLD], 10.0)  # its replica remains
     await store_sync.clusters.forget_empty(99.0, 60.0)
-    assert [one.alias for one in await store.clusters.load()] == ["shop"]
+    assert [record.alias for record in await store.clusters.load()] == ["shop"]
     inventory.forget([NEW], 100.0)
     await store_sync.clusters.forget_empty(100.0, 60.0)
     store_sync.acts = False
@@ -127,21 +129,21 @@ async def test_a_cluster_without_servers_is_forgotten_with_its_alias(store: Stor
     store_sync.acts = True
     await store_sync.clusters.forget_empty(140.0, 60.0)
     await store_sync.clusters.forget_empty(199.0, 60.0)
-    assert len(await store.clusters.load()) == 1, "counted from when this node acts"
+    assert len(await store.clusters.load()) == 1, "counted from when this node became the leader"
     await store_sync.clusters.forget_empty(200.0, 60.0)
     assert await store.clusters.load() == ()
     assert "cluster shop was removed" in (await store.audit.page())[0].message
-    see(inventory, master(), now=201.0)
+    observe(inventory, master(), now=201.0)
     assert inventory.topology(201.0).clusters[0].alias == str(OLD)
 
 
-async def test_a_server_under_its_own_name_takes_its_cluster_and_what_was_registered_along(
+async def test_a_renamed_server_keeps_its_cluster_and_registrations(
     store: Store,
 ) -> None:
-    inventory, store_sync = node(store, acts=True)
-    see(inventory, master())
+    inventory, store_sync = make_node(store, acts=True)
+    observe(inventory, master())
     await store_sync.identify(inventory.topology(1.0))
-    await keep(store, master())
+    await store_instances(store, master())
     downtime = Downtime(key=OLD, owner="me", reason="why", begins_at=UTC, ends_at="2099-01-01T00:00:00Z")
     await store.registrations.begin_downtime(downtime)
     named = Observation(key=OLD, outcome=CheckOutcome.OK, instance=master(), own_key=NEW)
@@ -157,59 +159,59 @@ async def test_a_server_under_its_own_name_takes_its_cluster_and_what_was_regist
     assert f"{OLD} is now known as {NEW}" in audit
 
 
-async def test_one_that_acts_keeps_what_it_knows(store: Store) -> None:
-    inventory, store_sync = node(store, acts=True)
+async def test_the_leader_does_not_reload_its_servers_from_the_store(store: Store) -> None:
+    inventory, store_sync = make_node(store, acts=True)
     await store_sync.load()
-    see(inventory, master())
-    await keep(store, replica(NEW))
+    observe(inventory, master())
+    await store_instances(store, replica(NEW))
     assert await store_sync.synchronise() is False
     assert set(inventory.instances) == {OLD}
 
 
-async def test_seeds_of_any_node_are_known_to_the_one_that_acts(store: Store) -> None:
-    inventory, store_sync = node(store, acts=True)
-    _, told = node(store)
+async def test_the_leader_learns_the_seeds_of_other_nodes(store: Store) -> None:
+    inventory, store_sync = make_node(store, acts=True)
+    _, follower_sync = make_node(store)
     await store_sync.synchronise()
-    told.seed([OLD, NEW])
-    await told.synchronise()
+    follower_sync.seed([OLD, NEW])
+    await follower_sync.synchronise()
     assert await store_sync.synchronise() is True
     assert set(inventory.instances) == {OLD, NEW}
     assert await store_sync.synchronise() is False
 
 
 async def test_a_seed_of_another_node_that_was_forgotten_stays_forgotten(store: Store) -> None:
-    inventory, store_sync = node(store, acts=True)
-    _, told = node(store)
-    told.seed([OLD])
-    await told.synchronise()
+    inventory, store_sync = make_node(store, acts=True)
+    _, follower_sync = make_node(store)
+    follower_sync.seed([OLD])
+    await follower_sync.synchronise()
     await store_sync.synchronise()
     inventory.forget([OLD], time.monotonic())
-    assert await store_sync.synchronise() is False, "the store has it yet"
+    assert await store_sync.synchronise() is False, "the store still has the seed"
     await store_sync.forget([OLD])
-    await told.synchronise()
+    await follower_sync.synchronise()
     assert await store_sync.synchronise() is False
     assert await store.instances.load_all() == ()
 
 
-async def test_a_store_that_takes_no_new_servers_is_read_and_gets_the_seeds_later(store: Store) -> None:
-    inventory, told = node(store)
-    await keep(store, replica(NEW))
-    told.seed([OLD])
+async def test_a_store_that_refuses_inserts_is_still_read_and_gets_the_seeds_later(store: Store) -> None:
+    inventory, follower_sync = make_node(store)
+    await store_instances(store, replica(NEW))
+    follower_sync.seed([OLD])
     refuse = (
         "CREATE TRIGGER refuse BEFORE INSERT ON known_instances BEGIN SELECT RAISE(ABORT, 'read-only'); END"
     )
     await store.database.write(lambda c: c.exec_driver_sql(refuse))
-    assert await told.synchronise() is True
+    assert await follower_sync.synchronise() is True
     assert set(inventory.instances) == {NEW}
     await store.database.write(lambda c: c.exec_driver_sql("DROP TRIGGER refuse"))
-    await told.synchronise()
+    await follower_sync.synchronise()
     assert {known.key for known in await store.instances.load_all()} == {OLD, NEW}
 
 
 async def test_a_promotion_is_not_undone_by_a_synchronisation_that_read_before_it(store: Store) -> None:
-    inventory, store_sync = node(store)
+    inventory, store_sync = make_node(store)
     await store_sync.load()
-    see(inventory, master(), replica(NEW))
+    observe(inventory, master(), replica(NEW))
     await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=OLD))
     await store_sync.synchronise()
 
@@ -229,12 +231,12 @@ async def test_a_promotion_is_not_undone_by_a_synchronisation_that_read_before_i
 
 
 async def test_a_promoted_server_that_has_not_been_polled_since_is_the_master(store: Store) -> None:
-    inventory, store_sync = node(store)
-    see(inventory, master(), replica(NEW), replica(OTHER))
+    inventory, store_sync = make_node(store)
+    observe(inventory, master(), replica(NEW), replica(OTHER))
     await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=OLD))
     await store_sync.synchronise()
     store_sync.clusters.promoted(CLUSTER, OLD, NEW)
-    see(inventory, replica(OTHER, of=NEW), now=2.0)
+    observe(inventory, replica(OTHER, of=NEW), now=2.0)
     cluster = inventory.topology(2.0).cluster_of(NEW)
     assert cluster is not None
     assert (cluster.id, cluster.master_key, cluster.is_fragment) == (CLUSTER, NEW, False)
@@ -242,21 +244,21 @@ async def test_a_promoted_server_that_has_not_been_polled_since_is_the_master(st
     promoted = inventory.instances[NEW]
     assert promoted.master_key == NO_KEY
     assert not promoted.read_only
-    # What the old one promised, the new one does (rule 11).
+    # The new master inherits the old master's semi-sync guarantee.
     assert promoted.semi_sync_unbroken
     assert promoted.semi_sync_master_wait_count == 1
 
 
-async def test_a_restart_knows_the_new_master_though_its_facts_are_older_than_its_promotion(
+async def test_a_restart_restores_the_new_master_even_if_its_stored_state_predates_promotion(
     store: Store,
 ) -> None:
-    await keep(store, master(), replica(NEW), replace(replica(OTHER), master_key=NEW))
+    await store_instances(store, master(), replica(NEW), replace(replica(OTHER), master_key=NEW))
     await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=OLD))
     deposed = DeposedMaster(
         cluster_id=CLUSTER, key=OLD, deposed_at=UTC, until="2100-01-01T00:00:00Z", term=1, recovery_uid="1:a"
     )
     await store.clusters.promote(CLUSTER, expected=OLD, master=NEW, at=UTC, term=1, deposed=deposed)
-    inventory, store_sync = node(store)
+    inventory, store_sync = make_node(store)
     await store_sync.load()
     cluster = inventory.topology(1.0).cluster_of(OTHER)
     assert cluster is not None
@@ -265,15 +267,15 @@ async def test_a_restart_knows_the_new_master_though_its_facts_are_older_than_it
     await store_sync.close()
 
 
-async def test_facts_that_are_newer_than_a_promotion_stand(store: Store) -> None:
-    """Somebody has pointed the promoted server to a third one since."""
-    await keep(store, master(), replica(NEW, of=OTHER), master(OTHER))
+async def test_stored_state_that_is_newer_than_a_promotion_is_kept(store: Store) -> None:
+    """The promoted server has since been made a replica of a third server."""
+    await store_instances(store, master(), replica(NEW, of=OTHER), master(OTHER))
     await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=OLD))
     deposed = DeposedMaster(
         cluster_id=CLUSTER, key=OLD, deposed_at=UTC, until="2100-01-01T00:00:00Z", term=1, recovery_uid="1:a"
     )
     await store.clusters.promote(CLUSTER, expected=OLD, master=NEW, at=UTC, term=1, deposed=deposed)
-    inventory, store_sync = node(store)
+    inventory, store_sync = make_node(store)
     await store_sync.load()
     assert inventory.instances[NEW].master_key == OTHER
     await store_sync.close()
@@ -282,9 +284,9 @@ async def test_facts_that_are_newer_than_a_promotion_stand(store: Store) -> None
 async def test_a_promotion_rule_and_a_downtime_end_on_time_without_reading_the_store_again(
     store: Store,
 ) -> None:
-    """CandidateInstanceExpireMinutes after it was registered a rule is neutral, and shown so."""
-    inventory, store_sync = node(store)
-    see(inventory, master(), replica(NEW))
+    """A rule becomes neutral CandidateInstanceExpireMinutes after it was registered."""
+    inventory, store_sync = make_node(store)
+    observe(inventory, master(), replica(NEW))
     now = utc_now()
     await store.registrations.register_candidate(
         CandidateRule(key=NEW, promotion_rule="must_not", last_suggested=now, expires_at=add_seconds(now, 60))
@@ -304,9 +306,9 @@ async def test_a_promotion_rule_and_a_downtime_end_on_time_without_reading_the_s
 
 
 async def test_a_lost_server_that_replicates_again_is_not_downtimed_any_more(store: Store) -> None:
-    inventory, store_sync = node(store)
+    inventory, store_sync = make_node(store)
     now = time.monotonic()
-    see(inventory, master(), replica(NEW), replica(OTHER), now=now)
+    observe(inventory, master(), replica(NEW), replica(OTHER), now=now)
     long_ago = add_seconds(utc_now(), -61)
     for key, reason in ((NEW, "lost-in-recovery"), (OTHER, "upgrade")):
         downtime = Downtime(
@@ -314,8 +316,8 @@ async def test_a_lost_server_that_replicates_again_is_not_downtimed_any_more(sto
         )
         await store.registrations.begin_downtime(downtime)
     await store_sync.synchronise()
-    assert inventory.instances[NEW].is_downtimed, "another node acts, and does that"
+    assert inventory.instances[NEW].is_downtimed, "only the leader ends the downtime"
     store_sync.acts = True
     await store_sync.synchronise()
     assert not inventory.instances[NEW].is_downtimed
-    assert [one.key for one in await store.registrations.downtimes(utc_now())] == [OTHER]
+    assert [downtime.key for downtime in await store.registrations.downtimes(utc_now())] == [OTHER]

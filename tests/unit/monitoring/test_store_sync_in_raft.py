@@ -1,4 +1,4 @@
-"""In raft: which servers are known is agreed on, what is observed of them each node writes for itself."""
+"""With raft, the set of known servers is replicated, but each node stores its own poll results."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from services.monitoring.store_sync import StoreSync
 from services.store.store import Store
 from tests.support.mysql.servers import wait_until_async
 from tests.unit.leadership.replicated_store.members import alone
-from tests.unit.monitoring.test_store_sync import NEW, OLD, OTHER, master, replica, see
+from tests.unit.monitoring.test_store_sync import NEW, OLD, OTHER, master, observe, replica
 
 
 async def _node(store: Store, *, acts: bool) -> tuple[Inventory, StoreSync]:
@@ -23,53 +23,60 @@ async def _node(store: Store, *, acts: bool) -> tuple[Inventory, StoreSync]:
     return inventory, store_sync
 
 
-async def _known(store: Store) -> dict[InstanceKey, bool]:
-    """Each known server, and whether anything was observed of it."""
+async def _stored_servers(store: Store) -> dict[InstanceKey, bool]:
+    """Map each stored server to whether a poll result is stored for it."""
     return {known.key: bool(known.facts) for known in await store.instances.load_all()}
 
 
-async def test_what_the_acting_node_finds_is_known_to_all_and_what_it_forgets_to_none(tmp_path: Path) -> None:
+async def test_followers_add_and_forget_servers_as_the_leader_does(tmp_path: Path) -> None:
     async with alone(tmp_path) as member:
-        inventory, acting = await _node(member.store, acts=True)
-        theirs, following = await _node(member.local, acts=False)
-        see(inventory, master(), replica(NEW))
-        acting.save(inventory.instances.values())
-        assert await _known(member.local) == {}
-        await acting.identify(inventory.topology(1.0))
-        assert await _known(member.local) == {OLD: False, NEW: False}
+        inventory, leader_sync = await _node(member.store, acts=True)
+        follower_inventory, follower_sync = await _node(member.local, acts=False)
+        observe(inventory, master(), replica(NEW))
+        leader_sync.save(inventory.instances.values())
+        assert await _stored_servers(member.local) == {}
+        await leader_sync.identify(inventory.topology(1.0))
+        assert await _stored_servers(member.local) == {OLD: False, NEW: False}
         assert [record.master_key for record in await member.local.clusters.load()] == [OLD]
 
-        assert await following.synchronise() is True
-        assert set(theirs.instances) == {OLD, NEW}
-        see(theirs, master(), replica(NEW), replica(OTHER), now=2.0)
-        assert (acting.unreplicated_servers, following.unreplicated_servers) == (frozenset(), {OTHER})
-        following.save(theirs.instances.values())  # of OTHER, too, which nobody has agreed on
+        assert await follower_sync.synchronise() is True
+        assert set(follower_inventory.instances) == {OLD, NEW}
+        observe(follower_inventory, master(), replica(NEW), replica(OTHER), now=2.0)
+        assert (leader_sync.unreplicated_servers, follower_sync.unreplicated_servers) == (
+            frozenset(),
+            {OTHER},
+        )
+        follower_sync.save(
+            follower_inventory.instances.values()
+        )  # includes OTHER, which is not in the raft log
         await wait_until_async(lambda: _all_observed(member.local, {OLD, NEW}), 10)
-        assert set(await _known(member.local)) == {OLD, NEW}
+        assert set(await _stored_servers(member.local)) == {OLD, NEW}
 
         inventory.forget([NEW], time.monotonic())
-        await acting.forget([NEW])
-        following.save([theirs.instances[NEW]])  # it has not heard yet
-        assert await following.synchronise() is True
-        assert set(theirs.instances) == {OLD, OTHER}
-        await following.identify(theirs.topology(2.0))
-        await following._writer.queue.close()
-        await acting._writer.queue.close()
-        assert await _known(member.local) == {OLD: True}
+        await leader_sync.forget([NEW])
+        follower_sync.save(
+            [follower_inventory.instances[NEW]]
+        )  # the follower does not know of the removal yet
+        assert await follower_sync.synchronise() is True
+        assert set(follower_inventory.instances) == {OLD, OTHER}
+        await follower_sync.identify(follower_inventory.topology(2.0))
+        await follower_sync._writer.queue.close()
+        await leader_sync._writer.queue.close()
+        assert await _stored_servers(member.local) == {OLD: True}
 
 
-async def test_the_next_acting_node_proposes_servers_that_only_it_has_discovered(tmp_path: Path) -> None:
+async def test_a_new_leader_proposes_servers_that_only_it_has_discovered(tmp_path: Path) -> None:
     async with alone(tmp_path) as member:
         inventory, store_sync = await _node(member.store, acts=False)
-        see(inventory, master(), replica(OTHER))
+        observe(inventory, master(), replica(OTHER))
         await store_sync.identify(inventory.topology(1.0))
-        assert await _known(member.local) == {}
+        assert await _stored_servers(member.local) == {}
         store_sync.acts = True
         await store_sync.identify(inventory.topology(1.0))
-        assert set(await _known(member.local)) == {OLD, OTHER}
+        assert set(await _stored_servers(member.local)) == {OLD, OTHER}
         await store_sync._writer.queue.close()
 
 
 async def _all_observed(store: Store, keys: set[InstanceKey]) -> bool:
-    known = await _known(store)
+    known = await _stored_servers(store)
     return all(known.get(key) for key in keys)

@@ -1,4 +1,4 @@
-"""Servers that are polled each second until it is clear what is wrong."""
+"""Servers are polled every second while the cause of a failure is unclear."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ UTC = "2026-11-22T20:46:24Z"
 
 
 def test_an_unreachable_master_and_its_replicas_are_polled_more_often_for_a_while() -> None:
-    inventory, undecided = inventory_with(master(), replica()), FastPollSelector()
+    inventory, selector = inventory_with(master(), replica()), FastPollSelector()
 
     def at(now: float) -> set[InstanceKey]:
         inventory.findings(now)
-        return undecided.at(inventory, now)
+        return selector.at(inventory, now)
 
     assert at(1.5) == set()
     inventory.observe([failed(MASTER)], now=2.0, utc=UTC)

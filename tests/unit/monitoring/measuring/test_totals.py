@@ -14,10 +14,10 @@ def test_a_value_counts_in_the_bucket_that_it_fits() -> None:
     assert (times.counts, times.sum) == ([2, 1, 1], 7.65)
 
 
-def test_totals_survive_what_is_taken_and_what_is_lost() -> None:
+def test_totals_include_the_samples_of_a_lost_push() -> None:
     topology, gateway = Samples(), Samples()
     topology.check(KEY, 0.1, "", outcome="ok")
-    topology.take()  # and the push failed
+    topology.take()  # these samples are lost in a failed push
     topology.check(KEY, 0.1, "x", outcome="silent")
     gateway.extend(topology.take())
     assert len(gateway.checks) == 1
