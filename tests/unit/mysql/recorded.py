@@ -1,7 +1,7 @@
-"""Results of polls by flavour, version and service, each with a value other than the default for every field.
+"""Poll results by flavour, version and service. Every field has a non-default value.
 
-Servers that the tests cannot run are described only here; ``ORIGINS`` has the source of each. Those taken
-from a real server are named in ``REAL``, and integration tests compare them with it.
+Servers that the tests cannot run are described only here, and ``ORIGINS`` gives the source of each result.
+``REAL`` lists the results recorded from real servers, which integration tests compare with those servers.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ RDS_REPLICA_STATUS: dict[str, Any] = {
     "Last_SQL_Error": "", "Replicate_Ignore_Server_Ids": "", "Source_Server_Id": 807509301,
     "Using_Gtid": "Slave_Pos", "Gtid_IO_Pos": "0-807509301-3980", "SQL_Delay": 0,
 }  # fmt: skip
-"""Old and new names of columns side by side, and none of a connection's name."""
+"""This row mixes old and new column names, and has no column for the connection name."""
 
 UUID, SOURCE_UUID, OTHER_UUID = (f"{n}1111111-0000-0000-0000-000000000001" for n in (1, 2, 3))
 
@@ -81,8 +81,8 @@ _MYSQL_8 = {"Source_public_key_path": "/public.pem", "Get_Source_public_key": 1}
 _MARIADB = {"Using_Gtid": "Slave_Pos", "Gtid_IO_Pos": "0-5-9", "Replicate_Do_Domain_Ids": ""}
 
 
-def _old(row: dict[str, Any]) -> dict[str, Any]:
-    """Under the names of before 8.0.22, and of MariaDB."""
+def _old_columns(row: dict[str, Any]) -> dict[str, Any]:
+    """Rename the columns to those of MariaDB and of MySQL before 8.0.22."""
     names = {"Get_Source_public_key": "Get_master_public_key"}
     return {
         names.get(name, re.sub("Replica_", "Slave_", name.replace("Source", "Master"))): value
@@ -115,7 +115,7 @@ def _semi_sync(source: str, replica: str, *, counts: bool) -> tuple[list[Any], l
 
 
 def answers_of(server: str) -> dict[Topic, list[dict[str, Any]]]:
-    """The rows of each statement that is sent to such a server; a statement that is not sent has none."""
+    """Return the result rows of each poll query, omitting queries that are not sent to this server."""
     version, comment = SERVERS[server]
     dialect = dialect_for(version)
     numbers = dialect.since
@@ -144,7 +144,7 @@ def answers_of(server: str) -> dict[Topic, list[dict[str, Any]]]:
                 "event_scheduler": "ON",
             }
         ],
-        Topic.CHANNELS: [first, status] if new_names else [_old(first), _old(status)],
+        Topic.CHANNELS: [first, status] if new_names else [_old_columns(first), _old_columns(status)],
         Topic.LOG: [{"File": "binlog.000001", "Position": 158, "Binlog_Do_DB": "", "Binlog_Ignore_DB": ""}],
         Topic.PLUGINS: variables,
         Topic.STATUS: states,
@@ -176,7 +176,7 @@ def answers_of(server: str) -> dict[Topic, list[dict[str, Any]]]:
             }
         ],
     }  # fmt: skip
-    asked = {each.topic for each in poll_queries(dialect, performance_schema=True)}
+    asked = {query.topic for query in poll_queries(dialect, performance_schema=True)}
     for topic, names in ((Topic.VARIABLES, dialect.variables), (Topic.SETTINGS, dialect.settings)):
         rows[topic] = [{name: rows[topic][0][name] for name in names}]
     return {topic: found for topic, found in rows.items() if topic in asked}

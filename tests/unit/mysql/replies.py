@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-__all__ = ["Table", "refusal", "reply"]
+__all__ = ["Table", "error_reply", "reply"]
 
 Table = tuple[Sequence[str], Sequence[Sequence[str | None]]]
-"""Names of columns, and rows."""
+"""Column names and rows."""
 
-_MORE = 0x0008
+_MORE_RESULTS = 0x0008
 
 
 def reply(*tables: Table | None) -> bytes:
-    """To a query of several statements; None: one without rows."""
+    """Encode the reply to a multi-statement query. None stands for a statement without a result set."""
     payloads: list[bytes] = []
     for number, table in enumerate(tables):
-        status = (_MORE if number + 1 < len(tables) else 0).to_bytes(2, "little")
+        status = (_MORE_RESULTS if number + 1 < len(tables) else 0).to_bytes(2, "little")
         if table is None:
             payloads.append(b"\x00\x00\x00" + status + b"\x00\x00")
             continue
@@ -26,7 +26,7 @@ def reply(*tables: Table | None) -> bytes:
     return _packets(payloads)
 
 
-def refusal(errno: int, text: str, after: bytes = b"") -> bytes:
+def error_reply(errno: int, text: str, after: bytes = b"") -> bytes:
     return after + _packets([b"\xff" + errno.to_bytes(2, "little") + b"#42000" + text.encode()])
 
 

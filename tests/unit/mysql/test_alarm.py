@@ -1,4 +1,4 @@
-"""Waiting for an event, and for an answer that is late."""
+"""Waiting for a wake-up (``Alarm``) and for a late reply (``ReplyTimeout``)."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ async def test_an_alarm_ends_the_wait_and_rings_until_it_is_reset() -> None:
     assert not alarm.rings
 
 
-async def test_patience_ends_once_unless_it_is_cancelled() -> None:
+async def test_a_reply_timeout_fires_once_unless_it_is_cancelled() -> None:
     calls: list[str] = []
     ReplyTimeout(0.02, lambda: calls.append("late"))
     ReplyTimeout(0.02, lambda: calls.append("cancelled")).cancel()
@@ -28,11 +28,11 @@ async def test_patience_ends_once_unless_it_is_cancelled() -> None:
     assert calls == ["late"]
 
 
-async def test_a_process_that_is_late_itself_waits_again_but_not_for_ever() -> None:
-    acted = asyncio.Event()
-    ReplyTimeout(0.05, acted.set)
+async def test_a_reply_timeout_is_postponed_but_still_fires_if_the_event_loop_was_blocked() -> None:
+    fired = asyncio.Event()
+    ReplyTimeout(0.05, fired.set)
     for _ in range(2):
-        time.sleep(0.1)  # noqa: ASYNC251 - holds up the loop
+        time.sleep(0.1)  # noqa: ASYNC251 - blocks the event loop on purpose
         await asyncio.sleep(0)
-        assert not acted.is_set()
-    await asyncio.wait_for(acted.wait(), 5)
+        assert not fired.is_set()
+    await asyncio.wait_for(fired.wait(), 5)

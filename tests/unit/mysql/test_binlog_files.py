@@ -1,4 +1,4 @@
-"""Which binary logs have given transactions, from the sets at their beginnings."""
+"""Finding the binary logs that contain given transactions, from each file's previous GTID set."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ PREVIOUS = [
 EXECUTED = gtids(f"{A}:1-20,{B}:1-3")
 
 
-def test_each_file_in_which_a_part_is() -> None:
+def test_every_file_with_any_of_the_transactions_is_returned() -> None:
     assert binlogs_containing(gtids(f"{B}:1-3"), PREVIOUS, EXECUTED) == ("log.2", "log.3")
     assert binlogs_containing(gtids(f"{B}:2"), PREVIOUS, EXECUTED) == ("log.2",)
     assert binlogs_containing(gtids(f"{B}:3"), PREVIOUS, EXECUTED) == ("log.3",)
     assert binlogs_containing(gtids(f"{A}:5-15"), PREVIOUS, EXECUTED) == ("log.1", "log.2")
 
 
-def test_of_what_is_nowhere_there_is_no_file() -> None:
+def test_no_file_is_returned_for_transactions_that_are_in_no_log() -> None:
     assert binlogs_containing(gtids(f"{B}:9"), PREVIOUS, EXECUTED) == ()
     assert binlogs_containing(gtids(f"{B}:1"), [], EXECUTED) == ()

@@ -1,4 +1,4 @@
-"""Failing queries of the configuration are reported under their keys."""
+"""A failing detection query is reported under the name of its setting."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def test_a_failing_query_is_named_as_in_the_configuration() -> None:
 
 
 def test_a_failure_reads_the_same_on_all_servers() -> None:
-    """So that it is reported once, whose account may not read the table."""
+    """Identical messages let a missing privilege be reported once instead of once per server."""
 
     def complaint(host: str) -> str:
         key, queries = InstanceKey(host, 3306), ClassifyingQueries(data_center="SELECT place FROM meta.place")
@@ -37,6 +37,6 @@ def test_a_failure_reads_the_same_on_all_servers() -> None:
     )
 
 
-def test_every_query_has_a_key() -> None:
+def test_every_query_has_a_setting() -> None:
     assert set(_KEYS) == {field.name for field in fields(ClassifyingQueries)}
     assert all(hasattr(Settings(), key) for key in _KEYS.values())

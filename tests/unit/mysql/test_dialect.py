@@ -1,4 +1,4 @@
-"""Which words are spoken to which server."""
+"""The SQL syntax used for each server flavour and version."""
 
 from __future__ import annotations
 
@@ -37,11 +37,11 @@ DB1 = {"HOST": "'db1'", "PORT": "3306"}
         ("5.5.5-10.1.0-MARIADB", "MariaDB 10.4"),
     ],
 )
-def test_a_server_is_spoken_to_in_its_own_words(version: str, name: str) -> None:
+def test_the_dialect_is_chosen_by_server_version(version: str, name: str) -> None:
     assert dialect_for(version).name == name
 
 
-def test_the_words_of_new_and_old_servers() -> None:
+def test_replication_statements_use_the_keywords_of_the_server_version() -> None:
     new, middle, old, maria = (dialect_for(v) for v in ("9.7.0", "8.0.36", "5.7.40", "10.11.6-MariaDB"))
     assert [d.binary_log_status for d in (new, middle, old)] == [
         "SHOW BINARY LOG STATUS", "SHOW MASTER STATUS", "SHOW MASTER STATUS",
@@ -54,7 +54,7 @@ def test_the_words_of_new_and_old_servers() -> None:
     assert (new.registered_replicas, old.registered_replicas) == ("SHOW REPLICAS", "SHOW SLAVE HOSTS")
 
 
-def test_how_a_server_is_closed_and_opened() -> None:
+def test_read_only_statements_match_the_flavour_and_version() -> None:
     """MariaDB 12's ``read_only`` is an enum: it refuses '0', and its strictest value also stops privileged
     accounts."""
     new, old, maria = (dialect_for(v) for v in ("9.7.0", "11.8.9-MariaDB", "12.3.1-MariaDB"))
@@ -76,15 +76,15 @@ def test_how_a_server_is_closed_and_opened() -> None:
     assert maria.is_read_only == "@@global.read_only <> 'OFF'"
 
 
-def test_whom_read_only_does_not_bind() -> None:
-    """Up to 10.10 accounts with SUPER could write; from 12.0.1 on none can."""
+def test_the_privileges_that_bypass_read_only_depend_on_the_mariadb_version() -> None:
+    """Up to 10.10, accounts with SUPER can write. From 12.0.1, no account can."""
     old, new, newest = (dialect_for(f"{v}-MariaDB") for v in ("10.6.1", "10.11.2", "12.0.1"))
     assert "('SUPER', 'READ_ONLY ADMIN')" in old.accounts_ignoring_read_only
     assert "('READ_ONLY ADMIN')" in new.accounts_ignoring_read_only
     assert newest.accounts_ignoring_read_only == ""
 
 
-def test_the_ways_to_point_to_another_source() -> None:
+def test_the_change_source_statement_matches_the_flavour_and_version() -> None:
     new, old = dialect_for("9.7.0"), dialect_for("5.7.40")
     assert (
         new.change_options(DB1 | new.by_gtid)
@@ -97,7 +97,7 @@ def test_the_ways_to_point_to_another_source() -> None:
     )
 
 
-def test_a_channel_is_named_where_each_flavour_wants_it() -> None:
+def test_the_channel_name_is_placed_as_each_flavour_requires() -> None:
     new, old, maria = (
         dialect_for(v).with_channel_name("east") for v in ("9.7.0", "5.7.40", "10.11.6-MariaDB")
     )
@@ -120,7 +120,7 @@ def test_a_channel_is_named_where_each_flavour_wants_it() -> None:
     assert new.with_channel_name("").start_replica == "START REPLICA FOR CHANNEL ''"
 
 
-def test_user_and_password_are_those_of_one_channel() -> None:
+def test_stored_credentials_are_queried_for_one_channel() -> None:
     by_channel = {
         name: dialect_for("9.7.0").with_channel_name(name).stored_credentials_query for name in ("", "east")
     }
@@ -130,19 +130,19 @@ def test_user_and_password_are_those_of_one_channel() -> None:
 
 
 @pytest.mark.parametrize("name", ["it's", "back\\slash", "line\nbreak", "nul\0"])
-def test_a_name_that_could_end_its_literal_is_refused(name: str) -> None:
+def test_a_channel_name_that_cannot_be_quoted_is_refused(name: str) -> None:
     with pytest.raises(ValueError, match="cannot be quoted"):
         dialect_for("9.7.0").with_channel_name(name)
 
 
-def test_no_statement_of_a_poll_changes_anything() -> None:
+def test_a_poll_uses_only_select_and_show() -> None:
     for dialect in DIALECTS:
-        for statement in [each.statement for each in poll_queries(dialect, performance_schema=True)]:
+        for statement in [query.statement for query in poll_queries(dialect, performance_schema=True)]:
             assert statement.split()[0] in ("SELECT", "SHOW"), statement
             assert ";" not in statement
 
 
-def test_variables_that_a_flavour_lacks_are_not_asked_for() -> None:
+def test_variables_that_a_flavour_lacks_are_not_queried() -> None:
     maria = poll_queries(dialect_for("10.11.6-MariaDB"), performance_schema=False)[0].statement
     assert "super_read_only" not in maria
     assert "gtid_executed" not in maria
@@ -152,7 +152,7 @@ def test_variables_that_a_flavour_lacks_are_not_asked_for() -> None:
     assert "super_read_only" in mysql
 
 
-def test_dump_threads_are_read_from_where_it_is_cheap() -> None:
+def test_dump_threads_are_read_from_the_cheapest_safe_process_list() -> None:
     new = dialect_for("9.7.0")
     assert "performance_schema.processlist" in new.dump_threads(performance_schema=True)
     assert "information_schema.processlist" in new.dump_threads(performance_schema=False)
@@ -162,7 +162,7 @@ def test_dump_threads_are_read_from_where_it_is_cheap() -> None:
     assert maria == "SHOW PROCESSLIST", "its information_schema.processlist has been seen to crash it"
 
 
-def test_columns_come_under_their_new_names() -> None:
+def test_old_column_names_are_translated_to_the_new_names() -> None:
     old = {
         "Master_Host": "m",
         "Slave_IO_Running": "Yes",
@@ -187,6 +187,6 @@ def test_columns_come_under_their_new_names() -> None:
         ("8.0.19", "MASTER_SSL=1, MASTER_RETRY_COUNT=1, GET_MASTER_PUBLIC_KEY=1, REQUIRE_ROW_FORMAT=1"),
     ],
 )
-def test_only_options_that_the_version_knows_are_stated(version: str, options: str) -> None:
+def test_options_that_the_version_does_not_support_are_omitted(version: str, options: str) -> None:
     wanted = dict.fromkeys(("SSL", "RETRY_COUNT", "GET_PUBLIC_KEY", "REQUIRE_ROW_FORMAT"), "1")
     assert dialect_for(version).change_options(wanted) == f"CHANGE MASTER TO {options}"

@@ -1,4 +1,4 @@
-"""The texts of errors, and the outcome that they stand for."""
+"""Messages of MySQL errors, and the check outcome that each error maps to."""
 
 from __future__ import annotations
 
@@ -26,20 +26,20 @@ KEY = InstanceKey("db1", 3306)
         (9999, CheckOutcome.REJECTED),
     ],
 )
-def test_any_error_packet_is_an_answer(errno: int, outcome: CheckOutcome) -> None:
+def test_any_error_packet_counts_as_a_reply_from_the_server(errno: int, outcome: CheckOutcome) -> None:
     assert connect_outcome(errno) is outcome
     assert outcome.has_replied
     assert not outcome.is_connection_failure
 
 
-def test_the_text_names_the_instance_and_the_mend() -> None:
+def test_the_message_names_the_instance_and_the_fix() -> None:
     text = str(ConnectError(KEY, CheckOutcome.REJECTED, "Host is blocked", 1129))
     assert text.startswith("db1:3306: Host is blocked (")
     assert "mysqladmin flush-hosts" in text
     assert str(StatementError(KEY, "You have an error", 1064)) == "db1:3306: You have an error"
 
 
-def test_silence_is_told_from_a_broken_connection() -> None:
+def test_a_timeout_is_distinguished_from_a_broken_connection() -> None:
     assert LostError(KEY, "x", timed_out=True).outcome is CheckOutcome.STALLED
     assert LostError(KEY, "x", timed_out=False).outcome is CheckOutcome.LOST
 
@@ -50,11 +50,11 @@ def test_a_login_never_shows_its_password() -> None:
     assert "hunter2" not in str(login)
 
 
-def test_a_refusal_for_want_of_a_privilege_says_which_to_grant() -> None:
+def test_a_privilege_error_says_which_privilege_to_grant() -> None:
     need = (
         "Access denied; you need (at least one of) the SUPER, READ_ONLY ADMIN privilege(s) for this operation"
     )
-    said = str(StatementError(KEY, need, 1227))
-    assert said.endswith(" (GRANT READ_ONLY ADMIN ON *.* TO the account of MySQLTopologyUser)")
+    message = str(StatementError(KEY, need, 1227))
+    assert message.endswith(" (GRANT READ_ONLY ADMIN ON *.* TO the account of MySQLTopologyUser)")
     assert "docs/servers.md" in str(StatementError(KEY, "Access denied", 1227))
     assert "CONNECTION_ADMIN" in str(StatementError(KEY, "You are not owner of thread 7", 1095))

@@ -23,7 +23,7 @@ MARIADB = frozenset(name for name in SERVERS if name.startswith("MariaDB"))
 MYSQL = frozenset(SERVERS) - MARIADB
 MYSQL_8 = MYSQL - {"MySQL 5.7"}
 NEW_NAMES = MYSQL_8 - {"MySQL 8.0.11"}
-TOLD_OF_PRIVILEGES = (MYSQL | MARIADB) - {"MariaDB 10.4"}
+WITH_PRIVILEGE_CHECK = (MYSQL | MARIADB) - {"MariaDB 10.4"}
 EVERYWHERE = MYSQL | MARIADB
 
 SERVERS_OF_FIELD: dict[str, frozenset[str] | set[str]] = {
@@ -44,7 +44,7 @@ SERVERS_OF_FIELD: dict[str, frozenset[str] | set[str]] = {
     "scheduled_events": EVERYWHERE,
     "self_coordinates": EVERYWHERE,
     "channels": EVERYWHERE,
-    "channel_name": MYSQL,  # MariaDB: that without a name
+    "channel_name": MYSQL,  # MariaDB uses the unnamed channel
     "replication_user": EVERYWHERE,
     "has_replication_credentials": EVERYWHERE,
     "receiver_state": EVERYWHERE,
@@ -109,8 +109,8 @@ SERVERS_OF_FIELD: dict[str, frozenset[str] | set[str]] = {
     "registered_replicas": EVERYWHERE,
     "dump_threads": EVERYWHERE,
     "missing_feature_privileges": EVERYWHERE,
-    "lacking_privileges": TOLD_OF_PRIVILEGES,
-    "missing_grant": TOLD_OF_PRIVILEGES,
+    "lacking_privileges": WITH_PRIVILEGE_CHECK,
+    "missing_grant": WITH_PRIVILEGE_CHECK,
 }
 KEY = InstanceKey("db7", 3306)
 
@@ -120,10 +120,12 @@ def read_from(server: str) -> Instance:
 
 
 @pytest.mark.parametrize("server", SERVERS)
-def test_what_is_read_from_each_server(server: str) -> None:
+def test_exactly_the_expected_fields_are_read_from_each_server(server: str) -> None:
     instance, blank = read_from(server), Instance(key=KEY)
     read = {
-        each.name for each in fields(Instance) if getattr(instance, each.name) != getattr(blank, each.name)
+        field.name
+        for field in fields(Instance)
+        if getattr(instance, field.name) != getattr(blank, field.name)
     }
     assert read == {name for name, servers in SERVERS_OF_FIELD.items() if server in servers}
 
@@ -133,7 +135,7 @@ def test_each_recorded_server_has_its_origin() -> None:
 
 
 @pytest.mark.parametrize("server", SERVERS)
-def test_of_several_channels_the_last_counts_and_of_mariadbs_that_without_a_name(server: str) -> None:
+def test_the_main_channel_is_the_last_on_mysql_and_the_unnamed_one_on_mariadb(server: str) -> None:
     instance = read_from(server)
     assert [channel.master_key.hostname for channel in instance.channels] == ["127.0.0.2", "127.0.0.3"]
     assert instance.master_key == InstanceKey("127.0.0.3", 3308)
@@ -143,7 +145,7 @@ def test_of_several_channels_the_last_counts_and_of_mariadbs_that_without_a_name
 
 
 @pytest.mark.parametrize("server", SERVERS)
-def test_the_tls_settings_of_a_channel(server: str) -> None:
+def test_the_tls_settings_of_a_channel_are_read(server: str) -> None:
     instance = read_from(server)
     tls = instance.replication_tls
     assert tls == instance.channels[-1].tls
@@ -158,10 +160,10 @@ def test_the_tls_settings_of_a_channel(server: str) -> None:
 
 
 @pytest.mark.parametrize("server", SERVERS)
-def test_what_changes_rarely_is_asked_rarely(server: str) -> None:
-    asked = poll_queries(dialect_for(SERVERS[server][0]), performance_schema=True)
-    rare = " ".join(each.statement for each in asked if each.is_rare)
-    often = " ".join(each.statement for each in asked if not each.is_rare)
+def test_rarely_changing_values_are_queried_rarely(server: str) -> None:
+    queries = poll_queries(dialect_for(SERVERS[server][0]), performance_schema=True)
+    rare = " ".join(query.statement for query in queries if query.is_rare)
+    often = " ".join(query.statement for query in queries if not query.is_rare)
     for word in ("version_comment", "hostname", "SHOW GRANTS"):
         assert word in rare
         assert word not in often
@@ -169,7 +171,7 @@ def test_what_changes_rarely_is_asked_rarely(server: str) -> None:
         assert word in often
 
 
-def test_credentials_that_the_configuration_gives_are_available() -> None:
+def test_configured_replication_credentials_count_as_available() -> None:
     policy = DiscoveryPolicy(has_credentials=True)
     assert instance_from_poll(KEY, answers_of("MariaDB 10.11"), policy).replication_credentials_available
 
@@ -182,7 +184,9 @@ def test_credentials_that_the_configuration_gives_are_available() -> None:
         ({"Server_id": 2, "Host": "r", "Port": 3306, "Master_id": 1}, ""),  # MariaDB
     ],
 )
-def test_who_registered_is_told_under_the_names_of_each_version(row: dict[str, Any], uuid: str) -> None:
+def test_registered_replicas_are_read_with_the_column_names_of_each_version(
+    row: dict[str, Any], uuid: str
+) -> None:
     expected = ReportedReplica(hostname="r", port=3306, server_id=2, server_uuid=uuid)
     assert registered_replicas([row, dict(row)]) == (expected,)
 
@@ -207,31 +211,31 @@ def test_a_group_with_several_primaries_is_reported_as_such(server: str) -> None
     )
 
 
-def test_a_member_names_its_group_itself_and_the_others() -> None:
+def test_a_group_member_reports_its_role_the_primary_and_the_other_members() -> None:
     instance = read_from("MySQL 8.4")
     assert instance.replication_group_primary_key == InstanceKey("other", 3306)
     assert instance.replication_group_members == (InstanceKey("other", 3306),)
     assert (instance.replication_group_member_role, instance.is_group_member) == ("SECONDARY", True)
 
 
-def test_a_channel_that_numbers_anonymous_transactions_is_known() -> None:
+def test_a_channel_that_assigns_gtids_to_anonymous_transactions_is_detected() -> None:
     instance = read_from("MySQL 9.7")
-    assert [one.numbers_anonymous for one in instance.channels] == [False, True]
+    assert [channel.numbers_anonymous for channel in instance.channels] == [False, True]
     assert instance.numbers_anonymous
     assert not read_from("MySQL 8.0.11").numbers_anonymous
 
 
-def test_what_amazon_shows_of_a_replica() -> None:
+def test_the_replica_status_of_amazon_rds_is_read() -> None:
     answers = answers_of("MariaDB 11.8") | {Topic.CHANNELS: [RDS_REPLICA_STATUS]}
     instance = instance_from_poll(KEY, answers)
     assert instance.master_key == InstanceKey("10.0.0.5", 3306)
     assert (instance.replication_running, instance.replication_lag_seconds) == (True, 0)
 
 
-def test_a_cluster_that_refuses_the_lock_of_recoveries_is_told_of() -> None:
+def test_a_pxc_strict_mode_that_refuses_the_recovery_lock_is_reported() -> None:
     answers = answers_of("MySQL 8.4") | {Topic.GRANTS: []}
     assert instance_from_poll(KEY, answers).lacking_privileges == ""
-    for mode, told in (("ENFORCING", True), ("MASTER", False), ("PERMISSIVE", False)):
+    for mode, is_reported in (("ENFORCING", True), ("MASTER", False), ("PERMISSIVE", False)):
         plugins = [*answers[Topic.PLUGINS], {"Variable_name": "pxc_strict_mode", "Value": mode}]
-        said = instance_from_poll(KEY, answers | {Topic.PLUGINS: plugins}).lacking_privileges
-        assert said.endswith("SET GLOBAL pxc_strict_mode = MASTER") is told
+        message = instance_from_poll(KEY, answers | {Topic.PLUGINS: plugins}).lacking_privileges
+        assert message.endswith("SET GLOBAL pxc_strict_mode = MASTER") is is_reported

@@ -1,4 +1,4 @@
-"""A poll whose answers have hardly changed gives the same instance as one that is read from the start."""
+"""Updating an instance from the previous poll gives the same result as building it from scratch."""
 
 from __future__ import annotations
 
@@ -16,7 +16,15 @@ from services.mysql.poll_queries import Topic
 from tests.unit.mysql.recorded import SERVERS, answers_of
 
 KEY = InstanceKey("a", 3306)
-_EMPTY = {Topic.CHANNELS, Topic.LOG, Topic.PLUGINS, Topic.GROUP, Topic.DUMPS, Topic.SOURCES, Topic.APPLIERS}
+_MAY_BE_EMPTY = {
+    Topic.CHANNELS,
+    Topic.LOG,
+    Topic.PLUGINS,
+    Topic.GROUP,
+    Topic.DUMPS,
+    Topic.SOURCES,
+    Topic.APPLIERS,
+}
 """Topics that may have no rows on any server."""
 _RECORDED = {server: answers_of(server) for server in SERVERS}
 _CHANGES: tuple[tuple[Topic, dict[str, Any]], ...] = (
@@ -40,9 +48,9 @@ _CHANGES: tuple[tuple[Topic, dict[str, Any]], ...] = (
 
 @given(
     st.sampled_from(sorted(SERVERS)),
-    st.lists(st.sampled_from(_CHANGES) | st.sampled_from(sorted(_EMPTY)) | st.none(), max_size=8),
+    st.lists(st.sampled_from(_CHANGES) | st.sampled_from(sorted(_MAY_BE_EMPTY)) | st.none(), max_size=8),
 )
-def test_what_is_made_from_the_last_is_what_is_made_anew(server: str, steps: list[Any]) -> None:
+def test_an_incremental_update_equals_a_full_read(server: str, steps: list[Any]) -> None:
     answers: Answers = _RECORDED[server]
     policy = DiscoveryPolicy()
     last: tuple[Answers, Instance] | None = None
@@ -50,12 +58,12 @@ def test_what_is_made_from_the_last_is_what_is_made_anew(server: str, steps: lis
     for step in (None, *steps):
         if isinstance(step, Topic):
             answers = {**answers, step: []}
-        elif step is None:  # all as it was at first
+        elif step is None:  # reset to the recorded results
             answers = _RECORDED[server]
         else:
             topic, changes = step
             rows = answers.get(topic, [])
-            answers = {**answers, topic: [row | _known(row, changes) for row in rows]}
+            answers = {**answers, topic: [row | _changes_for_row(row, changes) for row in rows]}
         instance = instance_from_poll(KEY, answers, policy, last)
         assert instance == replace(instance_from_poll(KEY, answers, policy), started_at=started_at)
         last = answers, instance
@@ -71,15 +79,15 @@ def test_a_change_in_any_column_of_the_replica_status_is_noticed(server):
             assert instance_from_poll(KEY, changed, last=last) == instance_from_poll(KEY, changed), column
 
 
-def _known(row: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:
+def _changes_for_row(row: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:
     if row.get("Variable_name") in changes:
         return {"Value": changes[row["Variable_name"]]}
     return {name: value for name, value in changes.items() if name in row}
 
 
 @pytest.mark.parametrize("server", SERVERS)
-def test_texts_mean_the_same_as_numbers(server: str) -> None:
-    """A poll returns every value as a text."""
+def test_string_values_are_read_like_numbers(server: str) -> None:
+    """A poll returns every value as a string."""
     answers = _RECORDED[server]
     texts: Answers = {
         topic: [{name: None if value is None else str(value) for name, value in row.items()} for row in rows]

@@ -1,4 +1,4 @@
-"""What an account lacks, from texts as MySQL 9.7 and MariaDB 10.5 to 11.8 print them."""
+"""Finding missing privileges in SHOW GRANTS output from MySQL 9.7 and MariaDB 10.5 to 11.8."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ MARIADB_ALL = (
 
 
 SUPERUSER = "GRANT RELOAD, PROCESS, SUPER, REPLICATION SLAVE ON *.* TO `o`@`%`"
-"""As orchestrator's manual makes its account."""
+"""The grant that orchestrator's manual recommends."""
 
 
-def told(version: str, *texts: str) -> str:
+def missing_message(version: str, *texts: str) -> str:
     return str(missing_privileges(version, [{"Grants for o@%": text} for text in texts]) or "")
 
 
@@ -54,30 +54,32 @@ def told(version: str, *texts: str) -> str:
         ),
     ],
 )
-def test_nothing_is_missing(version: str, texts: tuple[str, ...]) -> None:
-    assert told(version, *texts) == ""
+def test_sufficient_grants_are_accepted(version: str, texts: tuple[str, ...]) -> None:
+    assert missing_message(version, *texts) == ""
 
 
 @pytest.mark.parametrize("version", ["5.6.51", "10.4.34-MariaDB"])
-def test_nothing_is_said_of_servers_that_are_not_acted_upon(version: str) -> None:
-    assert told(version, "GRANT USAGE ON *.* TO `o`@`%`") == ""
+def test_nothing_is_reported_for_versions_without_failover_support(version: str) -> None:
+    assert missing_message(version, "GRANT USAGE ON *.* TO `o`@`%`") == ""
 
 
-def test_nothing_is_said_where_nothing_is_known() -> None:
-    assert told(MYSQL) == ""
-    assert told(MYSQL, "what some proxy says") == ""
+def test_nothing_is_reported_if_the_grants_are_empty_or_unreadable() -> None:
+    assert missing_message(MYSQL) == ""
+    assert missing_message(MYSQL, "what some proxy says") == ""
 
 
-def test_what_is_missing_is_named_with_the_mend() -> None:
+def test_missing_privileges_are_listed_with_the_grant_statement() -> None:
     without = MYSQL_ALL[1].replace("REPLICATION_SLAVE_ADMIN,", "")
     name = "REPLICATION_SLAVE_ADMIN"
-    assert told(MYSQL, MYSQL_ALL[0], without) == f"{name}: GRANT {name} ON *.* TO `o`@`%`"
-    every = ", ".join(each.name for each in MYSQL_PRIVILEGES)
-    assert told(MYSQL, "GRANT USAGE ON *.* TO `o`@`%`") == f"{every}: GRANT {every} ON *.* TO `o`@`%`"
+    assert missing_message(MYSQL, MYSQL_ALL[0], without) == f"{name}: GRANT {name} ON *.* TO `o`@`%`"
+    every = ", ".join(privilege.name for privilege in MYSQL_PRIVILEGES)
+    assert (
+        missing_message(MYSQL, "GRANT USAGE ON *.* TO `o`@`%`") == f"{every}: GRANT {every} ON *.* TO `o`@`%`"
+    )
 
 
-def test_a_grant_on_less_than_everything_does_not_count() -> None:
-    assert "RELOAD" in told(MYSQL, "GRANT ALL PRIVILEGES ON `app`.* TO `o`@`%`", MYSQL_ALL[1])
+def test_a_schema_level_grant_does_not_count() -> None:
+    assert "RELOAD" in missing_message(MYSQL, "GRANT ALL PRIVILEGES ON `app`.* TO `o`@`%`", MYSQL_ALL[1])
 
 
 @pytest.mark.parametrize(
@@ -95,22 +97,22 @@ def test_a_grant_on_less_than_everything_does_not_count() -> None:
         ),
     ],
 )
-def test_what_super_does_not_include(version: str, missing: str) -> None:
-    assert told(version, SUPERUSER) == f"{missing}: GRANT {missing} ON *.* TO `o`@`%`"
+def test_privileges_that_super_does_not_cover_are_reported(version: str, missing: str) -> None:
+    assert missing_message(version, SUPERUSER) == f"{missing}: GRANT {missing} ON *.* TO `o`@`%`"
 
 
 def test_a_role_that_is_not_active_is_mentioned() -> None:
-    said = told(MYSQL, *MYSQL_ALL[:1], "GRANT `r`@`%` TO `o`@`%`")
-    assert said.startswith(
+    message = missing_message(MYSQL, *MYSQL_ALL[:1], "GRANT `r`@`%` TO `o`@`%`")
+    assert message.startswith(
         "REPLICATION_SLAVE_ADMIN, SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN, SYSTEM_USER: GRANT "
     )
-    assert said.endswith(" (or set a role that grants it as a default role)")
+    assert message.endswith(" (or set a role that grants it as a default role)")
 
 
-def test_the_hash_of_the_password_is_not_passed_on() -> None:
-    said = told(MARIADB, f"GRANT USAGE ON *.* TO `o`@`%` IDENTIFIED BY PASSWORD '{HASH}'")
-    assert all(each.name in said for each in MARIADB_PRIVILEGES)
-    assert HASH not in said
+def test_the_message_does_not_contain_the_password_hash() -> None:
+    message = missing_message(MARIADB, f"GRANT USAGE ON *.* TO `o`@`%` IDENTIFIED BY PASSWORD '{HASH}'")
+    assert all(privilege.name in message for privilege in MARIADB_PRIVILEGES)
+    assert HASH not in message
 
 
 @pytest.mark.parametrize(
@@ -122,10 +124,10 @@ def test_the_hash_of_the_password_is_not_passed_on() -> None:
         ("SUPER", "SUPER"),
     ],
 )
-def test_what_a_refusal_asks_for(names: str, wanted: str) -> None:
+def test_the_required_privilege_is_parsed_from_an_access_denied_error(names: str, wanted: str) -> None:
     text = f"Access denied; you need (at least one of) the {names} privilege(s) for this operation"
     assert required_privilege(text) == wanted
 
 
-def test_a_refusal_may_ask_for_nothing() -> None:
+def test_an_access_denied_error_may_name_no_privilege() -> None:
     assert required_privilege("Access denied") == ""

@@ -17,7 +17,7 @@ from services.mysql.statement_kinds import is_read
         "SET STATEMENT max_statement_time = 9 FOR SELECT 1",
     ],
 )
-def test_reads(statement):
+def test_read_statements_are_recognised(statement):
     assert is_read(statement)
 
 
@@ -35,5 +35,5 @@ def test_reads(statement):
         "",
     ],
 )
-def test_writes_and_unknown_statements(statement):
+def test_writes_and_unknown_statements_are_not_classified_as_reads(statement):
     assert not is_read(statement)

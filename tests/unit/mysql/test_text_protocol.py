@@ -1,4 +1,4 @@
-"""Replies of a server are read whole, however they arrive, and what is unchanged is not read again."""
+"""Replies are parsed however they are split, and unchanged parts are not parsed again."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from services.mysql import text_protocol
 from services.mysql.text_protocol import ErrorReply, MalformedError, ReplyReader, Result, query_packet
-from tests.unit.mysql.replies import Table, refusal, reply
+from tests.unit.mysql.replies import Table, error_reply, reply
 
 _TEXTS = st.none() | st.text(max_size=5) | st.sampled_from(["x" * 250, "y" * 251, "z" * 70_000])
 
@@ -37,7 +37,7 @@ def read(data: bytes, *cuts: int, known: list[Result] | None = None) -> list[Res
 
 
 @given(_REPLIES, _REPLIES, st.lists(st.integers(0, 10**6), max_size=5))
-def test_a_reply_is_read_whatever_was_known_and_however_it_is_cut(
+def test_a_reply_is_parsed_regardless_of_the_previous_reply_and_of_splits(
     before: list[Table | None], after: list[Table | None], cuts: list[int]
 ) -> None:
     results = read(reply(*after), *cuts, known=read(reply(*before)))
@@ -58,7 +58,7 @@ _SIMILAR_ROWS = st.lists(
     st.lists(st.tuples(st.integers(0, 5), st.sampled_from("123")), max_size=12),
     st.integers(0, 999),
 )
-def test_a_series_of_similar_replies_is_read_like_new_ones(starts, changes, cut):
+def test_incremental_parsing_of_similar_replies_equals_full_parsing(starts, changes, cut):
     known = None
     for start in starts:
         rows = [list(row) for row in start]
@@ -66,7 +66,7 @@ def test_a_series_of_similar_replies_is_read_like_new_ones(starts, changes, cut)
             rows[place // 3][place % 3] = value
             data = reply((("a", "b", "a"), [tuple(row) for row in rows]), None)
             known = read(data, cut, known=known)
-            assert [one.rows for one in known] == [one.rows for one in read(data)]
+            assert [result.rows for result in known] == [result.rows for result in read(data)]
 
 
 def test_advancing_values_are_read_without_parsing_and_leave_earlier_rows_alone(monkeypatch):
@@ -76,7 +76,7 @@ def test_advancing_values_are_read_without_parsing_and_leave_earlier_rows_alone(
     second = read(at("11"), known=read(at("10")))
     monkeypatch.delattr(text_protocol, "_read_strings")
     (third,) = read(at("12"), known=second)
-    assert [one.rows[0]["value"] for one in (*second, third)] == ["11", "12"]
+    assert [result.rows[0]["value"] for result in (*second, third)] == ["11", "12"]
     assert third.rows[1] is second[0].rows[1]
 
 
@@ -84,34 +84,34 @@ VARIABLES: Table = ("name", "value"), [("uptime", "5"), ("read_only", "ON")]
 EMPTY: Table = ("name", "value"), []
 
 
-def test_what_is_unchanged_is_the_same_object() -> None:
+def test_unchanged_results_are_reused() -> None:
     first = read(reply(VARIABLES, EMPTY, VARIABLES))
     changed: Table = ("name", "value"), [("uptime", "6"), ("read_only", "ON")]
     second = read(reply(changed, EMPTY, VARIABLES), known=first)
-    assert [one is other for one, other in zip(first, second, strict=True)] == [False, True, True]
+    assert [before is after for before, after in zip(first, second, strict=True)] == [False, True, True]
     assert second[0].names is first[0].names
 
 
-def test_rows_are_the_same_objects_where_only_packets_are_numbered_otherwise() -> None:
+def test_rows_are_reused_if_only_the_packet_sequence_numbers_differ() -> None:
     first = read(reply(EMPTY, VARIABLES))
     second = read(reply(VARIABLES, VARIABLES), known=first)
     assert second[1] is not first[1]
     assert second[1].rows is first[1].rows
 
 
-def test_a_text_of_more_than_a_packet() -> None:
+def test_a_value_that_spans_several_packets_is_read() -> None:
     table: Table = ("gtid_executed",), [("u" * (2**24 + 5),), ("v" * (2**24 - 5),)]
     assert [len(row["gtid_executed"] or "") for row in read(reply(table))[0].rows] == [2**24 + 5, 2**24 - 5]
 
 
 @pytest.mark.parametrize("after", [b"", reply(VARIABLES, None)[:-11]])
-def test_a_refusal_is_raised_with_its_number(after: bytes) -> None:
+def test_an_error_packet_is_raised_with_its_error_number(after: bytes) -> None:
     with pytest.raises(ErrorReply, match=r"^Access denied$") as refused:
-        read(refusal(1045, "Access denied", after))
+        read(error_reply(1045, "Access denied", after))
     assert refused.value.errno == 1045
 
 
-def test_noise_is_malformed_or_incomplete_and_nothing_else() -> None:
+def test_corrupted_replies_raise_no_unexpected_exception() -> None:
     whole = reply(VARIABLES, None, EMPTY)
     known = read(whole)
     for seed in range(3000):
@@ -125,5 +125,5 @@ def test_noise_is_malformed_or_incomplete_and_nothing_else() -> None:
             continue
 
 
-def test_a_query() -> None:
+def test_a_query_is_encoded_as_a_utf8_com_query_packet() -> None:
     assert query_packet("SELECT 'ä'") == b"\x0c\x00\x00\x00\x03SELECT '\xc3\xa4'"

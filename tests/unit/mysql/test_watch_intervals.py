@@ -1,4 +1,4 @@
-"""How often a server that does not answer is dialled."""
+"""How often an unreachable server is checked."""
 
 from __future__ import annotations
 
@@ -24,33 +24,33 @@ def intervals(policy: WatchPolicy, failures: int) -> list[float]:
     return found
 
 
-def test_by_the_factor_up_to_the_most() -> None:
+def test_the_interval_grows_by_the_factor_up_to_the_maximum() -> None:
     policy = WatchPolicy(poll=5.0, dead_factor=2.0, dead_max=60.0)
     assert intervals(policy, 7) == [5.0, 5.0, 10.0, 20.0, 40.0, 60.0, 60.0, 60.0]
 
 
-def test_without_a_factor_what_stays_dead_is_dialled_less_and_less_often_all_the_same() -> None:
-    """The first failures do not change the interval, so that a restart is noticed as soon as before."""
+def test_the_interval_for_a_long_dead_server_grows_even_without_a_factor() -> None:
+    """The first failures do not change the interval, so that a restart is noticed promptly."""
     found = intervals(WatchPolicy(poll=5.0), 200)
     assert found[:13] == [5.0] * 13
     assert all(before <= after for before, after in pairwise(found))
     assert found[-1] == 30.0
 
 
-def test_a_deposed_master_is_dialled_at_every_heartbeat_however_long_it_is_dead() -> None:
+def test_a_deposed_master_is_checked_at_every_heartbeat_however_long_it_is_dead() -> None:
     watcher = Watcher(InstanceKey("h", 1), Login("u", "p"), WatchPolicy(dead_factor=2.0), lambda _: None)
     watcher._failures = 50
     watcher.set_fast_reconnect(True)
     assert watcher._interval() == 0.5
 
 
-def test_aligned_servers_are_polled_at_the_same_time_whenever_they_were_polled_last() -> None:
+def test_an_aligned_server_is_polled_in_the_shared_phase_unless_it_is_dead() -> None:
     policy, phase = WatchPolicy(poll=5.0), time.monotonic() - 12.0
     watcher = Watcher(InstanceKey("h", 1), Login("u", "p"), policy, lambda _: None)
     watcher.align(phase)
     assert watcher._interval() == pytest.approx(3.0, abs=0.5)
     watcher._failures = 1
-    assert watcher._interval() == 5.0, "a dead one by its own back-off"
+    assert watcher._interval() == 5.0, "a dead server follows its own back-off"
 
 
 @pytest.mark.parametrize(
@@ -60,7 +60,7 @@ def test_aligned_servers_are_polled_at_the_same_time_whenever_they_were_polled_l
 )
 async def test_a_dead_server_waits_for_the_lane_until_its_check_becomes_urgent(hurry):
     lane, reports = asyncio.Semaphore(1), []
-    await lane.acquire()  # as by a connection to another dead server
+    await lane.acquire()  # as if a connection attempt to another dead server held the lane
     key = InstanceKey("127.0.0.1", free_port())
     watcher = Watcher(key, Login("u", "p"), WatchPolicy(poll=0.01), reports.append, lane)
     watcher.start()
