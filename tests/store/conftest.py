@@ -1,6 +1,6 @@
-"""``store`` and ``backend``: the store's tests run on SQLite, MySQL and MariaDB, and by NDB's rules.
+"""The ``store`` and ``backend`` fixtures run a test on SQLite, MySQL, MariaDB and under NDB's rules.
 
-A module about one of them says so: ``backend`` of its own.
+A module that tests only one backend overrides ``backend``.
 """
 
 from __future__ import annotations
@@ -39,16 +39,19 @@ UNSAFE_STATEMENT = 1592
 
 @pytest.fixture(autouse=True)
 def unsafe_statements() -> Iterator[list[str]]:
-    """None may be issued that a server warns of under ``binlog_format=STATEMENT`` (an active-active pair)."""
+    """Fail the test on any statement that is unsafe for ``binlog_format=STATEMENT``.
+
+    An active-active pair of backend servers uses that format.
+    """
     unsafe: list[str] = []
 
-    def ask(connection: Connection, cursor: Any, statement: str, *_rest: object) -> None:
-        # COMMIT leaves the warnings of the statement before it.
+    def collect_warnings(connection: Connection, cursor: Any, statement: str, *_rest: object) -> None:
+        # COMMIT does not clear the warnings of the previous statement.
         if connection.dialect.name == "mysql" and not statement.startswith(("SELECT", "COMMIT")):
             warnings = cursor.connection.show_warnings()
             unsafe.extend(statement for warning in warnings if warning[1] == UNSAFE_STATEMENT)
 
-    event.listen(Engine, "after_cursor_execute", ask)
+    event.listen(Engine, "after_cursor_execute", collect_warnings)
     yield unsafe
-    event.remove(Engine, "after_cursor_execute", ask)
+    event.remove(Engine, "after_cursor_execute", collect_warnings)
     assert unsafe == []

@@ -1,4 +1,4 @@
-"""Values for the tests, and the little program that stands for another process."""
+"""Sample records for the store's tests, and a helper that runs code in another process."""
 
 from __future__ import annotations
 
@@ -62,8 +62,8 @@ def detection(
     )
 
 
-def another_process(program: str, *arguments: str) -> subprocess.Popen[str]:
-    """Run Python text in a process of its own, its standard streams piped."""
+def start_python_process(program: str, *arguments: str) -> subprocess.Popen[str]:
+    """Run Python source code in a new process, with its standard streams piped."""
     return subprocess.Popen(
         [sys.executable, "-W", "error", "-c", textwrap.dedent(program), *arguments],
         cwd=ROOT,

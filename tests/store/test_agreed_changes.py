@@ -1,4 +1,4 @@
-"""Every agreed change through raft is what it is directly: the same results, errors and rows."""
+"""Every replicated write gives the same results, errors and rows through raft as it does directly."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ from tests.unit.leadership.replicated_store.members import alone
 
 LATER = "2026-11-22T21:00:00Z"
 TERM = 1_000_000
-"""Beyond any that the raft of a test comes to, so that both accept it."""
+"""A term higher than any that raft reaches in these tests, so that both stores accept it."""
 
 
 def _journal(uid: str, phase: JournalPhase, term: int = TERM) -> JournalEntry:
@@ -54,7 +54,7 @@ def _deposed() -> DeposedMaster:
     )
 
 
-def _noted() -> AuditEntry:
+def _audit_entry() -> AuditEntry:
     return AuditEntry(at=T0, type="x", instance=MASTER, message="é")
 
 
@@ -85,12 +85,16 @@ CALLS: tuple[tuple[str, tuple[Any, ...], dict[str, Any]], ...] = (
         (Downtime(key=MASTER, owner="me", reason="why", begins_at=T0, ends_at=LATER),),
         {},
     ),
-    ("registrations.end_downtime", (MASTER, _noted()), {}),
-    ("registrations.end_downtime", (MASTER, _noted()), {}),
-    ("registrations.begin_maintenance", (_maintenance(), _noted()), {}),
-    ("registrations.begin_maintenance", (_maintenance(), _noted()), {}),  # 0: there is one
-    ("registrations.end_maintenance", (MASTER, _noted()), {"number": 2}),
-    ("registrations.end_maintenance", (MASTER, _noted()), {"number": 1}),
+    ("registrations.end_downtime", (MASTER, _audit_entry()), {}),
+    ("registrations.end_downtime", (MASTER, _audit_entry()), {}),
+    ("registrations.begin_maintenance", (_maintenance(), _audit_entry()), {}),
+    (
+        "registrations.begin_maintenance",
+        (_maintenance(), _audit_entry()),
+        {},
+    ),  # returns 0: a maintenance already exists
+    ("registrations.end_maintenance", (MASTER, _audit_entry()), {"number": 2}),
+    ("registrations.end_maintenance", (MASTER, _audit_entry()), {"number": 1}),
     ("registrations.end_maintenance", (MASTER,), {}),
     ("registrations.begin_maintenance", (_maintenance(),), {}),
     (
@@ -102,30 +106,34 @@ CALLS: tuple[tuple[str, tuple[Any, ...], dict[str, Any]], ...] = (
         ),
         {},
     ),
-    ("registrations.deregister_unresolve", ("nobody", _noted()), {}),
-    ("tags.put", (InstanceTag(key=MASTER, name="é", value="1"), _noted()), {}),
+    ("registrations.deregister_unresolve", ("nobody", _audit_entry()), {}),
+    ("tags.put", (InstanceTag(key=MASTER, name="é", value="1"), _audit_entry()), {}),
     ("tags.put", (InstanceTag(key=REPLICA, name="é", value="2"),), {}),
     ("tags.put", (InstanceTag(key=REPLICA, name="b"),), {}),
-    ("tags.remove", (TagTerm("é", "2"),), {"audit": _noted()}),
+    ("tags.remove", (TagTerm("é", "2"),), {"audit": _audit_entry()}),
     ("tags.remove", (TagTerm("é"),), {"key": REPLICA}),
-    ("tags.remove", (TagTerm("é"),), {"key": MASTER, "audit": _noted()}),
-    ("pools.submit", ("p", [REPLICA, MASTER, REPLICA]), {"at": T0, "expires_at": LATER, "audit": _noted()}),
+    ("tags.remove", (TagTerm("é"),), {"key": MASTER, "audit": _audit_entry()}),
+    (
+        "pools.submit",
+        ("p", [REPLICA, MASTER, REPLICA]),
+        {"at": T0, "expires_at": LATER, "audit": _audit_entry()},
+    ),
     ("pools.submit", ("q", [OTHER]), {"at": T0, "expires_at": LATER}),
     ("pools.submit", ("p", []), {"at": T0, "expires_at": LATER}),
     (
         "attributes.put",
-        (HostAttribute(hostname="m.example", name="rack", value="7", submitted_at=T0), _noted()),
+        (HostAttribute(hostname="m.example", name="rack", value="7", submitted_at=T0), _audit_entry()),
         {},
     ),
-    ("clusters.set_alias", ("c1", "böse", _noted()), {}),
-    ("clusters.set_alias", ("c1", "böse", _noted()), {}),
-    ("clusters.set_alias", ("none", "x", _noted()), {}),
+    ("clusters.set_alias", ("c1", "böse", _audit_entry()), {}),
+    ("clusters.set_alias", ("c1", "böse", _audit_entry()), {}),
+    ("clusters.set_alias", ("none", "x", _audit_entry()), {}),
     ("registrations.expire", (T0,), {}),
     ("registrations.expire", (LATER,), {}),
     ("registrations.disable_recoveries", (), {}),
     (
         "registrations.disable_recoveries",
-        (RecoveriesDisabled(cluster_id="c1", owner="é", ends_at=LATER), _noted()),
+        (RecoveriesDisabled(cluster_id="c1", owner="é", ends_at=LATER), _audit_entry()),
         {},
     ),
     ("registrations.enable_recoveries", (), {}),
@@ -140,7 +148,7 @@ CALLS: tuple[tuple[str, tuple[Any, ...], dict[str, Any]], ...] = (
         {"term": TERM},
     ),
     ("recoveries.register", (recovery("1:a", term=TERM),), {}),
-    ("recoveries.register", (recovery("1:a", term=TERM),), {}),  # the same again
+    ("recoveries.register", (recovery("1:a", term=TERM),), {}),  # idempotent
     ("recoveries.register", (recovery("2:b", term=TERM),), {}),  # ClusterBusyError
     ("recoveries.register", (recovery("0:z", term=0),), {}),  # StaleTermError
     ("recoveries.register", (recovery("3:c", about=entry(cluster_id=""), term=TERM),), {}),  # ValueError
@@ -208,7 +216,9 @@ CALLS: tuple[tuple[str, tuple[Any, ...], dict[str, Any]], ...] = (
 )
 
 
-async def _done(store: Store, call: tuple[str, tuple[Any, ...], dict[str, Any]]) -> tuple[Any, str, str]:
+async def _call_outcome(
+    store: Store, call: tuple[str, tuple[Any, ...], dict[str, Any]]
+) -> tuple[Any, str, str]:
     name, arguments, named = call
     operation = OPERATIONS[name]
     try:
@@ -218,12 +228,15 @@ async def _done(store: Store, call: tuple[str, tuple[Any, ...], dict[str, Any]])
     return value, "", ""
 
 
-def _rows(dumped: dict[str, Any]) -> dict[str, Any]:
-    """Without what only raft has."""
-    own = {LEASE.name, RAFT_NUMBERS.name}
+def _comparable_rows(dumped: dict[str, Any]) -> dict[str, Any]:
+    """Return the dumped rows without the tables and settings that only raft uses."""
+    raft_only = {LEASE.name, RAFT_NUMBERS.name}
     tables = {name: sorted(map(tuple, table["rows"])) for name, table in dumped["tables"].items()}
     tables[SETTINGS.name] = [row for row in tables[SETTINGS.name] if not row[0].startswith("raft_")]
-    return {**{name: rows for name, rows in tables.items() if name not in own}, "known": dumped["known"]}
+    return {
+        **{name: rows for name, rows in tables.items() if name not in raft_only},
+        "known": dumped["known"],
+    }
 
 
 @pytest.fixture
@@ -234,14 +247,14 @@ async def direct(tmp_path: Path) -> AsyncIterator[Store]:
 
 
 @pytest.mark.parametrize("flavour", ONE_MYSQL)
-async def test_each_operation_is_as_without_raft(
+async def test_each_operation_has_the_same_effect_with_and_without_raft(
     tmp_path: Path, direct: Store, flavour: str, request: pytest.FixtureRequest
 ) -> None:
-    """On each kind of backend, with the numbers that a SQLite file of its own gives."""
+    """On every backend, the generated ids must match those of a standalone SQLite file."""
     backend = None if flavour == "sqlite" else empty_backend(request.getfixturevalue(SERVERS[flavour]))
     called = {name for name, _, _ in CALLS}
     assert called == {name for name in OPERATIONS if not name.startswith("founding.")}
-    # A lease of a term that has begun, as the leader's first command in raft.
+    # Create a lease row, as the leader's first raft command does.
     await direct.database.write(
         lambda connection: connection.execute(
             LEASE.insert().values(name="leader", node_id="n", term=1, counter=1, length_ms=1)
@@ -250,13 +263,15 @@ async def test_each_operation_is_as_without_raft(
     errors = set()
     async with alone(tmp_path, backend) as member:
         for call in CALLS:
-            expected, found = await _done(direct, call), await _done(member.store, call)
-            if "StaleTermError" in expected:  # its text names the newest term
+            expected, found = await _call_outcome(direct, call), await _call_outcome(member.store, call)
+            if "StaleTermError" in expected:  # its message names the newest term
                 expected, found = expected[:2], found[:2]  # type: ignore[assignment]
             assert found == expected, call
             errors.add(expected[1])
-            assert _rows(await member.local.database.read(dump)) == _rows(await direct.database.read(dump))
-        assert member.seat.node.state().failed_commands == 0, "what is refused is no failure"
+            assert _comparable_rows(await member.local.database.read(dump)) == _comparable_rows(
+                await direct.database.read(dump)
+            )
+        assert member.seat.node.state().failed_commands == 0, "a refusal is not a failure"
     assert errors == {
         "",
         "ClusterBlockedError",
@@ -269,8 +284,8 @@ async def test_each_operation_is_as_without_raft(
 
 
 @pytest.mark.parametrize("part", [part for part in PARTS if part != "raft"])
-def test_what_is_not_agreed_on_writes_nothing_but_observations(part: str) -> None:
-    """Whoever adds a change to the store has to decide: in the table, or here, among what is local."""
+def test_every_writing_method_is_either_replicated_or_listed_as_local(part: str) -> None:
+    """A new method that writes must be added either to ``PARTS`` or to ``local`` below."""
     store, agreed = PARTS[part]
     local = {
         (InstanceStore, "upsert_many"),
@@ -283,12 +298,12 @@ def test_what_is_not_agreed_on_writes_nothing_but_observations(part: str) -> Non
             assert name in agreed or (store, name) in local, f"{store.__name__}.{name}"
 
 
-async def test_every_part_of_the_store_is_known(direct: Store) -> None:
+async def test_every_part_of_the_store_is_listed_for_replication(direct: Store) -> None:
     parts = {name for name, value in vars(direct).items() if type(value).__name__.endswith("Store")}
     assert parts == PARTS.keys() - {"raft"}
 
 
-def test_every_table_is_agreed_on_but_the_local_ones(direct: Store) -> None:
+def test_the_local_tables_are_a_proper_subset_of_the_schema(direct: Store) -> None:
     assert METADATA.tables.keys() > LOCAL
 
 
@@ -305,11 +320,11 @@ def test_every_table_is_agreed_on_but_the_local_ones(direct: Store) -> None:
         b'{"op":"registrations.end_downtime","args":{"key":{"hostname":"h","port":1,"colour":"red"}}}',
     ],
 )
-def test_a_command_of_another_version_is_recognised(command: bytes) -> None:
+def test_an_unknown_or_malformed_command_is_refused(command: bytes) -> None:
     with pytest.raises(UnknownCommandError):
         decode(command)
 
 
-def test_a_command_is_json() -> None:
+def test_a_command_is_encoded_as_json() -> None:
     command = encode(OPERATIONS["registrations.end_downtime"], InstanceKey("h", 1))
     assert command == b'{"op":"registrations.end_downtime","args":{"key":{"hostname":"h","port":1}}}'

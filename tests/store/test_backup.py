@@ -26,7 +26,9 @@ async def test_a_backup_moves_the_state_to_sqlite_and_back(store, tmp_path):
     other = await Store.open(tmp_path / "other.db")
     try:
         for target in (other, store):
-            await target.database.write(lambda one: restore_backup(one, read_backup(tmp_path / "backup"), 40))
+            await target.database.write(
+                lambda connection: restore_backup(connection, read_backup(tmp_path / "backup"), 40)
+            )
             after = await target.database.read(create_backup)
             assert (after.state, after.term, after.servers) == (before.state, 40, 1)
     finally:

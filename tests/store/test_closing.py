@@ -1,4 +1,4 @@
-"""A store that was closed stays closed: connections made later would be closed by nobody."""
+"""A closed store stays closed, because a connection opened afterwards would leak."""
 
 from __future__ import annotations
 

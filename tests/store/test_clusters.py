@@ -1,4 +1,4 @@
-"""Identities of clusters: a promotion is one transaction, and what it deposed stays deposed."""
+"""Cluster identities: a promotion is one transaction, and the old master stays deposed."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ async def promote(store: Store, *, term: int = 3, deposed: DeposedMaster | None 
     )
 
 
-async def test_an_identity_goes_with_the_promoted_master(backend: Backend) -> None:
+async def test_a_cluster_keeps_its_identity_after_a_promotion(backend: Backend) -> None:
     store = await Store.open(backend)
     await store.clusters.create(CLUSTER)
     promoted = await promote(store)
@@ -63,22 +63,21 @@ async def test_a_promotion_is_all_or_nothing(store: Store, monkeypatch: pytest.M
     assert await store.clusters.load() == (CLUSTER,)
 
 
-async def test_promoting_twice_is_promoting_once(store: Store) -> None:
+async def test_a_promotion_is_idempotent(store: Store) -> None:
     await store.clusters.create(CLUSTER)
     assert await promote(store) == await promote(store)
     assert await store.clusters.deposed_masters() == (DEPOSED,)
 
 
 async def test_a_promotion_does_not_need_the_identity_to_be_written_before(store: Store) -> None:
-    """Topology writes behind: the leader may be first."""
+    """The Topology actor writes asynchronously, so the Leader actor may write first."""
     await promote(store)
     assert await store.clusters.create(CLUSTER) == ClusterRecord(
         id="c1", master_key=REPLICA, promoted_at=T0
-    ), "what the leader wrote stands"
+    ), "the leader's record is kept"
 
 
-async def test_a_promotion_over_another_master_is_refused(store: Store) -> None:
-    """Rule 6: every change carries the cluster's expected master."""
+async def test_a_promotion_is_refused_if_the_master_is_not_the_expected_one(store: Store) -> None:
     await store.clusters.create(replace(CLUSTER, master_key=OTHER))
     with pytest.raises(MasterChangedError, match=r"c1 has master ::1:3306, not m\.example:3306 as expected"):
         await promote(store)
@@ -86,7 +85,6 @@ async def test_a_promotion_over_another_master_is_refused(store: Store) -> None:
 
 
 async def test_a_promotion_in_an_earlier_term_is_refused(store: Store) -> None:
-    """Rule 6: a newer term cancels it."""
     await store.clusters.create(CLUSTER)
     lease = {"name": "leader", "node_id": "other", "term": 4, "counter": 1, "length_ms": 3000}
     await store.database.write(lambda c: c.execute(insert(LEASE).values(lease)))
@@ -95,7 +93,7 @@ async def test_a_promotion_in_an_earlier_term_is_refused(store: Store) -> None:
     await promote(store, term=4)
 
 
-async def test_a_deposed_master_is_seen_again_once(store: Store) -> None:
+async def test_only_the_first_return_of_a_deposed_master_is_recorded(store: Store) -> None:
     await promote(store)
     assert await store.clusters.seen_again("c1", MASTER, add_seconds(T0, 9))
     assert not await store.clusters.seen_again("c1", MASTER, add_seconds(T0, 10))
@@ -103,7 +101,7 @@ async def test_a_deposed_master_is_seen_again_once(store: Store) -> None:
     assert not await store.clusters.seen_again("c1", OTHER, T0)
 
 
-async def test_it_stays_deposed_until_it_rejoins_or_is_promoted(store: Store) -> None:
+async def test_a_master_stays_deposed_until_it_rejoins_or_is_promoted(store: Store) -> None:
     await promote(store)
     assert await store.clusters.rejoined("c1", MASTER)
     assert not await store.clusters.rejoined("c1", MASTER)
@@ -113,7 +111,7 @@ async def test_it_stays_deposed_until_it_rejoins_or_is_promoted(store: Store) ->
     assert await store.clusters.deposed_masters() == (back,)
 
 
-async def test_a_change_that_was_seen_does_not_override_a_promotion(store: Store) -> None:
+async def test_an_observed_change_of_master_does_not_override_a_promotion(store: Store) -> None:
     await store.clusters.create(CLUSTER)
     assert await store.clusters.change_master("c1", expected=MASTER, master=OTHER, at=T0)
     await store.clusters.promote("c1", expected=OTHER, master=REPLICA, at=T0, term=1)
@@ -122,7 +120,7 @@ async def test_a_change_that_was_seen_does_not_override_a_promotion(store: Store
     assert record.master_key == REPLICA
 
 
-async def test_clusters_are_given_names_and_forgotten(store: Store) -> None:
+async def test_a_cluster_can_be_given_an_alias_and_be_forgotten(store: Store) -> None:
     await promote(store)
     assert await store.clusters.set_alias("c1", "bank")
     assert not await store.clusters.set_alias("c2", "bank")

@@ -1,4 +1,4 @@
-"""Writes that wait go together in one transaction of SQLite, and none suffers from another's failure."""
+"""Queued writes share one SQLite transaction, and a failing write does not affect the others."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from services.store.errors import StoreTimeoutError
 from services.store.schema import SETTINGS
 from services.store.store import Store
 
-FOREVER = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n"
+ENDLESS_QUERY = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n"
 
 
 @pytest.fixture
@@ -23,7 +23,7 @@ def backend(path: Path) -> Backend:
     return SQLiteBackend(path)
 
 
-def note(name: str) -> Any:
+def insert_setting(name: str) -> Any:
     def work(connection: Connection) -> str:
         connection.execute(insert(SETTINGS).values(name=name, value=""))
         return name
@@ -31,14 +31,14 @@ def note(name: str) -> Any:
     return work
 
 
-async def names(store: Store) -> list[str]:
+async def setting_names(store: Store) -> list[str]:
     return await store.database.read(
         lambda c: [row.name for row in c.exec_driver_sql("SELECT name FROM settings ORDER BY rowid")]
     )
 
 
-async def statements(store: Store) -> list[str]:
-    """What the writer's connection executes from now on."""
+async def trace_statements(store: Store) -> list[str]:
+    """Return a list that collects the statements of the writer's connection from now on."""
     found: list[str] = []
 
     def trace(connection: Connection) -> None:
@@ -50,41 +50,41 @@ async def statements(store: Store) -> list[str]:
     return found
 
 
-async def test_those_that_wait_are_committed_together_and_in_order(store: Store) -> None:
-    executed = await statements(store)
+async def test_queued_writes_are_committed_together_and_in_order(store: Store) -> None:
+    executed = await trace_statements(store)
     wanted = [f"{number:02}" for number in range(30)]
-    assert await asyncio.gather(*(store.database.write(note(name)) for name in wanted)) == wanted
-    assert await names(store) == wanted
-    assert executed.count("COMMIT") == 2, "the first waits for nobody; the others wait for it"
+    assert await asyncio.gather(*(store.database.write(insert_setting(name)) for name in wanted)) == wanted
+    assert await setting_names(store) == wanted
+    assert executed.count("COMMIT") == 2, "the first write commits alone, the rest together"
 
 
-async def test_one_that_fails_fails_alone(store: Store) -> None:
-    await store.database.write(note("b"))
+async def test_a_failing_write_does_not_affect_the_rest_of_its_group(store: Store) -> None:
+    await store.database.write(insert_setting("b"))
 
     def refused(connection: Connection) -> None:
-        note("undone")(connection)
+        insert_setting("undone")(connection)
         raise LookupError("on the way")
 
-    works = [note("a"), refused, note("c")]
+    works = [insert_setting("a"), refused, insert_setting("c")]
     results = await asyncio.gather(*map(store.database.write, works), return_exceptions=True)
     assert [results[0], results[2]] == ["a", "c"]
     assert isinstance(results[1], LookupError)
-    assert await names(store) == ["b", "a", "c"]
+    assert await setting_names(store) == ["b", "a", "c"]
 
 
-async def test_one_without_end_is_stopped_at_its_own_limit(store: Store) -> None:
+async def test_an_endless_write_times_out_without_affecting_the_rest_of_its_group(store: Store) -> None:
     def endless(connection: Connection) -> None:
-        note("undone")(connection)
-        connection.exec_driver_sql(FOREVER)
+        insert_setting("undone")(connection)
+        connection.exec_driver_sql(ENDLESS_QUERY)
 
     began = time.monotonic()
     results = await asyncio.gather(
-        store.database.write(note("a")),
+        store.database.write(insert_setting("a")),
         store.database.write(endless, limit_seconds=0.3),
-        store.database.write(note("c")),
+        store.database.write(insert_setting("c")),
         return_exceptions=True,
     )
     assert time.monotonic() - began < 2
     assert isinstance(results[1], StoreTimeoutError)
     assert [results[0], results[2]] == ["a", "c"]
-    assert await names(store) == ["a", "c"]
+    assert await setting_names(store) == ["a", "c"]

@@ -1,10 +1,10 @@
-"""Cluster records in every kind of store."""
+"""Cluster membership records on every backend."""
 
 from services.model.keys import InstanceKey
 from services.store.clusters import ClusterRecord
 
 
-async def test_a_record_of_any_size_is_replaced_whole_and_goes_with_its_cluster(store):
+async def test_a_record_of_any_size_is_replaced_whole_and_deleted_with_its_cluster(store):
     for name in ("small", "large"):
         await store.clusters.create(ClusterRecord(id=name, master_key=InstanceKey(name, 3306)))
     long = "".join(map(str, range(40_000)))

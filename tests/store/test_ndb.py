@@ -1,4 +1,4 @@
-"""The schema against the limits in NDB Cluster 8.0's manual, the table engine, and the warning."""
+"""NDB Cluster as a backend: the limits in the 8.0 manual, the table engine, and schema creation."""
 
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -23,18 +23,18 @@ TABLES = METADATA.sorted_tables
 
 
 def size_of(column):
-    """In utf8mb4. A row holds the first 256 bytes of a TEXT, and a header."""
+    """Return a column's size in bytes in utf8mb4. A row holds 256 bytes of a TEXT, plus a header."""
     if isinstance(column.type, Text):
         return 256 + 16
     return 4 * column.type.length + 4 if isinstance(column.type, String) else 8
 
 
 def unique_keys(table):
-    return [one for one in table.constraints if isinstance(one, UniqueConstraint)]
+    return [constraint for constraint in table.constraints if isinstance(constraint, UniqueConstraint)]
 
 
 @pytest.mark.parametrize("table", TABLES, ids=lambda table: table.name)
-def test_a_table_is_within_the_limits(table):
+def test_each_table_is_within_ndbs_limits(table):
     keys = [table.primary_key, *unique_keys(table), *table.indexes]
     assert sum(map(size_of, table.columns)) <= 30_000
     assert len(table.columns) + len(keys) <= 512
@@ -54,13 +54,13 @@ def test_the_schema_fits_the_default_configuration_of_a_data_node():
     assert unique <= 64  # MaxNoOfUniqueHashIndexes
 
 
-def test_the_key_chooses_engine_and_isolation():
+def test_the_table_engine_setting_selects_engine_and_isolation_level():
     backend = backend_of(Settings(BackendDB="mysql", MySQLOrchestratorTableEngine="NDB"))
     assert (backend.engine, backend.isolation) == ("NDB", "READ COMMITTED")
 
 
-async def test_every_table_gets_the_engine(statement_server):
-    """Aria stands in for NDB here: it is another engine than the default."""
+async def test_every_table_gets_the_configured_engine(statement_server):
+    """Aria stands in for NDB here, as an engine other than the default."""
     store = await Store.open(backend_on(statement_server, "other_engine", engine="Aria"))
     assert await store.database.warning() == ""
     await store.close()
@@ -69,13 +69,13 @@ async def test_every_table_gets_the_engine(statement_server):
     assert {row["Engine"] for row in found} == {"Aria"} and len(found) > len(TABLES)
 
 
-async def test_a_server_without_ndb_is_refused_by_the_key(mysql_server):
+async def test_a_server_without_ndb_is_refused_with_the_name_of_the_setting(mysql_server):
     mysql_server.execute("CREATE DATABASE no_ndb")
     with pytest.raises(StoreError, match="MySQLOrchestratorTableEngine"):
         await Store.open(backend_on(mysql_server, "no_ndb", engine="NDB"))
 
 
-def test_local_tables_on_an_sql_node_are_a_warning():
+def test_non_ndb_tables_on_an_sql_node_cause_a_warning():
     tables = {"lease": "innodb", "orchestray_writes": "innodb", "clusters": "ndbcluster", "other": "innodb"}
     assert "2 of the store's tables, such as lease," in local_tables_warning(("innodb", "ndbcluster"), tables)
     assert local_tables_warning(("innodb",), tables) == ""
@@ -83,7 +83,7 @@ def test_local_tables_on_an_sql_node_are_a_warning():
 
 
 def definitions(server, database):
-    """Each table's columns, keys and options, in any order."""
+    """Return each table's columns, keys and options as an unordered set of lines."""
     tables = [next(iter(row.values())) for row in server.query(f"SHOW TABLES FROM {database}")]
     texts = {name: server.query(f"SHOW CREATE TABLE {database}.{name}")[0]["Create Table"] for name in tables}
     texts.pop(GUARD_TABLE, None)

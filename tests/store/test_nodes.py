@@ -1,4 +1,4 @@
-"""The nodes of a setup in its store, and the secret that they share."""
+"""The nodes that are registered in a store, and their shared secret."""
 
 from __future__ import annotations
 
@@ -23,23 +23,23 @@ A = NodeRow(
 B = replace(A, node_id="b:/x:1", host="b", uri="http://b:3000")
 
 
-async def test_each_report_counts_up_its_own_row(store: Store) -> None:
+async def test_a_report_increments_only_the_reporting_nodes_counter(store: Store) -> None:
     assert await store.nodes.report(A) == (replace(A, counter=1),)
     assert await store.nodes.report(B) == (replace(A, counter=1), replace(B, counter=1))
     again = replace(A, token="cd" * 32, uri="http://a:3001")
     assert await store.nodes.report(again) == (replace(again, counter=2), replace(B, counter=1))
 
 
-async def test_what_is_forgotten_comes_back_with_its_next_report(store: Store) -> None:
-    for one in (A, B):
-        await store.nodes.report(one)
+async def test_a_forgotten_node_is_registered_again_by_its_next_report(store: Store) -> None:
+    for row in (A, B):
+        await store.nodes.report(row)
     await store.nodes.forget([A.node_id, "never there"])
     assert await store.nodes.report(B) == (replace(B, counter=2),)
     assert (await store.nodes.report(A))[0] == replace(A, counter=1)
 
 
 async def test_a_report_waits_for_no_other_write(store: Store, backend: Backend) -> None:
-    """But in a SQLite file, which has one writer. A write that began and hangs holds no report up."""
+    """This does not apply to a SQLite file, which allows only one writer."""
     other = await Store.open(backend)
     began, end = asyncio.Event(), asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -61,7 +61,7 @@ async def test_a_report_waits_for_no_other_write(store: Store, backend: Backend)
     return None
 
 
-async def test_a_report_is_one_transaction(store: Store) -> None:
+async def test_a_report_returns_the_counters_of_all_nodes(store: Store) -> None:
     await store.database.write(
         lambda c: c.execute(
             insert(NODES).values(
@@ -73,11 +73,11 @@ async def test_a_report_is_one_transaction(store: Store) -> None:
     assert {row.node_id: row.counter for row in rows} == {A.node_id: 1, "c": 2**62}
 
 
-async def test_the_secret_is_made_once(store: Store, backend: Backend) -> None:
+async def test_the_secret_is_created_only_once(store: Store, backend: Backend) -> None:
     assert await store.nodes.secret() == ""
     other = await Store.open(backend)
     try:
-        await asyncio.gather(*(one.nodes.make_secret() for one in (store, other, store, other)))
+        await asyncio.gather(*(node_store.nodes.make_secret() for node_store in (store, other, store, other)))
         secret = await store.nodes.secret()
         assert len(secret) == 64
         await other.nodes.make_secret()

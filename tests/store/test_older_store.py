@@ -10,24 +10,26 @@ from services.store.mysql import GUARD_TABLE
 from services.store.store import Store
 from tests.support.backends.stores import empty_backend
 from tests.support.mysql.servers import StandaloneServer, wait_until_async
-from tests.unit.monitoring.test_store_sync import NEW, OLD, OTHER, keep, master, replica, see
+from tests.unit.monitoring.test_store_sync import NEW, OLD, OTHER, master, observe, replica, store_instances
 
 
-async def test_an_older_store_makes_no_node_forget(mysql_server: StandaloneServer) -> None:
-    """The second server of a pair, which has not got all: what it lacks was not forgotten by anybody."""
+async def test_a_node_does_not_forget_servers_that_are_missing_from_an_older_store(
+    mysql_server: StandaloneServer,
+) -> None:
+    """The second server of a backend pair may lag, so a missing row does not mean a server was forgotten."""
     backend = empty_backend(mysql_server)
     store = await Store.open(backend)
     try:
-        said: list[str] = []
+        messages: list[str] = []
         inventory = Inventory(InventoryPolicy())
-        store_sync = StoreSync(store, inventory, lambda kind, text, *_: said.append(f"{kind}: {text}"))
-        see(inventory, master(), replica(NEW))
+        store_sync = StoreSync(store, inventory, lambda kind, text, *_: messages.append(f"{kind}: {text}"))
+        observe(inventory, master(), replica(NEW))
         store_sync.acts = True
         await store_sync.identify(inventory.topology(1.0))
         (identity,) = await store.clusters.load()
-        await keep(store, master(), replica(NEW))
+        await store_instances(store, master(), replica(NEW))
         for _ in range(30):
-            await keep(store, replica(OTHER))
+            await store_instances(store, replica(OTHER))
         store_sync.acts = False
         await store_sync.synchronise()
         assert set(inventory.instances) == {OLD, NEW, OTHER}
@@ -37,16 +39,16 @@ async def test_an_older_store_makes_no_node_forget(mysql_server: StandaloneServe
         )
         await store_sync.synchronise()
         assert set(inventory.instances) == {OLD, NEW, OTHER}
-        assert [one for one in said if one.startswith("store: ")] != []
+        assert [message for message in messages if message.startswith("store: ")] != []
 
-        store_sync.acts = True  # this one comes to act: all of it is written there
+        store_sync.acts = True  # as the new leader, the node writes everything back
         await store_sync.identify(inventory.topology(1.0))
         assert [record.master_key for record in await store.clusters.load()] == [identity.master_key]
         store_sync.save(inventory.instances.values())
-        await wait_until_async(lambda: _known(store, {OLD, NEW, OTHER}), 10)
+        await wait_until_async(lambda: _stores_exactly(store, {OLD, NEW, OTHER}), 10)
         await store_sync._writer.queue.close()
 
-        store_sync.acts = False  # and what is forgotten from now on is forgotten
+        store_sync.acts = False  # servers that are removed from now on are forgotten as usual
         await store_sync.synchronise()
         await store.instances.forget([OTHER])
         await store_sync.synchronise()
@@ -55,5 +57,5 @@ async def test_an_older_store_makes_no_node_forget(mysql_server: StandaloneServe
         await store.close()
 
 
-async def _known(store: Store, keys: set[InstanceKey]) -> bool:
-    return {one.key for one in await store.instances.load_all()} == keys
+async def _stores_exactly(store: Store, keys: set[InstanceKey]) -> bool:
+    return {server.key for server in await store.instances.load_all()} == keys

@@ -1,4 +1,4 @@
-"""Opening the store: what it makes, what it refuses and with what words."""
+"""Opening a SQLite store: which files are created, which are refused, and the error messages."""
 
 # ruff: noqa: ASYNC240
 
@@ -28,7 +28,7 @@ from services.store.errors import (
 from services.store.instances import KnownInstance
 from services.store.schema import SCHEMA_VERSION, VERSION_TABLE
 from services.store.store import Store
-from tests.store.samples import MASTER, another_process
+from tests.store.samples import MASTER, start_python_process
 
 
 @pytest.fixture
@@ -36,13 +36,13 @@ def backend(path: Path) -> Backend:
     return SQLiteBackend(path)
 
 
-async def test_it_makes_directory_and_file_with_a_write_ahead_log(tmp_path: Path) -> None:
+async def test_opening_creates_the_directory_and_a_file_in_wal_mode(tmp_path: Path) -> None:
     path = tmp_path / "a" / "b%20 #1?.db"
     store = await Store.open(path)
     try:
         assert path.is_file()
         settings = await store.database.write(_pragmas)
-        # FULL is 2: with a write-ahead log anything less may lose commits with the power
+        # 2 is FULL. In WAL mode, a lower setting can lose commits in a power failure.
         assert settings == {"journal_mode": "wal", "synchronous": 2, "foreign_keys": 1, "busy_timeout": 2000}
     finally:
         await store.close()
@@ -53,7 +53,7 @@ def _pragmas(connection: Connection) -> dict[str, object]:
     return {name: connection.exec_driver_sql(f"PRAGMA {name}").scalar() for name in names}
 
 
-async def test_a_second_opening_keeps_what_the_first_wrote(path: Path) -> None:
+async def test_reopening_keeps_the_data(path: Path) -> None:
     first = await Store.open(path)
     await first.instances.upsert_many([KnownInstance(MASTER, "{}")])
     await first.close()
@@ -73,7 +73,7 @@ async def test_a_path_through_a_file_is_refused(path: Path) -> None:
         await Store.open(path / "store.db")
 
 
-async def test_a_file_that_is_no_database_is_refused_and_left_alone(path: Path) -> None:
+async def test_a_file_that_is_not_a_database_is_refused_and_left_alone(path: Path) -> None:
     path.write_text("no database at all, " * 100)
     before = path.read_bytes()
     with pytest.raises(StoreCorruptError, match=rf"{path} is damaged .* move it away, then restore a backup"):
@@ -81,12 +81,12 @@ async def test_a_file_that_is_no_database_is_refused_and_left_alone(path: Path) 
     assert path.read_bytes() == before
 
 
-async def test_damage_that_shows_later_is_reported_as_damage(path: Path) -> None:
+async def test_corruption_found_after_opening_is_reported_as_corruption(path: Path) -> None:
     store = await Store.open(path)
     await store.instances.upsert_many([KnownInstance(MASTER, "x" * 200_000)])
     await store.close()
     intact = path.read_bytes()
-    half = len(intact) // 2  # the long value lies at the end
+    half = len(intact) // 2  # the long value is at the end of the file
     path.write_bytes(intact[:half] + b"\xff" * (len(intact) - half))
     damaged = await Store.open(path)
     with pytest.raises(StoreCorruptError, match="damaged"):
@@ -96,8 +96,8 @@ async def test_damage_that_shows_later_is_reported_as_damage(path: Path) -> None
 
 
 @contextmanager
-def as_nobody() -> Iterator[None]:
-    """Root may open anything: step down for a while."""
+def as_unprivileged_user() -> Iterator[None]:
+    """Drop root privileges temporarily, because root can open any file."""
     if os.geteuid() != 0:
         yield
         return
@@ -108,15 +108,15 @@ def as_nobody() -> Iterator[None]:
         os.seteuid(0)
 
 
-async def test_what_this_user_may_not_write_is_refused() -> None:
-    with TemporaryDirectory() as name:  # not pytest's, which are closed to others
+async def test_a_path_without_the_required_permissions_is_refused() -> None:
+    with TemporaryDirectory() as name:  # pytest's directories are inaccessible to other users
         folder = Path(name)
         read_only = folder / "store.db"
         read_only.touch(mode=0o444)
         folder.chmod(0o555)
-        closed = folder / "closed"
-        closed.mkdir(mode=0o700)
-        with as_nobody():
+        private = folder / "closed"
+        private.mkdir(mode=0o700)
+        with as_unprivileged_user():
             with pytest.raises(
                 StorePathError, match=f"{read_only} is not writable: check the write permissions"
             ):
@@ -124,13 +124,13 @@ async def test_what_this_user_may_not_write_is_refused() -> None:
             with pytest.raises(StorePathError, match="cannot be opened: check the write permissions"):
                 await Store.open(folder / "new.db")
             with pytest.raises(StorePathError, match="Permission denied"):
-                await Store.open(closed / "store.db")
+                await Store.open(private / "store.db")
             with pytest.raises(StorePathError, match="Permission denied"):
-                await Store.open(closed / "store.db", read_only=True)
+                await Store.open(private / "store.db", read_only=True)
         folder.chmod(0o755)
 
 
-async def test_a_full_disk_is_reported_and_the_store_works_again_with_room(store: Store) -> None:
+async def test_a_full_disk_is_reported_and_the_store_recovers_when_space_is_freed(store: Store) -> None:
     pages = await store.database.write(lambda c: c.exec_driver_sql("PRAGMA page_count").scalar_one())
     await store.database.write(lambda c: c.exec_driver_sql(f"PRAGMA max_page_count={pages + 2}"))
     big = KnownInstance(MASTER, "x" * 100_000)
@@ -218,10 +218,10 @@ OPEN_EACH_AT_A_SIGNAL = """
 
 async def test_processes_that_open_a_new_file_at_once_all_succeed(tmp_path: Path) -> None:
     paths = [str(tmp_path / f"{n}.db") for n in range(8)]
-    processes = [another_process(OPEN_EACH_AT_A_SIGNAL, *paths) for _ in range(3)]
+    processes = [start_python_process(OPEN_EACH_AT_A_SIGNAL, *paths) for _ in range(3)]
     for _ in paths:
-        said = [process.stdout.readline() for process in processes if process.stdout]
-        if said != ["ready\n"] * 3:
+        lines = [process.stdout.readline() for process in processes if process.stdout]
+        if lines != ["ready\n"] * 3:
             break  # the assertion below shows why
         for process in processes:
             assert process.stdin is not None
@@ -241,7 +241,9 @@ async def test_stores_opened_at_once_in_one_process_all_succeed(tmp_path: Path) 
         await store.close()
 
 
-async def test_a_file_that_is_held_for_good_is_given_up(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_opening_times_out_if_the_file_stays_locked(
+    path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(migrate, "OPEN_LIMIT_SECONDS", 0.1)
     monkeypatch.setattr(migrate, "BUSY_LIMIT_SECONDS", 0.1)
     with closing(sqlite3.connect(path)) as holder:
@@ -251,7 +253,7 @@ async def test_a_file_that_is_held_for_good_is_given_up(path: Path, monkeypatch:
             await Store.open(path)
 
 
-async def test_a_reader_creates_nothing_and_reports_what_is_missing(path: Path) -> None:
+async def test_opening_read_only_creates_nothing_and_reports_a_missing_file_or_schema(path: Path) -> None:
     with pytest.raises(StorePathError, match=f"{path} does not exist yet"):
         await Store.open(path, read_only=True)
     assert not path.exists()
@@ -261,8 +263,8 @@ async def test_a_reader_creates_nothing_and_reports_what_is_missing(path: Path) 
 
 
 @pytest.mark.parametrize("packet", [0, 1, 1 << 26])
-def test_a_setting_of_the_topology_changes_nothing_of_the_backend(packet: int) -> None:
-    """The peer writes it into the connection text of its backend, which then cannot be used."""
+def test_the_topology_max_allowed_packet_does_not_affect_the_backend(packet: int) -> None:
+    """orchestrator adds this setting to its backend's connection string, which makes the backend unusable."""
     given = {"BackendDB": "mysql", "MySQLOrchestratorHost": "db", "MySQLOrchestratorDatabase": "o"}
     given["MySQLOrchestratorUser"] = "o"
     plain, with_packet = (

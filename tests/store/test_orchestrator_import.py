@@ -1,4 +1,4 @@
-"""The first start on orchestrator's own store, a SQLite file or a database on a server."""
+"""Importing orchestrator's own tables at the first start, from a SQLite file or a MySQL database."""
 
 from __future__ import annotations
 
@@ -65,15 +65,17 @@ async def test_servers_rules_downtimes_tags_and_the_switch_are_imported(store: S
     assert [(tag.key, tag.name, tag.value) for tag in await store.tags.tags()] == [
         (KEYS[1], "role", "backup")
     ]
-    assert [(one.master_key, one.alias) for one in await store.clusters.load()] == [(KEYS[0], "shop")]
-    assert not await store.registrations.recoveries_enabled()
-    assert [(one.key, one.reason) for one in await store.registrations.maintenances(now)] == [
-        (KEYS[1], "a/b")
+    assert [(cluster.master_key, cluster.alias) for cluster in await store.clusters.load()] == [
+        (KEYS[0], "shop")
     ]
-    assert [(one.key, one.pool) for one in await store.pools.members(now)] == [(KEYS[1], "reads")]
+    assert not await store.registrations.recoveries_enabled()
+    assert [
+        (maintenance.key, maintenance.reason) for maintenance in await store.registrations.maintenances(now)
+    ] == [(KEYS[1], "a/b")]
+    assert [(member.key, member.pool) for member in await store.pools.members(now)] == [(KEYS[1], "reads")]
     (entry,) = await store.audit.page()
     assert "2 servers" in entry.message
-    assert await store.database.read(content) == before, "for the way back"
+    assert await store.database.read(content) == before, "orchestrator's tables are untouched"
 
 
 async def test_registered_host_names_are_imported(store: Store) -> None:
@@ -115,7 +117,7 @@ async def test_a_store_that_follows_a_raft_log_imports_nothing(store: Store) -> 
 
 
 async def test_tables_with_fewer_columns_are_imported_as_far_as_possible(store: Store) -> None:
-    def old(connection: Connection) -> None:
+    def create_old_tables(connection: Connection) -> None:
         connection.execute(text("CREATE TABLE database_instance (Hostname varchar(128), Port int)"))
         connection.execute(text("INSERT INTO database_instance VALUES ('db1.example', 3306)"))
         connection.execute(text("CREATE TABLE candidate_database_instance (hostname varchar(128), port int)"))
@@ -123,10 +125,10 @@ async def test_tables_with_fewer_columns_are_imported_as_far_as_possible(store: 
         connection.execute(text("CREATE TABLE database_instance_downtime (hostname varchar(128), port int)"))
         connection.execute(text("INSERT INTO database_instance_downtime VALUES ('db1.example', 3306)"))
 
-    await store.database.write(old)
-    said = await store.imports.on_first_start(Settings())
-    assert said[0].endswith(": 1 servers, 1 promotion rules")
-    assert said[1].endswith(": 1 unreadable rows of database_instance_downtime")
+    await store.database.write(create_old_tables)
+    messages = await store.imports.on_first_start(Settings())
+    assert messages[0].endswith(": 1 servers, 1 promotion rules")
+    assert messages[1].endswith(": 1 unreadable rows of database_instance_downtime")
 
 
 async def test_without_orchestrators_tables_nothing_happens(store: Store) -> None:
@@ -137,17 +139,19 @@ async def test_without_orchestrators_tables_nothing_happens(store: Store) -> Non
 async def test_a_recovery_by_orchestrator_still_blocks_the_next(store: Store) -> None:
     await store.database.write(make_tables)
     await store.imports.on_first_start(Settings())
-    (theirs,) = await store.recoveries.page(now=utc_now())
-    assert (theirs.uid, theirs.successor_key, theirs.acknowledged) == ("2:b", KEYS[0], False)
-    assert 0.4 * HOUR < seconds_until(theirs.blocked_until) <= 0.5 * HOUR
-    entry = replace(theirs.analysis_entry, analyzed_instance_key=KEYS[0], cluster_id="found later")
+    (imported,) = await store.recoveries.page(now=utc_now())
+    assert (imported.uid, imported.successor_key, imported.acknowledged) == ("2:b", KEYS[0], False)
+    assert 0.4 * HOUR < seconds_until(imported.blocked_until) <= 0.5 * HOUR
+    entry = replace(imported.analysis_entry, analyzed_instance_key=KEYS[0], cluster_id="found later")
     with pytest.raises(ClusterBlockedError):
         await store.recoveries.begin(
-            replace(theirs, uid="3:c", analysis_entry=entry, recovery_start_timestamp=utc_now())
+            replace(imported, uid="3:c", analysis_entry=entry, recovery_start_timestamp=utc_now())
         )
 
 
-async def test_a_backend_is_read_from_outside(store: Store, backend: Backend) -> None:
+async def test_orchestrators_tables_are_read_through_a_separate_connection(
+    store: Store, backend: Backend
+) -> None:
     await store.database.write(make_tables)
     found = await read_backend(backend)
     assert found.tables["database_instance_pool"] == [

@@ -1,4 +1,4 @@
-"""What is alike on SQLite, MySQL and MariaDB only because somebody saw to it."""
+"""Behaviour that needs explicit handling to be the same on SQLite, MySQL and MariaDB."""
 
 from __future__ import annotations
 
@@ -27,19 +27,19 @@ async def test_the_migrations_make_all_tables(store: Store, backend: Backend) ->
     assert tables - engines_own == {*METADATA.tables, VERSION_TABLE}
 
 
-async def test_long_texts_of_any_language(store: Store) -> None:
+async def test_long_unicode_texts_are_stored_unchanged(store: Store) -> None:
     written = (KnownInstance(MASTER, "1"), KnownInstance(REPLICA, "☃😀" * 30_000))
     await store.instances.upsert_many(written)
     assert await store.instances.load_all() == written
 
 
-async def test_texts_differ_by_their_bytes(store: Store) -> None:
+async def test_texts_are_compared_as_bytes(store: Store) -> None:
     for name in ("c", "C", "\u0107"):
         await store.clusters.create(ClusterRecord(id=name, master_key=MASTER))
     assert len(await store.clusters.load()) == 3
 
 
-async def test_an_update_counts_the_rows_that_it_found(store: Store) -> None:
+async def test_an_update_counts_matched_rows_not_changed_rows(store: Store) -> None:
     await store.clusters.create(ClusterRecord(id="c", master_key=MASTER))
     for _ in range(2):
         assert await store.clusters.set_alias("c", "a")
@@ -61,8 +61,8 @@ async def test_the_lease_is_a_compare_and_set_that_fences(store: Store) -> None:
         await store.recoveries.begin(recovery(term=1))
 
 
-async def test_nothing_is_cut_to_fit(store: Store, backend: Backend) -> None:
-    """What SQLite takes whole, MySQL refuses, instead of keeping a part."""
+async def test_an_overlong_value_is_never_truncated(store: Store, backend: Backend) -> None:
+    """SQLite stores the whole value, and MySQL refuses it."""
     rule = CandidateRule(
         key=MASTER, promotion_rule="x" * 65, last_suggested=T0, expires_at="2030-01-01T00:00:00Z"
     )
@@ -74,10 +74,9 @@ async def test_nothing_is_cut_to_fit(store: Store, backend: Backend) -> None:
         await store.registrations.register_candidate(rule)
 
 
-async def test_a_statement_that_is_not_safe_would_be_noticed(
+async def test_the_unsafe_statements_fixture_detects_an_unsafe_statement(
     store: Store, backend: Backend, request: pytest.FixtureRequest, unsafe_statements: list[str]
 ) -> None:
-    """The test of ``unsafe_statements``."""
     if "mariadb" not in request.node.name:
         pytest.skip("its binary log has other formats")
     if os.environ.get(WITH_PAIR):
@@ -92,7 +91,7 @@ async def test_a_statement_that_is_not_safe_would_be_noticed(
     unsafe_statements.clear()
 
 
-async def test_a_failure_on_the_way_leaves_nothing(store: Store) -> None:
+async def test_a_failed_transaction_is_rolled_back(store: Store) -> None:
     def work(connection: Connection) -> None:
         connection.execute(insert(SETTINGS).values(name="a", value=""))
         raise LookupError("on the way")
@@ -102,15 +101,15 @@ async def test_a_failure_on_the_way_leaves_nothing(store: Store) -> None:
     assert await store.database.read(lambda c: c.execute(SETTINGS.select()).all()) == []
 
 
-async def test_writes_of_one_process_lose_nothing(store: Store) -> None:
-    """Read, then write: on a level that lets two do so side by side, one would be lost."""
+async def test_concurrent_writes_of_one_process_lose_no_updates(store: Store) -> None:
+    """Each transaction reads and then writes, so an update would be lost if two overlapped."""
 
-    def count_up(connection: Connection) -> None:
+    def increment(connection: Connection) -> None:
         value = connection.execute(SETTINGS.select().with_only_columns(SETTINGS.c.value)).scalar() or "0"
         if value == "0":
             connection.execute(insert(SETTINGS).values(name="n", value="1"))
         else:
             connection.execute(update(SETTINGS).values(value=str(int(value) + 1)))
 
-    await asyncio.gather(*(store.database.write(count_up) for _ in range(20)))
+    await asyncio.gather(*(store.database.write(increment) for _ in range(20)))
     assert await store.database.read(lambda c: c.execute(SETTINGS.select()).one().value) == "20"

@@ -1,4 +1,4 @@
-"""One recovery of a cluster at a time (rule 7 in docs/recovery.md), and what its end blocks."""
+"""A cluster has one recovery at a time, and a completed failover blocks the next for a while."""
 
 from __future__ import annotations
 
@@ -29,10 +29,10 @@ from tests.store.samples import (
     OTHER,
     REPLICA,
     T0,
-    another_process,
     detection,
     entry,
     recovery,
+    start_python_process,
 )
 from tests.support.backends.stores import as_text
 
@@ -65,7 +65,7 @@ async def ack(store: Store, which: RecoveryFilter, at: str = T0) -> int:
 # --- one at a time ---------------------------------------------------------------------------------
 
 
-async def test_a_recovery_comes_back_whole_after_a_restart(backend: Backend) -> None:
+async def test_all_fields_of_a_recovery_survive_a_restart(backend: Backend) -> None:
     store = await Store.open(backend)
     registered = await store.recoveries.begin(recovery())
     assert registered == replace(recovery(), id=registered.id, is_active=True)
@@ -90,7 +90,9 @@ async def test_a_recovery_comes_back_whole_after_a_restart(backend: Backend) -> 
 
 
 @pytest.mark.parametrize("automatic", [True, False])
-async def test_a_second_recovery_of_a_running_cluster_is_refused(store: Store, automatic: bool) -> None:
+async def test_a_second_recovery_of_a_cluster_is_refused_while_the_first_runs(
+    store: Store, automatic: bool
+) -> None:
     running = await store.recoveries.begin(recovery("1:a"))
     for failed in (MASTER, REPLICA):
         with pytest.raises(ClusterBusyError, match=f"running recovery: id {running.id}, uid 1:a") as refusal:
@@ -99,13 +101,13 @@ async def test_a_second_recovery_of_a_running_cluster_is_refused(store: Store, a
         assert refusal.value.running == running
 
 
-async def test_other_clusters_are_recovered_side_by_side(store: Store) -> None:
+async def test_different_clusters_can_be_recovered_concurrently(store: Store) -> None:
     await store.recoveries.begin(recovery("1:a"))
     await store.recoveries.begin(recovery("2:b", about=entry(cluster_id="c2")))
 
 
-async def test_the_database_itself_holds_the_lock(store: Store) -> None:
-    """Not a check before the insert: that would let two databases' transactions pass each other."""
+async def test_a_unique_key_enforces_one_running_recovery_per_cluster(store: Store) -> None:
+    """A check before the insert would race with a transaction on another database server."""
     await store.recoveries.begin(recovery("1:a"))
     row = await store.database.read(lambda c: dict(c.execute(RECOVERIES.select()).mappings().one()))
     del row["id"]
@@ -120,8 +122,8 @@ async def test_a_cluster_without_an_id_cannot_be_locked(store: Store) -> None:
         await store.recoveries.begin(recovery(about=entry(cluster_id="")))
 
 
-async def test_the_same_uid_twice_is_one_recovery(store: Store) -> None:
-    """After a time-out the caller does not know whether it has the cluster: it asks again."""
+async def test_beginning_a_recovery_is_idempotent_for_the_same_uid(store: Store) -> None:
+    """After a timeout, the caller does not know whether it has locked the cluster, so it retries."""
     first = await store.recoveries.begin(recovery("1:a"))
     assert await store.recoveries.begin(recovery("1:a")) == first
 
@@ -153,8 +155,10 @@ REGISTER_AT_A_SIGNAL = """
 """
 
 
-async def test_of_processes_that_register_at_once_one_has_the_cluster(backend: Backend, store: Store) -> None:
-    processes = [another_process(REGISTER_AT_A_SIGNAL, as_text(backend), name) for name in "xyz"]
+async def test_only_one_of_several_concurrent_processes_locks_each_cluster(
+    backend: Backend, store: Store
+) -> None:
+    processes = [start_python_process(REGISTER_AT_A_SIGNAL, as_text(backend), name) for name in "xyz"]
     assert [process.stdout.readline() for process in processes if process.stdout] == ["ready\n"] * 3
     for process in processes:
         assert process.stdin is not None
@@ -162,16 +166,16 @@ async def test_of_processes_that_register_at_once_one_has_the_cluster(backend: B
         process.stdin.flush()
     ended = await asyncio.gather(*(asyncio.to_thread(p.communicate, None, 60) for p in processes))
     assert sum(int(out) for out, _ in ended) == 20, ended
-    open_ones = await store.journal.open_recoveries()
-    assert sorted(one.recovery.analysis_entry.cluster_id for one in open_ones) == sorted(
+    running = await store.journal.open_recoveries()
+    assert sorted(unfinished.recovery.analysis_entry.cluster_id for unfinished in running) == sorted(
         f"c{n}" for n in range(20)
     )
 
 
-# --- what an end blocks ----------------------------------------------------------------------------
+# --- blocking after a recovery ---------------------------------------------------------------------
 
 
-async def test_a_promotion_blocks_its_cluster_counted_from_its_end(store: Store) -> None:
+async def test_a_promotion_blocks_its_cluster_for_a_period_from_the_recoverys_end(store: Store) -> None:
     await store.recoveries.begin(recovery("1:a", at=T0))
     ended = await resolve(store, at=after(1000))
     again = entry(failed=REPLICA, cluster_name="r.example:3306")
@@ -197,7 +201,7 @@ async def test_only_a_successful_promotion_blocks(store: Store, outcome: Recover
     await store.recoveries.begin(recovery("2:b"))
 
 
-async def test_the_server_that_was_promoted_is_not_failed_over_again_under_another_id(store: Store) -> None:
+async def test_a_promoted_server_is_blocked_even_under_another_cluster_id(store: Store) -> None:
     await store.recoveries.begin(recovery("1:a"))
     await resolve(store)
     with pytest.raises(ClusterBlockedError):
@@ -206,7 +210,7 @@ async def test_the_server_that_was_promoted_is_not_failed_over_again_under_anoth
     await store.recoveries.begin(recovery("3:c", about=entry(failed=OTHER, cluster_id="c9")))
 
 
-async def test_a_recovery_by_hand_ignores_the_block_and_acknowledges_what_ended(store: Store) -> None:
+async def test_a_manual_recovery_ignores_the_block_and_acknowledges_ended_recoveries(store: Store) -> None:
     await store.recoveries.begin(recovery("1:a"))
     await resolve(store)
     await store.recoveries.begin(recovery("2:b", at=after(1)), automatic=False)
@@ -220,8 +224,8 @@ async def test_a_recovery_is_active_while_it_runs_and_while_it_blocks(store: Sto
     await store.recoveries.begin(recovery("1:a"))
 
     async def active(at: str) -> bool:
-        (one,) = await store.recoveries.page(now=at)
-        return one.is_active
+        (stored,) = await store.recoveries.page(now=at)
+        return stored.is_active
 
     assert await active(after(10 * HOUR))
     await resolve(store, at=after(10 * HOUR))
@@ -266,7 +270,7 @@ async def test_acknowledging_ends_the_block_but_never_frees_a_running_recovery(
     await store.recoveries.begin(recovery("2:b"))
 
 
-async def test_acknowledging_others_leaves_the_block(store: Store) -> None:
+async def test_acknowledging_other_recoveries_leaves_the_block(store: Store) -> None:
     await store.recoveries.begin(recovery("1:a"))
     await resolve(store)
     for which in (
@@ -283,7 +287,7 @@ async def test_acknowledging_others_leaves_the_block(store: Store) -> None:
         await store.recoveries.begin(recovery("2:b"))
 
 
-async def test_a_cluster_is_acknowledged_with_the_names_that_it_had_before(store: Store) -> None:
+async def test_acknowledging_a_cluster_includes_recoveries_under_its_former_names(store: Store) -> None:
     for n, about in enumerate(
         (
             entry(cluster_name="m.example:3306", alias=""),
@@ -297,7 +301,7 @@ async def test_a_cluster_is_acknowledged_with_the_names_that_it_had_before(store
     assert await ack(store, RecoveryFilter(cluster_name="r.example:3306")) == 2
 
 
-async def test_a_comment_is_required(store: Store) -> None:
+async def test_acknowledging_requires_a_comment(store: Store) -> None:
     with pytest.raises(ValueError, match="no acknowledge comment"):
         await store.recoveries.acknowledge(RecoveryFilter(), owner="me", comment=" ", at=T0)
 
@@ -305,7 +309,7 @@ async def test_a_comment_is_required(store: Store) -> None:
 # --- refused attempts ------------------------------------------------------------------------------
 
 
-async def test_refused_attempts_are_listed_while_what_refuses_them_lasts(store: Store) -> None:
+async def test_refused_attempts_are_listed_while_the_block_lasts(store: Store) -> None:
     running = await store.recoveries.begin(recovery("1:a"))
     with pytest.raises(ClusterBusyError):
         await store.recoveries.begin(recovery("2:b", at=after(10)))
@@ -323,7 +327,7 @@ async def test_refused_attempts_are_listed_while_what_refuses_them_lasts(store: 
     (blocked,) = await store.recoveries.blocked(after(21), "m.example:3306")
     assert blocked.last_blocked_timestamp == after(20)
     assert await store.recoveries.blocked(after(21), "other:3306") == ()
-    assert await store.recoveries.blocked(after(200)) == (), "nobody tries any more"
+    assert await store.recoveries.blocked(after(200)) == (), "no recent attempt"
 
     await ack(store, RecoveryFilter())
     assert await store.recoveries.blocked(after(21)) == ()
@@ -341,19 +345,18 @@ async def test_an_attempt_that_succeeds_is_no_longer_listed(store: Store) -> Non
 # --- ending ----------------------------------------------------------------------------------------
 
 
-async def test_the_first_end_stands(store: Store) -> None:
+async def test_resolving_a_recovery_again_keeps_the_first_outcome(store: Store) -> None:
     await store.recoveries.begin(recovery("1:a"))
     first = await resolve(store, at=after(1))
     assert await resolve(store, outcome=FAILED, at=after(2)) == first
 
 
-async def test_an_end_needs_a_beginning(store: Store) -> None:
+async def test_an_unknown_recovery_cannot_be_resolved(store: Store) -> None:
     with pytest.raises(UnknownRecoveryError, match="no recovery with uid 9:z"):
         await resolve(store, "9:z")
 
 
 async def test_a_leader_of_an_earlier_term_can_neither_begin_nor_end_a_recovery(store: Store) -> None:
-    """Rule 6: a newer term cancels it."""
     await store.recoveries.begin(recovery("1:a", term=4))
     lease = {"name": "leader", "node_id": "other", "term": 5, "counter": 1, "length_ms": 3000}
     await store.database.write(lambda c: c.execute(insert(LEASE).values(lease)))
@@ -368,17 +371,17 @@ async def test_a_leader_of_an_earlier_term_can_neither_begin_nor_end_a_recovery(
 # --- the audit -------------------------------------------------------------------------------------
 
 
-async def test_the_audit_is_paged_newest_first(store: Store) -> None:
+async def test_recoveries_are_paged_newest_first(store: Store) -> None:
     for n in range(45):
         await store.recoveries.begin(recovery(f"{n}:x", about=entry(cluster_id=f"c{n}")))
     pages = [await store.recoveries.page(page=n, now=T0) for n in range(4)]
     assert [len(page) for page in pages] == [20, 20, 5, 0]
-    assert [one.uid for page in pages for one in page] == [f"{n}:x" for n in reversed(range(45))]
+    assert [stored.uid for page in pages for stored in page] == [f"{n}:x" for n in reversed(range(45))]
     assert await store.recoveries.page(page=2**70, now=T0) == ()
     assert await store.recoveries.page(page=-1, now=T0) == pages[0]
 
 
-async def test_the_audit_is_filtered(store: Store) -> None:
+async def test_recoveries_can_be_filtered(store: Store) -> None:
     await store.recoveries.begin(recovery("1:a"))
     await resolve(store, outcome=FAILED)
     await ack(store, RecoveryFilter())
@@ -386,7 +389,7 @@ async def test_the_audit_is_filtered(store: Store) -> None:
     await store.recoveries.begin(recovery("2:b", about=second))
 
     async def uids(which: RecoveryFilter) -> list[str]:
-        return [one.uid for one in await store.recoveries.page(which, now=T0)]
+        return [stored.uid for stored in await store.recoveries.page(which, now=T0)]
 
     assert await uids(RecoveryFilter()) == ["2:b", "1:a"]
     assert await uids(RecoveryFilter(id=1)) == ["1:a"]
@@ -399,7 +402,7 @@ async def test_the_audit_is_filtered(store: Store) -> None:
     assert await uids(RecoveryFilter(cluster_alias="bank", instance=MASTER)) == []
 
 
-async def test_a_recovery_and_the_detection_that_led_to_it_name_each_other(store: Store) -> None:
+async def test_a_recovery_and_its_detection_reference_each_other(store: Store) -> None:
     noticed = await store.detections.add(detection(), active_seconds=HOUR)
     begun = await store.recoveries.begin(recovery("1:a", detection=noticed.detection.id))
     assert begun.last_detection_id == noticed.detection.id
@@ -407,7 +410,7 @@ async def test_a_recovery_and_the_detection_that_led_to_it_name_each_other(store
     assert led.related_recovery_id == begun.id
 
 
-async def test_the_newest_detection_of_the_server_is_found(store: Store) -> None:
+async def test_a_recovery_is_linked_to_the_servers_newest_detection(store: Store) -> None:
     await store.detections.add(detection(about=entry(failed=REPLICA)), active_seconds=HOUR)
     await store.detections.add(detection(actionable=False), active_seconds=HOUR)
     noticed = await store.detections.add(detection(), active_seconds=HOUR)
@@ -417,8 +420,8 @@ async def test_the_newest_detection_of_the_server_is_found(store: Store) -> None
 
 
 @pytest.mark.parametrize("successful", [True, False])
-async def test_a_detection_that_is_noted_late_finds_its_recovery(store: Store, successful: bool) -> None:
-    """A recovery has the store first. One that has succeeded meanwhile has ended the detection too."""
+async def test_a_detection_stored_after_its_recovery_is_linked_to_it(store: Store, successful: bool) -> None:
+    """The recovery is stored first. If it has already succeeded, the detection is stored as ended."""
     begun = await store.recoveries.begin(recovery("1:a"))
     outcome = RecoveryOutcome(is_successful=successful)
     await store.recoveries.resolve("1:a", outcome, at=T0, term=1, block_seconds=HOUR)
@@ -432,13 +435,13 @@ async def test_a_detection_that_is_noted_late_finds_its_recovery(store: Store, s
     assert other.detection.related_recovery_id == early.detection.related_recovery_id == 0
 
 
-async def test_a_detection_does_not_claim_a_recovery_of_long_ago(store: Store) -> None:
+async def test_a_detection_is_not_linked_to_a_much_older_recovery(store: Store) -> None:
     await store.recoveries.begin(recovery("1:a"))
     late = await store.detections.add(detection(at=add_seconds(T0, 60)), active_seconds=HOUR)
     assert late.detection.related_recovery_id == 0
 
 
-async def test_keys_of_all_kinds_survive_in_lists(store: Store) -> None:
+async def test_replica_lists_are_stored_as_host_and_port_pairs_including_ipv6(store: Store) -> None:
     await store.recoveries.begin(recovery("1:a"))
     raw = await store.database.read(lambda c: c.execute(RECOVERIES.select()).one().replicas)
     assert json.loads(raw) == [["r.example", 3306], ["::1", 3306]]

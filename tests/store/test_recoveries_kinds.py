@@ -1,4 +1,4 @@
-"""Which recoveries block which: those of masters their cluster, the others a server."""
+"""A master recovery blocks its whole cluster, while other recoveries block only single servers."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ async def store(tmp_path: Path) -> AsyncIterator[Store]:
     await store.close()
 
 
-def of(failed: str, *, master: bool = False, at: str = LATER) -> Recovery:
+def recovery_of(failed: str, *, master: bool = False, at: str = LATER) -> Recovery:
     entry = AnalysisEntry(
         analyzed_instance_key=InstanceKey(failed, 3306), analysis="x", cluster_name="m:3306", cluster_id="c1"
     )
@@ -40,13 +40,13 @@ def of(failed: str, *, master: bool = False, at: str = LATER) -> Recovery:
 
 
 async def test_a_recovery_without_a_promotion_blocks_the_server_and_its_successor(store: Store) -> None:
-    first = await store.recoveries.begin(of("x", at=NOW))
+    first = await store.recoveries.begin(recovery_of("x", at=NOW))
     outcome = RecoveryOutcome(is_successful=True, successor_key=InstanceKey("a", 3306))
     await store.recoveries.resolve(first.uid, outcome, at=NOW, term=1, block_seconds=3600.0)
     for blocked in ("x", "a"):
         with pytest.raises(ClusterBlockedError):
-            await store.recoveries.begin(of(blocked))
-    for free in (of("y"), of("a", master=True)):
+            await store.recoveries.begin(recovery_of(blocked))
+    for free in (recovery_of("y"), recovery_of("a", master=True)):
         begun = await store.recoveries.begin(replace(free, uid=f"{free.uid} again"))
         await store.recoveries.resolve(
             begun.uid, RecoveryOutcome(is_successful=False), at=LATER, term=1, block_seconds=0.0

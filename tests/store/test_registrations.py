@@ -1,4 +1,4 @@
-"""Instances, all that people register, the switch for recoveries, audit and purge."""
+"""Storing instances, operators' registrations, the recovery switch and the audit log, and purging."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from tests.store.samples import MASTER, OTHER, REPLICA, T0, detection, entry, re
 DAY = 86_400
 
 
-async def test_instances_are_remembered_with_their_newest_facts(backend: Backend) -> None:
+async def test_instances_are_stored_with_their_newest_state(backend: Backend) -> None:
     store = await Store.open(backend)
     await store.instances.upsert_many([KnownInstance(MASTER, "1"), KnownInstance(REPLICA, "1")])
     newest = KnownInstance(MASTER, '{"é": "☃"}', "c1", T0)
@@ -80,12 +80,12 @@ def _entry(kind: str = "x") -> AuditEntry:
     return AuditEntry(at=T0, type=kind, instance=MASTER, message="é")
 
 
-async def _audited(store: Store) -> list[tuple[str, InstanceKey, str]]:
-    """What the audit has, oldest first."""
-    return [(one.type, one.instance, one.message) for one in reversed(await store.audit.page())]
+async def _audit_log(store: Store) -> list[tuple[str, InstanceKey, str]]:
+    """Return the audit log, oldest entry first."""
+    return [(row.type, row.instance, row.message) for row in reversed(await store.audit.page())]
 
 
-async def test_one_maintenance_of_a_server_at_a_time(store: Store) -> None:
+async def test_a_server_has_one_maintenance_at_a_time(store: Store) -> None:
     wanted = Maintenance(
         key=MASTER, owner="me", reason="é" * 4000, begins_at=T0, ends_at=add_seconds(T0, 600)
     )
@@ -97,19 +97,19 @@ async def test_one_maintenance_of_a_server_at_a_time(store: Store) -> None:
     assert await registrations.begin_maintenance(replace(wanted, key=OTHER)) > first
     oldest, _ = await registrations.maintenances(T0)
     assert (oldest.id, oldest.owner) == (first, "me")
-    assert [one.key for one in await registrations.maintenances(add_seconds(T0, 600))] == []
-    # one that is over and not removed yet is in nobody's way
+    assert [maintenance.key for maintenance in await registrations.maintenances(add_seconds(T0, 600))] == []
+    # An expired maintenance that has not been removed yet does not block a new one.
     later = replace(wanted, begins_at=add_seconds(T0, 600), ends_at=add_seconds(T0, 1200))
     second = await registrations.begin_maintenance(later, _entry("begin"))
     assert second > first
     assert not await registrations.end_maintenance(MASTER, _entry("end"), number=first)
     assert await registrations.end_maintenance(MASTER, _entry("end"), number=second)
     assert not await registrations.end_maintenance(MASTER, _entry("end"))
-    assert [one.key for one in await registrations.maintenances(T0)] == [OTHER]
-    assert [kind for kind, _, _ in await _audited(store)] == ["begin", "begin", "end"]
+    assert [maintenance.key for maintenance in await registrations.maintenances(T0)] == [OTHER]
+    assert [kind for kind, _, _ in await _audit_log(store)] == ["begin", "begin", "end"]
 
 
-async def test_what_is_over_is_removed_with_an_audit_entry(store: Store) -> None:
+async def test_expired_registrations_are_removed_with_an_audit_entry(store: Store) -> None:
     registrations, end = store.registrations, add_seconds(T0, 60)
     assert not await registrations.is_any_over(add_seconds(T0, 10**8))
     for key, until in ((MASTER, end), (REPLICA, add_seconds(T0, 61))):
@@ -134,17 +134,17 @@ async def test_what_is_over_is_removed_with_an_audit_entry(store: Store) -> None
     assert await registrations.is_any_over(end)
     assert await registrations.expire(end) == 5
     assert not await registrations.is_any_over(end)
-    assert await _audited(store) == [
+    assert await _audit_log(store) == [
         ("expire-candidate", MASTER, "prefer"),
         ("expire-downtime", MASTER, "owner: me, reason: disk"),
         ("expire-maintenance", MASTER, f"maintenance {number}, owner: me, reason: disk"),
         ("expire-hostname-unresolve", NO_KEY, "m.example is not known as v.example any more"),
         ("expire-pool", NO_KEY, "pool web"),
     ]
-    assert [one.key for one in await registrations.downtimes(T0)] == [REPLICA]
-    assert [one.key for one in await registrations.maintenances(T0)] == [REPLICA]
-    assert [one.key for one in await registrations.candidates(T0)] == [REPLICA]
-    assert [one.hostname for one in await registrations.unresolves(T0)] == ["r.example"]
+    assert [downtime.key for downtime in await registrations.downtimes(T0)] == [REPLICA]
+    assert [maintenance.key for maintenance in await registrations.maintenances(T0)] == [REPLICA]
+    assert [rule.key for rule in await registrations.candidates(T0)] == [REPLICA]
+    assert [unresolve.hostname for unresolve in await registrations.unresolves(T0)] == ["r.example"]
     assert await store.pools.members(T0) == ()
 
 
@@ -160,7 +160,7 @@ async def test_a_host_has_one_unresolved_name(store: Store) -> None:
     assert await registrations.unresolves(add_seconds(T0, 60)) == ()
     assert await registrations.deregister_unresolve("m.example", _entry())
     assert not await registrations.deregister_unresolve("m.example", _entry())
-    assert len(await _audited(store)) == 3
+    assert len(await _audit_log(store)) == 3
 
 
 async def test_tags_are_kept_by_server_and_name(backend: Backend) -> None:
@@ -175,12 +175,12 @@ async def test_tags_are_kept_by_server_and_name(backend: Backend) -> None:
     assert [(tag.name, tag.value) for tag in await store.tags.tags(MASTER)] == [("Role", ""), ("role", "b")]
     assert [tag.key for tag in await store.tags.tags()] == [OTHER, OTHER, MASTER, MASTER, REPLICA]
     assert await store.tags.remove(TagTerm("role", "a"), audit=_entry("untag")) == ()
-    # as bytes, whatever the database says of blanks and case
+    # Tags are compared as bytes, however the database treats trailing spaces and case.
     assert await store.tags.remove(TagTerm("role", "b"), audit=_entry("untag")) == (MASTER,)
     assert await store.tags.remove(TagTerm("role"), key=MASTER, audit=_entry("untag")) == ()
     assert await store.tags.remove(TagTerm("role"), key=REPLICA, audit=_entry("untag")) == (REPLICA,)
     assert [tag.name for tag in await store.tags.tags()] == ["rôle", "x" * 128, "Role"]
-    assert [one[:2] for one in await _audited(store) if one[0] == "untag"] == [
+    assert [row[:2] for row in await _audit_log(store) if row[0] == "untag"] == [
         ("untag", MASTER),
         ("untag", REPLICA),
     ]
@@ -191,31 +191,31 @@ async def test_a_pool_is_replaced_as_a_whole(store: Store) -> None:
     until = {"at": T0, "expires_at": add_seconds(T0, 60)}
     await store.pools.submit("web", [REPLICA, MASTER, MASTER], **until, audit=_entry())
     await store.pools.submit("batch", [OTHER], **until)
-    assert [(one.pool, one.key) for one in await store.pools.members(T0)] == [
+    assert [(member.pool, member.key) for member in await store.pools.members(T0)] == [
         ("batch", OTHER),
         ("web", MASTER),
         ("web", REPLICA),
     ]
     await store.pools.submit("web", [OTHER], at=T0, expires_at=add_seconds(T0, 90))
-    assert [one.key for one in await store.pools.members(T0, "web")] == [OTHER]
-    assert [one.pool for one in await store.pools.members(add_seconds(T0, 60))] == ["web"]
+    assert [member.key for member in await store.pools.members(T0, "web")] == [OTHER]
+    assert [member.pool for member in await store.pools.members(add_seconds(T0, 60))] == ["web"]
     await store.pools.submit("web", [], **until)
     assert await store.pools.members(T0, "web") == ()
-    assert len(await _audited(store)) == 1
+    assert len(await _audit_log(store)) == 1
 
 
-async def test_attributes_of_hosts(store: Store) -> None:
+async def test_a_host_attribute_keeps_its_newest_value(store: Store) -> None:
     for host, value in (("a", "1"), ("b", "2"), ("a", "3")):
         attribute = HostAttribute(hostname=host, name="rack", value=value, submitted_at=T0)
         await store.attributes.put(attribute, _entry())
-    assert [(one.hostname, one.value) for one in await store.attributes.named("rack")] == [
+    assert [(stored.hostname, stored.value) for stored in await store.attributes.named("rack")] == [
         ("a", "3"),
         ("b", "2"),
     ]
     assert await store.attributes.named("shelf") == ()
 
 
-async def test_an_alias_given_by_a_person_stays_with_the_cluster(store: Store) -> None:
+async def test_a_manually_set_alias_survives_a_promotion(store: Store) -> None:
     await store.clusters.create(ClusterRecord(id="c1", master_key=MASTER, domain="d"))
     assert await store.clusters.set_alias("c1", "böse", _entry())
     assert await store.clusters.set_alias("c1", "böse", _entry()), "also when it is so already"
@@ -223,7 +223,7 @@ async def test_an_alias_given_by_a_person_stays_with_the_cluster(store: Store) -
     await store.clusters.promote("c1", expected=MASTER, master=REPLICA, at=T0, term=1)
     (record,) = await store.clusters.load()
     assert (record.master_key, record.alias, record.domain) == (REPLICA, "böse", "d")
-    assert len(await _audited(store)) == 2
+    assert len(await _audit_log(store)) == 2
 
 
 async def test_recoveries_are_enabled_until_they_are_disabled(backend: Backend) -> None:
@@ -239,7 +239,9 @@ async def test_recoveries_are_enabled_until_they_are_disabled(backend: Backend) 
     await store.close()
 
 
-async def test_recoveries_are_off_for_one_cluster_or_all_until_a_time(store: Store) -> None:
+async def test_recoveries_can_be_disabled_per_cluster_or_globally_and_until_a_given_time(
+    store: Store,
+) -> None:
     registrations, later = store.registrations, add_seconds(T0, 60)
     of_one = RecoveriesDisabled(cluster_id="c1", owner="ann", reason="upgrade", begins_at=T0, ends_at=later)
     await registrations.disable_recoveries(of_one, _entry())
@@ -255,7 +257,7 @@ async def test_recoveries_are_off_for_one_cluster_or_all_until_a_time(store: Sto
     assert await registrations.is_any_over(later)
     assert await registrations.expire(later) == 1
     assert await registrations.recoveries_off(T0) == (of_all,)
-    assert any("by ann (upgrade)" in message for _, _, message in await _audited(store))
+    assert any("by ann (upgrade)" in message for _, _, message in await _audit_log(store))
     assert await registrations.enable_recoveries()
     assert not await registrations.enable_recoveries("c1")
 
@@ -265,16 +267,16 @@ async def test_the_audit_is_listed_newest_first_by_page_and_instance(store: Stor
         key = MASTER if n % 2 else REPLICA
         await store.audit.add(AuditEntry(at=T0, type="forget", instance=key, message=f"{n}"))
     first, second = [await store.audit.page(page=n) for n in (0, 1)]
-    assert [one.message for one in (*first, *second)] == [f"{n}" for n in reversed(range(22))]
+    assert [row.message for row in (*first, *second)] == [f"{n}" for n in reversed(range(22))]
     assert len(first) == 20
     assert first[0].id >= 22
     assert first[0] == AuditEntry(id=first[0].id, at=T0, type="forget", instance=MASTER, message="21")
-    assert [one.message for one in await store.audit.page(instance=REPLICA)] == [
+    assert [row.message for row in await store.audit.page(instance=REPLICA)] == [
         f"{n}" for n in range(20, -1, -2)
     ]
 
 
-async def test_purging_removes_what_is_old_and_nothing_that_still_counts(store: Store) -> None:
+async def test_purging_removes_old_records_unless_they_are_still_active(store: Store) -> None:
     end = RecoveryOutcome(is_successful=True, successor_key=REPLICA)
     for n, block_seconds in enumerate((0, 100 * DAY)):
         about = entry(cluster_id=f"ended{n}", failed=OTHER)
@@ -291,16 +293,16 @@ async def test_purging_removes_what_is_old_and_nothing_that_still_counts(store: 
     now = add_seconds(T0, 7 * DAY + 1)
     assert await store.audit.purge(now, days=7) == 3
 
-    assert [one.uid for one in await store.recoveries.page(now=now)] == ["2:running", "1:x"]
+    assert [kept.uid for kept in await store.recoveries.page(now=now)] == ["2:running", "1:x"]
     assert await store.journal.steps("0:x") == (), "steps go with their recovery"
     assert len(await store.journal.steps("1:x")) == 1
-    assert [one.analysis_entry.analyzed_instance_key for one in await store.detections.page(now=now)] == [
+    assert [kept.analysis_entry.analyzed_instance_key for kept in await store.detections.page(now=now)] == [
         REPLICA
     ]
-    assert [one.type for one in await store.audit.page()] == ["y"]
+    assert [row.type for row in await store.audit.page()] == ["y"]
 
 
-async def test_an_id_is_never_given_twice(store: Store) -> None:
+async def test_an_audit_id_is_not_reused_after_a_purge(store: Store) -> None:
     await store.audit.add(AuditEntry(at=T0, type="x"))
     (first,) = await store.audit.page()
     await store.audit.purge(add_seconds(T0, 9 * DAY), days=7)
@@ -309,8 +311,8 @@ async def test_an_id_is_never_given_twice(store: Store) -> None:
     assert second.id > first.id
 
 
-def test_times_sort_as_they_read() -> None:
-    assert add_seconds(T0, 0.1) == "2026-11-22T20:00:01Z", "up: an end never comes early"
+def test_timestamps_are_rounded_up_and_must_be_in_the_utc_format() -> None:
+    assert add_seconds(T0, 0.1) == "2026-11-22T20:00:01Z", "rounded up, so nothing expires early"
     assert add_seconds(T0, -1) == "2026-11-22T19:59:59Z"
     assert times.validate_timestamp(T0) == T0
     assert times.validate_timestamp(times.utc_now()) <= times.utc_now()

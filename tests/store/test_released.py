@@ -1,7 +1,7 @@
-"""Stores and raft logs written by released versions open whole, and give the API replies of then.
+"""Stores and raft logs written by released versions are read completely and give the same API replies.
 
-``tests/data/released/COMMIT`` holds what that commit wrote: the store of a node with replies of its API.
-291b2ca also has the log of a raft member after every kind of change, its snapshot and the state as JSON.
+``tests/data/released/COMMIT`` holds a node's store and its API replies, as written by that commit. 291b2ca
+also has a raft member's log with every kind of change, its snapshot, and the state as JSON.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 
 RELEASED = Path(__file__).parents[1] / "data" / "released" / "291b2ca"
-THEN = "2026-12-17T19:52:45Z"
-WRITTEN_AT = {"291b2ca": THEN, "77a7177": "2026-12-25T06:17:23Z", "baea723": "2026-12-26T11:21:37Z"}
-OF_THE_LAST_POLL = {
+RECORDED_AT = "2026-12-17T19:52:45Z"
+WRITTEN_AT = {"291b2ca": RECORDED_AT, "77a7177": "2026-12-25T06:17:23Z", "baea723": "2026-12-26T11:21:37Z"}
+VOLATILE_FIELDS = {
     *("Uptime", "LastSeenTimestamp", "IsLastCheckValid", "IsUpToDate", "IsRecentlyChecked"),
     *("SecondsSinceLastSeen", "ElapsedDowntime", "Problems", "LastDiscoveryLatency", "LastIOError"),
     *("BinlogCoordinatesStaleSeconds", "LastCheckOutcome", "LastCheckError", "LastCheckPartialSuccess"),
@@ -42,15 +42,19 @@ OF_THE_LAST_POLL = {
 """Fields that the store does not keep, or that changed between the reply and the last write."""
 
 
-def reply(name: str, release: str = RELEASED.name) -> Any:
+def recorded_reply(name: str, release: str = RELEASED.name) -> Any:
     return json.loads((RELEASED.with_name(release) / f"{name}.json").read_text())
 
 
-def common(then: Any, now: Any) -> Any:
-    """``now`` without the fields that ``then`` did not have."""
-    if isinstance(then, dict) and isinstance(now, dict):
-        return {name: common(value, now[name]) for name, value in then.items() if name in now}
-    return now
+def without_new_fields(recorded: Any, current: Any) -> Any:
+    """Return ``current`` without the fields that ``recorded`` does not have."""
+    if isinstance(recorded, dict) and isinstance(current, dict):
+        return {
+            name: without_new_fields(value, current[name])
+            for name, value in recorded.items()
+            if name in current
+        }
+    return current
 
 
 @pytest.fixture
@@ -64,105 +68,111 @@ async def store(release: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
 
 
 @pytest.mark.parametrize("release", WRITTEN_AT)
-async def test_the_topology_of_a_released_store_is_the_same(store: Store, release: str) -> None:
+async def test_the_topology_of_a_released_store_is_unchanged(store: Store, release: str) -> None:
     inventory = Inventory(InventoryPolicy())
     await StoreSync(store, inventory, lambda *_: None).load()
     instances = inventory.topology(time.monotonic()).instances.values()
-    now = {str(one.key): json.loads(json.dumps(instance_to_wire(one))) for one in instances}
-    then = reply("all-instances", release)
-    assert len(now) == len(then) == 4
-    for before in then:
-        after = now[f"{before['Key']['Hostname']}:{before['Key']['Port']}"]
-        kept = {name: value for name, value in before.items() if name not in OF_THE_LAST_POLL}
-        assert common(kept, after) == kept
+    current = {
+        str(instance.key): json.loads(json.dumps(instance_to_wire(instance))) for instance in instances
+    }
+    recorded = recorded_reply("all-instances", release)
+    assert len(current) == len(recorded) == 4
+    for before in recorded:
+        after = current[f"{before['Key']['Hostname']}:{before['Key']['Port']}"]
+        kept = {name: value for name, value in before.items() if name not in VOLATILE_FIELDS}
+        assert without_new_fields(kept, after) == kept
 
 
 @pytest.mark.parametrize("release", WRITTEN_AT)
-async def test_its_clusters_get_records_before_the_first_poll(store: Store, release: str) -> None:
+async def test_clusters_of_a_released_store_get_records_before_the_first_poll(
+    store: Store, release: str
+) -> None:
     inventory = Inventory(InventoryPolicy())
     sync = StoreSync(store, inventory, lambda *_: None)
     sync.acts = True
     await sync.load()
     await sync.save_memberships()
-    successor = InstanceKey(*reply("audit-recovery", release)[0]["SuccessorKey"].values())
+    successor = InstanceKey(*recorded_reply("audit-recovery", release)[0]["SuccessorKey"].values())
     records = map(Membership.from_json, (await store.memberships.load()).values())
-    (record,) = (one for one in records if one.master == successor)
+    (record,) = (membership for membership in records if membership.master == successor)
     assert record.writes is WriteState.WRITABLE and record.gtid_set
 
 
 @pytest.mark.parametrize("release", ["291b2ca"])
-async def test_its_recoveries_registrations_and_audit_are_the_same(store: Store) -> None:
-    found = await store.recoveries.page(RecoveryFilter(), now=THEN)
-    (then,), (one,) = reply("audit-recovery"), found
-    assert common(then, json.loads(json.dumps(recovery_to_wire(one)))) == then
+async def test_recoveries_registrations_and_audit_of_a_released_store_are_unchanged(store: Store) -> None:
+    found = await store.recoveries.page(RecoveryFilter(), now=RECORDED_AT)
+    (recorded,), (recovery,) = recorded_reply("audit-recovery"), found
+    assert without_new_fields(recorded, json.loads(json.dumps(recovery_to_wire(recovery)))) == recorded
     assert len(await store.journal.steps(found[0].uid)) == 12
     assert len(await store.journal.entries(found[0].uid)) == 27
     assert len(await store.audit.page()) == 11
-    assert len(await store.registrations.downtimes(THEN)) == 3
-    assert len(await store.registrations.maintenances(THEN)) == 1
-    assert len(await store.pools.members(THEN)) == 2
+    assert len(await store.registrations.downtimes(RECORDED_AT)) == 3
+    assert len(await store.registrations.maintenances(RECORDED_AT)) == 1
+    assert len(await store.pools.members(RECORDED_AT)) == 2
     assert [(tag.name, tag.value) for tag in await store.tags.tags()] == [("tagged", "compat=1")]
-    assert [one.alias for one in await store.clusters.load()] == ["compat-alias", "", ""]
+    assert [cluster.alias for cluster in await store.clusters.load()] == ["compat-alias", "", ""]
     assert len(await store.clusters.deposed_masters()) == 1
-    assert len(await store.detections.page(now=THEN)) == 1
+    assert len(await store.detections.page(now=RECORDED_AT)) == 1
 
 
 @pytest.mark.parametrize("release", ["77a7177"])
 async def test_a_released_recovery_record_is_read_and_replayed(store: Store, release: str) -> None:
-    (then,) = reply("audit-recovery", release)
+    (recorded,) = recorded_reply("audit-recovery", release)
     (recovery,) = await store.recoveries.page(RecoveryFilter(), now=WRITTEN_AT[release])
-    assert common(then, json.loads(json.dumps(recovery_to_wire(recovery)))) == then
+    assert without_new_fields(recorded, json.loads(json.dumps(recovery_to_wire(recovery)))) == recorded
     (decision,) = read_explanation(await store.journal.entries(recovery.uid)).decisions
     assert decision.candidate == recovery.successor_key
-    # That release promoted a downtimed replica, which is passed over here.
-    assert [one.key for one in decision.frozen.reachable if one.is_downtimed] == [decision.candidate]
+    # That release promoted a downtimed replica, which the current planner skips.
+    assert [replica.key for replica in decision.frozen.reachable if replica.is_downtimed] == [
+        decision.candidate
+    ]
     assert (
         replay(decision)[1] == "recorded: 127.0.0.1:16836 is promoted; replayed: 127.0.0.1:28865 is promoted"
     )
 
 
-def as_of_then(dumped: dict[str, Any]) -> dict[str, Any]:
-    """The agreed state with the tables and columns that the released version had."""
-    then = reply("raft-state")
+def in_released_schema(dumped: dict[str, Any]) -> dict[str, Any]:
+    """Reduce a dump of the replicated state to the tables and columns of the released version."""
+    recorded = recorded_reply("raft-state")
     tables = {}
-    for name, before in then["tables"].items():
+    for name, before in recorded["tables"].items():
         table = dumped["tables"][name]
         places = [table["columns"].index(column) for column in before["columns"]]
         rows = [[row[place] for place in places] for row in table["rows"]]
         tables[name] = {"columns": before["columns"], "rows": rows}
-    return {**then, "known": dumped["known"], "tables": tables}
+    return {**recorded, "known": dumped["known"], "tables": tables}
 
 
 @pytest.fixture
 async def member(tmp_path: Path) -> AsyncIterator[tuple[Store, StoreStateMachine]]:
-    """A raft member with an empty store."""
+    """Provide the empty store and the state machine of a raft member."""
     opened = await Store.open(tmp_path / "member.db")
-    yield opened, StoreStateMachine(opened.database, reply("raft-state")["member"])
+    yield opened, StoreStateMachine(opened.database, recorded_reply("raft-state")["member"])
     await opened.close()
 
 
 async def test_a_released_raft_log_is_applied_whole(
     member: tuple[Store, StoreStateMachine], tmp_path: Path
 ) -> None:
-    """It holds every kind of command."""
+    """The log contains every kind of command."""
     store, machine = member
     file = tmp_path / "raft.db"
     file.write_bytes(gzip.decompress((RELEASED / "raft.db.gz").read_bytes()))
-    name = reply("raft-state")["member"]
+    name = recorded_reply("raft-state")["member"]
     storage = Storage(file, name, frozenset({name}))
     stored = await storage.open()
     await storage.close()
     storage.end()
-    commands = [(one.index, one.command) for one in stored.entries if one.command is not None]
+    commands = [(entry.index, entry.command) for entry in stored.entries if entry.command is not None]
     assert len(commands) == 70
     assert await machine.begin(is_new=True) == 0
     for index, command in commands:
         await machine.apply(index, command)
-    assert as_of_then(await store.database.read(dump)) == reply("raft-state")
+    assert in_released_schema(await store.database.read(dump)) == recorded_reply("raft-state")
 
 
 async def test_a_released_raft_snapshot_is_restored(member: tuple[Store, StoreStateMachine]) -> None:
     store, machine = member
     await machine.begin(is_new=True)
     await machine.restore(71, (RELEASED / "raft-snapshot.bin").read_bytes())
-    assert as_of_then(await store.database.read(dump)) == reply("raft-state")
+    assert in_released_schema(await store.database.read(dump)) == recorded_reply("raft-state")

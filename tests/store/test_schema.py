@@ -1,4 +1,4 @@
-"""The schema: one for all databases, and the same as what the migrations make."""
+"""The schema works on every backend and matches the result of the migrations."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ UTF8MB4_BYTES = 4
 TABLES = METADATA.sorted_tables
 
 
-def test_the_version_is_that_of_the_newest_migration() -> None:
+def test_the_schema_version_matches_the_newest_migration() -> None:
     config = Config()
     config.set_main_option("script_location", str(MIGRATIONS))
     config.set_main_option("path_separator", "os")
@@ -49,21 +49,25 @@ def test_a_migrated_and_a_new_store_have_the_tables_that_the_code_uses(path: Pat
         )
         assert compare_metadata(context, METADATA) == []
     with closing(sqlite3.connect(path)) as file:
-        made = dict(file.execute("SELECT name, sql FROM sqlite_master WHERE type = 'table'").fetchall())
-    for table in TABLES:  # which a comparison of columns does not see
-        assert ("AUTOINCREMENT" in made[table.name]) == bool(table.dialect_options["sqlite"]["autoincrement"])
-        assert "REFERENCES" not in made[table.name]
+        definitions = dict(
+            file.execute("SELECT name, sql FROM sqlite_master WHERE type = 'table'").fetchall()
+        )
+    for table in TABLES:  # the comparison above does not check these properties
+        assert ("AUTOINCREMENT" in definitions[table.name]) == bool(
+            table.dialect_options["sqlite"]["autoincrement"]
+        )
+        assert "REFERENCES" not in definitions[table.name]
 
 
 @pytest.mark.parametrize("table", TABLES, ids=lambda table: table.name)
-def test_a_group_of_servers_that_all_write_takes_the_table(table: Table) -> None:
-    """It refuses those without a primary key, and those that cascade."""
+def test_each_table_has_a_primary_key_and_no_foreign_keys(table: Table) -> None:
+    """A multi-primary group refuses tables without a primary key or with cascading foreign keys."""
     assert len(table.primary_key) > 0
     assert table.foreign_keys == set()
 
 
 @pytest.mark.parametrize("table", TABLES, ids=lambda table: table.name)
-def test_what_is_indexed_is_bound_in_length(table: Table) -> None:
+def test_every_index_fits_innodbs_key_length_limit(table: Table) -> None:
     uniques = [c for c in table.constraints if isinstance(c, UniqueConstraint)]
     for columns in (
         [*table.primary_key],
@@ -78,13 +82,13 @@ def test_what_is_indexed_is_bound_in_length(table: Table) -> None:
 
 
 @pytest.mark.parametrize("table", TABLES, ids=lambda table: table.name)
-def test_texts_compare_by_their_bytes_in_mysql_too(table: Table) -> None:
+def test_tables_use_a_binary_collation_on_mysql(table: Table) -> None:
     statement = str(CreateTable(table).compile(dialect=mysql.dialect()))
     assert "COLLATE utf8mb4_bin" in statement
     assert "CHARSET=utf8mb4" in statement
 
 
-def test_an_upsert_has_a_form_for_mysql() -> None:
+def test_an_upsert_uses_on_duplicate_key_update_on_mysql() -> None:
     statement = str(upsert_statement(KNOWN_INSTANCES, "mysql").compile(dialect=mysql.dialect()))
     assert "ON DUPLICATE KEY UPDATE facts = " in statement
     assert "host = " not in statement, "a key stays as it is"

@@ -1,4 +1,4 @@
-"""A store of an older schema, with rows, is brought up to date: nothing of it is lost or numbered anew."""
+"""Upgrading a store with an older schema keeps all its rows and their ids."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def backend(request: pytest.FixtureRequest, path: Path) -> Iterator[Backend]:
     server.execute(f"DROP DATABASE {DATABASE}")
 
 
-def on(backend: Backend, work: Callable[[Connection], None]) -> None:
+def run_in_transaction(backend: Backend, work: Callable[[Connection], None]) -> None:
     if isinstance(backend, MySQLBackend):
         address = f"{backend.user}:{backend.password.reveal()}@{backend.host}:{backend.port}/{DATABASE}"
         engine = create_engine(f"mysql+pymysql://{address}", poolclass=NullPool)
@@ -48,14 +48,14 @@ def on(backend: Backend, work: Callable[[Connection], None]) -> None:
         work(connection)
 
 
-def references(connection: Connection) -> int:
+def count_foreign_keys(connection: Connection) -> int:
     return sum(len(keys) for keys in inspect(connection).get_multi_foreign_keys().values())
 
 
-def made_by_0002(connection: Connection) -> None:
-    """With a recovery, its rows, and one of the same that is gone again."""
+def create_version_0002(connection: Connection) -> None:
+    """Create schema 0002 with a recovery and its related rows, then delete the step with the highest id."""
     run_migrations(connection, "0002")
-    assert references(connection) == 4
+    assert count_foreign_keys(connection) == 4
     recovery_row = (
         "INSERT INTO recoveries VALUES ({id}, 'u{id}', NULL, 'c1', 'm', 'a', 'm.example', 3306, "
         "'DeadMaster', 0, '[]', 't', 'r', 0, 'n', 'k', 1, '{at}', '{at}', 1, '', 0, '', "
@@ -73,13 +73,13 @@ def made_by_0002(connection: Connection) -> None:
         connection.exec_driver_sql(statement)
 
 
-async def test_rows_and_numbers_go_on_without_references(backend: Backend) -> None:
-    on(backend, made_by_0002)
+async def test_an_upgrade_drops_foreign_keys_and_keeps_rows_and_id_counters(backend: Backend) -> None:
+    run_in_transaction(backend, create_version_0002)
     store = await Store.open(backend)
-    assert await store.database.read(references) == 0
+    assert await store.database.read(count_foreign_keys) == 0
     assert [(step.id, step.message) for step in await store.journal.steps("u7")] == [(3, "one")]
-    assert [one.id for one in await store.journal.entries("u7")] == [5]
-    assert [one.key for one in await store.clusters.deposed_masters()] == [REPLICA]
+    assert [row.id for row in await store.journal.entries("u7")] == [5]
+    assert [deposed.key for deposed in await store.clusters.deposed_masters()] == [REPLICA]
     await store.journal.add_step("u7", "three", at=T0)
     assert [step.id for step in await store.journal.steps("u7")][-1] > 9, "a number is not given twice"
     indexes = await store.database.read(lambda c: inspect(c).get_indexes("recovery_journal"))
@@ -87,14 +87,14 @@ async def test_rows_and_numbers_go_on_without_references(backend: Backend) -> No
     await store.close()
 
 
-async def test_what_belongs_to_a_row_goes_with_it(backend: Backend) -> None:
+async def test_dependent_rows_are_deleted_with_their_recovery_or_cluster(backend: Backend) -> None:
     store = await Store.open(backend)
     kept = await store.recoveries.begin(recovery("2:kept", about=entry(cluster_id="c2", failed=OTHER)))
     gone = await store.recoveries.begin(recovery("1:gone"))
-    for each in (kept, gone):
-        await store.journal.add_step(each.uid, "a step", at=T0)
+    for begun in (kept, gone):
+        await store.journal.add_step(begun.uid, "a step", at=T0)
         intent = JournalEntry(
-            recovery_uid=each.uid,
+            recovery_uid=begun.uid,
             term=1,
             step_no=1,
             kind="k",
@@ -108,7 +108,7 @@ async def test_what_belongs_to_a_row_goes_with_it(backend: Backend) -> None:
         gone.uid, RecoveryOutcome(is_successful=False), at=T0, term=1, block_seconds=0
     )
     assert await store.audit.purge(add_seconds(T0, 9 * DAY), days=7) == 1
-    assert [one.uid for one in await store.recoveries.page(RecoveryFilter(), now=T0)] == [kept.uid]
+    assert [stored.uid for stored in await store.recoveries.page(RecoveryFilter(), now=T0)] == [kept.uid]
     for uid, count in ((kept.uid, 1), (gone.uid, 0)):
         assert (len(await store.journal.steps(uid)), len(await store.journal.entries(uid))) == (count, count)
     with pytest.raises(UnknownRecoveryError):
