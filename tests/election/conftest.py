@@ -1,4 +1,4 @@
-"""``backend``: an election is the same on SQLite, MySQL and MariaDB, and by NDB's rules."""
+"""The ``backend`` fixture runs a test on SQLite, MySQL, MariaDB and under NDB's rules."""
 
 from __future__ import annotations
 

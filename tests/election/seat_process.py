@@ -1,8 +1,8 @@
-"""A lease election in a process of its own, for the tests: ``python -m tests.election.seat_process
-...``.
+"""Runs a lease election in its own process: ``python -m tests.election.seat_process ...``.
 
-Whenever it may act it writes a line to the log, as an act: the time at which it read its right to act, on
-the clock that all processes of the host share, then this right. ``SIGTERM`` makes it release the lease.
+While the process is the leader, it keeps appending lines (``Act``) to a log. Each line has the time at which
+leadership was checked, on a clock that all processes of the host share, followed by the node, pid, term and
+lease deadline. ``SIGTERM`` makes the process release the lease.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class Act:
 
 
 def acts_in(log: Path) -> list[Act]:
-    """All complete lines, in the order in which they were acted."""
+    """Return all complete lines of the log, ordered by time."""
     lines = log.read_text().split("\n")[:-1] if log.exists() else []
     fields = [line.split() for line in lines]
     return sorted(
@@ -50,10 +50,10 @@ async def main(backend: str, log: str, node: str, lock: str, length: str, renew:
     file = os.open(log, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
     print("ready", flush=True)
     while not stop.is_set():
-        asked_at = boottime()
+        checked_at = boottime()
         leadership = election.leadership()
         if leadership is not None:
-            act = f"{asked_at} {node} {os.getpid()} {leadership.term} {leadership.deadline}\n"
+            act = f"{checked_at} {node} {os.getpid()} {leadership.term} {leadership.deadline}\n"
             os.write(file, act.encode())
         await asyncio.sleep(0.005)
     running.cancel()

@@ -44,12 +44,12 @@ async def store(backend: Backend) -> AsyncIterator[Store]:
     await opened.close()
 
 
-def seat(store: Store, clock: Clock, node: str = "a", *, lock: bool = False) -> LeaseElection:
+def make_election(store: Store, clock: Clock, node: str = "a", *, lock: bool = False) -> LeaseElection:
     return LeaseElection(store.database, node, holds_node_lock=lock, clock=clock)
 
 
-async def test_leadership_ends_by_the_clock_alone(store: Store, clock: Clock) -> None:
-    a = seat(store, clock)
+async def test_leadership_expires_at_the_deadline_without_a_step(store: Store, clock: Clock) -> None:
+    a = make_election(store, clock)
     assert (a.leadership(), a.current_holder()) == (None, None)
     await a.step()
     assert a.leadership() == Leadership(term=1, deadline=103.0)
@@ -60,8 +60,8 @@ async def test_leadership_ends_by_the_clock_alone(store: Store, clock: Clock) ->
     assert a.leadership() is None
 
 
-async def test_it_renews_in_the_same_term(store: Store, clock: Clock) -> None:
-    a, b = seat(store, clock, "a"), seat(store, clock, "b")
+async def test_the_leader_renews_its_lease_in_the_same_term(store: Store, clock: Clock) -> None:
+    a, b = make_election(store, clock, "a"), make_election(store, clock, "b")
     for _ in range(10):
         await a.step()
         await b.step()
@@ -71,7 +71,7 @@ async def test_it_renews_in_the_same_term(store: Store, clock: Clock) -> None:
     assert b.current_holder() == LeaseHolder("a", 1)
 
 
-async def test_only_a_renewal_that_is_late_reads_the_lease_before(
+async def test_only_a_late_renewal_reads_the_lease_first(
     store: Store, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     apart = store.database.apart
@@ -81,7 +81,7 @@ async def test_only_a_renewal_that_is_late_reads_the_lease_before(
             raise StoreUnavailableError("read")
         return await apart(work, limit_seconds=limit_seconds, writes=writes)
 
-    a = seat(store, clock)
+    a = make_election(store, clock)
     await a.step()
     monkeypatch.setattr(store.database, "apart", refusing_reads)
     clock.now = 102.9
@@ -92,8 +92,8 @@ async def test_only_a_renewal_that_is_late_reads_the_lease_before(
     assert (a.leadership(), a.last_error) == (None, "read")
 
 
-async def test_a_term_of_another_ends_its_own(store: Store, clock: Clock) -> None:
-    a, b = seat(store, clock, "a"), seat(store, clock, "b")
+async def test_a_former_leader_accepts_the_node_that_took_over(store: Store, clock: Clock) -> None:
+    a, b = make_election(store, clock, "a"), make_election(store, clock, "b")
     await a.step()
     await b.step()
     clock.now += 3.4
@@ -107,22 +107,26 @@ async def test_a_term_of_another_ends_its_own(store: Store, clock: Clock) -> Non
     assert b.leadership() == Leadership(term=2, deadline=107.4), "a has not disturbed it"
 
 
-async def test_a_restart_replaces_its_own_nodes_lease_only_under_the_lock(store: Store, clock: Clock) -> None:
-    await seat(store, clock).step()
-    without = seat(store, clock, lock=False)
+async def test_a_restarted_node_takes_its_old_lease_at_once_only_with_the_node_lock(
+    store: Store, clock: Clock
+) -> None:
+    await make_election(store, clock).step()
+    without = make_election(store, clock, lock=False)
     await without.step()
     assert without.leadership() is None
-    under_lock = seat(store, clock, lock=True)
+    under_lock = make_election(store, clock, lock=True)
     await under_lock.step()
-    # What the killed process sent to a server that hangs may be carried out until its deadline.
+    # Statements that the killed process sent to a hung server may still run until its deadline.
     assert under_lock.leadership() == Leadership(term=2, deadline=103.0, earlier_until=103.0)
     clock.now += 1.0
     await under_lock.step()
     assert under_lock.leadership() == Leadership(term=2, deadline=104.0, earlier_until=103.0)
 
 
-async def test_a_release_ends_leadership_first_and_keeps_the_term(store: Store, clock: Clock) -> None:
-    a, b = seat(store, clock, "a"), seat(store, clock, "b")
+async def test_a_release_ends_leadership_and_lets_another_node_start_the_next_term(
+    store: Store, clock: Clock
+) -> None:
+    a, b = make_election(store, clock, "a"), make_election(store, clock, "b")
     await a.step()
     await a.release()
     assert a.leadership() is None
@@ -130,11 +134,11 @@ async def test_a_release_ends_leadership_first_and_keeps_the_term(store: Store, 
     assert b.leadership() == Leadership(term=2, deadline=103.0)
     await a.release()
     await b.step()
-    assert b.leadership() is not None, "who leads no more has nothing to release"
+    assert b.leadership() is not None, "a former leader cannot release the new lease"
 
 
-async def test_terms_go_on_when_somebody_deletes_the_row(store: Store, clock: Clock) -> None:
-    a, b = seat(store, clock, "a"), seat(store, clock, "b")
+async def test_terms_keep_increasing_if_the_lease_row_is_deleted(store: Store, clock: Clock) -> None:
+    a, b = make_election(store, clock, "a"), make_election(store, clock, "b")
     await a.step()
     await b.step()
     clock.now += 3.4
@@ -148,8 +152,8 @@ async def test_terms_go_on_when_somebody_deletes_the_row(store: Store, clock: Cl
 
 
 @contextmanager
-def held_by_another(backend: Backend) -> Iterator[Callable[[], None]]:
-    """Another process is in the middle of a write, until the call."""
+def locked_by_another_connection(backend: Backend) -> Iterator[Callable[[], None]]:
+    """Hold a write lock on the store until the yielded function is called."""
     if isinstance(backend, SQLiteBackend):
         with closing(sqlite3.connect(backend.path, isolation_level=None)) as other:
             other.execute("BEGIN IMMEDIATE")
@@ -163,12 +167,12 @@ def held_by_another(backend: Backend) -> Iterator[Callable[[], None]]:
         yield session.driver.rollback
 
 
-async def test_a_store_that_fails_ends_leadership_and_is_told(
+async def test_an_unresponsive_store_is_reported_and_lets_the_lease_expire(
     backend: Backend, store: Store, clock: Clock
 ) -> None:
     a = LeaseElection(store.database, "a", length=1.0, renew=0.1, clock=clock)
     await a.step()
-    with held_by_another(backend) as let_go:
+    with locked_by_another_connection(backend) as unlock:
         clock.now += 0.1
         await a.step()
         assert "did not respond" in a.last_error
@@ -177,16 +181,16 @@ async def test_a_store_that_fails_ends_leadership_and_is_told(
         assert held.deadline == pytest.approx(101.0), "a renewal of unknown outcome did not happen"
         clock.now = 101.1
         assert a.leadership() is None
-        let_go()
+        unlock()
     await a.step()
     assert a.last_error == ""
     assert a.leadership() is not None
 
 
-async def test_others_that_are_first_each_time_are_told_of(
+async def test_only_repeated_write_conflicts_are_reported(
     store: Store, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """On one of several servers that all take writes: once is nothing, for ever is no store."""
+    """On a multi-primary backend, one conflict is normal, but constant conflicts make the store unusable."""
     a = LeaseElection(store.database, "a", length=3.0, renew=1.0, clock=clock)
 
     async def contended(*_: object, **__: object) -> None:
@@ -205,7 +209,7 @@ async def test_others_that_are_first_each_time_are_told_of(
     assert a.leadership() is not None
 
 
-async def test_run_steps_by_itself_and_as_soon_as_a_lease_runs_out(store: Store) -> None:
+async def test_run_takes_over_as_soon_as_another_nodes_lease_expires(store: Store) -> None:
     a = LeaseElection(store.database, "a", length=0.3, renew=0.1)
     b = LeaseElection(store.database, "b", length=30.0, renew=10.0)
     await a.step()
@@ -218,7 +222,7 @@ async def test_run_steps_by_itself_and_as_soon_as_a_lease_runs_out(store: Store)
     running.cancel()
 
 
-async def test_the_lease_of_another_is_looked_at_more_often_than_ones_own_is_renewed(store: Store) -> None:
+async def test_a_follower_checks_the_lease_more_often_than_the_renewal_interval(store: Store) -> None:
     a, b = (LeaseElection(store.database, node, length=30.0, renew=2.0) for node in "ab")
     await a.step()
     await b.step()
@@ -227,31 +231,31 @@ async def test_the_lease_of_another_is_looked_at_more_often_than_ones_own_is_ren
     assert 0.4 < boottime() - began < 1.5
 
 
-async def test_what_is_done_in_the_name_of_an_older_term_is_refused_by_the_store(
-    store: Store, clock: Clock
-) -> None:
-    await seat(store, clock).step()
-    await seat(store, clock, lock=True).step()
+async def test_the_store_refuses_writes_from_an_older_term(store: Store, clock: Clock) -> None:
+    await make_election(store, clock).step()
+    await make_election(store, clock, lock=True).step()
     with pytest.raises(StaleTermError, match="term 1 is over: a leader was elected in term 2"):
         await store.recoveries.begin(recovery(term=1))
 
 
 @pytest.mark.parametrize(("node", "length", "renew"), [("", 3.0, 1.0), ("a", 1.0, 1.0), ("a", 1.0, 0.0)])
-def test_settings_that_cannot_work_are_refused(store: Store, node: str, length: float, renew: float) -> None:
+def test_an_empty_node_id_or_an_invalid_renewal_interval_is_refused(
+    store: Store, node: str, length: float, renew: float
+) -> None:
     with pytest.raises(ValueError, match=r"must not be empty|cannot be renewed"):
         LeaseElection(store.database, node, length=length, renew=renew)
 
 
-def test_the_clock_goes_on_while_the_host_sleeps() -> None:
+def test_the_lease_clock_is_clock_boottime() -> None:
     assert abs(boottime() - time.clock_gettime(time.CLOCK_BOOTTIME)) < 1
 
 
-# a newer term that was found on a server
+# A newer term is found on a monitored server
 
 
-async def test_a_newer_term_elsewhere_ends_this_one_at_once(store: Store, clock: Clock) -> None:
-    """The store still has our lease: another node acts by another store, so no node may act by this one."""
-    a, b = seat(store, clock), seat(store, clock, "b")
+async def test_a_newer_term_on_a_server_ends_leadership_at_once(store: Store, clock: Clock) -> None:
+    """This store still has our lease, so the other leader uses a different store. We must stand aside."""
+    a, b = make_election(store, clock), make_election(store, clock, "b")
     await a.step()
     a.superseded(1, "db:3306")
     assert a.leadership() is None
@@ -262,7 +266,7 @@ async def test_a_newer_term_elsewhere_ends_this_one_at_once(store: Store, clock:
         assert "a newer term than 1 acts on db:3306, but is missing from this node's store" in a.last_error
         clock.now += 1.0
     clock.now = 100.0 + ASIDE_SECONDS + 0.1
-    await b.step()  # it has seen the lease stand still, and knows nothing of all that
+    await b.step()  # b only sees that the lease is no longer renewed
     assert b.leadership() == Leadership(term=2, deadline=clock.now + 3.0)
     await a.step()
     assert (a.leadership(), a.last_error) == (None, "")
@@ -271,9 +275,11 @@ async def test_a_newer_term_elsewhere_ends_this_one_at_once(store: Store, clock:
     assert a.leadership() is not None, "it stands for election again"
 
 
-async def test_one_that_was_taken_over_need_not_stand_aside(store: Store, clock: Clock) -> None:
-    """Paused and continued, it finds its successor on a server before it looks at the lease."""
-    a, b = seat(store, clock), seat(store, clock, "b")
+async def test_a_leader_replaced_through_the_same_store_need_not_stand_aside(
+    store: Store, clock: Clock
+) -> None:
+    """After a pause, the node finds its successor's term on a server before it reads the lease."""
+    a, b = make_election(store, clock), make_election(store, clock, "b")
     await a.step()
     await b.step()
     clock.now += 3.4
@@ -286,8 +292,8 @@ async def test_one_that_was_taken_over_need_not_stand_aside(store: Store, clock:
     assert a.leadership() is not None
 
 
-async def test_what_is_said_of_an_earlier_term_is_of_no_weight(store: Store, clock: Clock) -> None:
-    a = seat(store, clock)
+async def test_a_report_that_an_earlier_term_was_superseded_is_ignored(store: Store, clock: Clock) -> None:
+    a = make_election(store, clock)
     await a.step()
     await a.release()
     await a.step()
@@ -297,8 +303,10 @@ async def test_what_is_said_of_an_earlier_term_is_of_no_weight(store: Store, clo
     assert a.leadership() is not None
 
 
-async def test_a_renewal_under_way_brings_nothing_back(store: Store, clock: Clock) -> None:
-    a = seat(store, clock)
+async def test_a_renewal_in_progress_does_not_restore_a_superseded_leadership(
+    store: Store, clock: Clock
+) -> None:
+    a = make_election(store, clock)
     await a.step()
     renewing = asyncio.create_task(a.step())
     await asyncio.sleep(0)
@@ -310,10 +318,10 @@ async def test_a_renewal_under_way_brings_nothing_back(store: Store, clock: Cloc
 
 
 @pytest.mark.parametrize("given_up", ["released", "superseded"])
-async def test_what_is_given_up_while_a_renewal_is_written_stays_given_up(
+async def test_a_late_reply_to_a_renewal_does_not_restore_leadership_that_was_given_up(
     store: Store, clock: Clock, monkeypatch: pytest.MonkeyPatch, given_up: str
 ) -> None:
-    a, b = seat(store, clock, "a"), seat(store, clock, "b")
+    a, b = make_election(store, clock, "a"), make_election(store, clock, "b")
     await a.step()
     write = store.database.apart
     written, answered = asyncio.Event(), asyncio.Event()

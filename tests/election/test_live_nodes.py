@@ -1,4 +1,4 @@
-"""A node is alive if its counter increases, on the reader's clock."""
+"""A node is alive while its counter keeps changing, as timed by the reader's clock."""
 
 from __future__ import annotations
 
@@ -8,55 +8,55 @@ from services.leadership.election.node_heartbeat import ALIVE_SECONDS, GONE_SECO
 from services.store.nodes import NodeRow
 
 ME = NodeRow(node_id="me", host="m", token="", uri="", version="", backend="", counter=1)
-IT = replace(ME, node_id="it", host="i")
+OTHER = replace(ME, node_id="it", host="i")
 
 
 def ids(rows: tuple[NodeRow, ...]) -> list[str]:
     return [row.node_id for row in rows]
 
 
-def at(row: NodeRow, counter: int) -> NodeRow:
+def with_counter(row: NodeRow, counter: int) -> NodeRow:
     return replace(row, counter=counter)
 
 
-def test_one_that_was_only_seen_may_be_long_dead() -> None:
+def test_a_node_is_not_alive_until_its_counter_changes() -> None:
     others = LiveNodes("me")
-    others.update([ME, at(IT, 900)], 10.0)
+    others.update([ME, with_counter(OTHER, 900)], 10.0)
     assert others.living(10.0) == ()
-    assert others.row_of("it") == at(IT, 900)
-    others.update([ME, at(IT, 901)], 11.0)
-    assert others.living(11.0) == (at(IT, 901),)
+    assert others.row_of("it") == with_counter(OTHER, 900)
+    others.update([ME, with_counter(OTHER, 901)], 11.0)
+    assert others.living(11.0) == (with_counter(OTHER, 901),)
 
 
-def test_one_that_stands_still_is_not_alive() -> None:
+def test_a_node_whose_counter_stops_changing_is_not_alive() -> None:
     others = LiveNodes("me")
     for counter in (1, 2):
-        others.update([at(ME, counter), at(IT, counter)], float(counter))
+        others.update([with_counter(ME, counter), with_counter(OTHER, counter)], float(counter))
     for second in range(3, 9):
-        others.update([at(ME, second), at(IT, 2)], float(second))
+        others.update([with_counter(ME, second), with_counter(OTHER, 2)], float(second))
         assert ids(others.living(float(second))) == (["it"] if second <= 2 + ALIVE_SECONDS else [])
-    others.update([ME, at(IT, 1)], 9.0)  # a store that was put back: it moves all the same
+    others.update([ME, with_counter(OTHER, 1)], 9.0)  # a restored store: a decrease is a change too
     assert ids(others.living(9.0)) == ["it"]
 
 
-def test_a_reader_that_stops_reading_knows_nobody() -> None:
+def test_no_node_is_alive_if_the_reader_stops_reading() -> None:
     others = LiveNodes("me")
-    others.update([IT], 1.0)
-    others.update([at(IT, 2)], 2.0)
+    others.update([OTHER], 1.0)
+    others.update([with_counter(OTHER, 2)], 2.0)
     assert others.living(2.0 + ALIVE_SECONDS + 0.1) == ()
 
 
-def test_one_whose_row_is_gone_is_gone() -> None:
+def test_a_node_whose_row_was_deleted_is_forgotten() -> None:
     others = LiveNodes("me")
-    others.update([IT], 1.0)
-    others.update([at(IT, 2)], 2.0)
+    others.update([OTHER], 1.0)
+    others.update([with_counter(OTHER, 2)], 2.0)
     others.update([ME], 2.5)
     assert others.living(2.5) == ()
     assert others.row_of("it") is None
 
 
-def test_what_stands_still_for_long_is_to_be_removed_but_never_oneself() -> None:
+def test_long_inactive_nodes_except_the_local_node_are_listed_for_removal() -> None:
     others = LiveNodes("me")
-    others.update([ME, IT], 0.0)
+    others.update([ME, OTHER], 0.0)
     assert others.gone(GONE_SECONDS) == ()
     assert others.gone(GONE_SECONDS + 1) == ("it",)

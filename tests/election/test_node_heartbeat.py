@@ -1,4 +1,4 @@
-"""A node reports that it is alive, and knows which others are, on a store that may fail."""
+"""A node writes heartbeats and tracks which other nodes are alive, on a store that may fail."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from services.store.store import Store
 from tests.election.test_lease_election import Clock
 
 ME = NodeRow(node_id="me", host="m", token="t1", uri="http://m", version="1", backend="b")
-IT = replace(ME, node_id="it", host="i", token="t2", uri="http://i")
+OTHER = replace(ME, node_id="it", host="i", token="t2", uri="http://i")
 
 
 @pytest.fixture
@@ -21,22 +21,22 @@ def clock() -> Clock:
     return Clock()
 
 
-async def test_two_nodes_know_each_other(tmp_path: Path, clock: Clock) -> None:
+async def test_nodes_see_each_other_and_a_long_inactive_node_is_removed(tmp_path: Path, clock: Clock) -> None:
     store = await Store.open(tmp_path / "x.db")
     try:
-        me, it = (NodeHeartbeat(store.nodes, row, clock=clock) for row in (ME, IT))
+        me, other = (NodeHeartbeat(store.nodes, row, clock=clock) for row in (ME, OTHER))
         for _ in range(3):
             await me.report(removes_gone=False)
-            await it.report(removes_gone=False)
+            await other.report(removes_gone=False)
             clock.now += 1
         assert [row.node_id for row in me.others()] == ["it"]
-        assert [row.uri for row in it.others()] == ["http://m"]
+        assert [row.uri for row in other.others()] == ["http://m"]
         assert len(await store.nodes.secret()) == 64
         for _ in range(5):
             await me.report(removes_gone=True)
             clock.now += 1
         assert me.others() == ()
-        assert me.row_of("it") is not None, "where it was is still known"
+        assert me.row_of("it") is not None, "its address is still known"
 
         clock.now += GONE_SECONDS
         await me.report(removes_gone=False)
@@ -48,12 +48,14 @@ async def test_two_nodes_know_each_other(tmp_path: Path, clock: Clock) -> None:
         await store.close()
 
 
-async def test_a_store_that_fails_is_said_and_nobody_is_taken_for_alive(tmp_path: Path, clock: Clock) -> None:
+async def test_a_store_failure_is_reported_and_no_other_node_counts_as_alive(
+    tmp_path: Path, clock: Clock
+) -> None:
     store = await Store.open(tmp_path / "x.db")
-    me, it = (NodeHeartbeat(store.nodes, row, clock=clock) for row in (ME, IT))
+    me, other = (NodeHeartbeat(store.nodes, row, clock=clock) for row in (ME, OTHER))
     for _ in range(2):
         await me.report(removes_gone=False)
-        await it.report(removes_gone=False)
+        await other.report(removes_gone=False)
     await me.report(removes_gone=False)
     assert len(me.others()) == 1
     await store.close()

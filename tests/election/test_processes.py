@@ -1,4 +1,4 @@
-"""Two real processes on one backend: of them one acts, whatever becomes of the other."""
+"""Of two real processes on one backend, only one leads at a time, even if one is killed or paused."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from tests.support.backends.stores import ONE_MYSQL
 pytestmark = [pytest.mark.long, pytest.mark.parametrize("backend", ONE_MYSQL, indirect=True)]
 
 LENGTH, RENEW = 0.6, 0.2
-LONG = 60.0  # a lease that no test sees the end of
-SLACK = 2.0  # for a machine with other things to do
+LONG_LEASE = 60.0  # a lease that outlasts every test
+SLACK = 2.0  # allows for a busy machine
 
 
 @pytest.fixture
@@ -29,7 +29,7 @@ def seats(backend: Backend, tmp_path: Path) -> Iterator[Seats]:
     seats.kill_all()
 
 
-def test_the_other_takes_over_when_the_holder_is_killed(seats: Seats) -> None:
+def test_the_second_node_takes_over_when_the_lease_holder_is_killed(seats: Seats) -> None:
     processes = {node: seats.start(node) for node in ("a", "b")}
     for _ in range(2):
         holder = seats.await_act(lambda act: act.at > boottime() - 0.1)
@@ -46,7 +46,7 @@ def test_the_other_takes_over_when_the_holder_is_killed(seats: Seats) -> None:
     assert len(terms) >= 3
 
 
-def test_a_stopped_holder_leads_no_more_when_it_goes_on(seats: Seats) -> None:
+def test_a_paused_lease_holder_no_longer_leads_after_it_resumes(seats: Seats) -> None:
     processes = {node: seats.start(node) for node in ("a", "b")}
     holder = seats.await_act(lambda act: act.at > boottime() - 0.1)
     stopped = processes[holder.node]
@@ -58,10 +58,10 @@ def test_a_stopped_holder_leads_no_more_when_it_goes_on(seats: Seats) -> None:
     stopped.send_signal(signal.SIGCONT)
     seats.await_act(lambda act: act.at > taken.at + 3 * LENGTH)
     seats.assert_one_at_a_time()
-    assert stopped.poll() is None, "it lives, and knows"
+    assert stopped.poll() is None, "the resumed process is still running"
 
 
-def test_a_holder_alone_that_was_stopped_does_not_act_on_its_old_deadline(seats: Seats) -> None:
+def test_a_paused_single_node_renews_its_lease_before_it_leads_again(seats: Seats) -> None:
     alone = seats.start("a")
     seats.await_act(lambda act: True)
     alone.send_signal(signal.SIGSTOP)
@@ -74,21 +74,21 @@ def test_a_holder_alone_that_was_stopped_does_not_act_on_its_old_deadline(seats:
 
 
 def test_a_restarted_node_that_holds_its_lock_leads_at_once(seats: Seats) -> None:
-    first = seats.start("a", "holds-lock", LONG)
+    first = seats.start("a", "holds-lock", LONG_LEASE)
     held = seats.await_act(lambda act: True)
     first.kill()
     first.wait(10)
-    restarted = seats.start("a", "holds-lock", LONG)
+    restarted = seats.start("a", "holds-lock", LONG_LEASE)
     taken = seats.await_act(lambda act: act.pid == restarted.pid)
     assert taken.term == held.term + 1
     assert taken.at < seats.lasts_until(held.term), "without waiting for the old lease"
     seats.assert_one_at_a_time()
 
 
-def test_a_clean_stop_lets_the_other_lead_at_once(seats: Seats) -> None:
-    first = seats.start("a", length=LONG)
+def test_a_clean_stop_lets_the_second_node_lead_at_once(seats: Seats) -> None:
+    first = seats.start("a", length=LONG_LEASE)
     held = seats.await_act(lambda act: True)
-    seats.start("b", length=LONG)
+    seats.start("b", length=LONG_LEASE)
     first.terminate()
     assert first.wait(10) == 0
     taken = seats.await_act(lambda act: act.node == "b")

@@ -21,40 +21,44 @@ from tests.support.outside.documented_haproxy import HAProxy
 
 pytestmark = pytest.mark.timeout(300)
 
-_PATIENCE = 60
+_WAIT_SECONDS = 60
 
 
-def _two_seats(backends: Sequence[MySQLBackend], folder: Path, endings: ExitStack) -> Seats:
+def _start_two_nodes(backends: Sequence[MySQLBackend], folder: Path, exit_stack: ExitStack) -> Seats:
     seats = Seats(backends[0], folder, length=3.0, renew=1.0)
-    endings.callback(seats.kill_all)
+    exit_stack.callback(seats.kill_all)
     for number, backend in enumerate(backends):
         seats.start(str(number), backend=backend)
     return seats
 
 
 def _kill_leader_and_await_next(seats: Seats) -> None:
-    seats.await_act(lambda _act: True, _PATIENCE)
+    seats.await_act(lambda _act: True, _WAIT_SECONDS)
     killed = seats.acts()[-1]
     os.kill(killed.pid, signal.SIGKILL)
-    seats.await_act(lambda act: act.pid != killed.pid and act.term > killed.term, _PATIENCE)
+    seats.await_act(lambda act: act.pid != killed.pid and act.term > killed.term, _WAIT_SECONDS)
     seats.assert_one_at_a_time()
 
 
 @pytest.mark.parametrize("name", ["galera-multi-writer", "group-single-primary"])
 @pytest.mark.long
-def test_a_synchronous_cluster(name: str, tmp_path: Path) -> None:
-    with started_setup(name) as setup, ExitStack() as endings:
-        _kill_leader_and_await_next(_two_seats([setup.backend(0), setup.backend(1)], tmp_path, endings))
+def test_leaders_never_overlap_on_a_synchronous_cluster(name: str, tmp_path: Path) -> None:
+    with started_setup(name) as setup, ExitStack() as exit_stack:
+        _kill_leader_and_await_next(
+            _start_two_nodes([setup.backend(0), setup.backend(1)], tmp_path, exit_stack)
+        )
 
 
 @pytest.mark.long
-def test_an_active_active_pair_that_loses_the_database_in_use(mariadbd: Mysqld, tmp_path: Path) -> None:
-    with ExitStack() as endings:
+def test_leaders_never_overlap_when_an_active_active_pair_loses_the_server_in_use(
+    mariadbd: Mysqld, tmp_path: Path
+) -> None:
+    with ExitStack() as exit_stack:
         stage = Stage(mariadbd)
-        endings.callback(stage.clear)
+        exit_stack.callback(stage.clear)
         pair = Pair(stage)
         proxy = HAProxy(tmp_path, "orchestray-db", "bind :3306", pair.documented)
-        endings.callback(proxy.stop)
+        exit_stack.callback(proxy.stop)
         backend = MySQLBackend(
             host="127.0.0.1",
             port=proxy.port,
@@ -62,8 +66,8 @@ def test_an_active_active_pair_that_loses_the_database_in_use(mariadbd: Mysqld, 
             user=pair.account,
             password=Secret(pair.password),
         )
-        seats = _two_seats([backend, backend], tmp_path, endings)
-        seats.await_act(lambda _act: True, _PATIENCE)
+        seats = _start_two_nodes([backend, backend], tmp_path, exit_stack)
+        seats.await_act(lambda _act: True, _WAIT_SECONDS)
         pair.await_caught_up()
         pair.first.kill()
         _kill_leader_and_await_next(seats)

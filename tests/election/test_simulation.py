@@ -1,8 +1,9 @@
-"""Many elections under virtual clocks and a seed, with all that can go wrong between seat and store.
+"""A seeded simulation of many elections, with virtual clocks and faults between nodes and store.
 
-The seats are the real ones; the store is a real database in memory, behind a wire that delays, loses
-replies, loses requests, and delivers requests long after it was given up. Each seat's clock runs at
-its own speed. After every event: at most one leads, terms grow, each term has one leader ever.
+The election code is real, and so is the in-memory database. The simulated network delays and loses requests
+and replies, and delivers some requests long after they timed out. Each node's clock runs at its own speed.
+After every event, the test checks that at most one node leads, that terms increase, and that no term ever has
+two leaders.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ T = TypeVar("T")
 
 LENGTH, RENEW = 3.0, 1.0
 EVENTS = 6000
-SPEEDS = (0.97, 1.0, 1.03)  # 1.1 covers clocks that differ by less than a tenth
+SPEEDS = (0.97, 1.0, 1.03)  # the takeover factor of 1.1 covers clock rates that differ by under 10%
 
 
 class Pause:
@@ -30,15 +31,15 @@ class Pause:
         yield
 
 
-class World:
+class Simulation:
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)
         self.now = 1000.0
         self.engine: Engine = create_engine("sqlite://", poolclass=StaticPool)
         METADATA.create_all(self.engine)
-        self.late: list[Callable[[Connection], object]] = []
-        self.seats = [Seat(self, n, speed, holds_node_lock=False) for n, speed in enumerate(SPEEDS)]
-        self.leader_of: dict[int, Seat] = {}
+        self.delayed_requests: list[Callable[[Connection], object]] = []
+        self.nodes = [SimulatedNode(self, n, speed, holds_node_lock=False) for n, speed in enumerate(SPEEDS)]
+        self.leader_of: dict[int, SimulatedNode] = {}
         self.changes = 0
 
     def apply(self, work: Callable[[Connection], T]) -> T:
@@ -47,31 +48,31 @@ class World:
 
     def event(self) -> None:
         self.now += self.random.choice((0.0, 0.001, 0.02, 0.1, 0.3))
-        if self.late and self.random.random() < 0.05:
-            self.apply(self.late.pop(self.random.randrange(len(self.late))))
-        n = self.random.randrange(len(self.seats))
-        if self.random.random() < 0.001:  # it dies, and another process of the node, with its lock, starts
-            self.seats[n].task.close()
-            self.seats[n] = Seat(self, n, self.seats[n].speed, holds_node_lock=True)
-        self.seats[n].go_on()
+        if self.delayed_requests and self.random.random() < 0.05:
+            self.apply(self.delayed_requests.pop(self.random.randrange(len(self.delayed_requests))))
+        n = self.random.randrange(len(self.nodes))
+        if self.random.random() < 0.001:  # the process dies and restarts with the node lock
+            self.nodes[n].task.close()
+            self.nodes[n] = SimulatedNode(self, n, self.nodes[n].speed, holds_node_lock=True)
+        self.nodes[n].resume()
         self.check()
 
     def check(self) -> None:
-        leading = [(seat, held) for seat in self.seats if (held := seat.election.leadership()) is not None]
+        leading = [(node, held) for node in self.nodes if (held := node.election.leadership()) is not None]
         assert len(leading) <= 1, f"two lead at {self.now}: {leading}"
-        for seat, held in leading:
+        for node, held in leading:
             if held.term not in self.leader_of:
                 assert held.term > max(self.leader_of, default=0), "a term fell"
-                self.leader_of[held.term] = seat
-            assert self.leader_of[held.term] is seat, f"term {held.term} had two leaders"
+                self.leader_of[held.term] = node
+            assert self.leader_of[held.term] is node, f"term {held.term} had two leaders"
             assert held.term == max(self.leader_of), "a former leader leads again in its old term"
 
 
-class Seat:
-    """A process: it steps, sleeps, is paused for a while now and then, and releases sometimes."""
+class SimulatedNode:
+    """A process that runs election steps, is sometimes paused, and sometimes releases its lease."""
 
-    def __init__(self, world: World, n: int, speed: float, *, holds_node_lock: bool) -> None:
-        self.world = world
+    def __init__(self, simulation: Simulation, n: int, speed: float, *, holds_node_lock: bool) -> None:
+        self.simulation = simulation
         self.speed = speed
         self.paused_until = 0.0
         self.election = LeaseElection(
@@ -80,23 +81,23 @@ class Seat:
             length=LENGTH,
             renew=RENEW,
             holds_node_lock=holds_node_lock,
-            clock=lambda: world.now * speed,
+            clock=lambda: simulation.now * speed,
         )
-        self.task: Coroutine[Any, Any, None] = self._live()
+        self.task: Coroutine[Any, Any, None] = self._run()
 
-    def go_on(self) -> None:
-        if self.world.random.random() < 0.01:
-            self.paused_until = self.world.now + self.world.random.uniform(0, 3 * LENGTH)
-        if self.world.now >= self.paused_until:
+    def resume(self) -> None:
+        if self.simulation.random.random() < 0.01:
+            self.paused_until = self.simulation.now + self.simulation.random.uniform(0, 3 * LENGTH)
+        if self.simulation.now >= self.paused_until:
             self.task.send(None)
 
-    async def _live(self) -> None:
+    async def _run(self) -> None:
         while True:
             await self.election.step()
-            if self.world.random.random() < 0.01:
+            if self.simulation.random.random() < 0.01:
                 await self.election.release()
-            due = self.world.now + RENEW * self.world.random.uniform(0.5, 1.2)
-            while self.world.now < due:
+            due = self.simulation.now + RENEW * self.simulation.random.uniform(0.5, 1.2)
+            while self.simulation.now < due:
                 await Pause()
 
     async def apart(self, work, *, limit_seconds, writes):
@@ -104,19 +105,19 @@ class Seat:
 
     async def read(self, work: Callable[[Connection], T], *, limit_seconds: float) -> T:
         await Pause()
-        found = self.world.apply(work)
+        found = self.simulation.apply(work)
         await Pause()
         return found
 
     async def write(self, work: Callable[[Connection], T], *, limit_seconds: float) -> T:
         await Pause()
-        fate = self.world.random.random()
+        fate = self.simulation.random.random()
         if fate < 0.04:
             raise StoreUnavailableError("the request was lost")
         if fate < 0.08:
-            self.world.late.append(work)
+            self.simulation.delayed_requests.append(work)
             raise StoreTimeoutError("no answer; the request arrives later")
-        done = self.world.apply(work)
+        done = self.simulation.apply(work)
         await Pause()
         if fate < 0.16:
             raise StoreTimeoutError("the answer was lost")
@@ -124,11 +125,11 @@ class Seat:
 
 
 @pytest.mark.parametrize("seed", range(15))
-def test_at_most_one_leads_whatever_happens(seed: int) -> None:
-    world = World(seed)
+def test_at_most_one_node_leads_under_random_faults(seed: int) -> None:
+    simulation = Simulation(seed)
     for _ in range(EVENTS):
-        world.event()
-    assert len(world.leader_of) > 5, "there were elections at all"
-    for seat in world.seats:
-        seat.task.close()
-    world.engine.dispose()
+        simulation.event()
+    assert len(simulation.leader_of) > 5, "there were elections at all"
+    for node in simulation.nodes:
+        node.task.close()
+    simulation.engine.dispose()
