@@ -1,6 +1,6 @@
-"""GtidSet says of any text what a real MySQL server says of it.
+"""GtidSet parses, prints and combines GTID sets exactly as a real MySQL server does.
 
-Each example is a batch of texts or pairs, asked in one statement or on one connection.
+Each example is a batch of texts or pairs, sent in one statement or on one connection.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.timeout(180)
 A, B, _ = UUIDS
 _ER_MALFORMED_GTID_SET_SPECIFICATION = 1772
 
-# Pieces of texts, right and wrong ones, to put together in any order.
+# Valid and invalid fragments, to be combined in any order.
 _TOKENS = (
     *(A, A.upper(), B.replace("-", ""), "{" + A + "}", A[:-1], A[:30]),
     *("{", "}", ":", ":", ":", ",", ",", "-", " ", "\n", "\t", "\v\f\r", "+", ";", "\0", "\x1c", "\u00a0"),
@@ -34,14 +34,14 @@ _TOKENS = (
 
 @st.composite
 def _damaged(draw: st.DrawFn) -> str:
-    """A valid text with one piece put in, or one character taken out."""
+    """Generate a valid text with one fragment inserted, or one character removed or replaced."""
     text = draw(samples()).text
     at = draw(st.integers(0, len(text)))
     return text[:at] + draw(st.sampled_from(("", *_TOKENS))) + text[at + draw(st.integers(0, 1)) :]
 
 
-def _ask(server: StandaloneServer, expressions: list[str], arguments: list[str]) -> list[Any]:
-    """The values of many expressions, in one statement."""
+def _evaluate(server: StandaloneServer, expressions: list[str], arguments: list[str]) -> list[Any]:
+    """Evaluate many expressions on the server in one statement."""
     columns = ", ".join(f"{expression} AS c{number}" for number, expression in enumerate(expressions))
     [row] = server.query(f"SELECT {columns}", arguments)
     return [_text(row[f"c{number}"]) for number in range(len(expressions))]
@@ -53,9 +53,9 @@ def _text(value: object) -> object:
 
 @settings(max_examples=100, deadline=None)
 @given(batch=st.lists(samples(), min_size=20, max_size=40))
-def test_the_canonical_text_is_the_servers(mysql_server: StandaloneServer, batch: list[Sample]) -> None:
+def test_the_canonical_text_matches_the_servers(mysql_server: StandaloneServer, batch: list[Sample]) -> None:
     texts = [sample.text for sample in batch]
-    assert [str(GtidSet.parse(text)) for text in texts] == _ask(
+    assert [str(GtidSet.parse(text)) for text in texts] == _evaluate(
         mysql_server, ["GTID_SUBTRACT(%s, '')"] * len(texts), texts
     )
 
@@ -83,7 +83,7 @@ def test_operations_agree_with_the_server(
             ours.append(mine)
             expressions.append(expression)
             arguments += values
-    assert ours == _ask(mysql_server, expressions, arguments)
+    assert ours == _evaluate(mysql_server, expressions, arguments)
 
 
 @settings(max_examples=100, deadline=None)
@@ -97,14 +97,14 @@ def test_operations_agree_with_the_server(
 @example(batch=[f"{A}:{token}" for token in _TOKENS])
 @example(batch=[f"{A}:1:{token}:2" for token in _TOKENS])
 @example(batch=list(_TOKENS))
-def test_what_a_server_refuses_is_refused_and_nothing_else(
+def test_the_parser_refuses_exactly_the_texts_that_the_server_refuses(
     mysql_server: StandaloneServer, batch: list[str]
 ) -> None:
-    strange = [text for text in batch if not text.isascii()]
-    # Not asked of the server, whose answer to other bytes in the place of a tag is what lies in its memory.
-    assert [_our_verdict(text) for text in strange] == ["refused"] * len(strange)
+    non_ascii = [text for text in batch if not text.isascii()]
+    # These are not sent to the server: for non-ASCII bytes in a tag, its result depends on leftover memory.
+    assert [_parsed_or_refused(text) for text in non_ascii] == ["refused"] * len(non_ascii)
     batch = [text for text in batch if text.isascii()]
-    ours = [_our_verdict(text) for text in batch]
+    ours = [_parsed_or_refused(text) for text in batch]
     with mysql_server.root() as connection, connection.cursor() as cursor:
         theirs: list[object] = []
         for text in batch:
@@ -119,15 +119,15 @@ def test_what_a_server_refuses_is_refused_and_nothing_else(
     assert list(zip(batch, ours, strict=True)) == list(zip(batch, theirs, strict=True))
 
 
-def _our_verdict(text: str) -> str:
+def _parsed_or_refused(text: str) -> str:
     try:
         return str(GtidSet.parse(text))
     except GtidSyntaxError:
         return "refused"
 
 
-def test_what_a_server_executed_is_printed_as_it_prints_it(mysqld: Mysqld) -> None:
-    """``@@gtid_executed`` after real transactions, tagged ones among them."""
+def test_gtid_executed_is_printed_as_the_server_prints_it(mysqld: Mysqld) -> None:
+    """The set comes from real transactions, including tagged ones."""
     folder = short_directory()
     server = StandaloneServer(mysqld, folder / "s")
     try:

@@ -1,4 +1,4 @@
-"""A state means to MariadbGtidSet what it means to a real MariaDB server."""
+"""MariadbGtidSet interprets a GTID state as a real MariaDB server does."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _STATES = st.dictionaries(
 
 @settings(max_examples=40, deadline=None)
 @given(state=_STATES)
-def test_a_state_that_the_server_was_given_is_read_back_as_the_same_set(
+def test_gtid_binlog_state_is_read_back_as_the_same_set(
     mariadb_server: StandaloneServer, state: dict[tuple[int, int], int]
 ) -> None:
     text = ",".join(f"{domain}-{server}-{last}" for (domain, server), last in state.items())
@@ -32,8 +32,8 @@ def test_a_state_that_the_server_was_given_is_read_back_as_the_same_set(
     assert position <= MariadbGtidSet.parse(text), "a position is the last of each domain"
 
 
-def test_what_one_writes_is_added_to_its_state(mariadb_server: StandaloneServer) -> None:
-    """Numbers grow along a domain whoever gives them: what ``reached`` builds on."""
+def test_local_writes_continue_the_sequence_numbers_of_the_domain(mariadb_server: StandaloneServer) -> None:
+    """Sequence numbers increase within a domain whichever server assigns them. ``reached`` relies on this."""
     own = mariadb_server.variable("server_id")
     mariadb_server.execute("RESET MASTER", "SET GLOBAL gtid_binlog_state = '0-77-40,3-77-5'")
     mariadb_server.execute("CREATE DATABASE written_here", "DROP DATABASE written_here")
