@@ -1,7 +1,7 @@
-"""Fixtures with real servers. Everything that is started is ended, on failures and on Ctrl-C too.
+"""Fixtures that start real servers, and stop them even after a failure or Ctrl-C.
 
-Servers are started to die with the test process (see ``services/sandbox/processes.py``), so even a
-killed pytest leaves none; its folders are removed by the next run.
+The servers die with the test process (see ``services/sandbox/processes.py``), so even a killed pytest leaves
+none behind. The next run removes their folders.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from tests.support.mysql.servers import Stage, StandaloneServer, remove_folders_
 # A stray call would otherwise start a default Ray, without the guard against outside contact.
 os.environ["RAY_ENABLE_AUTO_CONNECT"] = "0"
 
-pytest.register_assert_rewrite("tests.support.changes.recovery_world")  # its assertions are many tests'
+pytest.register_assert_rewrite("tests.support.changes.recovery_world")  # report failed assertions in detail
 
 # The duration of an example depends on the load of the machine, so it must not fail a test.
 hypothesis.settings.register_profile("no deadline", deadline=None)
@@ -35,7 +35,7 @@ hypothesis.settings.load_profile("no deadline")
 _STAGES = pytest.StashKey[list[Stage]]()
 
 
-_ON_ONE_NODE = (
+_FILES_SHARING_A_NODE = (
     "test_client_live.py",
     "test_routes_errors_live.py",
     "test_routes_live.py",
@@ -45,7 +45,7 @@ _ON_ONE_NODE = (
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> object:
-    """By file, and those that share the package's node by one process: it takes long to start."""
+    """Distribute tests by file, but keep files that share a node in one process: nodes start slowly."""
     from xdist.scheduler import LoadFileScheduling
 
     class ByNode(LoadFileScheduling):
@@ -53,7 +53,7 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> object:
             file = nodeid.partition("::")[0]
             if file.startswith("tests/browser/"):
                 return "the browser's node"
-            return "the package's node" if file.endswith(_ON_ONE_NODE) else file
+            return "the package's node" if file.endswith(_FILES_SHARING_A_NODE) else file
 
     return ByNode(config, log)
 
@@ -65,11 +65,13 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if config.getoption("--reverse"):
-        items[:] = [item for _, file in groupby(items, lambda one: one.path) for item in reversed(list(file))]
+        items[:] = [
+            item for _, file in groupby(items, lambda item: item.path) for item in reversed(list(file))
+        ]
 
 
 def pytest_collection_finish() -> None:
-    """Under load, scanning the collected tests for garbage takes so long that servers end our sessions."""
+    """Freeze the collected tests: under load, the garbage collector scans them until connections time out."""
     gc.collect()
     gc.freeze()
 
@@ -79,15 +81,17 @@ MakeTopology = Callable[..., MySQLTopology]
 
 @pytest.fixture(scope="session")
 def mysqld() -> Mysqld:
-    """The server program; fetched if there is none."""
+    """Return the MySQL server binary, and download it if necessary."""
     remove_folders_of_killed_runs()
     return find_mysqld()
 
 
 @pytest.fixture(scope="session")
 def mysql_server(mysqld: Mysqld) -> Iterator[StandaloneServer]:
-    """One server for all tests that only ask, or that clean up: ``.query(sql, args)``, ``.execute(sql)``
-    as root; ``.host .port .user .password`` to connect to over TCP with all privileges.
+    """Provide one MySQL server for all tests that only read, or that clean up after themselves.
+
+    ``query`` and ``execute`` run as root. ``host``, ``port``, ``user`` and ``password`` give TCP access with
+    all privileges.
     """
     stage = Stage(mysqld)
     try:
@@ -98,7 +102,7 @@ def mysql_server(mysqld: Mysqld) -> Iterator[StandaloneServer]:
 
 @pytest.fixture(scope="session")
 def mariadbd() -> Mysqld:
-    """MariaDB's server program. Tests that want it are skipped where it is not; in CI that is a failure."""
+    """Return the MariaDB server binary. If it is missing, skip the test, or fail in CI."""
     remove_folders_of_killed_runs()
     try:
         return find_mariadbd()
@@ -110,7 +114,7 @@ def mariadbd() -> Mysqld:
 
 @pytest.fixture(scope="session")
 def mariadb_server(mariadbd: Mysqld) -> Iterator[StandaloneServer]:
-    """As ``mysql_server``."""
+    """Provide one shared MariaDB server, like ``mysql_server``."""
     stage = Stage(mariadbd)
     try:
         yield stage.server()
@@ -120,7 +124,10 @@ def mariadb_server(mariadbd: Mysqld) -> Iterator[StandaloneServer]:
 
 @pytest.fixture(scope="session")
 def statement_pair(mariadbd: Mysqld) -> Iterator[Pair | None]:
-    """An active-active pair, if the environment requests one (see ``integration/test_backend_pair.py``)."""
+    """Provide an active-active MariaDB pair if the environment requests one, otherwise None.
+
+    See ``tests/integration/backends/test_backend_pair.py``.
+    """
     if not os.environ.get(WITH_PAIR):
         yield None
         return
@@ -133,7 +140,7 @@ def statement_pair(mariadbd: Mysqld) -> Iterator[Pair | None]:
 
 @pytest.fixture(scope="session")
 def statement_server(mariadbd: Mysqld, statement_pair: Pair | None) -> Iterator[StandaloneServer]:
-    """A MariaDB with ``binlog_format=STATEMENT``, as both servers of an active-active pair have it."""
+    """Provide a MariaDB server with ``binlog_format=STATEMENT``, as in an active-active pair."""
     if statement_pair is not None:
         yield statement_pair.first
         return
@@ -147,8 +154,8 @@ def statement_server(mariadbd: Mysqld, statement_pair: Pair | None) -> Iterator[
 if os.environ.get(WITH_PAIR):
 
     @pytest.fixture(autouse=True)
-    def same_on_both(request: pytest.FixtureRequest) -> Iterator[None]:
-        """After each test that used the pair: both servers have the same rows, and no complaints."""
+    def check_pair_is_consistent(request: pytest.FixtureRequest) -> Iterator[None]:
+        """Check after each MariaDB test that both servers have equal rows and no replication errors."""
         yield
         if "[mariadb" in request.node.name:
             pair: Pair = request.getfixturevalue("statement_pair")
@@ -157,20 +164,20 @@ if os.environ.get(WITH_PAIR):
 
 @pytest.fixture
 def stage(mysqld: Mysqld, request: pytest.FixtureRequest) -> Iterator[Stage]:
-    """Servers and topologies of one test: ``stage.server(options)``, ``stage.topology(spec)``."""
-    with _staged(mysqld, request) as stage:
+    """Provide a `Stage`, which starts MySQL servers and topologies for one test."""
+    with _stage_for_test(mysqld, request) as stage:
         yield stage
 
 
 @pytest.fixture
 def mariadb_stage(mariadbd: Mysqld, request: pytest.FixtureRequest) -> Iterator[Stage]:
-    """As ``stage``."""
-    with _staged(mariadbd, request) as stage:
+    """Provide a `Stage`, which starts MariaDB servers and topologies for one test."""
+    with _stage_for_test(mariadbd, request) as stage:
         yield stage
 
 
 @contextmanager
-def _staged(mysqld: Mysqld, request: pytest.FixtureRequest) -> Iterator[Stage]:
+def _stage_for_test(mysqld: Mysqld, request: pytest.FixtureRequest) -> Iterator[Stage]:
     stage = Stage(mysqld)
     request.node.stash.setdefault(_STAGES, []).append(stage)
     try:
@@ -181,41 +188,41 @@ def _staged(mysqld: Mysqld, request: pytest.FixtureRequest) -> Iterator[Stage]:
 
 @pytest.fixture
 def make_topology(stage: Stage) -> MakeTopology:
-    """Makes a fresh topology in about 2 s; takes the fields of TopologySpec: ``make_topology(replicas=2)``.
+    """Return a function that starts a topology from `TopologySpec` fields: ``make_topology(replicas=2)``.
 
-    By default one master and three replicas with lossless semi-sync. ``.master``, ``.replicas``, ``.below``
-    and ``.servers`` are MySQLServer, ``.accounts`` has the logins. A server takes 210 MB: not more than
-    eight at a time.
+    The default is a master and three replicas with lossless semi-sync, and takes about 2 s to start.
+    ``master``, ``replicas``, ``below`` (second-level replicas) and ``servers`` hold `MySQLServer` objects,
+    and ``accounts`` the logins. Each server needs 210 MB, so run at most eight at a time.
     """
     return lambda **spec: stage.topology(TopologySpec(**{"semi_sync": "lossless", **spec}))
 
 
 @pytest.fixture
 def make_mariadb_topology(mariadb_stage: Stage) -> MakeTopology:
-    """As ``make_topology``."""
+    """Return a function like ``make_topology`` that starts MariaDB servers."""
     return lambda **spec: mariadb_stage.topology(TopologySpec(**{"semi_sync": "lossless", **spec}))
 
 
 @pytest.fixture(params=["make_topology", "make_mariadb_topology"], ids=["mysql", "mariadb"])
 def make_each_topology(request: pytest.FixtureRequest) -> MakeTopology:
-    """As ``make_topology``; the test runs once for each flavour."""
+    """Return a function like ``make_topology``, and run the test once on MySQL and once on MariaDB."""
     make: MakeTopology = request.getfixturevalue(request.param)
     return make
 
 
 @pytest.fixture(autouse=True)
-def closed_stores(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """One that is not closed fails here, and not in whatever test runs when its connection is collected."""
+def check_stores_are_closed(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Fail the test that leaves a store open, not the later test in which it is garbage-collected."""
     opened: list[SQLiteDatabase] = []
-    make = SQLiteDatabase.__init__
+    original_init = SQLiteDatabase.__init__
 
-    def noted(self: SQLiteDatabase, *args: Any, **named: Any) -> None:
-        make(self, *args, **named)
+    def recording_init(self: SQLiteDatabase, *args: Any, **named: Any) -> None:
+        original_init(self, *args, **named)
         opened.append(self)
 
-    monkeypatch.setattr(SQLiteDatabase, "__init__", noted)
+    monkeypatch.setattr(SQLiteDatabase, "__init__", recording_init)
     yield
-    assert [one.path for one in opened if not one.is_closed] == []
+    assert [database.path for database in opened if not database.is_closed] == []
 
 
 @pytest.hookimpl(wrapper=True)

@@ -1,4 +1,4 @@
-"""One node and one topology for as many tests as possible: a Ray head takes seconds of CPU to start."""
+"""Integration fixtures. Many tests share one node and topology: a Ray head takes seconds of CPU to start."""
 
 from __future__ import annotations
 
@@ -19,31 +19,36 @@ MakeNode = Callable[..., Node]
 
 @pytest.fixture(scope="package")
 def watched(mysqld: Mysqld) -> Iterator[Watched]:
-    """A master, two replicas and one more below the second of them, found from that leaf; with dashboard."""
+    """Provide a shared node, with dashboard, that monitors a master and two replicas.
+
+    The second replica has a replica of its own, which is the node's only discovery seed.
+    """
     spec = TopologySpec(replicas=2, below_last=1, semi_sync="lossless")
-    # On a busy machine no actor is replaced for being slow: that is not what is tested with it.
+    # A long limit, so that a busy machine does not get the Leader actor restarted for being slow.
     settings = {"RestartLeaderAfterSeconds": 30, "AuditToBackendDB": True}
-    with watching(mysqld, spec, "--dashboard", seed=lambda topology: topology.below[0], **settings) as both:
-        yield both
+    with watching(
+        mysqld, spec, "--dashboard", seed=lambda topology: topology.below[0], **settings
+    ) as cluster:
+        yield cluster
 
 
 @pytest.fixture
 def live(watched: Watched) -> Watched:
-    """The same, once it is settled."""
+    """Return ``watched_cluster`` once the node sees a writable master with both replicas replicating."""
     watched.node.wait_settled(watched.topology.master, watched.topology.replicas)
     return watched
 
 
 @pytest.fixture
 def make_node() -> Iterator[MakeNode]:
-    """``make_node(settings, *options)``: a node of one test, configured and not started yet."""
-    with ExitStack() as endings:
+    """Provide ``make_node(settings, *options)``, which returns a configured node that is not started yet."""
+    with ExitStack() as cleanups:
 
         def make(settings: dict[str, object] | None = None, *options: str, **more: object) -> Node:
             folder = short_directory()
-            endings.callback(shutil.rmtree, folder, ignore_errors=True)
+            cleanups.callback(shutil.rmtree, folder, ignore_errors=True)
             node = Node(folder, settings, *options, **more)  # type: ignore[arg-type]
-            endings.callback(node.destroy)
+            cleanups.callback(node.destroy)
             return node
 
         yield make
@@ -54,15 +59,18 @@ def make_node() -> Iterator[MakeNode]:
     ids=["mysql", "mariadb"],
 )
 def make_cluster(request):
-    """Gives a `World` with its table. MySQL takes longer to start, and runs only among the long tests."""
+    """Return a function that starts a topology and returns a `RecoveryHarness` with the table ``app.t``.
+
+    MySQL starts more slowly than MariaDB, so it runs only with the long tests.
+    """
     make = request.getfixturevalue(request.param)
 
-    def made(**spec):
+    def make_harness(**spec):
         world = World(make(**{"replicas": 2, **spec}))
         world.create_table()
         return world
 
-    return made
+    return make_harness
 
 
 @pytest.fixture(params=["mysqld", "mariadbd"], ids=["mysql", "mariadb"])

@@ -1,1 +1,1 @@
-"""The databases that hold the store, and elections on them."""
+"""Backend databases for the store, and leader elections on them."""

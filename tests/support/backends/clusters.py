@@ -1,7 +1,4 @@
-"""Three database servers that are one synchronous store: what Galera and Group Replication have in common.
-
-Each server is on ports of its own on loopback.
-"""
+"""The common base of three-server Galera and Group Replication clusters, on loopback ports."""
 
 from __future__ import annotations
 
@@ -29,7 +26,7 @@ LIBFAKETIME = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
 
 
 @dataclass(frozen=True, slots=True)
-class _WithEnvironment(Mysqld):
+class _MysqldWithEnvironment(Mysqld):
     environment: Mapping[str, str] = field(default_factory=dict)
     own_clock: bool = False
 
@@ -41,14 +38,14 @@ class _WithEnvironment(Mysqld):
             die_with_parent=die_with_parent,
             environment={
                 **os.environ,
-                **(_clock(directory) if self.own_clock else {}),
+                **(_faketime_environment(directory) if self.own_clock else {}),
                 **self.environment,
             },
         )
 
 
-def _clock(directory: Path) -> dict[str, str]:
-    """The server's time of day is the host's and what the file says; monotonic clocks are the host's."""
+def _faketime_environment(directory: Path) -> dict[str, str]:
+    """Return variables that shift a server's wall clock by the offset in a file, but not monotonic clocks."""
     file = directory / _CLOCK_FILE
     if not file.exists():
         file.write_text("+0\n")
@@ -61,43 +58,43 @@ def _clock(directory: Path) -> dict[str, str]:
     }
 
 
-def _with(mysqld: Mysqld, environment: Mapping[str, str], *, own_clock: bool) -> Mysqld:
-    """The same program, started with these variables, and with a clock of each server's own."""
-    values = {each.name: getattr(mysqld, each.name) for each in fields(Mysqld)}
-    return _WithEnvironment(**values, environment=environment, own_clock=own_clock)
+def _with_environment(mysqld: Mysqld, environment: Mapping[str, str], *, own_clock: bool) -> Mysqld:
+    """Return a binary that starts with these variables, and optionally with a separate clock per server."""
+    values = {attribute.name: getattr(mysqld, attribute.name) for attribute in fields(Mysqld)}
+    return _MysqldWithEnvironment(**values, environment=environment, own_clock=own_clock)
 
 
 class SynchronousCluster(ABC):
-    """``start`` it once; ``destroy`` it whatever happened."""
+    """A cluster of three servers. Call ``start`` once, and always call ``destroy``."""
 
     clocks_can_jump = False
-    """``set_clock`` works. MySQL 9.7 hangs at its start under libfaketime."""
+    """Whether ``set_clock`` works. MySQL 9.7 hangs at startup under libfaketime."""
 
     def __init__(self, mysqld: Mysqld, **environment: str) -> None:
         self.folder = short_directory()
         environment["ORCHESTRAY_TEST_MEET"] = str(self.folder)
-        mysqld = _with(mysqld, environment, own_clock=self.clocks_can_jump)
+        mysqld = _with_environment(mysqld, environment, own_clock=self.clocks_can_jump)
         self.servers = [
             StandaloneServer(mysqld, self.folder / f"s{number}", self._options(number))
             for number in range(SIZE)
         ]
         for server in self.servers:
-            server.password = self.servers[0].password  # an account of all, as behind a proxy
+            server.password = self.servers[0].password  # one account for all servers, as behind a proxy
 
     @abstractmethod
     def _options(self, number: int) -> Options: ...
 
     @abstractmethod
     def start(self) -> None:
-        """All three, until each is a member."""
+        """Start all three servers, and wait until each is a member."""
 
     @abstractmethod
     def rejoin(self, server: StandaloneServer) -> None:
-        """Start one that was killed, until it is a member again."""
+        """Restart a killed server, and wait until it is a member again."""
 
     @abstractmethod
     def is_member(self, server: StandaloneServer) -> bool:
-        """As it says itself: it belongs to the majority and is up to date."""
+        """Return whether the server reports that it is in the majority and up to date."""
 
     @abstractmethod
     def members_seen_by(self, server: StandaloneServer) -> int: ...
@@ -113,12 +110,12 @@ class SynchronousCluster(ABC):
         )
 
     def backend(self, number: int, **more: object) -> MySQLBackend:
-        """The store as the orchestray node has it that is beside this server."""
+        """Return the backend settings of the orchestray node that uses server ``number``."""
         return backend_on(self.servers[number], **more)  # type: ignore[arg-type]
 
     @contextlib.contextmanager
     def paused(self, *numbers: int) -> Iterator[None]:
-        """These neither answer nor speak to the others."""
+        """Pause these servers during the block, so that neither clients nor other members reach them."""
         for number in numbers:
             self.servers[number].pause()
         try:
@@ -128,14 +125,14 @@ class SynchronousCluster(ABC):
                 self.servers[number].resume()
 
     def set_clock(self, number: int, offset: str) -> None:
-        """As libfaketime has it: ``+2h``, ``-30d``. It takes a second."""
+        """Shift a server's clock by a libfaketime offset, such as ``+2h`` or ``-30d``, within a second."""
         (self.servers[number].folder / _CLOCK_FILE).write_text(f"{offset}\n")
 
     def destroy(self) -> None:
-        with contextlib.ExitStack() as endings:
-            endings.callback(shutil.rmtree, self.folder, ignore_errors=True)
+        with contextlib.ExitStack() as cleanups:
+            cleanups.callback(shutil.rmtree, self.folder, ignore_errors=True)
             for server in self.servers:
-                endings.callback(server.destroy)
+                cleanups.callback(server.destroy)
 
     def error_logs(self) -> str:
         return "\n".join(f"--- {server.key}\n{server.log_tail()}" for server in self.servers)

@@ -28,7 +28,7 @@ _OPTIONS: dict[str, str | None] = {
     "wsrep-sst-method": "catchup",
     "binlog-format": "ROW",
     "innodb-autoinc-lock-mode": "2",
-    "innodb-flush-log-at-trx-commit": "2",  # processes are killed here, hosts are not
+    "innodb-flush-log-at-trx-commit": "2",  # safe here: tests kill processes, not hosts
 }
 EVS = (
     "evs.keepalive_period=PT0.3S",
@@ -37,7 +37,7 @@ EVS = (
     "evs.inactive_timeout=PT3S",
     "evs.install_timeout=PT3S",
 )
-"""As docs/backend.md has them: a member that died is left out before a lease runs out."""
+"""The timeouts from docs/backend.md, with which a dead member is evicted before a lease expires."""
 
 
 class Galera(SynchronousCluster):
@@ -83,7 +83,7 @@ class Galera(SynchronousCluster):
         self.wait_whole()
 
     def rejoin(self, server: StandaloneServer) -> None:
-        """A server that was killed does not know where it was: InnoDB does."""
+        """Restart a killed server from the Galera position that InnoDB recovers, and wait for it to join."""
         log = self.folder / "recover.log"
         log.unlink(missing_ok=True)
         command = [self.mariadbd.path, f"--defaults-file={server.configuration_file}"]
@@ -106,7 +106,7 @@ class Galera(SynchronousCluster):
         return int(_status(server, "wsrep_cluster_size") or 0)
 
     def isolate(self, number: int, cut_off: bool) -> None:
-        """Galera's own switch: nothing from or to the other members, clients as before."""
+        """Cut a server off from the other members, or reconnect it. Clients can still reach it."""
         self.servers[number].execute(f"SET GLOBAL wsrep_provider_options = 'gmcast.isolate={int(cut_off)}'")
 
 

@@ -1,4 +1,4 @@
-"""A real group of three MySQL servers (Group Replication, what an InnoDB Cluster is made of)."""
+"""A real Group Replication group of three MySQL servers, as in an InnoDB Cluster."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ _OPTIONS: dict[str, str | None] = {
     "performance-schema": "ON",
     "plugin-load-add": "group_replication.so",
     "log-bin": "binlog",
-    "innodb-flush-log-at-trx-commit": "2",  # processes are killed here, hosts are not
+    "innodb-flush-log-at-trx-commit": "2",  # safe here: tests kill processes, not hosts
     "sync-binlog": "0",
     "loose-group-replication-start-on-boot": "OFF",
     "loose-group-replication-recovery-get-public-key": "ON",
-    "loose-group-replication-member-expel-timeout": "0",  # as docs/backend.md has it
+    "loose-group-replication-member-expel-timeout": "0",  # as docs/backend.md advises
 }
 _MULTI_PRIMARY: dict[str, str | None] = {
     "loose-group-replication-single-primary-mode": "OFF",
@@ -34,12 +34,12 @@ _MULTI_PRIMARY: dict[str, str | None] = {
 }
 
 
-_BACK_SECONDS = 25.0
-"""It takes four to seven."""
+_REJOIN_SECONDS = 25.0
+"""The limit for rejoining the group, which normally takes 4 to 7 s."""
 
 
 class GroupReplication(SynchronousCluster):
-    """``multi_primary``: each member takes writes."""
+    """A replication group. With ``multi_primary``, every member accepts writes."""
 
     def __init__(self, mysqld: Mysqld, *, multi_primary: bool) -> None:
         self._ports = [free_port() for _ in range(SIZE)]
@@ -60,10 +60,10 @@ class GroupReplication(SynchronousCluster):
     def start(self) -> None:
         for server in self.servers:
             self._set_up(server)
-        self._found(self.servers[0])
+        self._bootstrap(self.servers[0])
 
     def _set_up(self, server: StandaloneServer) -> None:
-        """It has nothing, and what it needs to join."""
+        """Start an empty server, and create the account and the channel that it needs to join."""
         server.set_up()
         server.execute(
             "SET SESSION sql_log_bin = 0",
@@ -76,8 +76,8 @@ class GroupReplication(SynchronousCluster):
             "SET PERSIST_ONLY super_read_only = ON",  # as docs/backend.md requires
         )
 
-    def _found(self, first: StandaloneServer) -> None:
-        """A group that begins with that server. No other is in one."""
+    def _bootstrap(self, first: StandaloneServer) -> None:
+        """Bootstrap the group on ``first`` and join the other servers, which must not be in a group."""
         first.execute(
             "SET GLOBAL group_replication_bootstrap_group = ON",
             "START GROUP_REPLICATION",
@@ -93,40 +93,44 @@ class GroupReplication(SynchronousCluster):
         if not server.is_running:
             server.start()
         try:
-            server.execute("STOP GROUP_REPLICATION", "START GROUP_REPLICATION", timeout_seconds=_BACK_SECONDS)
-            wait_until(lambda: self.is_member(server), _BACK_SECONDS, server.log_tail)
+            server.execute(
+                "STOP GROUP_REPLICATION", "START GROUP_REPLICATION", timeout_seconds=_REJOIN_SECONDS
+            )
+            wait_until(lambda: self.is_member(server), _REJOIN_SECONDS, server.log_tail)
         except (pymysql.MySQLError, OSError, AssertionError):
-            self.found_anew()
+            self.recreate_group()
 
-    def found_anew(self) -> None:
-        """After a majority was away at once the plugin of a server may hang for good.
+    def recreate_group(self) -> None:
+        """Restart all servers and bootstrap the group again, since a lost majority can hang the plugin.
 
-        With several primaries each may have applied what the others have only received, so that no server
-        has all, and none may join another: all but the first are made anew.
+        With several primaries, each may have applied transactions that the others have only received, so none
+        can join another. All servers except the most advanced are therefore emptied.
         """
         for server in self.servers:
             server.kill()
         for server in self.servers:
             server.start()
-        first = max(self.servers, key=lambda one: GtidSet.parse(one.variable("gtid_executed")).count)
+        first = max(self.servers, key=lambda server: GtidSet.parse(server.variable("gtid_executed")).count)
         for server in self.servers:
             if server is not first:
                 server.empty()
                 self._set_up(server)
-        self._found(first)
+        self._bootstrap(first)
 
     def is_member(self, server: StandaloneServer) -> bool:
-        """A new primary is shown ONLINE a moment before it becomes writable."""
-        is_opening = self._own(server, "member_role") == "PRIMARY" and _rows(server, _READ_ONLY)
-        return self._own(server, "member_state") == "ONLINE" and not is_opening
+        """Return whether the server is ONLINE and, if primary, also writable, which comes a moment later."""
+        is_read_only_primary = self._member_column(server, "member_role") == "PRIMARY" and _rows(
+            server, _READ_ONLY
+        )
+        return self._member_column(server, "member_state") == "ONLINE" and not is_read_only_primary
 
     def is_primary(self, server: StandaloneServer) -> bool:
-        return self.is_member(server) and self._own(server, "member_role") == "PRIMARY"
+        return self.is_member(server) and self._member_column(server, "member_role") == "PRIMARY"
 
     def members_seen_by(self, server: StandaloneServer) -> int:
         return len(_rows(server, f"SELECT 1 FROM {_MEMBERS} WHERE member_state = 'ONLINE'"))
 
-    def _own(self, server: StandaloneServer, column: str) -> str:
+    def _member_column(self, server: StandaloneServer, column: str) -> str:
         rows = _rows(server, f"SELECT {column} AS value FROM {_MEMBERS} WHERE member_id = @@server_uuid")
         return str(rows[0]["value"]) if rows else ""
 

@@ -1,4 +1,4 @@
-"""HAProxy in front of a synchronous store, with the configuration that docs/haproxy has."""
+"""HAProxy in front of a synchronous cluster, with the configuration from docs/haproxy."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def _program() -> str | None:
 
 
 def why_no_haproxy() -> str:
-    """Empty if it can be run."""
+    """Return why HAProxy cannot run here, or an empty string if it can."""
     if _program() is None:
         return "no haproxy on PATH"
     if shutil.which("mysql", path=f"{_CLIENT}:{os.environ['PATH']}") is None:
@@ -41,7 +41,7 @@ def why_no_haproxy() -> str:
 
 
 class HAProxy:
-    """``start`` it when the cluster is there; ``key`` is where nodes connect to."""
+    """An HAProxy to which nodes connect at ``port``. Call ``start`` once the cluster is up."""
 
     def __init__(self, cluster: SynchronousCluster) -> None:
         self._cluster = cluster
@@ -70,7 +70,10 @@ class HAProxy:
                 "LISTEN": f"{LOOPBACK}:{self.port}",
                 "CHECK": str(self._folder / "check-writer"),
                 "CHECK_PATH": f"{_CLIENT}:/usr/local/bin:/usr/bin:/bin",
-                **{f"DB_{at}": str(each.key) for at, each in enumerate(self._cluster.servers, start=1)},
+                **{
+                    f"DB_{number}": str(server.key)
+                    for number, server in enumerate(self._cluster.servers, start=1)
+                },
             },
         )
         wait_until(self._listens, START_SECONDS, self.said)
@@ -78,8 +81,8 @@ class HAProxy:
     def backend(self) -> MySQLBackend:
         return self._cluster.backend(0, port=self.port, rejects_read_only=True)
 
-    def leads_to(self) -> int:
-        """The port of the server that a new connection is given; 0 if to none."""
+    def routed_port(self) -> int:
+        """Return the port of the server to which a new connection is routed, or 0 if there is none."""
         server = self._cluster.servers[0]
         try:
             with (

@@ -46,48 +46,48 @@ from tests.support.outside.documented_haproxy import HAProxy
 
 __all__ = ["acting", "nodes_on", "take_over"]
 
-LENGTH, RENEW = 3.0, 1.0  # as nodes have them
+LENGTH, RENEW = 3.0, 1.0  # the lease times of a real node
 PATIENCE_SECONDS = 90
-_LOOK_SECONDS = 0.02
+_CHECK_SECONDS = 0.02
 _REST_SECONDS = 10
-"""A node that has just been started still uses the processors."""
+"""The pause before each round, because a node that has just started still uses CPU."""
 
 
 @dataclass(frozen=True)
-class Shared:
-    """One store for all nodes: the ``settings`` by which they reach it."""
+class SharedStore:
+    """A store that all nodes reach with the same ``settings``."""
 
     settings: Mapping[str, object]
     pair: Pair | None = None
     proxy: HAProxy | None = None
 
     def make_whole(self) -> None:
-        """Nothing of it was taken away."""
+        """Do nothing: no server of a shared store is ever killed."""
 
 
 @contextmanager
-def opened_shared(name: str) -> Iterator[Shared]:
-    """It runs within the block. ``name`` is one of SHARED."""
+def opened_shared(name: str) -> Iterator[SharedStore]:
+    """Run a store during the block. ``name`` is one of `SHARED`."""
     folder = server_directory()
-    with ExitStack() as endings:
-        endings.callback(shutil.rmtree, folder, ignore_errors=True)
+    with ExitStack() as cleanups:
+        cleanups.callback(shutil.rmtree, folder, ignore_errors=True)
         if name == "sqlite":
-            yield Shared({"BackendDB": "sqlite", "SQLite3DataFile": str(folder / "orchestray.db")})
+            yield SharedStore({"BackendDB": "sqlite", "SQLite3DataFile": str(folder / "orchestray.db")})
             return
         stage = Stage(find_mariadbd() if name == "mariadb-pair" else find_mysqld())
-        endings.callback(stage.clear)
+        cleanups.callback(stage.clear)
         if name == "mysql":
             server = stage.server()
-            yield Shared(mysql_settings(server.port, server.user, server.password))
+            yield SharedStore(mysql_settings(server.port, server.user, server.password))
             return
         pair = Pair(stage)
         proxy = HAProxy(folder, "orchestray-db", "bind :3306", pair.documented)
-        endings.callback(proxy.stop)
-        yield Shared(mysql_settings(proxy.port, pair.account, pair.password), pair, proxy)
+        cleanups.callback(proxy.stop)
+        yield SharedStore(mysql_settings(proxy.port, pair.account, pair.password), pair, proxy)
 
 
 SHARED = ("mariadb-pair", "mysql", "sqlite")
-ALONE = ("leader", "node")
+SINGLE_NODE = ("leader", "node")
 
 
 def mysql_settings(port: int, user: str, password: str, host: str = "127.0.0.1") -> dict[str, object]:
@@ -101,8 +101,8 @@ def mysql_settings(port: int, user: str, password: str, host: str = "127.0.0.1")
     }
 
 
-def settings_of(setup: Setup | Shared, number: int) -> Mapping[str, object]:
-    if isinstance(setup, Shared):
+def settings_of(setup: Setup | SharedStore, number: int) -> Mapping[str, object]:
+    if isinstance(setup, SharedStore):
         return setup.settings
     backend = setup.backend(number)
     return {
@@ -118,17 +118,17 @@ def settings_of(setup: Setup | Shared, number: int) -> Mapping[str, object]:
 
 @contextmanager
 def nodes_on(
-    setup: Setup | Shared, settings: Sequence[Mapping[str, object]] = ({}, {}, {})
+    setup: Setup | SharedStore, settings: Sequence[Mapping[str, object]] = ({}, {}, {})
 ) -> Iterator[list[Node]]:
-    """Three, number n beside server n, each with settings of its own besides; the first starts first."""
-    with ExitStack() as endings:
+    """Run three nodes, the first as leader. Node n uses server n, and also gets ``settings[n]``."""
+    with ExitStack() as cleanups:
         nodes = []
         for number in range(SIZE):
             folder = server_directory()
-            endings.callback(shutil.rmtree, folder, ignore_errors=True)
+            cleanups.callback(shutil.rmtree, folder, ignore_errors=True)
             node = Node(folder, {**settings_of(setup, number), **settings[number]})
             node.configure(NodeDirectory=str(folder / "node"))
-            endings.callback(node.destroy)
+            cleanups.callback(node.destroy)
             nodes.append(node)
         for number, node in enumerate(nodes):
             node.start()
@@ -138,7 +138,6 @@ def nodes_on(
 
 
 def acting(nodes: Sequence[Node]) -> Node:
-    """The one that acts, awaited."""
     return wait_until(
         lambda: next((node for node in nodes if node.leads), None),
         PATIENCE_SECONDS,
@@ -147,24 +146,24 @@ def acting(nodes: Sequence[Node]) -> Node:
 
 
 def take_over(
-    setup: Setup | Shared,
+    setup: Setup | SharedStore,
     nodes: Sequence[Node],
     *,
     with_database: bool,
     also: Callable[[], None] = lambda: None,
 ) -> tuple[Node, Node, float]:
-    """Kill the one that acts, then ``also`` something. Itself, who acts next, and the seconds in between."""
+    """Kill the leader and call ``also``. Return the old leader, the new one and the seconds in between."""
     lost = acting(nodes)
     others = [node for node in nodes if node is not lost]
     leads: dict[str, float] = {}
     found = threading.Event()
 
-    def look(node: Node) -> None:
+    def check_until_leader(node: Node) -> None:
         while not found.is_set():
             if node.leads:
                 leads.setdefault(node.url, time.monotonic())
                 found.set()
-            time.sleep(_LOOK_SECONDS)
+            time.sleep(_CHECK_SECONDS)
 
     if with_database:
         assert isinstance(setup, Setup)
@@ -172,12 +171,12 @@ def take_over(
     began = time.monotonic()
     lost.marked.kill_all()
     also()
-    looking = [threading.Thread(target=look, args=(node,)) for node in others]
-    for thread in looking:
+    threads = [threading.Thread(target=check_until_leader, args=(node,)) for node in others]
+    for thread in threads:
         thread.start()
     in_time = found.wait(PATIENCE_SECONDS)
     found.set()
-    for thread in looking:
+    for thread in threads:
         thread.join()
     assert in_time, "\n".join(node.said[-3000:] for node in others)
     url, at = min(leads.items(), key=lambda item: item[1])
@@ -188,8 +187,8 @@ Round = Callable[[bool], float]
 
 
 @contextmanager
-def rounds_of_nodes(setup: Setup | Shared) -> Iterator[Round]:
-    """Each kills the acting node, with its database or without, and brings back what it killed."""
+def rounds_of_nodes(setup: Setup | SharedStore) -> Iterator[Round]:
+    """Yield a function that times one handover, then restarts the killed leader and database server."""
     with nodes_on(setup) as nodes:
 
         def play(with_database: bool) -> float:
@@ -203,13 +202,16 @@ def rounds_of_nodes(setup: Setup | Shared) -> Iterator[Round]:
 
 
 @contextmanager
-def rounds_alone(victim: str) -> Iterator[Round]:
-    """Each kills the Leader of the only node, or the node itself. ``victim`` is one of ALONE."""
-    with opened_shared("sqlite") as shared, ExitStack() as endings:
+def rounds_of_single_node(victim: str) -> Iterator[Round]:
+    """Yield a function that times a single node's recovery after its Leader actor or the node is killed.
+
+    ``victim`` is one of `SINGLE_NODE`.
+    """
+    with opened_shared("sqlite") as shared, ExitStack() as cleanups:
         folder = server_directory()
-        endings.callback(shutil.rmtree, folder, ignore_errors=True)
+        cleanups.callback(shutil.rmtree, folder, ignore_errors=True)
         node = Node(folder, shared.settings)
-        endings.callback(node.destroy)
+        cleanups.callback(node.destroy)
         node.start()
 
         def newest_term() -> int:
@@ -234,9 +236,9 @@ def rounds_alone(victim: str) -> Iterator[Round]:
 def rounds_of_seats(setup: Setup) -> Iterator[Round]:
     folder = server_directory()
     seats = Seats(setup.backend(0), folder, length=LENGTH, renew=RENEW)
-    with ExitStack() as endings:
-        endings.callback(shutil.rmtree, folder, ignore_errors=True)
-        endings.callback(seats.kill_all)
+    with ExitStack() as cleanups:
+        cleanups.callback(shutil.rmtree, folder, ignore_errors=True)
+        cleanups.callback(seats.kill_all)
         for number in range(SIZE):
             seats.start(str(number), backend=setup.backend(number))
 
@@ -259,16 +261,16 @@ def rounds_of_seats(setup: Setup) -> Iterator[Round]:
 
 @contextmanager
 def _rounds(setup: str) -> Iterator[Round]:
-    """Of what is not synchronous."""
-    if setup in ALONE:
-        with rounds_alone(setup) as play:
+    """Yield the function that times one round, for a setup that is not a synchronous cluster."""
+    if setup in SINGLE_NODE:
+        with rounds_of_single_node(setup) as play:
             yield play
         return
     with opened_shared(setup) as shared, rounds_of_nodes(shared) as play:
         yield play
 
 
-def measured(play: Round, *, with_database: bool, rounds: int) -> dict[str, object]:
+def measure(play: Round, *, with_database: bool, rounds: int) -> dict[str, object]:
     took = []
     for _ in range(rounds):
         took.append(play(with_database))
@@ -300,8 +302,8 @@ def routine_gaps(rounds: int) -> dict[str, object]:
                 longest.setdefault(name, []).append(max(gaps))
                 print(f"{name}: {max(gaps):.2f} s", file=sys.stderr, flush=True)
     return {
-        name: {"median_seconds": round(statistics.median(each), 2), "longest_seconds": round(max(each), 2)}
-        for name, each in longest.items()
+        name: {"median_seconds": round(statistics.median(times), 2), "longest_seconds": round(max(times), 2)}
+        for name, times in longest.items()
     }
 
 
@@ -326,7 +328,7 @@ def main() -> int:
         description=(__doc__ or "").strip(),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("setup", choices=sorted((*SETUPS, *SHARED, *ALONE, "raft")))
+    parser.add_argument("setup", choices=sorted((*SETUPS, *SHARED, *SINGLE_NODE, "raft")))
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seats", action="store_true", help="the election alone")
     options = parser.parse_args()
@@ -337,7 +339,7 @@ def main() -> int:
         if options.seats:
             parser.error("--seats is for synchronous stores")
         with _rounds(options.setup) as play:
-            figures = measured(play, with_database=False, rounds=options.rounds)
+            figures = measure(play, with_database=False, rounds=options.rounds)
             print(json.dumps({"setup": options.setup, "seats": False, **figures}), flush=True)
         return 0
     why = why_none(options.setup)
@@ -347,7 +349,7 @@ def main() -> int:
     rounds_of = rounds_of_seats if options.seats else rounds_of_nodes
     with opened_setup(options.setup) as setup, rounds_of(setup) as play:
         for with_database in (False, True):
-            figures = measured(play, with_database=with_database, rounds=options.rounds)
+            figures = measure(play, with_database=with_database, rounds=options.rounds)
             print(json.dumps({"setup": options.setup, "seats": options.seats, **figures}), flush=True)
     return 0
 

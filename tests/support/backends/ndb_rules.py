@@ -1,8 +1,8 @@
-"""NDB's transaction rules on an InnoDB server, for want of a data node.
+"""Emulate NDB's transaction rules on an InnoDB server, because no NDB data node is available.
 
 The session uses READ COMMITTED. A failed statement aborts its whole transaction, savepoints do not exist, and
 every user lock is granted, as it is on another SQL node. A table with a TEXT column cannot have a foreign key
-that cascades. DDL is slow, and fails while another session's is running.
+that cascades. DDL is slow, and fails while another session's DDL is running.
 """
 
 import re
@@ -31,7 +31,7 @@ def _change_schema(statement, seconds):
     _schema_change.release()
 
 
-def _before(ddl_seconds, connection, _cursor, statement, parameters, *_):
+def _before_execute(ddl_seconds, connection, _cursor, statement, parameters, *_):
     try:
         if statement.lstrip().startswith(("CREATE", "ALTER", "DROP")):
             _change_schema(statement, ddl_seconds)
@@ -45,23 +45,23 @@ def _before(ddl_seconds, connection, _cursor, statement, parameters, *_):
     return re.sub(r"GET_LOCK\(.*?\)", "1", statement), parameters
 
 
-def _failed(context):
+def _on_error(context):
     connection = context.connection
     if connection is not None and isinstance(context.original_exception, pymysql.IntegrityError):
         connection.connection.driver_connection.rollback()
         connection.info["is_aborted"] = True
 
 
-def _began(connection):
+def _on_begin(connection):
     connection.info["is_aborted"] = False
 
 
 @contextmanager
 def under_ndb_rules(backend, ddl_seconds=0.0):
     def before(*arguments):
-        return _before(ddl_seconds, *arguments)
+        return _before_execute(ddl_seconds, *arguments)
 
-    listeners = {"before_cursor_execute": before, "handle_error": _failed, "begin": _began}
+    listeners = {"before_cursor_execute": before, "handle_error": _on_error, "begin": _on_begin}
     for name, listener in listeners.items():
         event.listen(Engine, name, listener, **({"retval": True} if listener is before else {}))
     try:

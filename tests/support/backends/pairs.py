@@ -1,4 +1,4 @@
-"""Two MariaDB servers that replicate in both directions, by statements, as the documentation has it."""
+"""Two MariaDB servers with statement-based replication in both directions, set up as documented."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.support.mysql.servers import Stage, StandaloneServer, wait_until
 __all__ = ["OPTIONS", "WITH_PAIR", "Pair"]
 
 WITH_PAIR = "ORCHESTRAY_TEST_WITH_PAIR"
-"""In the environment: ``statement_server`` is the first of a pair, and both are compared after each test."""
+"""If this variable is set, ``statement_server`` is the first of a pair, which is compared after each test."""
 
 OPTIONS = {
     "log-bin": "binlog",
@@ -20,12 +20,12 @@ OPTIONS = {
     "log-warnings": "9",
 }
 UNSAFE = ("unsafe statement", "1592")
-"""What a server's log says of a statement that is not safe."""
+"""The texts by which a server's error log reports a statement that is unsafe for replication."""
 _CAUGHT_UP_SECONDS = 20
 
 
 class Pair:
-    """``account`` and ``password`` are the same on both, so that either can be in use."""
+    """An active-active pair. ``account`` and ``password`` work on both servers, so either can be used."""
 
     account, password = "backend", "the password of both"
 
@@ -41,7 +41,7 @@ class Pair:
                 f"CREATE USER '{self.account}'@'%' IDENTIFIED BY '{self.password}'",
                 f"GRANT ALL PRIVILEGES ON orchestray.* TO '{self.account}'@'%'",
                 "CREATE USER 'haproxy'@'%'",
-                "SET GLOBAL innodb_flush_log_at_trx_commit = 2",  # what was committed survives a kill
+                "SET GLOBAL innodb_flush_log_at_trx_commit = 2",  # commits still survive a kill
                 "SET GLOBAL sync_binlog = 0",
             )
         self.replicate(self.second, self.first)
@@ -61,11 +61,11 @@ class Pair:
 
     @property
     def documented(self) -> dict[str, str]:
-        """The addresses of the documentation's proxy, and those of the two."""
+        """Map the server addresses in the documented proxy configuration to those of this pair."""
         return {f"db-{n}.example.com:3306": str(server.key) for n, server in enumerate(self.servers, 1)}
 
     def replicates(self) -> bool:
-        """In both directions, at this moment."""
+        """Return whether replication is running in both directions."""
         return all(
             (status["Slave_IO_Running"], status["Slave_SQL_Running"]) == ("Yes", "Yes")
             for server in self.servers
@@ -73,7 +73,7 @@ class Pair:
         )
 
     def await_caught_up(self) -> None:
-        """Each has what the other has written."""
+        """Wait until each server has applied the other's writes."""
         for server in self.servers:
             domain = self.servers.index(server) + 1
             written = server.variable("gtid_binlog_state").split(",")
@@ -81,13 +81,13 @@ class Pair:
             if own:
                 other = self.other(server)
                 wait_until(
-                    lambda other=other, gtid=own[0]: _reached(other, gtid),
+                    lambda other=other, gtid=own[0]: _has_applied(other, gtid),
                     _CAUGHT_UP_SECONDS,
                     lambda other=other: self.story(other),
                 )
 
     def differences(self, database: str = "orchestray") -> list[str]:
-        """Tables whose rows are not the same on both."""
+        """Return the names of the tables whose rows differ between the servers."""
         self.await_caught_up()
         return [
             name
@@ -96,7 +96,7 @@ class Pair:
         ]
 
     def complaints(self) -> list[str]:
-        """What the servers' logs say of statements that are not safe, and why replication stopped."""
+        """Return the logged warnings about unsafe statements, and the replication errors, of both servers."""
         found = []
         for server in self.servers:
             log = server.error_log.read_text(errors="replace").splitlines()
@@ -112,12 +112,12 @@ class Pair:
         return f"{server.key}: {server.query('SHOW SLAVE STATUS')}\n{server.log_tail()}"
 
 
-def _reached(server: StandaloneServer, gtid: str) -> bool:
+def _has_applied(server: StandaloneServer, gtid: str) -> bool:
     domain, _, number = gtid.split("-")
     return any(
-        one.startswith(f"{domain}-") and int(one.rpartition("-")[2]) >= int(number)
-        for one in server.variable("gtid_slave_pos").split(",")
-        if one
+        applied.startswith(f"{domain}-") and int(applied.rpartition("-")[2]) >= int(number)
+        for applied in server.variable("gtid_slave_pos").split(",")
+        if applied
     )
 
 

@@ -24,12 +24,12 @@ class LoggingGalera(Galera):
         return {**super()._options(number), **logged, "server-id": "7", "wsrep-gtid-domain-id": "9"}
 
 
-def with_replica(group, program, flavour, endings):
-    endings.callback(group.destroy)
+def with_replica(group, program, flavour, cleanups):
+    cleanups.callback(group.destroy)
     replica = StandaloneServer(
         program, group.folder / "replica", {"log-bin": "binlog", "log-slave-updates": "ON"}
     )
-    endings.callback(replica.destroy)
+    cleanups.callback(replica.destroy)
     group.start()
     source = group.servers[0]
     replica.password = source.password
@@ -45,17 +45,17 @@ def with_replica(group, program, flavour, endings):
 
 
 class WatchedGroup:
-    """A group with a replica, which a real node knows by the alias "shop"."""
+    """A group with a replica, monitored by a real node under the cluster alias "shop"."""
 
-    def __init__(self, kind, program, endings, **settings):
+    def __init__(self, kind, program, cleanups, **settings):
         self.kind = kind
         if kind == "galera":
             self.group, flavour = LoggingGalera(program), MARIADB
         else:
             self.group, flavour = GroupReplication(program, multi_primary=kind == "multi-primary"), MYSQL
-        topology, self.replica = with_replica(self.group, program, flavour, endings)
+        topology, self.replica = with_replica(self.group, program, flavour, cleanups)
         folder = short_directory()
-        endings.callback(shutil.rmtree, folder, ignore_errors=True)
+        cleanups.callback(shutil.rmtree, folder, ignore_errors=True)
         settings = settings_of(
             topology.accounts.orchestray,
             self.replica,
@@ -67,7 +67,7 @@ class WatchedGroup:
             **settings,
         )
         node = self.node = Node(folder, settings)
-        endings.callback(node.destroy)
+        cleanups.callback(node.destroy)
         node.start()
         node.wait_instances(topology.servers)
         self.until(lambda: len(node.api("clusters")) == 1)
@@ -85,16 +85,18 @@ class WatchedGroup:
         return (self.node.answers("master/shop", 5) or {}).get("Key", {}).get("Port")
 
     def master(self):
-        """Wait until the node names a member that takes writes."""
+        """Wait until the node reports a writable member as the master, and return that member."""
         takes_writes = self.group.is_member if self.kind == "galera" else self.group.is_primary
 
-        def named():
+        def reported_masters():
             port = self.master_port()
             return [
-                one for one in self.group.servers if one.port == port and one.is_running and takes_writes(one)
+                server
+                for server in self.group.servers
+                if server.port == port and server.is_running and takes_writes(server)
             ]
 
-        return self.until(named)[0]
+        return self.until(reported_masters)[0]
 
     def write_and_await(self, name):
         self.master().execute(f"CREATE DATABASE {name}", timeout_seconds=30)

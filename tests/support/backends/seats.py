@@ -1,4 +1,4 @@
-"""Seats in the election, each in a process of its own, and the log of their acts."""
+"""Participants in a lease election, each in its own process, and the log of their actions as leader."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ PATIENCE = 30.0
 
 
 class Seats:
-    """Each uses ``backend``, unless it is started with another."""
+    """A set of election processes. Each uses ``backend``, unless it is started with another one."""
 
     def __init__(self, backend: Backend, folder: Path, *, length: float, renew: float) -> None:
         self.backend = backend
@@ -47,7 +47,7 @@ class Seats:
         return acts_in(self.log)
 
     def await_act(self, condition: Callable[[Act], bool], patience_seconds: float = PATIENCE) -> Act:
-        """The first act for which it holds."""
+        """Wait for the first logged action that meets the condition, and return it."""
         return wait_until(
             lambda: next(filter(condition, self.acts()), None),
             patience_seconds,
@@ -67,8 +67,10 @@ class Seats:
                 process.stdout.close()
 
     def assert_one_at_a_time(self) -> list[Act]:
-        """The first acts of the terms, in order: each term has one process, which does not act after a
-        newer term has begun, nor after the deadline that it was given."""
+        """Assert that leaders never overlapped, and return the first action of each term, in order.
+
+        Each term must belong to one process, which must not act after its deadline or in a newer term.
+        """
         acts = self.acts()
         for earlier, later in pairwise(acts):
             assert earlier.term <= later.term, f"{earlier} and {later} overlap"

@@ -1,4 +1,4 @@
-"""Backends for tests of the store: a SQLite file, or a database on a server that the session shares."""
+"""Backends for store tests: a SQLite file, or a database on a server that all tests share."""
 
 from __future__ import annotations
 
@@ -32,16 +32,19 @@ __all__ = [
 FLAVOURS = ("sqlite", "mysql", "mariadb")
 WITH_NDB_RULES = (*FLAVOURS, "ndb-rules", pytest.param("distant", marks=pytest.mark.long))
 SERVERS = {"mysql": "mysql_server", "mariadb": "statement_server"}
-"""The fixture with a flavour's server; MariaDB's logs statements, which not every statement is fit for."""
+"""The server fixture for each flavour. MariaDB's uses statement-based logging, to expose unsafe statements.
+"""
 ONE_MYSQL = ("sqlite", "mysql", pytest.param("mariadb", marks=pytest.mark.long))
-"""For tests of whole processes, which take seconds: what differs between the servers, others tell."""
+"""The flavours for slow tests of whole processes. Other tests cover the differences between the servers."""
 _DATABASE = "orchestray"
-_COUNTED = [name for name, table in METADATA.tables.items() if table.autoincrement_column is not None]
+_AUTO_INCREMENT_TABLES = [
+    name for name, table in METADATA.tables.items() if table.autoincrement_column is not None
+]
 _prepared: set[MySQLBackend] = set()
 
 
 def backend_on(server: StandaloneServer, database: str = _DATABASE, **fields: object) -> MySQLBackend:
-    """A database there, which need not be there yet."""
+    """Return the backend settings for a database on this server. The database need not exist yet."""
     return MySQLBackend(
         **{  # type: ignore[arg-type]
             "host": server.host,
@@ -55,24 +58,24 @@ def backend_on(server: StandaloneServer, database: str = _DATABASE, **fields: ob
 
 
 def empty_backend(server: StandaloneServer) -> MySQLBackend:
-    """The same database for every test, emptied: to make its schema takes a second."""
+    """Empty and return the database that all tests share, because creating its schema takes a second."""
     backend = backend_on(server)
     if backend not in _prepared:
         server.execute(
             "SET GLOBAL innodb_flush_log_at_trx_commit = 0", "SET GLOBAL sync_binlog = 0"
-        )  # nobody cuts its power
+        )  # tests need no durability across a power loss
         prepare_mysql(backend)
         _prepared.add(backend)
     server.execute(
         "SET SESSION foreign_key_checks = 0",
         *(f"DELETE FROM {backend.database}.{name}" for name in (*METADATA.tables, GUARD_TABLE)),
-        *(f"ALTER TABLE {backend.database}.{name} AUTO_INCREMENT = 1" for name in _COUNTED),
+        *(f"ALTER TABLE {backend.database}.{name} AUTO_INCREMENT = 1" for name in _AUTO_INCREMENT_TABLES),
     )
     return backend
 
 
 def backend_for(request: pytest.FixtureRequest, file: Path) -> Iterator[Backend]:
-    """For a fixture whose parameters are `WITH_NDB_RULES`."""
+    """Yield the backend for a fixture that is parametrized with `WITH_NDB_RULES`."""
     if request.param == "sqlite":
         yield SQLiteBackend(file)
     elif request.param in SERVERS:
@@ -86,7 +89,7 @@ def backend_for(request: pytest.FixtureRequest, file: Path) -> Iterator[Backend]
 
 
 def as_text(backend: Backend) -> str:
-    """For an argument of a process of ours."""
+    """Encode a backend as a command-line argument for a test subprocess."""
     return pickle.dumps(backend).hex()
 
 

@@ -1,4 +1,4 @@
-"""The setups of a synchronous backend: which servers there are, and which way a node goes to them."""
+"""The setups of a synchronous backend: the kind of cluster, and how the nodes connect to it."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ SETUPS = {
     "group-multi-primary": ("group-multi", False),
     "group-single-primary": ("group-single", True),
 }
-"""Kind of cluster, and whether all nodes write through HAProxy to one server or each to its own."""
+"""For each setup: the kind of cluster, and whether nodes share one writer through HAProxy or use one each."""
 
 
 @dataclass
@@ -36,20 +36,20 @@ class Setup:
     proxy: HAProxy | None
 
     def backend(self, number: int) -> MySQLBackend:
-        """The store of node ``number``."""
+        """Return the backend settings of node ``number``."""
         return self.proxy.backend() if self.proxy is not None else self.cluster.backend(number)
 
     def writer_of(self, number: int) -> int:
-        """The server that this node's writes go to."""
+        """Return the index of the server that gets the writes of node ``number``."""
         if self.proxy is None:
             return number
         cluster = self.cluster
         if isinstance(cluster, GroupReplication):
-            return next(at for at, server in enumerate(cluster.servers) if cluster.is_primary(server))
-        return 0  # the first that works
+            return next(index for index, server in enumerate(cluster.servers) if cluster.is_primary(server))
+        return 0  # HAProxy picks the first healthy server
 
     def make_whole(self) -> None:
-        """Bring back what is away."""
+        """Rejoin every server that is down or has left, and wait until the proxy routes to the writer."""
         cluster = self.cluster
         for server in cluster.servers:
             if not server.is_running or not cluster.is_member(server):
@@ -58,11 +58,11 @@ class Setup:
         proxy = self.proxy
         if proxy is not None:
             writer = cluster.servers[self.writer_of(0)]
-            wait_until(lambda: proxy.leads_to() == writer.port, PROXY_SECONDS, proxy.said)
+            wait_until(lambda: proxy.routed_port() == writer.port, PROXY_SECONDS, proxy.said)
 
 
 def why_none(name: str) -> str:
-    """Why this setup cannot be made here; empty if it can."""
+    """Return why this setup cannot run here, or an empty string if it can."""
     kind, proxied = SETUPS[name]
     if kind == "galera" and not PROVIDER.exists():
         return f"no {PROVIDER} (on Debian: apt-get install galera-4)"
@@ -79,15 +79,15 @@ def _program(kind: str) -> Mysqld:
 
 @contextmanager
 def opened_setup(name: str) -> Iterator[Setup]:
-    """It runs within the block."""
+    """Run the named setup during the block."""
     kind, proxied = SETUPS[name]
-    with ExitStack() as endings:
+    with ExitStack() as cleanups:
         cluster = (
             Galera(_program(kind))
             if kind == "galera"
             else GroupReplication(_program(kind), multi_primary=kind == "group-multi")
         )
-        endings.callback(cluster.destroy)
+        cleanups.callback(cluster.destroy)
         try:
             cluster.start()
         except BaseException:
@@ -95,14 +95,14 @@ def opened_setup(name: str) -> Iterator[Setup]:
             raise
         proxy = HAProxy(cluster) if proxied else None
         if proxy is not None:
-            endings.callback(proxy.stop)
+            cleanups.callback(proxy.stop)
             proxy.start()
         yield Setup(cluster, proxy)
 
 
 @contextmanager
 def started_setup(name: str) -> Iterator[Setup]:
-    """For a fixture: skipped where it cannot be made."""
+    """Run the named setup during the block, or skip the test if it cannot run here."""
     why = why_none(name)
     if why:
         absent(why)
@@ -111,7 +111,7 @@ def started_setup(name: str) -> Iterator[Setup]:
 
 
 def absent(why: str) -> None:
-    """The test cannot run here; in CI that is a failure."""
+    """Skip a test that cannot run here, or fail it in CI."""
     if os.environ.get("CI") == "true":
         pytest.fail(why)
     pytest.skip(why)

@@ -1,4 +1,4 @@
-"""What a DBA does to the servers of a `healing` cluster."""
+"""Manual actions of a DBA on the servers of a `SelfHealingCluster`."""
 
 import re
 import shutil
@@ -54,7 +54,7 @@ def back_up(server):
 
 
 def restore(server, *, keeps_uuid=True):
-    """Replace the data of a stopped server."""
+    """Replace the data of a stopped server with its backup."""
     shutil.rmtree(server.data_directory)
     shutil.copytree(server.folder / "backup", server.data_directory)
     if not keeps_uuid:
@@ -64,10 +64,10 @@ def restore(server, *, keeps_uuid=True):
 def backed_up(cluster, servers):
     master = cluster.servers[0]
     cluster.synchronise()
-    for one in servers:
-        back_up(one)
+    for server in servers:
+        back_up(server)
     master.execute("SET GLOBAL read_only = 0")
-    cluster.until(lambda: all(cluster.source_of(one) for one in cluster.servers[1:]))
+    cluster.until(lambda: all(cluster.source_of(server) for server in cluster.servers[1:]))
 
 
 def run(cluster, *command):
@@ -77,7 +77,7 @@ def run(cluster, *command):
 
 
 def purge_logs(cluster, server):
-    """MariaDB keeps a log until its checkpoint is written."""
+    """Purge all but the newest binary log. Retry, because MariaDB keeps a log until its checkpoint."""
     server.execute("FLUSH LOCAL BINARY LOGS")
     purge = f"PURGE BINARY LOGS TO '{server.query('SHOW BINARY LOGS')[-1]['Log_name']}'"
     cluster.until(lambda: server.execute(purge) or len(server.query("SHOW BINARY LOGS")) == 1)

@@ -1,4 +1,4 @@
-"""A server outside a `healing` cluster, from which the master replicates. orchestray has no account on it."""
+"""An external source of a `SelfHealingCluster`'s master. orchestray has no account on it."""
 
 import contextlib
 import itertools
@@ -53,7 +53,7 @@ class ExternalSource:
         )
 
     def write(self):
-        """The table has no key, so a transaction that is applied twice changes its checksum."""
+        """Insert a row. The table has no key, so applying it twice would change the checksum."""
         self.server.execute(f"INSERT INTO outside.fed VALUES ({next(self._rows)})")
 
     @contextlib.contextmanager

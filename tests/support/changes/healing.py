@@ -1,4 +1,4 @@
-"""A self-healing cluster with a real node: for tests and for `scripts/bench endurance`."""
+"""A self-healing cluster with a real node, for tests and for `scripts/bench endurance`."""
 
 from __future__ import annotations
 
@@ -42,16 +42,16 @@ start_server() {{
 
 
 def copy_hook(folder, servers="*"):
-    """The shipped example, with local commands in place of ssh and systemd."""
+    """Return RebuildProcesses that run the shipped example, with local commands for ssh and systemd."""
     site = folder / "site.sh"
     site.write_text(_SITE.format(servers=folder / servers, owner=os.getuid(), stopped=STOPPED_FILE))
     return [f"{EXAMPLE} {site}"]
 
 
 class Writers:
-    """Clients that write to whichever server accepts, or without a ``count`` one client for each server.
+    """``count`` clients that write to any writable server, or without ``count`` one client for each server.
 
-    `acknowledged` has row, port and time.
+    `acknowledged` lists the row, port and time of each acknowledged write.
     """
 
     def __init__(self, servers, account, count, *, pause, timeout):
@@ -68,7 +68,7 @@ class Writers:
         for server in itertools.cycle(servers):
             with (
                 contextlib.suppress(pymysql.Error, OSError),
-                socket.socket(socket.AF_UNIX) as stream,  # PyMySQL leaks its own if it is refused
+                socket.socket(socket.AF_UNIX) as stream,  # PyMySQL leaks its own socket on a refusal
                 pymysql.connect(
                     unix_socket=str(server.socket_path),
                     defer_connect=True,
@@ -80,7 +80,7 @@ class Writers:
                 ) as link,
             ):
                 stream.connect(str(server.socket_path))
-                link._secure = True  # as PyMySQL treats a socket of its own
+                link._secure = True  # as PyMySQL does for its own Unix sockets
                 link.connect(stream)
                 while not self._stop.wait(pause):
                     row = next(self._rows)
@@ -95,7 +95,7 @@ class Writers:
             thread.join(30)
 
     def resume(self, seconds=20, describe=""):
-        """Wait for a write that was begun after now. Returns the seconds until then."""
+        """Wait until a write that begins after this call is acknowledged, and return the seconds waited."""
         began, first = time.monotonic(), next(self._rows)
         wait_until(lambda: any(row > first for row, _, _ in self.acknowledged[-20:]), seconds, describe)
         return time.monotonic() - began
@@ -107,16 +107,18 @@ class Writers:
 
 
 class Healing:
-    def __init__(self, topology, endings):
-        self.topology, self.servers, self._endings = topology, list(topology.servers), endings
+    def __init__(self, topology, cleanups):
+        self.topology, self.servers, self._cleanups = topology, list(topology.servers), cleanups
         self.is_mariadb = topology.flavour.name == "mariadb"
         self.source, self.replica = map(topology.flavour.to_dialect, ("source", "replica"))
         self.node = self.writers = None
         topology.master.execute("CREATE TABLE app.written (id BIGINT PRIMARY KEY, port INT)")
 
     def in_zones(self, zones):
-        """One letter for each server. Returns the settings for them."""
-        rows = ", ".join(f"({one.port}, '{zone}')" for one, zone in zip(self.servers, zones, strict=True))
+        """Put each server in the zone given by one letter of ``zones``. Return the matching node settings."""
+        rows = ", ".join(
+            f"({server.port}, '{zone}')" for server, zone in zip(self.servers, zones, strict=True)
+        )
         self.topology.master.execute(
             "CREATE TABLE app.zones (port INT PRIMARY KEY, zone TEXT)",
             f"INSERT INTO app.zones VALUES {rows}",
@@ -139,11 +141,11 @@ class Healing:
         return settings_of(topology.accounts.orchestray, topology.master, **(own | more))
 
     def watch(self, *, folder=None, environment=None, waits=True, **settings):
-        """Start a node. With the folder of an earlier one, it takes over that one's store."""
+        """Start a node. Given the folder of an earlier node, it reuses that node's store."""
         is_new, folder = folder is None, folder or short_directory()
-        self._endings.callback(shutil.rmtree, folder, ignore_errors=True)
+        self._cleanups.callback(shutil.rmtree, folder, ignore_errors=True)
         self.node = Node(folder, self.settings(**settings), environment=environment)
-        self._endings.callback(self.node.destroy)
+        self._cleanups.callback(self.node.destroy)
         self.node.start()
         if is_new and waits:
             self.node.wait_instances(self.topology.servers)
@@ -186,20 +188,20 @@ class Healing:
 
     def supervise(self, *servers, delay=1.0):
         supervisor = Supervisor(servers or self.servers, delay_seconds=delay)
-        self._endings.callback(supervisor.stop)
+        self._cleanups.callback(supervisor.stop)
         return supervisor
 
     def write(self, count=3, pause=0.03, timeout=8):
         self.writers = Writers(
             self.servers, self.topology.accounts.application, count, pause=pause, timeout=timeout
         )
-        self._endings.callback(self.writers.stop)
+        self._cleanups.callback(self.writers.stop)
         self.resume()
 
     def write_everywhere(self):
         """Try every server all the time, so that a second writer is noticed."""
         self.writers = Writers(self.servers, self.topology.accounts.application, None, pause=0.15, timeout=8)
-        self._endings.callback(self.writers.stop)
+        self._cleanups.callback(self.writers.stop)
 
     def resume(self, seconds=20):
         return self.writers.resume(seconds, self.story)
@@ -208,34 +210,34 @@ class Healing:
         return self.node.said[-9000:] if self.node else ""
 
     def until(self, condition, seconds=30):
-        def quietly():
+        def check():
             with contextlib.suppress(pymysql.Error, OSError):
                 if value := condition():
                     return value
-            time.sleep(0.15)  # each look costs the servers and the node several requests
+            time.sleep(0.15)  # each check costs the servers and the node several requests
             return None
 
-        return wait_until(quietly, seconds, self.story)
+        return wait_until(check, seconds, self.story)
 
     def client(self, command, *arguments):
         return orchestray("-c", command, *map(str, arguments), "-U", self.node.url)
 
     @property
     def running(self):
-        return [one for one in self.servers if one.is_running]
+        return [server for server in self.servers if server.is_running]
 
     def master(self, among=None):
         (found,) = self.until(
-            lambda: [one for one in among or self.running if one.variable("read_only") == "0"]
+            lambda: [server for server in among or self.running if server.variable("read_only") == "0"]
         )
         return found
 
     def acknowledging(self, among=None):
         return {
-            one
-            for one in among or self.running
-            if self.source_of(one) in {server.port for server in self.servers}
-            and one.status(one.flavour.to_dialect("Rpl_semi_sync_replica_status")) == "ON"
+            replica
+            for replica in among or self.running
+            if self.source_of(replica) in {server.port for server in self.servers}
+            and replica.status(replica.flavour.to_dialect("Rpl_semi_sync_replica_status")) == "ON"
         }
 
     def waits(self, server):
@@ -243,7 +245,7 @@ class Healing:
 
     @staticmethod
     def source_of(server):
-        """The port, if both threads run."""
+        """Return the port of the server's source if both replication threads run, otherwise None."""
         rows = map(modern_columns, server.query(server.flavour.to_dialect("SHOW REPLICA STATUS")))
         return next(
             (
@@ -256,55 +258,59 @@ class Healing:
 
     def findings(self, server):
         found = self.node.api("replication-analysis") or []
-        return str([one for one in found if key_of(one["AnalyzedInstanceKey"]) == str(server.key)])
+        return str(
+            [finding for finding in found if key_of(finding["AnalyzedInstanceKey"]) == str(server.key)]
+        )
 
     def rehearsal(self, master):
         return self.node.answers(f"v2/clusters/{master.key}/rehearsal", 5) or {}
 
     def survival(self, master):
-        return {one["Lost"]: one["Outcome"] for one in self.rehearsal(master).get("Survival", [])}
+        return {
+            scenario["Lost"]: scenario["Outcome"] for scenario in self.rehearsal(master).get("Survival", [])
+        }
 
     def operations(self, name=None):
-        return [one for one in self.node.api("operations") if name in (None, one["Name"])]
+        return [operation for operation in self.node.api("operations") if name in (None, operation["Name"])]
 
     def settled(self, acknowledging=None, seconds=100):
-        """Wait until just these replicas acknowledge (all, by default), and the node has recorded that.
+        """Wait until exactly these replicas (default: all) acknowledge and the node has recorded that.
 
-        The default deadline leaves time for a rebuild on a busy machine.
+        Return the master. The default timeout leaves time for a rebuild on a busy machine.
         """
         master = self.master()
         wanted = set(self.servers) - {master} if acknowledging is None else set(acknowledging)
 
         def is_settled():
             durability = self.rehearsal(master).get("Durability", {})
-            recorded = {one["Port"] for one in durability.get("Replicas", [])} & {
-                one.port for one in self.running
+            recorded = {server["Port"] for server in durability.get("Replicas", [])} & {
+                server.port for server in self.running
             }
             return (
                 durability.get("Protection") == "protected"
-                and recorded == {one.port for one in wanted}
+                and recorded == {replica.port for replica in wanted}
                 and self.rehearsal(master)["Loss"]["IsLossless"]
                 and self.acknowledging() == wanted
-                and all(self.source_of(one) == master.port for one in wanted)
-                and all(one["State"] != "running" for one in self.operations())
+                and all(self.source_of(replica) == master.port for replica in wanted)
+                and all(operation["State"] != "running" for operation in self.operations())
             )
 
         self.until(is_settled, seconds)
         return master
 
     def crash_with_extra(self, master):
-        """Kill it while a commit waits that no replica has received."""
-        replicas = [one for one in self.running if one is not master]
+        """Kill the master while a commit that no replica has received waits for its acknowledgement."""
+        replicas = [replica for replica in self.running if replica is not master]
         logs = Path(master.variable("log_bin_basename")).parent
 
         def on_replicas(statement):
-            return [one.query(one.flavour.to_dialect(statement)) for one in replicas]
+            return [replica.query(replica.flavour.to_dialect(statement)) for replica in replicas]
 
         def is_behind(channel):
             written = (logs / channel["Source_Log_File"]).stat().st_size
             return channel["Replica_IO_Running"] == "No" and channel["Read_Source_Log_Pos"] < written
 
-        def freeze_with_extra():
+        def pause_with_unreplicated_commit():
             on_replicas("STOP REPLICA IO_THREAD")
             with contextlib.suppress(pymysql.OperationalError):
                 master.execute(f"INSERT INTO app.written VALUES (-{time.time_ns()}, 0)", timeout_seconds=0.3)
@@ -316,26 +322,28 @@ class Healing:
             on_replicas("START REPLICA IO_THREAD")
             return False
 
-        self.until(freeze_with_extra)
+        self.until(pause_with_unreplicated_commit)
         master.kill()
         on_replicas("START REPLICA IO_THREAD")
 
     def synchronise(self):
         variable = "gtid_binlog_pos" if self.is_mariadb else "gtid_executed"
-        self.until(lambda: len({one.variable(variable) for one in self.running}) == 1)
+        self.until(lambda: len({server.variable(variable) for server in self.running}) == 1)
 
     def check_data(self):
-        """No acknowledged write is lost, and all running servers are equal."""
+        """Stop the writers. Assert that no acknowledged write is lost and all running servers are equal."""
         self.writers.stop()
         self.synchronise()
         rows = {row["id"] for row in self.master().query("SELECT id FROM app.written")}
         assert not {row for row, _, _ in self.writers.acknowledged} - rows, self.story()
-        assert len({one.query("CHECKSUM TABLE app.written")[0]["Checksum"] for one in self.running}) == 1
+        assert (
+            len({server.query("CHECKSUM TABLE app.written")[0]["Checksum"] for server in self.running}) == 1
+        )
 
 
 @contextlib.contextmanager
 def healing(mysqld, replicas=2, **spec):
     stage = Stage(mysqld)
-    with contextlib.ExitStack() as endings:
-        endings.callback(stage.clear)
-        yield Healing(stage.topology(TopologySpec(replicas=replicas, self_healing=True, **spec)), endings)
+    with contextlib.ExitStack() as cleanups:
+        cleanups.callback(stage.clear)
+        yield Healing(stage.topology(TopologySpec(replicas=replicas, self_healing=True, **spec)), cleanups)

@@ -1,13 +1,13 @@
-"""A Leader in a process of its own, on a real store, that dies or stops where it is told to.
+"""A leader in its own process, on a real store, that kills or stops itself at a chosen point.
 
-``python -m tests.support.changes.leader_process FILE``; the file is a pickled `Order`. It takes the lease,
-completes or voids what an earlier term left, recovers the failed master if its cluster still has it, and
-prints a `Report` as JSON.
-With ``rejoins`` the failed master was replaced before and lives again: it becomes a replica.
+Run ``python -m tests.support.changes.leader_process FILE``, where the file holds pickled `LeaderOptions`. The
+process takes the lease, completes or voids the recoveries of an earlier term, recovers the failed master
+unless it has been replaced, and prints a `Report` as JSON. With ``rejoins``, the failed master has been
+replaced and is up again, and the process makes it a replica.
 
-Where it ends itself is a point of its way: ``write:3`` is the third write of a recovery to the store (its
-registration apart), ``statement:START REPLICA`` the first statement to a server in which this stands; each
-``resolve`` the end of the recovery; each with ``before`` or ``after``.
+``ends_at`` names the point: ``write:3`` is the recovery's third write to the store, not counting its
+registration; ``statement:START REPLICA`` is the first statement that contains this text; ``resolve`` is the
+end of the recovery. ``when`` is ``before`` or ``after`` that point.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ _RESUME_SECONDS = 30.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Order:
-    """What to do. ``seen`` is the topology as it was last seen well."""
+    """The input of the process. ``seen`` is the last healthy state of the topology."""
 
     database: Path
     login: Login
@@ -72,12 +72,12 @@ class Order:
     settings: tuple[tuple[str, object], ...] = ()
     rejoins: bool = False
     lives_until: Path | None = None
-    """It does not end by itself before there is such a file, and its hooks have ended."""
+    """If set, the process does not exit until this file exists and its hooks have finished."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Report:
-    """How it ended. ``said`` are the events."""
+    """The outcome of the process. ``messages`` lists the events."""
 
     term: int
     master: str
@@ -92,7 +92,7 @@ class Events:
         self._order = order
         self._store = store
         self.registered: dict[InstanceKey, str] = {}
-        """Promotion rules that Topology knows by now."""
+        """The promotion rules that the Topology actor would know by now."""
 
     def event(self, kind: str, message: str, instance: InstanceKey, cluster: str) -> None:
         self.said.append(f"{kind}: {message}")
@@ -111,15 +111,22 @@ class Events:
     async def fresh_view_of(self, key: InstanceKey, others: tuple[InstanceKey, ...] = ()) -> ClusterView:
         now = time.monotonic()
         instances = [
-            merge(replace(one, seen_at=now), await _observed(one, self._order.login), now=now, utc=utc_now())
-            for one in self._order.seen
+            merge(
+                replace(instance, seen_at=now),
+                await _observed(instance, self._order.login),
+                now=now,
+                utc=utc_now(),
+            )
+            for instance in self._order.seen
         ]
         identity = ClusterIdentity(id=CLUSTER, master_key=await _master(self._store))
         topology = derive(instances, [identity], TreePolicy(), now)
         cluster = topology.cluster_of(key)
         assert cluster is not None
         rules = {key: {"promotion_rule": rule} for key, rule in self.registered.items()}
-        found = tuple(replace(one, **rules.get(one.key, {})) for one in topology.instances.values())
+        found = tuple(
+            replace(instance, **rules.get(instance.key, {})) for instance in topology.instances.values()
+        )
         return ClusterView(cluster=cluster, instances=found, findings=())
 
     async def poll(self, key: InstanceKey) -> Instance:
@@ -135,7 +142,7 @@ class Events:
 
 
 class ElectionMandate:
-    """The right to act under one term of a seat."""
+    """A mandate that is valid while a lease election holds the given term."""
 
     setup = "test"
 
@@ -167,15 +174,15 @@ def settings_of(order: Order) -> Settings:
 
 
 async def view_of(seen: tuple[Instance, ...], failed: InstanceKey, login: Login) -> ClusterView:
-    """The cluster as Topology would hand it over: the replicas read afresh, the master refusing."""
+    """Build the cluster view as the Topology actor would: replicas freshly polled, the master down."""
     now = time.monotonic()
     instances = []
     for known in seen:
         if known.key == failed:
-            refused = Observation(key=known.key, outcome=CheckOutcome.REFUSED, error="connection refused")
+            observation = Observation(key=known.key, outcome=CheckOutcome.REFUSED, error="connection refused")
         else:
-            refused = await _observed(known, login)
-        instances.append(merge(replace(known, seen_at=now), refused, now=now, utc="2026-11-23T08:00:00Z"))
+            observation = await _observed(known, login)
+        instances.append(merge(replace(known, seen_at=now), observation, now=now, utc="2026-11-23T08:00:00Z"))
     identity = ClusterIdentity(id=CLUSTER, master_key=failed)
     topology = derive(instances, [identity], TreePolicy(), now)
     cluster = topology.cluster_of(failed)
@@ -199,7 +206,7 @@ async def _observed(known: Instance, login: Login) -> Observation:
 
 
 async def actionable_view(order: Order) -> ClusterView:
-    """Once the replicas have noticed that their master is gone."""
+    """Return the cluster view once the replicas have noticed that their master is gone."""
     deadline = time.monotonic() + 10
     while True:
         view = await view_of(order.seen, order.failed, order.login)
@@ -209,15 +216,15 @@ async def actionable_view(order: Order) -> ClusterView:
         await asyncio.sleep(0.02)
 
 
-def end_at(order: Order, store: Store) -> None:
-    """Have this process end, or stop, at the point that the order names."""
+def install_stop_point(order: Order, store: Store) -> None:
+    """Make this process kill or stop itself at the point that ``ends_at`` names."""
     what, _, which = order.ends_at.partition(":")
 
     def around(
-        work: Callable[..., Awaitable[Any]], is_the_point: Callable[..., bool]
+        work: Callable[..., Awaitable[Any]], is_stop_point: Callable[..., bool]
     ) -> Callable[..., Awaitable[Any]]:
         async def wrapped(*arguments: Any, **more: Any) -> Any:
-            here = is_the_point(*arguments, **more)
+            here = is_stop_point(*arguments, **more)
             if here and order.when == "before":
                 os.kill(os.getpid(), order.ending)
             result = await work(*arguments, **more)
@@ -231,7 +238,7 @@ def end_at(order: Order, store: Store) -> None:
     if what == "write":
 
         def is_nth(first: Any, *_: Any, **__: Any) -> bool:
-            """Notes are written in the background, in any number of batches."""
+            """Count writes, except notes: those are written in the background, in any number of batches."""
             return getattr(first, "kind", "") != FACTS_KIND and next(numbers) == int(which)
 
         writes = ((store.journal, "write"), (store.clusters, "promote"), (store.recoveries, "resolve"))
@@ -243,12 +250,12 @@ def end_at(order: Order, store: Store) -> None:
         )
     elif what == "statement":
 
-        def is_first_such(_session: FencedSession, statements: Sequence[str], *_: Any, **__: Any) -> bool:
+        def is_first_match(_session: FencedSession, statements: Sequence[str], *_: Any, **__: Any) -> bool:
             return any(which in sql for sql in statements) and next(numbers) == 1
 
-        FencedSession._guarded = around(FencedSession._guarded, is_first_such)  # type: ignore[method-assign]
+        FencedSession._guarded = around(FencedSession._guarded, is_first_match)  # type: ignore[method-assign]
         FencedSession.act_and_read = around(
-            FencedSession.act_and_read, lambda session, sql, *_, **__: is_first_such(session, [sql])
+            FencedSession.act_and_read, lambda session, sql, *_, **__: is_first_match(session, [sql])
         )
 
 
@@ -266,10 +273,10 @@ async def lead(order: Order) -> Report:
     coordinator = Coordinator(store, lambda: settings, mandate, events, ("host", order.node_id))
     coordinator.elected()
     operator = OperationService(coordinator)
-    end_at(order, store)
+    install_stop_point(order, store)
     error = ""
     try:
-        await _complete_what_is_open(store, coordinator)
+        await _complete_open_recoveries(store, coordinator)
         if order.rejoins:
             events.said.append(f"taken up: {_state(await events.poll(order.failed))}")
             await _rejoin(
@@ -277,7 +284,9 @@ async def lead(order: Order) -> Report:
             )
         elif await _master(store) == order.failed:
             view = await actionable_view(order)
-            finding = next(one for one in view.findings if one.analyzed_instance_key == order.failed)
+            finding = next(
+                finding for finding in view.findings if finding.analyzed_instance_key == order.failed
+            )
             await coordinator.recover_now(view, finding)
     except (ChangeRefusedError, TimeoutError) as failure:
         error = str(failure)
@@ -299,7 +308,7 @@ async def lead(order: Order) -> Report:
     return report
 
 
-async def _complete_what_is_open(store: Store, coordinator: Coordinator) -> None:
+async def _complete_open_recoveries(store: Store, coordinator: Coordinator) -> None:
     deadline = time.monotonic() + _RESUME_SECONDS
     await coordinator.resume_open()
     while await store.journal.open_recoveries():
@@ -312,7 +321,7 @@ async def _complete_what_is_open(store: Store, coordinator: Coordinator) -> None
 async def _rejoin(
     order: Order, deposed: ReturningServers, events: Events, mandate: Callable[[], Mandate | None]
 ) -> None:
-    """As the Leader does with a deposed master that answers: it is closed first."""
+    """Fence the deposed master and make it a replica, as the leader does once it is reachable."""
     acting = mandate()
     assert acting is not None
     old = await events.poll(order.failed)

@@ -1,7 +1,7 @@
-"""Moves of replicas on real servers: planned and carried out as the Leader does it, without a store.
+"""Plan and execute replica moves on real servers as the leader does, but without a store.
 
-A tree is written ``"a>m b>m c>a"``: each replica with its source. ``m`` is the master, the replicas are
-``a``, ``b`` and so on in the order in which they were made.
+A tree is written ``"a>m b>m c>a"``, each replica followed by its source. ``m`` is the master, and the
+replicas are ``a``, ``b`` and so on, in the order of their creation.
 """
 
 from __future__ import annotations
@@ -52,13 +52,13 @@ _ROWS = count(1)
 
 
 def without_gtid(program: Mysqld) -> Mysqld:
-    """The same servers, which replicate by file and position."""
+    """Return a variant of the binary whose servers replicate by file and position."""
     return replace(program, flavour=_WITHOUT_GTID[program.flavour.name])
 
 
 @contextmanager
 def ready_servers(mysqld: Mysqld, spec: TopologySpec) -> Iterator[MySQLTopology]:
-    """One topology for the tests of a module; see ``Moves.fresh``."""
+    """Run one topology for all tests of a module. ``Moves.fresh`` resets it between tests."""
     topology = MySQLTopology(mysqld, server_directory(), spec, die_with_parent=True)
     try:
         yield topology.start()
@@ -67,7 +67,7 @@ def ready_servers(mysqld: Mysqld, spec: TopologySpec) -> Iterator[MySQLTopology]
 
 
 class Moves:
-    """A topology, and what is requested of it."""
+    """Runs move commands on a topology, and checks the resulting tree."""
 
     def __init__(self, topology: MySQLTopology) -> None:
         self.world = World(topology, timing=replace(TIMING, connect_replica=2.0))
@@ -77,7 +77,7 @@ class Moves:
 
     @classmethod
     def fresh(cls, topology: MySQLTopology) -> Moves:
-        """All replicas below the master, with an empty table ``app.t``."""
+        """Reset the topology to its initial replication tree, with an empty table ``app.t``."""
         for server in topology.servers:
             if not server.is_running:
                 server.start()
@@ -104,10 +104,10 @@ class Moves:
             *(reset if self.mariadb else ("RESET BINARY LOGS AND GTIDS",)),
         )
 
-    # what is requested
+    # Commands
 
     async def plan(self, words: str, pattern: str = "") -> Plan | Refusal:
-        """``"relocate c a"``, for the servers as they are now."""
+        """Plan a command such as ``"relocate c a"`` for the current state of the servers."""
         name, server, *other = words.split()
         await self.look()
         key = self.servers[other[0]].key if other else NO_KEY
@@ -139,7 +139,7 @@ class Moves:
             await env.sessions.close()
 
     async def __call__(self, words: str, pattern: str = "") -> Plan:
-        """Do it, and see that all is as planned."""
+        """Plan and execute a command, and assert that the result matches the plan."""
         plan = await self.plan(words, pattern)
         assert isinstance(plan, Plan), f"{words}: {plan}"
         before = self.tree()
@@ -149,7 +149,7 @@ class Moves:
         return plan
 
     def planned(self, before: str, plan: Plan) -> str:
-        """The tree once ``plan`` is carried out."""
+        """Return the tree that results from applying ``plan`` to the tree ``before``."""
         sources = dict(link.split(">") for link in before.split())
         for step in plan.steps:
             assert step.kind in _MOVES, step
@@ -159,14 +159,14 @@ class Moves:
     def stop_receiver(self, server: MySQLServer) -> None:
         server.execute(f"STOP {'SLAVE' if self.mariadb else 'REPLICA'} IO_THREAD")
 
-    # how things are
+    # Server state
 
     def channel(self, name: str) -> dict[str, object]:
         rows = self.servers[name].query("SHOW SLAVE STATUS" if self.mariadb else "SHOW REPLICA STATUS")
         return modern_columns(rows[0]) if rows else {}
 
     def tree(self) -> str:
-        """As the servers have it."""
+        """Return the current tree, as the running servers report it."""
         sources = {name: self.channel(name) for name, server in self.servers.items() if server.is_running}
         by_port = {server.port: name for name, server in self.servers.items()}
         return " ".join(
@@ -180,7 +180,7 @@ class Moves:
         return (channel["Replica_IO_Running"], channel["Replica_SQL_Running"]) == ("Yes", "Yes")
 
     def assert_sound(self, tree: str = "") -> None:
-        """One writable server, every other one replicates, and what is written arrives everywhere."""
+        """Assert that only the master is writable, and that a new write replicates to all running servers."""
         assert not tree or self.tree() == tree
         master = self.world.master
         assert self.world.writable() == [master]
@@ -193,6 +193,6 @@ class Moves:
                 wait_until(lambda server=server: self._rows(server) == rows, 10, f"rows of {server}")
 
     def _rows(self, server: MySQLServer) -> set[int]:
-        with suppress(pymysql.MySQLError):  # the table may be on its way
+        with suppress(pymysql.MySQLError):  # the table may not have replicated yet
             return self.world.rows(server)
         return set()

@@ -1,4 +1,4 @@
-"""Operations on real servers, as the Leader runs them, in the event loop of a test."""
+"""Run operations on real servers as the leader does, in the test's event loop."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ __all__ = ["Operated", "carry_out", "operating"]
 
 
 async def carry_out(world: World, name: str, server: MySQLServer, argument: str = "") -> ChangeResult:
-    """Plan an operation for the servers of a world, and do it; the journal is the world's."""
+    """Plan and execute an operation on the servers of a `RecoveryHarness`, with its journal."""
     await world.look()
     seen = tuple(derive(world.seen.values(), [], TreePolicy(), 100.0).instances.values())
     request = OperationRequest(name=name, key=server.key, argument=argument)
@@ -39,13 +39,13 @@ async def carry_out(world: World, name: str, server: MySQLServer, argument: str 
 
 
 class Operated:
-    """A node, and what is requested of it."""
+    """Requests operations from a `LiveNode`."""
 
     def __init__(self, node: LiveNode) -> None:
         self.node = node
         self.servers = node.topology.servers
         self.polls = 0
-        """How often an operation has waited until all servers were polled."""
+        """The number of times that an operation has waited for a poll of all servers."""
         self._operations = OperationService(node.coordinator)
 
     async def __call__(
@@ -70,8 +70,8 @@ class Operated:
         self.node.look(*self.node.keys, burst=False)
         await self.node.until(
             lambda: all(
-                one.checked_at >= began or one.may_be_waiting_for_ack
-                for one in map(self.node.seen, self.node.keys)
+                instance.checked_at >= began or instance.may_be_waiting_for_ack
+                for instance in map(self.node.seen, self.node.keys)
             )
         )
         (view,) = (view for view in self.node.views() if view.instance(key) is not None)
@@ -80,7 +80,7 @@ class Operated:
 
 @asynccontextmanager
 async def operating(topology, folder, **settings):
-    """A node on these servers that knows their replication account."""
+    """Yield an `OperationRunner` whose node monitors these servers and knows their replication account."""
     settings = {"ReplicationCredentialsQuery": topology.flavour.account_query, **settings}
     async with live_node(topology, folder, **settings) as node:
         yield Operated(node)

@@ -1,8 +1,8 @@
-"""A Leader in a process of its own, for tests that stop it: holds an acting session and does as it is told.
+"""A leader process that holds a fenced session, for tests that pause it.
 
-``python -m tests.support.changes.paused_leader '{"port": …, "user": …, "password": …, "term": …}'``.
-It says ``ready``; a line ``act`` makes it send a statement, ``freeze`` makes it stop itself (SIGSTOP) between
-the last check of the mandate and the sending. It says how that went, and ends.
+Run ``python -m tests.support.changes.paused_leader JSON``, with the keys port, user, password and term. It
+prints ``ready`` and reads a line. After ``act`` it sends a statement. After ``freeze`` it also stops itself
+(SIGSTOP) between the last check of its mandate and sending. It then prints the outcome and exits.
 """
 
 from __future__ import annotations

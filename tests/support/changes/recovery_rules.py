@@ -33,7 +33,7 @@ def _has_received(world: World, server: MySQLServer) -> bool:
 
 
 def comes_back(world: World, *statements: str) -> None:
-    """Restart the old master and run the statements on it, after the freeze and before it is dialled."""
+    """Restart the old master and run the statements on it, between the recovery's freeze and its recheck."""
 
     async def come_back() -> None:
         await asyncio.to_thread(world.master.start)

@@ -1,6 +1,6 @@
-"""Recoveries on real servers: a topology that is put back between tests, and a recovery to run on it.
+"""Run recoveries on real servers, and reset a topology between tests.
 
-The journal is in memory and lets a test do something at the moment of one of its entries.
+The journal is kept in memory, and lets a test intervene just before a chosen entry.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ __all__ = ["FakeMandate", "MemoryJournal", "Shared", "World", "login_of", "side_
 Hook = Callable[[], Awaitable[None]]
 # A healthy server must not count as silent because other tests keep the machine busy.
 TIMING = Timing(no_progress=1.0, dial=2.0, statement=3.0)
-"""An applier that stands still is given up after a second: no test waits for the ten of the default."""
+"""Recoveries give up on a stalled applier after 1 s, so that no test waits for the default of 10 s."""
 
 _SOURCE_SETTINGS = "rpl\\_semi\\_sync\\_%"
 _CLEAN = (
@@ -56,7 +56,7 @@ _CLEAN = (
 
 
 class FakeMandate:
-    """The right to act, for as long as the test says."""
+    """A mandate to change servers, whose term and remaining time the test sets."""
 
     def __init__(self, term: int = 7, seconds: float = 30.0) -> None:
         self.setup = "test"
@@ -76,7 +76,7 @@ class FakeMandate:
 
 
 class MemoryJournal:
-    """Keeps what is written; runs a test's hook before the entry that it waits for is written."""
+    """An in-memory journal that can run a test's hook just before an entry is written."""
 
     def __init__(self) -> None:
         self.entries: list[JournalEntry] = []
@@ -98,7 +98,7 @@ class MemoryJournal:
         self.said.append(message)
 
     def order(self, kind: StepKind, phase: JournalPhase) -> int:
-        """The place of the first entry of this kind and phase."""
+        """Return the index of the first entry of this kind and phase."""
         return next(
             place
             for place, entry in enumerate(self.entries)
@@ -120,7 +120,7 @@ def side_by_side(work: Callable[[MySQLServer], Any], servers: Iterable[MySQLServ
 
 
 class Shared:
-    """One topology for the tests of a module, put back before each; a new one if that cannot be done."""
+    """A topology that the tests of a module share. It is reset for each test, or replaced if that fails."""
 
     def __init__(self, mysqld: Mysqld, spec: TopologySpec) -> None:
         self._mysqld = mysqld
@@ -128,11 +128,11 @@ class Shared:
         self._topology: MySQLTopology | None = None
 
     def topology(self) -> MySQLTopology:
-        """As new: everything runs, replicates and has the same few transactions."""
+        """Return the topology in its initial state: all servers up, replicating, and with equal data."""
         if self._topology is not None:
             try:
-                _put_back(self._topology)
-            except Exception as error:  # whatever the last test did to it
+                _reset(self._topology)
+            except Exception as error:  # the last test may have left it in any state
                 print(f"the topology could not be put back, making a new one: {error!r}")
                 self.stop()
         if self._topology is None:
@@ -146,7 +146,7 @@ class Shared:
             self._topology = None
 
 
-def _put_back(topology: MySQLTopology) -> None:
+def _reset(topology: MySQLTopology) -> None:
     for server in topology.servers:
         if server.is_running:
             server.resume()
@@ -159,8 +159,8 @@ def _put_back(topology: MySQLTopology) -> None:
 
 
 def _clean(server: MySQLServer, *, is_master: bool) -> None:
-    for statement in _end_others(server):
-        with suppress(pymysql.MySQLError):  # it may have ended by itself
+    for statement in _kill_statements(server):
+        with suppress(pymysql.MySQLError):  # the connection may be gone already
             server.execute(statement)
     server.execute(*_CLEAN)
     plugins = {row["Name"] for row in server.query("SHOW PLUGINS")}
@@ -178,8 +178,8 @@ def _clean(server: MySQLServer, *, is_master: bool) -> None:
         )
 
 
-def _end_others(server: MySQLServer) -> list[str]:
-    """Statements that end every session but our own: dump threads would still count as semi-sync clients."""
+def _kill_statements(server: MySQLServer) -> list[str]:
+    """Return a KILL for every other connection. Old dump threads would count as semi-sync clients."""
     rows = server.query(
         "SELECT ID AS id FROM information_schema.processlist WHERE ID <> CONNECTION_ID() "
         "AND USER NOT IN ('system user', 'event_scheduler')"
@@ -189,7 +189,7 @@ def _end_others(server: MySQLServer) -> list[str]:
 
 @dataclass
 class World:
-    """A topology, what was last seen of it, and what a recovery of its master did."""
+    """Runs recoveries on a real topology, and holds the last polled state and the journal."""
 
     topology: MySQLTopology
     timing: Timing = TIMING
@@ -210,7 +210,7 @@ class World:
     def server(self, key: InstanceKey) -> MySQLServer:
         return self.topology.server(key)
 
-    # what clients do
+    # Client actions
 
     def create_table(self) -> None:
         self.master.execute("CREATE TABLE app.t (id INT PRIMARY KEY)")
@@ -222,7 +222,7 @@ class World:
         return bool(server.query(known))
 
     def write(self, *rows: int) -> None:
-        """Returns when the master has acknowledged all."""
+        """Insert the rows on the master, and return once it has acknowledged them all."""
         self.master.execute(*(f"INSERT INTO app.t VALUES ({row})" for row in rows))
 
     @staticmethod
@@ -234,13 +234,13 @@ class World:
 
     @staticmethod
     def block_applier(server: MySQLServer, lock: str = "LOCK TABLES app.t READ") -> ExitStack:
-        """Its SQL thread runs, but waits until the result is closed."""
+        """Block the server's running SQL thread with a lock until the returned stack is closed."""
         held = ExitStack()
         held.enter_context(server.root()).query(lock)
         return held
 
     def lag_until_drained(self, server: MySQLServer) -> None:
-        """What it receives stays in its relay log until a recovery waits for it."""
+        """Keep the server's transactions in its relay log until a recovery begins to drain it."""
         held = self.block_applier(server)
 
         async def release() -> None:
@@ -249,14 +249,14 @@ class World:
         self.journal.at(StepKind.DRAIN, JournalPhase.INTENT, release)
 
     def only_receives(self, chosen: MySQLServer) -> None:
-        """From now on the master's transactions reach one replica only."""
+        """Stop the IO thread of every replica except ``chosen``."""
         others = [server for server in self.replicas if server is not chosen]
         side_by_side(lambda server: server.execute("STOP REPLICA IO_THREAD"), others)
 
-    # what orchestray sees
+    # Polling
 
     async def look(self) -> None:
-        """Poll every server that runs; what is not reached stays as it was last seen."""
+        """Poll every running server. A stopped server keeps its last polled state."""
         for server in self.topology.servers:
             if server.is_running:
                 self.seen[server.key] = await self.poll(server)
@@ -276,7 +276,7 @@ class World:
     def register(self, server: MySQLServer, **registrations: Any) -> None:
         self.seen[server.key] = replace(self.seen[server.key], **registrations)
 
-    # what orchestray does
+    # Recoveries
 
     def environment(self, mandate: FakeMandate | None = None) -> Environment:
         mandate = mandate or self.mandate
@@ -297,9 +297,9 @@ class World:
     async def recover(
         self, policy: PromotionPolicy | None = None, *, patience_seconds: float = 60
     ) -> ChangeResult:
-        """Recover the master as it was last seen, with the replicas as they were last seen."""
+        """Run a recovery of the master, from the last polled state of all servers."""
         failed = self.seen[self.master.key]
-        replicas = [one for one in self.seen.values() if one.master_key == self.master.key]
+        replicas = [instance for instance in self.seen.values() if instance.master_key == self.master.key]
         env = self.environment()
         try:
             work = DeadMasterRecovery(env, "c", self.master.key)
@@ -310,7 +310,7 @@ class World:
             await env.sessions.close()
 
     async def resume(self, mandate: FakeMandate, *, is_forced: bool = False) -> ChangeResult:
-        """Take up what the journal tells, as a later term does."""
+        """Resume the recovery from the journal, as the leader of a later term does."""
         env = self.environment(mandate)
         try:
             work = DeadMasterRecovery(env, "c", self.master.key, forced=lambda: NO_KEY if is_forced else None)
@@ -318,10 +318,10 @@ class World:
         finally:
             await env.sessions.close()
 
-    # how things are
+    # Server state
 
     def state(self, *servers: MySQLServer) -> dict[str, dict[str, object]]:
-        """All that a recovery might change, of the servers given or of all that run, by name."""
+        """Return all state that a recovery might change, by name, for the given or all running servers."""
         chosen = servers or tuple(server for server in self.topology.servers if server.is_running)
         return {server.name: state_of(server) for server in chosen}
 
@@ -341,7 +341,10 @@ class World:
         stopped: Iterable[MySQLServer] = (),
         patience_seconds: float = 10,
     ) -> MySQLServer:
-        """One server is writable, all others that are not lost replicate from it, nothing is missing."""
+        """Assert that the recovery succeeded, and return the new master.
+
+        It must be the only writable server, the source of all replicas that are not lost, and miss no row.
+        """
         lost_keys = {server.key for server in lost}
         assert set(outcome.failures) == lost_keys, outcome
         assert outcome.has_successor, "; ".join(outcome.errors)

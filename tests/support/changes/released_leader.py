@@ -1,4 +1,4 @@
-"""Run from a checkout of release 77a7177: begins a change, and dies at a given journal entry.
+"""A script for a checkout of release 77a7177 that begins a change and dies at a given journal entry.
 
 Arguments: a folder with ``topology.pickle``, "takeover" or "failover", and the kind of the fatal entry.
 """
@@ -29,7 +29,7 @@ async def main(folder, change, fatal_kind):
                 os.kill(os.getpid(), signal.SIGKILL)
 
         node.store.journal.write = write_and_die
-        await asyncio.sleep(2)  # the store gets the servers behind the polls
+        await asyncio.sleep(2)  # the servers are stored some time after they are polled
         if change == "takeover":
             await Operated(node)("graceful-master-takeover", topology.master, topology.servers[1].key)
         else:

@@ -1,4 +1,4 @@
-"""Planned takeovers on the servers of a `World`, by the same plan and executor as the Leader's."""
+"""Planned takeovers on the servers of a `RecoveryHarness`, with the leader's planner and executor."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ __all__ = ["resume", "take_over"]
 async def take_over(
     world: World, designated: InstanceKey = NO_KEY, *, master: InstanceKey = NO_KEY, argument: str = ""
 ) -> ChangeResult:
-    """Have a replica take the place of ``master``, or of the one that was set up as master."""
+    """Promote a replica in place of ``master``, by default the topology's original master."""
     await world.look()
     seen = _derived(world)
     policy = TakeoverPolicy(may_choose=True)
@@ -37,7 +37,7 @@ async def take_over(
 
 
 async def resume(world: World, mandate: FakeMandate) -> ChangeResult:
-    """Take up what the journal has, as a later term does."""
+    """Resume the takeover from the journal, as the leader of a later term does."""
     env = _environment(world, mandate)
     try:
         return await asyncio.wait_for(OperationRun(env).resume(list(world.journal.entries)), 30)

@@ -1,4 +1,4 @@
-"""A machine whose processors are all taken, by loops that do nothing else."""
+"""Keep all CPUs of the machine busy with empty loops."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ __all__ = ["busy_machine"]
 
 @contextmanager
 def busy_machine(per_core: int = 2) -> Iterator[None]:
-    """So many loops for each processor, which end with the block or with the test process."""
+    """Run ``per_core`` busy loops for each CPU until the block or the test process ends."""
     ends_with_us = f"import os\nwhile os.getppid() == {os.getpid()}:\n    for _ in range(10**6): pass"
     loops = [
         subprocess.Popen([sys.executable, "-I", "-S", "-c", ends_with_us])

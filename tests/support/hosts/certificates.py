@@ -1,4 +1,4 @@
-"""Certificates made by a test, and who signs them."""
+"""A certificate authority for tests."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ __all__ = ["Authority"]
 
 
 class Authority:
-    """Signs certificates; its own is in ``file``."""
+    """A certificate authority, whose own certificate is in ``file``."""
 
     days = 30
-    """For how long the next certificates are valid."""
+    """The validity of the certificates that are issued from now on."""
 
     def __init__(self, folder: Path) -> None:
         folder.mkdir(exist_ok=True)
@@ -32,7 +32,7 @@ class Authority:
         self.file.write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
 
     def files(self, name: str, unit: str = "") -> TlsFiles:
-        """A new certificate for this host name or address, with its key and the authority's."""
+        """Issue a certificate for a host name or address. Return its files, with the key and the CA file."""
         key = ec.generate_private_key(ec.SECP256R1())
         attributes = [x509.NameAttribute(NameOID.COMMON_NAME, name)]
         if unit:
@@ -67,7 +67,7 @@ class Authority:
             .not_valid_before(now - datetime.timedelta(hours=1))
             .not_valid_after(now + datetime.timedelta(days=self.days))
             .add_extension(extension, critical=isinstance(extension, x509.BasicConstraints))
-            # All authorities have one name, so only these tell them apart in a file with several.
+            # All authorities have the same name, so only key identifiers tell them apart in a bundle.
             .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
             .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key()), False)
             .sign(self._key, hashes.SHA256())

@@ -1,4 +1,4 @@
-"""Network namespaces that are far apart. Packets are delayed in user space: not every kernel has netem."""
+"""Network namespaces with latency between them. Packets are delayed in user space: netem may be missing."""
 
 from __future__ import annotations
 
@@ -24,29 +24,31 @@ _IP_PACKETS_ONLY = 0x1001  # IFF_TUN | IFF_NO_PI
 
 @contextmanager
 def distant(number: int, round_trip: float) -> Iterator[tuple[Namespace, ...]]:
-    """So many hosts, with a round trip of that many seconds between any two."""
-    with ExitStack() as endings:
-        hosts, tunnels = endings.enter_context(switched(number)), {}
+    """Create ``number`` hosts with a round-trip time of ``round_trip`` seconds between any two."""
+    with ExitStack() as cleanups:
+        hosts, tunnels = cleanups.enter_context(switched(number)), {}
         for host in hosts:
             with host.inside():
                 tunnel = tunnels[socket.inet_aton(host.address)] = os.open("/dev/net/tun", os.O_RDWR)
-                endings.callback(os.close, tunnel)
+                cleanups.callback(os.close, tunnel)
                 fcntl.ioctl(tunnel, _TUNSETIFF, struct.pack("16sH22x", b"far", _IP_PACKETS_ONLY))
             commands = f"link delete wire\naddress add {host.address}/24 dev far\nlink set far up\n"
             subprocess.run(
                 ["ip", "-n", host.name, "-b", "-"], input=commands.encode(), check=True, timeout=10
             )
-        over = threading.Event()
-        carrier = threading.Thread(target=_carry, args=(tunnels, round_trip / 2, over), daemon=True)
-        carrier.start()
-        endings.callback(carrier.join, 5)
-        endings.callback(over.set)
+        stop = threading.Event()
+        forwarder = threading.Thread(
+            target=_forward_with_delay, args=(tunnels, round_trip / 2, stop), daemon=True
+        )
+        forwarder.start()
+        cleanups.callback(forwarder.join, 5)
+        cleanups.callback(stop.set)
         yield hosts
 
 
-def _carry(tunnels: Mapping[bytes, int], delay: float, over: threading.Event) -> None:
+def _forward_with_delay(tunnels: Mapping[bytes, int], delay: float, stop: threading.Event) -> None:
     in_flight: deque[tuple[float, int, bytes]] = deque()
-    while not over.is_set():
+    while not stop.is_set():
         pause = max(0.0, in_flight[0][0] - time.monotonic()) if in_flight else 0.1
         for tunnel in select.select(list(tunnels.values()), [], [], pause)[0]:
             packet = os.read(tunnel, 65_536)

@@ -1,4 +1,4 @@
-"""A Docker engine for tests, and an image for it made of what is on this machine: nothing is pulled."""
+"""A Docker engine for tests, and an image built from this machine's files, so that nothing is pulled."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ _START_SECONDS = 40.0
 
 @contextmanager
 def engine(folder: Path) -> Iterator[bool]:
-    """Whether there is an engine: the usual one, or one started in ``folder``. Sets DOCKER_HOST."""
-    if _answers():
+    """Yield whether Docker is usable. If none runs, start an engine in ``folder`` and set DOCKER_HOST."""
+    if _is_reachable():
         yield True
         return
     dockerd = shutil.which("dockerd", path=os.pathsep.join((os.environ["PATH"], "/usr/sbin")))
@@ -39,16 +39,16 @@ def engine(folder: Path) -> Iterator[bool]:
     command = [
         *(dockerd, "--host", f"unix://{folder}/s", "--data-root", str(folder / "data")),
         *("--exec-root", str(folder / "exec"), "--pidfile", str(folder / "pid")),
-        *("--bridge=none", "--iptables=false", "--ip6tables=false"),  # touch nothing of this machine's
+        *("--bridge=none", "--iptables=false", "--ip6tables=false"),  # leave the host's network alone
     ]
     child = spawn(command, log=folder / "log", directory=folder, die_with_parent=True)
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("DOCKER_HOST", f"unix://{folder}/s")
         try:
             deadline = time.monotonic() + _START_SECONDS
-            while not (up := _answers()) and child.poll() is None and time.monotonic() < deadline:
+            while not (up := _is_reachable()) and child.poll() is None and time.monotonic() < deadline:
                 time.sleep(0.1)
-            yield up  # not on a machine where none is allowed to mount, say
+            yield up  # false if, for example, the machine forbids mounts
         finally:
             child.send_signal(signal.SIGTERM)
             try:
@@ -56,11 +56,13 @@ def engine(folder: Path) -> Iterator[bool]:
             except subprocess.TimeoutExpired:
                 child.kill()
                 child.wait(10)
-            for mounted in (folder / "exec").glob("netns/*"):  # left mounted, the folder cannot be removed
+            for mounted in (folder / "exec").glob(
+                "netns/*"
+            ):  # mounts would keep the folder from being removed
                 subprocess.run(["umount", mounted], check=False, timeout=10)
 
 
-def _answers() -> bool:
+def _is_reachable() -> bool:
     try:
         connect_docker(5).close()
     except BinaryNotFoundError:
@@ -69,7 +71,7 @@ def _answers() -> bool:
 
 
 def import_mysql_image(mysqld: Mysqld, image: str) -> None:
-    """An image with the unpacked ``mysqld`` of this machine, its libraries, and a shell."""
+    """Import an image with this machine's unpacked ``mysqld``, its libraries and a shell."""
     name, _, tag = image.partition(":")
     root = mysqld.path.resolve().parent / "root"
     content = io.BytesIO()
@@ -77,7 +79,7 @@ def import_mysql_image(mysqld: Mysqld, image: str) -> None:
         libraries = "usr/lib/x86_64-linux-gnu"
         for path in ("usr/sbin/mysqld", "usr/share/mysql", "usr/lib/mysql", libraries, "usr/lib64"):
             if (root / path).exists():
-                archive.add(root / path, path, filter=_no_bulk)
+                archive.add(root / path, path, filter=_skip_bulky)
         for tool in _TOOLS:
             archive.add(Path(shutil.which(tool) or f"/bin/{tool}").resolve(), f"usr/bin/{tool}")
         for link in ("bin", "lib", "lib64"):
@@ -101,6 +103,6 @@ def _link(name: str, target: str) -> tarfile.TarInfo:
     return entry
 
 
-def _no_bulk(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
+def _skip_bulky(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
     bulky = ("/perl", "/gcc", "component_test")
     return None if any(word in entry.name for word in bulky) else entry

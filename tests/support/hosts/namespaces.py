@@ -1,9 +1,10 @@
-"""Network namespaces with wires between them: hosts of their own on this machine, for tests as root.
+"""Connected network namespaces that act as separate hosts on this machine. They need root.
 
-``wired`` makes two, ``switched`` any number on one switch, of which each can be cut off from each.
+``namespace_pair`` creates two. ``switched_namespaces`` creates any number on one switch, and any two of those
+can be cut off from each other.
 
-A thread that is ``inside`` one opens its sockets there. A thread that is started meanwhile would stay
-there, so start processes with the prefix ``within`` instead.
+A thread that is ``inside`` a namespace opens its sockets there. Threads started meanwhile would stay there,
+so start processes with ``command_prefix`` instead.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-__all__ = ["Namespace", "cut", "mend", "plug", "switched", "why_none", "wired"]
+__all__ = ["Namespace", "cut", "mend", "set_connected", "switched", "why_none", "wired"]
 
 _CLONE_NEWNET = 0x40000000
 _COMMAND_SECONDS = 10
@@ -27,21 +28,21 @@ _NETWORK = "10.213.77"  # inside the namespaces only, so it cannot conflict with
 
 @dataclass(frozen=True)
 class Namespace:
-    """``address`` is its end of the wire."""
+    """A network namespace and its IP address."""
 
     name: str
     address: str
 
     @property
     def within(self) -> tuple[str, ...]:
-        """The command that runs another one in the namespace."""
+        """Return the prefix that runs a command in this namespace."""
         nsenter = shutil.which("nsenter")
         assert nsenter is not None, "util-linux has it"
         return nsenter, f"--net=/run/netns/{self.name}"
 
     @contextmanager
     def inside(self) -> Iterator[None]:
-        """This thread is in the namespace."""
+        """Move the current thread into this namespace during the block."""
         own = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
         try:
             there = os.open(f"/run/netns/{self.name}", os.O_RDONLY)
@@ -58,7 +59,7 @@ class Namespace:
 
 
 def why_none() -> str:
-    """Why namespaces cannot be made here; empty if they can."""
+    """Return why namespaces cannot be created here, or an empty string if they can."""
     if os.geteuid() != 0:
         return "network namespaces are made as root only"
     try:
@@ -70,64 +71,63 @@ def why_none() -> str:
 
 @contextmanager
 def wired() -> Iterator[tuple[Namespace, Namespace]]:
-    """Both, up; removed at the end."""
-    mark = f"orc-{os.getpid()}-{secrets.token_hex(3)}"
-    made = tuple(Namespace(f"{mark}-{at}", f"{_NETWORK}.{at}") for at in (1, 2))
-    with ExitStack() as endings:
-        for each in made:
-            _ip("netns", "add", each.name)
-            endings.callback(_remove, each)
-        first, second = made
+    """Create two connected namespaces, and remove them after the block."""
+    prefix = f"orc-{os.getpid()}-{secrets.token_hex(3)}"
+    namespaces = tuple(Namespace(f"{prefix}-{at}", f"{_NETWORK}.{at}") for at in (1, 2))
+    with ExitStack() as cleanups:
+        for namespace in namespaces:
+            _ip("netns", "add", namespace.name)
+            cleanups.callback(_remove, namespace)
+        first, second = namespaces
         _ip(
             *("link", "add", "wire1", "netns", first.name, "type", "veth"),
             *("peer", "name", "wire2", "netns", second.name),
         )
-        for at, each in enumerate(made, start=1):
-            _ip("-n", each.name, "address", "add", f"{each.address}/24", "dev", f"wire{at}")
+        for at, namespace in enumerate(namespaces, start=1):
+            _ip("-n", namespace.name, "address", "add", f"{namespace.address}/24", "dev", f"wire{at}")
             for device in ("lo", f"wire{at}"):
-                _ip("-n", each.name, "link", "set", device, "up")
+                _ip("-n", namespace.name, "link", "set", device, "up")
         yield first, second
 
 
 @contextmanager
 def switched(number: int) -> Iterator[tuple[Namespace, ...]]:
-    """So many, all of which reach each other over a switch in a namespace of its own; removed at the end."""
-    mark = f"orc-{os.getpid()}-{secrets.token_hex(3)}"
-    switch = Namespace(f"{mark}-s", "")
-    made = tuple(Namespace(f"{mark}-{at}", f"{_NETWORK}.{at}") for at in range(1, number + 1))
-    with ExitStack() as endings:
-        for each in (switch, *made):
-            _ip("netns", "add", each.name)
-            endings.callback(_remove, each)
+    """Create ``number`` namespaces on a switch that has its own namespace. Remove all after the block."""
+    prefix = f"orc-{os.getpid()}-{secrets.token_hex(3)}"
+    switch = Namespace(f"{prefix}-s", "")
+    namespaces = tuple(Namespace(f"{prefix}-{at}", f"{_NETWORK}.{at}") for at in range(1, number + 1))
+    with ExitStack() as cleanups:
+        for namespace in (switch, *namespaces):
+            _ip("netns", "add", namespace.name)
+            cleanups.callback(_remove, namespace)
         _ip("-n", switch.name, "link", "add", "switch", "type", "bridge", "forward_delay", "0")
         _ip("-n", switch.name, "link", "set", "switch", "up")
-        for at, each in enumerate(made, start=1):
+        for at, namespace in enumerate(namespaces, start=1):
             _ip(
-                *("link", "add", "wire", "netns", each.name, "type", "veth"),
+                *("link", "add", "wire", "netns", namespace.name, "type", "veth"),
                 *("peer", "name", f"port{at}", "netns", switch.name),
             )
             _ip("-n", switch.name, "link", "set", f"port{at}", "master", "switch", "up")
-            _ip("-n", each.name, "address", "add", f"{each.address}/24", "dev", "wire")
+            _ip("-n", namespace.name, "address", "add", f"{namespace.address}/24", "dev", "wire")
             for device in ("lo", "wire"):
-                _ip("-n", each.name, "link", "set", device, "up")
-        yield made
+                _ip("-n", namespace.name, "link", "set", device, "up")
+        yield namespaces
 
 
-def cut(one: Namespace, other: Namespace, how: str = "unreachable") -> None:
-    """Close the way between the two, in both directions. Connecting fails at once, or times out if ``how`` is
-    "blackhole"."""
-    _ip("-n", one.name, "route", "add", how, f"{other.address}/32")
-    _ip("-n", other.name, "route", "add", how, f"{one.address}/32")
+def cut(first: Namespace, second: Namespace, how: str = "unreachable") -> None:
+    """Block traffic between two hosts. Connections fail at once, or time out if ``how`` is "blackhole"."""
+    _ip("-n", first.name, "route", "add", how, f"{second.address}/32")
+    _ip("-n", second.name, "route", "add", how, f"{first.address}/32")
 
 
-def mend(one: Namespace, other: Namespace) -> None:
-    """After ``cut``."""
-    _ip("-n", one.name, "route", "delete", f"{other.address}/32")
-    _ip("-n", other.name, "route", "delete", f"{one.address}/32")
+def mend(first: Namespace, second: Namespace) -> None:
+    """Restore the traffic that ``cut`` has blocked."""
+    _ip("-n", first.name, "route", "delete", f"{second.address}/32")
+    _ip("-n", second.name, "route", "delete", f"{first.address}/32")
 
 
-def plug(address: str, hosts: Sequence[Namespace], *, is_in: bool) -> None:
-    """Connect one of the `switched` hosts, or disconnect it so that its packets vanish without a reply."""
+def set_connected(address: str, hosts: Sequence[Namespace], *, is_connected: bool) -> None:
+    """Connect a host to its switch, or disconnect it so that its packets vanish without a reply."""
     (host,) = (host for host in hosts if host.address == address)
     switch, _, number = host.name.rpartition("-")
     _ip(
@@ -136,7 +136,7 @@ def plug(address: str, hosts: Sequence[Namespace], *, is_in: bool) -> None:
         "link",
         "set",
         f"port{number}",
-        *(("master", "switch") if is_in else ("nomaster",)),
+        *(("master", "switch") if is_connected else ("nomaster",)),
     )
 
 

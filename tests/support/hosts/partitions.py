@@ -13,7 +13,7 @@ __all__ = ["Partition"]
 
 
 class Partition(Proxy):
-    """``links[pid]`` controls the connections of that process, with the methods of `Proxy`."""
+    """A proxy in which ``links[pid]`` is a separate `Proxy` that controls the connections of that process."""
 
     def __init__(self, target: InstanceKey, *pids: int) -> None:
         super().__init__(target)

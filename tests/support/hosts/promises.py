@@ -1,4 +1,4 @@
-"""Promised times. Tests only wait for the result; ``scripts/bench promises`` also checks how long it took."""
+"""Promised time limits. Tests allow a wide margin, and ``scripts/bench promises`` checks the exact limit."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ __all__ = ["Promise", "check_speed"]
 
 T = TypeVar("T")
 _TIMED = "ORCHESTRAY_TEST_TIMED"
-_PATIENCE = 8
+_MARGIN = 8
 
 
 def check_speed(took: float, promised: float, describe: Callable[[], Any] = lambda: "") -> None:
-    """A test allows several times as long, because the machine may be busy."""
-    limit = promised if os.environ.get(_TIMED) else promised * _PATIENCE
+    """Assert that a promised time was met. Tests allow several times as long, as the machine may be busy."""
+    limit = promised if os.environ.get(_TIMED) else promised * _MARGIN
     assert took <= limit, f"took {took:.2f}, promised {promised:g}: {describe()}"
 
 
 class Promise:
-    """``promise = Promise(3)`` when it begins to count, ``promise.kept(condition)`` until it is seen."""
+    """A time limit that starts at its creation: ``promise = Promise(3)``, then ``promise.wait_for(...)``."""
 
     def __init__(self, seconds: float) -> None:
         self._seconds = seconds
@@ -34,7 +34,7 @@ class Promise:
         return time.monotonic() - self._began
 
     def kept(self, condition: Callable[[], T | None], describe: Callable[[], Any] = lambda: "") -> T:
-        """What the condition gave. Fails if it came too late, or not at all."""
-        found = wait_until(condition, self._seconds * _PATIENCE - self.elapsed, describe)
+        """Wait for the condition and return its value. Fail if it is met too late or never."""
+        found = wait_until(condition, self._seconds * _MARGIN - self.elapsed, describe)
         check_speed(self.elapsed, self._seconds, describe)
         return found

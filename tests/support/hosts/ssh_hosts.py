@@ -1,7 +1,7 @@
-"""Hosts to be reached by ssh: each an sshd on a loopback address, with processes and a home of its own.
+"""Hosts reachable by ssh. Each is an sshd on a loopback address, with its own processes and home.
 
-A host is a PID namespace, so that what runs there is found and ended as a whole, and ``ray stop`` sees no Ray
-but its own; and a mount namespace, in which root's home is a folder of the test's.
+A host has a PID namespace, so that all its processes can be found and killed, and ``ray stop`` sees only its
+own Ray. It also has a mount namespace, in which root's home is a folder of the test.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ _TOOLS = ("sshd", "ssh", "ssh-keygen", "rsync", "unshare")
 _START_SECONDS = 10
 _RAY_STATE = Path("/tmp/ray")
 HOME = Path("/mnt")
-"""Where a host has its home. Short: Ray puts sockets below it."""
+"""The home directory on each host. The path is short because Ray creates sockets under it."""
 _PATH = f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin"
 
 
 def why_none() -> str:
-    """Why there can be none here; empty if there can."""
+    """Return why ssh hosts cannot be created here, or an empty string if they can."""
     if os.geteuid() != 0:
         return "hosts with an sshd of their own are made as root only"
     missing = [tool for tool in _TOOLS if shutil.which(tool, path=_PATH) is None]
@@ -49,7 +49,7 @@ def _tool(name: str) -> str:
 
 
 def make_key(folder: Path) -> Path:
-    """A private key; beside it the public one."""
+    """Create an ssh key pair, and return the path of the private key."""
     key = folder / "key"
     subprocess.run(
         [_tool("ssh-keygen"), "-q", "-t", "ed25519", "-N", "", "-f", key],
@@ -61,16 +61,16 @@ def make_key(folder: Path) -> Path:
 
 
 def _home(folder: Path, port: int) -> Path:
-    """A home for root, with the port of the other hosts in its ssh configuration."""
+    """Create a home for root, with the port of the other hosts in its ssh configuration."""
     home = folder / "home"
     (home / ".ssh").mkdir(parents=True, mode=0o700)
     (home / ".ssh" / "config").write_text(f"Host 127.0.0.*\n  Port {port}\n")
     return home
 
 
-def _within(folder: Path, home: Path, *command: str) -> list[str]:
-    """The command, with that home, in namespaces that end with it."""
-    ray = folder / "ray"  # where Ray notes which clusters run
+def _in_namespaces(folder: Path, home: Path, *command: str) -> list[str]:
+    """Wrap a command so that it runs with this home, in namespaces that end when it exits."""
+    ray = folder / "ray"  # where Ray records the running clusters
     ray.mkdir(exist_ok=True)
     _RAY_STATE.mkdir(exist_ok=True)
     files = [f"mount --bind {home} {HOME}", f"mount --bind {ray} {_RAY_STATE}"]
@@ -92,14 +92,14 @@ def _within(folder: Path, home: Path, *command: str) -> list[str]:
 
 @dataclass(frozen=True)
 class SshHost:
-    """``home`` is what is at HOME there."""
+    """A running host. ``home`` is the folder that is mounted there at `HOME`."""
 
     address: str
     home: Path
     pid: int
 
     def processes(self) -> dict[int, str]:
-        """Pid (on this host) and command line of all that runs there, except sshd and its sessions."""
+        """Return the command lines of the host's processes, except sshd's, by their pid on this machine."""
         found = {}
         namespace = _namespace_of_children(self.pid)
         for entry in Path("/proc").iterdir():
@@ -114,7 +114,7 @@ class SshHost:
         return found
 
     def kill(self) -> None:
-        """The host dies, with all that runs there."""
+        """Kill the host with all its processes."""
         os.kill(self.pid, signal.SIGKILL)
 
 
@@ -124,9 +124,9 @@ def _namespace_of_children(pid: int) -> Path:
 
 @contextmanager
 def host(folder: Path, address: str, port: int, key: Path) -> Iterator[SshHost]:
-    """A host that accepts this key. Its files are in ``folder``."""
+    """Run a host that accepts this key and keeps its files in ``folder``."""
     folder.mkdir()
-    Path("/run/sshd").mkdir(exist_ok=True, mode=0o755)  # sshd wants it, and leaves it empty
+    Path("/run/sshd").mkdir(exist_ok=True, mode=0o755)  # sshd requires it, and leaves it empty
     home = _home(folder, port)
     host_key = make_key(folder)
     config = folder / "sshd_config"
@@ -136,7 +136,7 @@ def host(folder: Path, address: str, port: int, key: Path) -> Iterator[SshHost]:
         "PasswordAuthentication no\nKbdInteractiveAuthentication no\nAllowUsers root\n"
     )
     log = folder / "sshd.log"
-    command = _within(folder, home, _tool("sshd"), "-D", "-e", "-f", str(config))
+    command = _in_namespaces(folder, home, _tool("sshd"), "-D", "-e", "-f", str(config))
     child = spawn(command, log=log, directory=folder, die_with_parent=True, environment=_bare_environment())
     try:
         wait_until(
@@ -153,7 +153,7 @@ def host(folder: Path, address: str, port: int, key: Path) -> Iterator[SshHost]:
 
 @contextmanager
 def launched(folder: Path, port: int, key: Path) -> Iterator[Launcher]:
-    """The machine from which ssh is used: a root's home with the key."""
+    """Provide the machine that runs ssh, with the key in root's home."""
     folder.mkdir()
     home = _home(folder, port)
     shutil.copy(key, home / ".ssh" / "id_ed25519")
@@ -166,9 +166,9 @@ class Launcher:
     home: Path
 
     def run(self, *command: str, directory: Path, seconds: float) -> subprocess.CompletedProcess[str]:
-        """``stdout`` of the result has both output streams."""
+        """Run a command on this machine. The result's ``stdout`` includes stderr."""
         return subprocess.run(
-            _within(self.folder, self.home, *command),
+            _in_namespaces(self.folder, self.home, *command),
             env={**_bare_environment(), "HOME": str(HOME)},
             cwd=directory,
             stdin=subprocess.DEVNULL,

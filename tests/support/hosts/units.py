@@ -1,8 +1,8 @@
-"""Simulates systemd for one unit: reads the shipped file, runs its commands, restarts what ends.
+"""Simulate systemd for one shipped unit file: run its commands, and restart it when it exits.
 
-Of systemd's rules it has those that the units use: commands and their order, the prefix ``-``, words with
-``$``, environment files, KillMode=mixed, Restart=always, RestartSec, TimeoutStopSec. What a unit
-names by absolute path is where a test has it.
+Only the features that the units use are implemented: the commands and their order, the prefix ``-``, ``$``
+expansion, environment files, KillMode=mixed, Restart=always, RestartSec and TimeoutStopSec. Absolute paths in
+a unit are mapped to the test's folders.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from services.sandbox.processes import Process, spawn
 from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import Marked
 
-__all__ = ["UNITS", "Supervised", "Unit", "environment_of"]
+__all__ = ["UNITS", "SupervisedUnit", "Unit", "environment_of"]
 
 UNITS = Path(__file__).parents[3] / "deploy" / "systemd"
 _COMMAND_SECONDS = 240
 
 
 class Unit:
-    """``paths``: beginnings of absolute paths, and what they are here."""
+    """A parsed unit file. ``paths`` maps prefixes of absolute paths to their replacements in the test."""
 
     def __init__(self, file: Path, paths: Mapping[str, str]) -> None:
         text = re.sub(r"\\\n\s*", " ", file.read_text())
@@ -48,7 +48,7 @@ class Unit:
         return float(found[1]) / (1000 if found[2] == "ms" else 1)
 
     def commands(self, name: str, environment: Mapping[str, str]) -> list[tuple[bool, list[str]]]:
-        """Whether it may fail, and its words."""
+        """Return, for each command of this directive, whether it may fail, and its arguments."""
         return [
             (line.startswith("-"), self._words(line.lstrip("-"), environment))
             for line in self._values.get(name, [])
@@ -59,7 +59,7 @@ class Unit:
             line = line.replace(path, here)
         words: list[str] = []
         for word in shlex.split(line):
-            if re.fullmatch(r"\$[A-Z_]+", word):  # as many words as it has
+            if re.fullmatch(r"\$[A-Z_]+", word):  # split into words, unlike ${NAME}
                 words += environment.get(word[1:], "").split()
             else:
                 expanded = re.sub(r"\$\{([A-Z_]+)\}", lambda found: environment[found[1]], word)
@@ -68,7 +68,7 @@ class Unit:
 
 
 def environment_of(file: Path, paths: Mapping[str, str], **changed: str) -> dict[str, str]:
-    """The variables of an environment file, with its paths and these values replaced."""
+    """Return the variables of an environment file, with paths mapped and ``changed`` values replaced."""
     values = {}
     for line in file.read_text().splitlines():
         if line and not line.startswith("#"):
@@ -80,7 +80,7 @@ def environment_of(file: Path, paths: Mapping[str, str], **changed: str) -> dict
     return {**values, **changed}
 
 
-class Supervised:
+class SupervisedUnit:
     """A unit that is kept running until ``stop``."""
 
     def __init__(
@@ -90,7 +90,7 @@ class Supervised:
         self.marked = Marked()
         self.output = folder / f"{name}.log"
         self.restarts = 0
-        self.spared: set[int] = set()  # of its processes, until ``stop``: as if they had left the cgroup
+        self.spared: set[int] = set()  # pids that survive until ``stop``, as if outside the cgroup
         self._unit = unit
         self._folder = folder
         self._values = environment
@@ -98,15 +98,15 @@ class Supervised:
         self._main: subprocess.Popen[bytes] | None = None
         self._active = threading.Event()
         self._stop = threading.Event()
-        self._thread = threading.Thread(target=self._keep, name=name, daemon=True)
+        self._thread = threading.Thread(target=self._supervise, name=name, daemon=True)
 
-    def start(self) -> Supervised:
+    def start(self) -> SupervisedUnit:
         self._thread.start()
         return self
 
     @property
     def is_active(self) -> bool:
-        """Started, ExecStartPost included, and not ended since."""
+        """Return whether the unit has started, including ExecStartPost, and is still running."""
         return self._active.is_set()
 
     @property
@@ -122,7 +122,7 @@ class Supervised:
         wait_until(lambda: self.is_active, seconds, lambda: self.said)
 
     def stop(self) -> None:
-        """As ``systemctl stop``; nothing of it is left."""
+        """Stop the unit as ``systemctl stop`` does, and wait until all its processes are gone."""
         self._stop.set()
         if self._thread.is_alive():
             self._thread.join(_COMMAND_SECONDS)
@@ -130,23 +130,23 @@ class Supervised:
         wait_until(lambda: not self.marked.processes(), 20, self.marked.processes)
 
     def die(self) -> None:
-        """As if its host failed: all processes end at once, and are not restarted."""
+        """Kill all processes at once without a restart, as if the host had failed."""
         self.marked.kill_all()
         self.stop()
 
-    def _keep(self) -> None:
+    def _supervise(self) -> None:
         while not self._stop.is_set():
-            if self._begin():
+            if self._start_unit():
                 self._active.set()
                 assert self._main is not None
                 while self._main.poll() is None and not self._stop.wait(0.02):
                     pass
                 self._active.clear()
-            self._end()
+            self._stop_unit()
             if not self._stop.wait(self._unit.seconds("RestartSec")):
                 self.restarts += 1
 
-    def _begin(self) -> bool:
+    def _start_unit(self) -> bool:
         if not all(self._run(name) for name in ("ExecStartPre",)):
             return False
         ((_, words),) = self._unit.commands("ExecStart", self._values)
@@ -180,8 +180,8 @@ class Supervised:
                 return False
         return True
 
-    def _end(self) -> None:
-        """SIGTERM to the main process and, when it has ended or time is up, SIGKILL to all others."""
+    def _stop_unit(self) -> None:
+        """Send SIGTERM to the main process and, after its exit or the timeout, SIGKILL to all others."""
         assert self._unit.get("KillMode") == "mixed"
         if self._main is None:
             return
@@ -190,12 +190,12 @@ class Supervised:
         with suppress(subprocess.TimeoutExpired):
             self._main.terminate()
             self._main.wait(self._unit.seconds("TimeoutStopSec"))
-        for pid in self._mine():
+        for pid in self._cgroup_pids():
             with suppress(ProcessLookupError):
                 Process.of(pid).signal(signal.SIGKILL)
         self._main.wait(10)
-        wait_until(lambda: not self._mine(), 10, self._mine)
-        self.marked.session = 0  # its number may be given to another
+        wait_until(lambda: not self._cgroup_pids(), 10, self._cgroup_pids)
+        self.marked.session = 0  # the session id may be reused
 
-    def _mine(self) -> set[int]:
+    def _cgroup_pids(self) -> set[int]:
         return set(self.marked.processes()) - self.spared

@@ -1,4 +1,4 @@
-"""Endpoints at which no server answers: closed, unreachable, or hung."""
+"""Endpoints without a working server: closed, unreachable or hung."""
 
 from __future__ import annotations
 
@@ -13,20 +13,20 @@ from services.model.keys import InstanceKey
 __all__ = ["Blackhole", "Hung", "closed_port", "fill_backlog"]
 
 _LOOPBACK = "127.0.0.1"
-_FILLING = 4
+_FILLER_COUNT = 4
 
 
 def closed_port() -> InstanceKey:
-    """Nobody listens there."""
+    """Return an address at which nothing listens."""
     return InstanceKey(_LOOPBACK, free_port())
 
 
 def fill_backlog(listener: socket.socket) -> list[socket.socket]:
-    """Connect until no more is accepted; the kernel then drops what asks to connect, as a firewall would.
+    """Fill a listener's backlog, so that the kernel drops new connection attempts as a firewall would.
 
-    ``listener`` has a backlog of 0. The result keeps it full.
+    ``listener`` must have a backlog of 0. It stays full while the returned sockets are open.
     """
-    fillers = [socket.socket() for _ in range(_FILLING)]
+    fillers = [socket.socket() for _ in range(_FILLER_COUNT)]
     for filler in fillers:
         filler.setblocking(False)
         with suppress(BlockingIOError):
@@ -35,7 +35,7 @@ def fill_backlog(listener: socket.socket) -> list[socket.socket]:
 
 
 class Blackhole:
-    """A socket whose backlog is full."""
+    """An endpoint that drops connection attempts, because its backlog is full."""
 
     def __init__(self) -> None:
         self._listener = socket.socket()
@@ -45,12 +45,12 @@ class Blackhole:
         self._fillers = fill_backlog(self._listener)
 
     def close(self) -> None:
-        for one in (*self._fillers, self._listener):
-            one.close()
+        for sock in (*self._fillers, self._listener):
+            sock.close()
 
 
 class Hung:
-    """Accepts and never says a word; ``dialled`` are the times, of the monotonic clock, at which it was."""
+    """An endpoint that accepts connections but never replies. ``accepted_at`` lists their monotonic times."""
 
     def __init__(self) -> None:
         self.dialled: list[float] = []
@@ -71,5 +71,5 @@ class Hung:
     def close(self) -> None:
         with suppress(OSError):
             self._listener.shutdown(socket.SHUT_RDWR)
-        for one in (*self._held, self._listener):
-            one.close()
+        for sock in (*self._held, self._listener):
+            sock.close()

@@ -1,4 +1,4 @@
-"""The client programs that belong to an unpacked server, as files that can be run: mysql, mysqlbinlog."""
+"""Find the client programs, mysql and mysqlbinlog, that belong to an unpacked server."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ __all__ = ["client_programs"]
 
 
 def client_programs(server: Mysqld, folder: Path) -> dict[str, str]:
-    """``MYSQL`` and ``MYSQLBINLOG``, for ``deploy/hooks``. The test is skipped where they are missing."""
+    """Return the variables ``MYSQL`` and ``MYSQLBINLOG`` for ``deploy/hooks``, or skip the test."""
     names = ("mariadb", "mariadb-binlog") if server.flavour.name == "mariadb" else ("mysql", "mysqlbinlog")
-    beside = server.path.resolve().parent  # an unpacked server has a script there, for the first program
+    beside = server.path.resolve().parent  # an unpacked server has a wrapper script for the client there
     found = {}
     for variable, name in zip(("MYSQL", "MYSQLBINLOG"), names, strict=True):
-        program, model = _installed(beside, name), beside / names[0]
+        program, wrapper = _installed(beside, name), beside / names[0]
         if program is None:
-            if not model.exists() or f"/usr/bin/{names[0]}" not in model.read_text(errors="replace"):
+            if not wrapper.exists() or f"/usr/bin/{names[0]}" not in wrapper.read_text(errors="replace"):
                 pytest.skip(f"there is no {name} for {server.path}")
             program = folder / name
-            text = model.read_text().replace('"$(readlink -f "$0")"', f'"{model}"')
+            text = wrapper.read_text().replace('"$(readlink -f "$0")"', f'"{wrapper}"')
             program.write_text(text.replace(f"/usr/bin/{names[0]}", f"/usr/bin/{name}"))
             program.chmod(0o755)
         found[variable] = str(program)

@@ -1,4 +1,4 @@
-"""Servers that misbehave, on ports of their own in this event loop."""
+"""Misbehaving servers and proxies that run in the current event loop."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 @asynccontextmanager
 async def bad_server(serve: Serve) -> AsyncIterator[InstanceKey]:
-    """A port at which ``serve`` speaks to whoever connects, until the block ends."""
+    """Listen on a free port during the block, and handle each connection with ``serve``."""
     tasks: set[asyncio.Task[None]] = set()
     writers: set[asyncio.StreamWriter] = set()
 
@@ -44,20 +44,20 @@ async def bad_server(serve: Serve) -> AsyncIterator[InstanceKey]:
 
 
 class Proxy:
-    """Passes bytes between clients and ``target``. ``async with Proxy(key) as proxy: proxy.key``.
+    """A TCP proxy to ``target`` that injects faults. Within ``async with``, it listens at ``key``.
 
-    ``hold()`` keeps what clients send until ``let_go()``. ``cut()`` lets nothing through in either direction,
-    as a network that drops everything, until ``mend()``. After ``end_replies(n)`` only ``n`` more bytes come
-    from the server, of all connections together; then nothing more, or the end if it ``cuts``. With
-    ``dribble(s)`` one byte comes each ``s`` seconds.
+    ``hold()`` delays client requests until ``release()``. ``cut()`` blocks both directions, like a network
+    partition, until ``reconnect()``. After ``end_replies(n)`` the server's replies stop after ``n`` more
+    bytes, counted over all connections; with ``cuts`` the connection is then closed. After ``dribble(s)``
+    replies arrive at one byte every ``s`` seconds.
     """
 
     def __init__(self, target: InstanceKey) -> None:
         self._target = target
-        self._passes = asyncio.Event()
-        self._passes.set()
-        self._returns = asyncio.Event()
-        self._returns.set()
+        self._requests_pass = asyncio.Event()
+        self._requests_pass.set()
+        self._replies_pass = asyncio.Event()
+        self._replies_pass.set()
         self._budget: int | None = None
         self._cuts = False
         self._pause = 0.0
@@ -71,18 +71,18 @@ class Proxy:
         await self._context.__aexit__(None, None, None)
 
     def hold(self) -> None:
-        self._passes.clear()
+        self._requests_pass.clear()
 
     def let_go(self) -> None:
-        self._passes.set()
+        self._requests_pass.set()
 
     def cut(self) -> None:
-        self._passes.clear()
-        self._returns.clear()
+        self._requests_pass.clear()
+        self._replies_pass.clear()
 
     def mend(self) -> None:
-        self._passes.set()
-        self._returns.set()
+        self._requests_pass.set()
+        self._replies_pass.set()
 
     def end_replies(self, after: int, *, cuts: bool) -> None:
         self._budget, self._cuts = after, cuts
@@ -91,19 +91,19 @@ class Proxy:
         self._pause = seconds
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        there, back = await asyncio.open_connection(self._target.hostname, self._target.port)
-        sending = asyncio.ensure_future(self._requests(reader, back))
+        server_reader, server_writer = await asyncio.open_connection(self._target.hostname, self._target.port)
+        sending = asyncio.ensure_future(self._requests(reader, server_writer))
         try:
-            await self._replies(there, writer)
+            await self._replies(server_reader, writer)
         finally:
             sending.cancel()
-            back.transport.abort()
+            server_writer.transport.abort()
             writer.close()
 
     async def _requests(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(OSError):
             while data := await reader.read(65536):
-                await self._passes.wait()
+                await self._requests_pass.wait()
                 writer.write(data)
                 await writer.drain()
             writer.close()
@@ -112,8 +112,8 @@ class Proxy:
         while data := await reader.read(65536):
             if self._budget is not None:
                 data, self._budget = data[: self._budget], max(0, self._budget - len(data))
-            await self._returns.wait()
-            while self._pause and data:  # asked after the read: it may have been waiting when dribble() came
+            await self._replies_pass.wait()
+            while self._pause and data:  # checked after the read, which may predate dribble()
                 writer.write(data[:1])
                 await writer.drain()
                 data = data[1:]

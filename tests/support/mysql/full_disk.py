@@ -1,4 +1,4 @@
-"""A disk of its own for a server's binary logs, so small that it can be filled. For tests as root."""
+"""A separate file system for a server's binary logs, small enough to fill. It needs root."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _COMMAND_SECONDS = 10
 
 
 def why_no_disk() -> str:
-    """Why no file system can be mounted here; empty if it can."""
+    """Return why no file system can be mounted here, or an empty string if one can."""
     if os.geteuid() != 0:
         return "file systems are mounted as root only"
     folder = short_directory()
@@ -37,7 +37,7 @@ def why_no_disk() -> str:
 
 @contextmanager
 def small_disk(server: MySQLServer) -> Iterator[None]:
-    """Restart the server with its binary logs there. It is ended afterwards."""
+    """Restart the server with its binary logs on a small file system, and kill it after the block."""
     folder = short_directory()
     with _mounted(folder):
         server.stop()
@@ -69,7 +69,7 @@ def _run(*command: str) -> None:
 
 
 class Writers:
-    """Clients that write until the disk is full, and wait then. ``written`` is what was acknowledged."""
+    """Clients that write until the disk is full and then block. ``written`` holds the acknowledged rows."""
 
     def __init__(self, server: MySQLServer, account: Account, number: int = 2) -> None:
         self.written: set[int] = set()

@@ -1,4 +1,4 @@
-"""Hypothesis strategies for GTID set texts in every spelling that a server reads."""
+"""Hypothesis strategies for GTID set texts in every spelling that a server accepts."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from services.model.gtid import MAX_GNO
 
 __all__ = ["UUIDS", "Sample", "samples"]
 
-# Few servers, tags and numbers, so that two samples meet often. The order of the UUIDs is not that of
-# their last digits; the tags are prefixes of each other and differ in characters around the letters.
+# Few servers, tags and numbers, so that two samples often overlap. The UUIDs do not sort by their last
+# digits. The tags are prefixes of each other, and differ in characters that sort around the letters.
 UUIDS = (
     "3e11fa47-71ca-11e1-9e33-c80aa9429562",
     "3e11fa47-71ca-11e1-9e33-c80aa942956a",
@@ -26,14 +26,14 @@ _FIRST_NUMBERS = (*range(1, 26), *range(MAX_GNO - 10, MAX_GNO + 1))
 class Sample:
     text: str = ""
     members: frozenset[tuple[str, str, int]] = frozenset()
-    """(uuid, tag, number), one by one: the slow, obvious model of a set."""
+    """Every (uuid, tag, number) in the set: a slow but obviously correct model."""
     uuid: str = ""
-    tag: str = ""  # these two: where the text stops, for what is appended
+    tag: str = ""  # uuid and tag in effect at the end of the text
 
 
 @dataclass(frozen=True, slots=True)
 class _Part:
-    """What stands between colons or commas. One of uuid, tag and numbers is set."""
+    """A piece of text between colons or commas. Only one of uuid, tag and numbers is set."""
 
     text: str
     uuid: str = ""
@@ -77,7 +77,7 @@ def _assembled(parts: list[_Part]) -> Sample:
 
 
 def samples() -> st.SearchStrategy[Sample]:
-    # One draw for each part, because draws are what takes time; the factors make kinds about as frequent
-    # as in a text of a few servers with a few tags.
+    # One draw for each part, because draws are slow. The factors make each kind of part about as frequent as
+    # in a set with a few servers and tags.
     weighted = (*_HEADS * 18, *_TAG_PARTS * 12, *_INTERVALS)
     return st.lists(st.sampled_from(weighted), max_size=16).map(_assembled)

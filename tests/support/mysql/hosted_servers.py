@@ -1,4 +1,4 @@
-"""A topology in network namespaces: one for the master, and one for all replicas or for each."""
+"""A topology in network namespaces: one for the master, and either one for all replicas or one for each."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ __all__ = ["HostedTopology"]
 
 @dataclass(frozen=True, slots=True)
 class _HostedMysqld(Mysqld):
-    """``within``: the command that starts it on its host."""
+    """A server binary that starts on another host, through ``command_prefix``."""
 
     within: tuple[str, ...] = ()
 
@@ -52,15 +52,15 @@ class HostedTopology(MySQLTopology):
         self,
         mysqld: Mysqld,
         spec: TopologySpec,
-        endings: ExitStack,
+        cleanups: ExitStack,
         *,
         master: Namespace,
         replicas: Namespace | Sequence[Namespace],
     ) -> None:
         super().__init__(mysqld, short_directory(), spec, die_with_parent=True)
-        each = [replicas] * spec.servers if isinstance(replicas, Namespace) else replicas
-        self._hosts = {"master": master, **{f"replica{number}": one for number, one in enumerate(each, 1)}}
-        endings.callback(self.stop)
+        hosts = [replicas] * spec.servers if isinstance(replicas, Namespace) else replicas
+        self._hosts = {"master": master, **{f"replica{number}": host for number, host in enumerate(hosts, 1)}}
+        cleanups.callback(self.stop)
 
     def _new_server(self, name, options):
         return _HostedServer(

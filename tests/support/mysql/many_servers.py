@@ -1,6 +1,7 @@
-"""Many servers in memory, polled as by probes, to see that what happens costs as much as has changed.
+"""Many simulated servers, to check that the cost of an update is proportional to what has changed.
 
-No process, no connection: reports are made here, and merged, analysed and pushed as Topology does it.
+There are no processes or connections. Poll reports are generated here, then merged, analysed and pushed as
+the Topology actor does.
 """
 
 from __future__ import annotations
@@ -27,18 +28,18 @@ __all__ = ["PER_CLUSTER", "POLL_SECONDS", "ManyServers", "cluster_keys"]
 PER_CLUSTER = 10
 POLL_SECONDS = 5.0
 _DEAD = 7, 8
-"""Of each cluster: a fifth."""
+"""The indexes of the dead servers in each cluster."""
 
 
 class ManyServers:
-    """``clusters`` of ten servers each, of which two are dead, for a probe, Topology and a gateway."""
+    """Clusters of ten servers, two of them dead, with the state of a probe, Topology and a gateway."""
 
     def __init__(self, clusters: int) -> None:
         self.now = 1000.0
         self.configuration = from_mapping({"BackendDB": "sqlite", "SQLite3DataFile": "/tmp/x.sqlite3"})
         self.inventory = Inventory(inventory_policy(self.configuration.settings))
         self.sender = ReportSender()
-        self.servers = {one.key: one for number in range(clusters) for one in _cluster(number)}
+        self.servers = {instance.key: instance for number in range(clusters) for instance in _cluster(number)}
         self.keys = tuple(self.servers)
         self._dead = frozenset(
             self.keys[number] for number in range(len(self.keys)) if number % PER_CLUSTER in _DEAD
@@ -55,21 +56,21 @@ class ManyServers:
         self.poll(self.keys)
         self.show()
 
-    # as a probe
+    # The probe's side
 
     def works(self, keys: Iterable[InstanceKey]) -> None:
-        """Transactions are written and applied there."""
+        """Advance the binary log positions and GTID sets of these servers, as a write load would."""
         for key in keys:
-            one = self.servers[key]
-            place = BinlogCoordinates("binlog.000017", one.self_coordinates.log_pos + 100)
-            executed = one.executed_gtid_set.rpartition("-")[0]
+            instance = self.servers[key]
+            place = BinlogCoordinates("binlog.000017", instance.self_coordinates.log_pos + 100)
+            executed = instance.executed_gtid_set.rpartition("-")[0]
             moved = {"self_coordinates": place, "executed_gtid_set": f"{executed}-{place.log_pos}"}
-            if one.master_key.is_server_address:
+            if instance.master_key.is_server_address:
                 moved |= {"read_coordinates": place, "exec_coordinates": place}
-            self.servers[key] = replace(one, **moved)  # type: ignore[arg-type]
+            self.servers[key] = replace(instance, **moved)  # type: ignore[arg-type]
 
     def sent(self, keys: Iterable[InstanceKey]) -> bytes:
-        """What a probe sends of a poll of these."""
+        """Poll these servers, and return the encoded reports that a probe would send."""
         for key in keys:
             self.sender.add(self._polled(key), self.now)
         reports = []
@@ -81,12 +82,12 @@ class ManyServers:
     def _polled(self, key: InstanceKey) -> Observation:
         if key in self._dead:
             return Observation(key=key, outcome=CheckOutcome.REFUSED, error=f"{key}: refused")
-        one = replace(self.servers[key], uptime_seconds=int(self.now))
+        instance = replace(self.servers[key], uptime_seconds=int(self.now))
         return Observation(
-            key=key, outcome=CheckOutcome.OK, partial_success=True, latency_seconds=0.01, instance=one
+            key=key, outcome=CheckOutcome.OK, partial_success=True, latency_seconds=0.01, instance=instance
         )
 
-    # as Topology
+    # The Topology actor's side
 
     def read(self, sent: bytes) -> Changes:
         changes, lacking = self.inventory.read(decode_reports(sent), now=self.now, utc="2026-11-22T20:46:24Z")
@@ -113,7 +114,7 @@ class ManyServers:
     def pushed(self) -> bytes:
         return pickle.dumps(self.pushes.next(), protocol=5)
 
-    # as a gateway
+    # The gateway's side
 
     def accept(self, pushed: bytes) -> GatewayState:
         push: Push = pickle.loads(pushed)
@@ -128,15 +129,15 @@ class ManyServers:
 
 
 def cluster_keys(number: int) -> list[InstanceKey]:
-    """The master first."""
+    """Return the keys of a cluster's servers, the master first."""
     return [
-        InstanceKey(f"db-{number:04}-{each}.dc{each % 3}.example.com", 3306) for each in range(PER_CLUSTER)
+        InstanceKey(f"db-{number:04}-{index}.dc{index % 3}.example.com", 3306) for index in range(PER_CLUSTER)
     ]
 
 
 def _cluster(number: int) -> Iterator[Instance]:
     keys = cluster_keys(number)
-    uuids = [f"{number:08x}-0000-0000-0000-{each:012x}" for each in range(PER_CLUSTER)]
+    uuids = [f"{number:08x}-0000-0000-0000-{index:012x}" for index in range(PER_CLUSTER)]
     master = Instance(
         key=keys[0], version="8.4.6", version_comment="MySQL Community Server", flavor="MySQL",
         server_id=number * PER_CLUSTER + 1, server_uuid=uuids[0], binlog_format="ROW", log_bin_enabled=True,
@@ -145,9 +146,9 @@ def _cluster(number: int) -> Iterator[Instance]:
         self_coordinates=BinlogCoordinates("binlog.000017", 4096),
     )  # fmt: skip
     yield master
-    for each, key in enumerate(keys[1:], 1):
+    for index, key in enumerate(keys[1:], 1):
         yield replace(
-            master, key=key, server_id=number * PER_CLUSTER + each + 1, server_uuid=uuids[each],
+            master, key=key, server_id=number * PER_CLUSTER + index + 1, server_uuid=uuids[index],
             read_only=True, replicas=(), master_key=keys[0], master_uuid=uuids[0], using_oracle_gtid=True,
             receiver_state=ThreadState.RUNNING, applier_state=ThreadState.RUNNING,
             read_coordinates=master.self_coordinates, exec_coordinates=master.self_coordinates,

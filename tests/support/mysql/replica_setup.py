@@ -42,7 +42,7 @@ def replicate(topology, server, source):
 
 
 def locally(server, statement):
-    """On this server alone, even if it is read-only."""
+    """Run a statement without binary logging, even if the server is read-only."""
     if dialect(server).mariadb or server.variable("super_read_only") == "0":
         server.execute("SET sql_log_bin = 0", statement)
     else:

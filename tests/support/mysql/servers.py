@@ -1,4 +1,4 @@
-"""Helpers around real servers, and around waiting for them."""
+"""Helpers to start real servers, read their general logs, and wait for conditions."""
 
 from __future__ import annotations
 
@@ -48,16 +48,16 @@ _FOLDER_PREFIX = "orc-"
 
 
 def _pause(began: float) -> float:
-    """Longer waits poll less often, to leave the CPU to the processes that they wait for."""
+    """Return the next pause. Longer waits poll less often, to leave CPU for the awaited processes."""
     return min(max(_PAUSE_SECONDS, (time.monotonic() - began) / 10), 5 * _PAUSE_SECONDS)
 
 
 def wait_until(
     condition: Callable[[], T | None], timeout_seconds: float = 10, describe: str | Callable[[], object] = ""
 ) -> T:
-    """Call ``condition`` until it returns something true, and return that; fail after the time-out.
+    """Call ``condition`` until it returns a true value, and return that value. Fail after the timeout.
 
-    ``describe`` is a text for the failure, or a function that returns one then.
+    ``describe`` is the failure message, or a function that returns it.
     """
     deadline = time.monotonic() + timeout_seconds
     while True:
@@ -74,7 +74,7 @@ async def wait_until_async(
     timeout_seconds: float = 10,
     describe: str | Callable[[], object] = "",
 ) -> T:
-    """``wait_until`` that lets the event loop run; ``condition`` may be a coroutine function."""
+    """Like ``wait_until``, but let the event loop run. ``condition`` may be a coroutine function."""
     deadline = time.monotonic() + timeout_seconds
     while True:
         given = condition()
@@ -93,7 +93,7 @@ def _failure(condition: object, timeout_seconds: float, describe: object, value:
 
 
 def short_directory() -> Path:
-    """A new private folder whose path leaves room for sockets; pytest's own are too deep.
+    """Create a private folder with a path short enough for Unix sockets, which pytest's are not.
 
     Its name contains our pid, so that a later run can remove the folders of runs that were killed.
     """
@@ -101,14 +101,14 @@ def short_directory() -> Path:
 
 
 def server_directory() -> Path:
-    """As ``short_directory``, but in memory if there is room: servers start and commit faster there."""
+    """Like ``short_directory``, but in memory if there is room: servers start and commit faster there."""
     if not os.access(_MEMORY, os.W_OK) or shutil.disk_usage(_MEMORY).free < _MEMORY_NEEDED:
         return short_directory()
     return Path(tempfile.mkdtemp(prefix=f"{_FOLDER_PREFIX}{os.getpid()}-", dir=_MEMORY))
 
 
 def remove_folders_of_killed_runs() -> None:
-    """Their servers died with them."""
+    """Remove the folders of test processes that no longer exist. Their servers died with them."""
     pattern = f"{_FOLDER_PREFIX}*-*"
     for folder in (*Path(tempfile.gettempdir()).glob(pattern), *_MEMORY.glob(pattern)):
         pid = folder.name.removeprefix(_FOLDER_PREFIX).partition("-")[0]
@@ -117,39 +117,39 @@ def remove_folders_of_killed_runs() -> None:
 
 
 class Stage:
-    """What a test has running: ended with the test, its error logs shown if the test failed."""
+    """Starts the servers of a test, stops them afterwards, and provides their error logs for a failure."""
 
     def __init__(self, mysqld: Mysqld) -> None:
         self._mysqld = mysqld
         self._logs: list[Callable[[], str]] = []
-        self._endings = ExitStack()
+        self._cleanups = ExitStack()
 
     def topology(self, spec: TopologySpec) -> MySQLTopology:
         topology = MySQLTopology(self._mysqld, server_directory(), spec, die_with_parent=True)
         self._logs.append(topology.error_logs)
-        self._endings.callback(topology.stop)
+        self._cleanups.callback(topology.stop)
         return topology.start()
 
     def server(self, options: Options | None = None) -> StandaloneServer:
         folder = server_directory()
-        self._endings.callback(shutil.rmtree, folder, ignore_errors=True)
+        self._cleanups.callback(shutil.rmtree, folder, ignore_errors=True)
         server = StandaloneServer(self._mysqld, folder / "server", options)
         self._logs.append(lambda: f"--- {server.key}\n{server.log_tail()}")
-        self._endings.callback(server.destroy)
+        self._cleanups.callback(server.destroy)
         return server.set_up()
 
     def error_logs(self) -> str:
         return "\n".join(log() for log in self._logs)
 
     def clear(self) -> None:
-        """End everything, also if ending one of it fails."""
-        self._endings.close()
+        """Stop all servers, even if stopping one of them fails."""
+        self._cleanups.close()
 
 
 def connect(
     server: MySQLServer, account: Account, *, timeout_seconds: float = 10
 ) -> pymysql.connections.Connection[DictCursor]:
-    """A session over TCP, autocommit on; the caller closes it (``with connect(…) as connection``)."""
+    """Open a TCP connection with autocommit. The caller must close it, for example by using ``with``."""
     return pymysql.connect(
         host=server.host,
         port=server.port,
@@ -165,7 +165,7 @@ def connect(
 
 
 class StandaloneServer(MySQLServer):
-    """One server with a ``tester`` account that may do everything over TCP, from any address."""
+    """A single server with a ``tester`` account that has all privileges over TCP, from any address."""
 
     user = "tester"
 
@@ -178,7 +178,7 @@ class StandaloneServer(MySQLServer):
         return Account(self.user, self.password)
 
     def set_up(self) -> StandaloneServer:
-        """Start it for the first time."""
+        """Start the server for the first time, and create the ``tester`` account."""
         self.start()
         self.execute(
             "SET SESSION sql_log_bin = 0",
@@ -188,20 +188,20 @@ class StandaloneServer(MySQLServer):
         return self
 
     def empty(self) -> None:
-        """Kill it, and have it as it was made; ``set_up`` is next."""
+        """Kill the server and reset its data directory. Call ``set_up`` next."""
         self.kill()
         shutil.rmtree(self.data_directory)
         copy_template(self._mysqld, self.data_directory)
 
     def destroy(self) -> None:
-        """Kill it and remove its folder."""
+        """Kill the server and remove its folder."""
         self.kill()
         shutil.rmtree(self.folder, ignore_errors=True)
 
 
 @dataclass(frozen=True, slots=True)
 class LoggedStatement:
-    """One entry of a server's general log: when (text: MySQL in UTC, MariaDB in whole seconds), who, what."""
+    """An entry of a general log. ``time`` is in UTC on MySQL, and in whole seconds on MariaDB."""
 
     time: str
     connection_id: int
@@ -212,11 +212,11 @@ class LoggedStatement:
 _ENTRY = re.compile(
     r"^(\d{4}-\d\d-\d\dT[\d:.]+Z|\d{6} [ \d]\d:\d\d:\d\d|\t)\t\s*(\d+) (\w[\w ]*?)(?:\t(.*))?$"
 )
-"""MariaDB writes the time only where it differs from that of the entry before."""
+"""Matches a general log entry. MariaDB omits the time if it equals that of the previous entry."""
 
 
 def start_general_log(server: MySQLServer) -> None:
-    """Have the server write every statement to a file from now on; what was there is dropped."""
+    """Make the server log every statement to a file from now on, and discard earlier entries."""
     server.execute("SET GLOBAL log_output = 'FILE'", "SET GLOBAL general_log = OFF")
     with suppress(FileNotFoundError):
         server.general_log_file.unlink()
@@ -224,10 +224,9 @@ def start_general_log(server: MySQLServer) -> None:
 
 
 def general_log(server: MySQLServer, containing: str = "") -> list[LoggedStatement]:
-    """What a server was sent since ``start_general_log``, in its order; readable while it is down too.
+    """Return the entries logged since ``start_general_log``, in order. This also works on a stopped server.
 
-    An entry is written before its statement is executed. ``containing`` keeps those whose text has it,
-    whatever the case.
+    An entry is written before its statement runs. ``containing`` filters by text, ignoring case.
     """
     entries: list[LoggedStatement] = []
     for line in server.general_log_file.read_text(errors="replace").splitlines():

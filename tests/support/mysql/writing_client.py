@@ -1,4 +1,4 @@
-"""A client that writes all the time to whichever server takes it, and remembers what was acknowledged."""
+"""A client that keeps writing to whichever server is writable, and records the acknowledged writes."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from tests.support.mysql.servers import connect
 __all__ = ["TABLE", "WritingClient", "writing"]
 
 TABLE = "CREATE TABLE app.acknowledged (id BIGINT PRIMARY KEY)"
-_ANSWER_SECONDS = 20.0
+_REPLY_SECONDS = 20.0
 _PAUSE_SECONDS = 0.005
 
 
 class WritingClient:
-    """``acknowledged``: by the port of the server, the rows whose INSERT was answered with OK."""
+    """A writing thread. ``acknowledged`` maps each server's port to the rows whose INSERT succeeded there."""
 
     def __init__(
         self, servers: Sequence[MySQLServer], account: Account, *, pause_seconds: float = _PAUSE_SECONDS
@@ -43,27 +43,27 @@ class WritingClient:
 
     def stop(self) -> None:
         self._stop.set()
-        self._thread.join(_ANSWER_SECONDS + 5)
+        self._thread.join(_REPLY_SECONDS + 5)
         assert not self._thread.is_alive(), "the client hangs in a write"
         for connection in self._connections.values():
             with contextlib.suppress(pymysql.Error):
                 connection.close()
 
     def missing_on(self, server: MySQLServer) -> set[int]:
-        """Acknowledged rows that this server does not have."""
-        rows = {row for each in list(self.acknowledged.values()) for row in list(each)}
+        """Return the acknowledged rows that this server lacks."""
+        rows = {row for written in list(self.acknowledged.values()) for row in list(written)}
         return rows - {int(row["id"]) for row in server.query("SELECT id FROM app.acknowledged")}
 
     @property
     def longest_gap(self) -> float:
-        """The longest time, in seconds, between two acknowledged writes."""
+        """Return the longest time between two acknowledged writes, in seconds."""
         times = list(self.acknowledged_at)
         return max((later - earlier for earlier, later in pairwise(times)), default=math.inf)
 
     def _run(self) -> None:
         row = turn = 0
         while not self._stop.is_set():
-            row += 1  # never used twice: one that failed may have been committed
+            row += 1  # never reused: a failed INSERT may have been committed
             server = self._servers[turn % len(self._servers)]
             if self._write(server, row):
                 self.acknowledged[server.port].append(row)
@@ -75,7 +75,7 @@ class WritingClient:
     def _write(self, server: MySQLServer, row: int) -> bool:
         try:
             if server.port not in self._connections:
-                connection = connect(server, self._account, timeout_seconds=_ANSWER_SECONDS)
+                connection = connect(server, self._account, timeout_seconds=_REPLY_SECONDS)
                 self._connections[server.port] = connection
             with self._connections[server.port].cursor() as cursor:
                 cursor.execute("INSERT INTO app.acknowledged (id) VALUES (%s)", (row,))
@@ -87,7 +87,7 @@ class WritingClient:
 
 @contextlib.contextmanager
 def writing(servers: Sequence[MySQLServer], account: Account) -> Iterator[WritingClient]:
-    """The first of the servers is the master; the table is made there."""
+    """Create the table on the first server, which must be the master, and write during the block."""
     servers[0].execute(TABLE)
     client = WritingClient(servers, account)
     client.start()

@@ -1,4 +1,4 @@
-"""A reader of the page's events (``GET /api/v2/stream``), in a thread, as a browser reads them."""
+"""Read the web page's event stream (``GET /api/v2/stream``) in a thread, as a browser does."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ __all__ = ["EventStream"]
 
 
 class EventStream:
-    """Reads until it is closed or the server ends it. ``events`` are kind, data and time of arrival."""
+    """Reads events until either side closes. ``events`` lists the kind, data and arrival time of each."""
 
     def __init__(
         self, port: int, path: str = "/api/v2/stream", headers: Mapping[str, str] | None = None
@@ -52,7 +52,7 @@ class EventStream:
         return [data for name, data, _ in self.events if name == kind]
 
     def wait(self, kind: str, fits: Callable[[Any], bool], timeout_seconds: float = 30) -> Any:
-        """The first event of this kind that fits."""
+        """Wait for the first event of this kind whose data satisfies ``fits``, and return the data."""
         return wait_until(
             lambda: next((data for data in self.of(kind) if fits(data)), None),
             timeout_seconds,

@@ -1,4 +1,4 @@
-"""schemathesis over the OpenAPI document of a node: whatever is asked, the reply is one that it describes."""
+"""Fuzz a node's API with schemathesis, and check every reply against the OpenAPI document."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
 
 with warnings.catch_warnings():
-    warnings.simplefilter("ignore")  # of its imports
+    warnings.simplefilter("ignore")  # its imports emit warnings
     import schemathesis
     from schemathesis.specs.openapi.checks import (
         content_type_conformance,
@@ -23,23 +23,24 @@ with warnings.catch_warnings():
 __all__ = ["fuzz"]
 
 _CHECKS = [status_code_conformance, content_type_conformance, response_schema_conformance]
-"""Not `not_a_server_error`: in orchestrator's API every error has status 500. A crash is found nevertheless:
-its reply has neither the type nor the schema of an error envelope."""
-_ANSWER_SECONDS = 40
+"""`not_a_server_error` is left out, because every error in orchestrator's API has status 500. A crash is
+still detected: its reply has neither the content type nor the schema of an error envelope.
+"""
+_REPLY_SECONDS = 40
 
 
 def fuzz(
     url: str, document: Any, *, real: Sequence[tuple[str, int]], examples: int, number: int = 0
 ) -> Counter[str]:
-    """Ask each operation so many times; half of them about one of the ``real`` servers.
+    """Request each operation ``examples`` times, half of them for one of the ``real`` servers.
 
-    Returns how many replies had which status. What is not as described raises, with the request.
+    Return the number of replies by status. A reply that differs from the document raises, with its request.
     """
     counts: Counter[str] = Counter()
     with warnings.catch_warnings(), requests.Session() as session:
         warnings.simplefilter("ignore")
         for operation in _operations(document):
-            _ask(operation, url, session, real, examples, number, counts)
+            _fuzz_operation(operation, url, session, real, examples, number, counts)
     return counts
 
 
@@ -48,7 +49,7 @@ def _operations(document: Any) -> Iterator[Any]:
         yield found.ok()
 
 
-def _ask(
+def _fuzz_operation(
     operation: Any,
     url: str,
     session: requests.Session,
@@ -58,7 +59,9 @@ def _ask(
     counts: Counter[str],
 ) -> None:
     positive = operation.as_strategy(generation_mode=schemathesis.GenerationMode.POSITIVE)
-    parameters = {one.name for one in operation.path_parameters} | {one.name for one in operation.query}
+    parameters = {param.name for param in operation.path_parameters} | {
+        param.name for param in operation.query
+    }
     strategy = positive
     if parameters:
         strategy |= operation.as_strategy(generation_mode=schemathesis.GenerationMode.NEGATIVE)
@@ -72,11 +75,11 @@ def _ask(
         suppress_health_check=list(HealthCheck),
     )
     @given(case=strategy, server=st.sampled_from(real), is_real=st.booleans())
-    def ask(case: Any, server: tuple[str, int], is_real: bool) -> None:
+    def check(case: Any, server: tuple[str, int], is_real: bool) -> None:
         if is_real and "host" in (case.path_parameters or {}):
             case.path_parameters |= {"host": server[0], "port": server[1]}
-        reply = case.call(base_url=url, session=session, timeout=_ANSWER_SECONDS)
+        reply = case.call(base_url=url, session=session, timeout=_REPLY_SECONDS)
         counts[str(reply.status_code)] += 1
         case.validate_response(reply, checks=_CHECKS)
 
-    ask()
+    check()

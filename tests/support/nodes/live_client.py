@@ -1,4 +1,4 @@
-"""What ``orchestray -c`` prints of a live topology in which all is well, of any flavour."""
+"""The expected output of ``orchestray -c`` for a healthy live topology of any flavour."""
 
 from __future__ import annotations
 
@@ -54,8 +54,10 @@ CHANGING_COMMANDS = {
     "graceful-master-takeover-auto": ("-i {leaf} -d {one}", "{one}"),
     "force-master-takeover": ("-i {leaf} -d {one}", "{one}"),
 }
-"""Options and output of those that change servers, for a master with the replicas one and two, and the leaf
-below two."""
+"""The options and output of each command that changes servers.
+
+``one`` and ``two`` are the master's replicas, and ``leaf`` is a replica of ``two``.
+"""
 
 REFUSED_COMMANDS = {
     "match": "-i {leaf} -d {master}", "match-up": "-i {leaf}", "match-up-replicas": "-i {leaf}",
@@ -66,7 +68,7 @@ REFUSED_COMMANDS = {
     "purge-binary-logs": "-i {leaf} -n none.000001",
     "last-pseudo-gtid": "-i {leaf}",
 }  # fmt: skip
-"""Those that are refused, with the reason, where all is well."""
+"""The options of each command that is refused, with a reason, on a healthy topology."""
 
 
 _REFUSAL = re.compile(r"\b(not|no|unknown|cannot be rebuilt|SQL thread is running)\b")
@@ -75,11 +77,11 @@ _STARTS = (("START", "SQL"), ("START", "IO"))
 
 
 def printed_by_readers(watched: Watched) -> Iterator[Printed]:
-    """Words of each reading command, and the lines that it prints."""
+    """Yield the arguments of each read-only command, and the lines that it must print."""
     topology = watched.topology
     master, leaf = str(topology.master.key), str(topology.servers[-1].key)
-    replicas, everybody = by_key(topology.replicas), by_key(topology.servers)
-    above = str(topology.replicas[-1].key) if topology.below else master
+    replicas, all_keys = by_key(topology.replicas), by_key(topology.servers)
+    leaf_source = str(topology.replicas[-1].key) if topology.below else master
     yield ("which-api",), [f"{watched.node.url}/api"]
     yield ("api", "-P", "lb-check"), ['"OK"']
     yield ("discover", "-i", leaf), [leaf]
@@ -92,7 +94,7 @@ def printed_by_readers(watched: Watched) -> Iterator[Printed]:
         yield (command, "-i", leaf), [leaf]
     yield ("is-replicating", "-i", master), []
     yield ("is-replication-stopped", "-i", leaf), []
-    yield ("which-master", "-i", leaf), [above]
+    yield ("which-master", "-i", leaf), [leaf_source]
     yield ("which-master", "-i", master), [":0"]
     (channel,) = topology.servers[-1].query("SHOW REPLICA STATUS")
     place = {name.replace("Master", "Source"): value for name, value in channel.items()}
@@ -105,11 +107,11 @@ def printed_by_readers(watched: Watched) -> Iterator[Printed]:
         yield ("which-cluster", *hint), [master]
         yield ("which-cluster-alias", *hint), [master]
         yield ("which-cluster-master", *hint), [master]
-        yield ("which-cluster-instances", *hint), everybody
+        yield ("which-cluster-instances", *hint), all_keys
     for command in ("which-cluster-osc-replicas", "which-cluster-osc-running-replicas"):
         yield (command, "-i", leaf), _control_replicas(watched)
     yield ("all-clusters-masters",), [master]
-    yield ("all-instances",), everybody
+    yield ("all-instances",), all_keys
     yield ("downtimed",), []
     yield ("downtimed", "-a", master), []
     yield ("dominant-dc",), [""]
@@ -125,12 +127,12 @@ def printed_by_readers(watched: Watched) -> Iterator[Printed]:
     for command in ("topology", "topology-tabulated"):
         for hint in (("-a", master), ("-i", leaf)):
             lines = str(watched.node.api(f"{command}/{master}")).splitlines()
-            assert len(lines) == len(everybody)
+            assert len(lines) == len(all_keys)
             yield (command, *hint), lines
 
 
 def _control_replicas(watched: Watched) -> list[str]:
-    """Two of the first level, most replicas first; and two below each."""
+    """Return two direct replicas, those with replicas first, followed by the second-level replicas."""
     topology = watched.topology
 
     def rank(server: MySQLServer) -> tuple[bool, object]:
@@ -144,14 +146,14 @@ def _analysis(watched: Watched) -> list[str]:
     found = []
     for entry in watched.node.api("replication-analysis"):
         key, code = entry["AnalyzedInstanceKey"], entry["Analysis"]
-        said = entry["StructureAnalysis"][0] if code == "NoProblem" else code
+        label = entry["StructureAnalysis"][0] if code == "NoProblem" else code
         cluster = entry["ClusterDetails"]["ClusterName"]
-        found.append(f"{key['Hostname']}:{key['Port']} (cluster {cluster}): {said}")
+        found.append(f"{key['Hostname']}:{key['Port']} (cluster {cluster}): {label}")
     return found
 
 
 def wrong_of_readers(watched: Watched) -> list[str]:
-    """A line for each command that prints something else, or does not end with 0."""
+    """Return a line for each read-only command that prints unexpected output or does not exit with 0."""
     wrong = []
     for words, lines in printed_by_readers(watched):
         done = asked(watched, *words)
@@ -161,12 +163,12 @@ def wrong_of_readers(watched: Watched) -> list[str]:
 
 
 def wrong_of_refused(watched: Watched) -> list[str]:
-    """A line for each command that is not refused with a text, on stderr, with status 1."""
+    """Return a line for each of `REFUSED_COMMANDS` that does not exit with 1 and a reason on stderr."""
     assert set(REFUSED_COMMANDS) <= set(COMMANDS)
     names = {"leaf": watched.topology.servers[-1].key, "master": watched.topology.master.key}
     wrong = []
     for command, options in REFUSED_COMMANDS.items():
-        status, said, complaint = asked(watched, command, *options.format(**names).split())
-        if (status, said) != (1, []) or not _REFUSAL.search(complaint) or complaint.count("\n") != 1:
-            wrong.append(f"{command}: {status} {said} {complaint!r}")
+        status, stdout, stderr = asked(watched, command, *options.format(**names).split())
+        if (status, stdout) != (1, []) or not _REFUSAL.search(stderr) or stderr.count("\n") != 1:
+            wrong.append(f"{command}: {status} {stdout} {stderr!r}")
     return wrong

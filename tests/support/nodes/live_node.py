@@ -1,7 +1,7 @@
 """A node without Ray: watchers, inventory, analysis and coordinator in one event loop, on real servers.
 
-What the actors do is wiring; here it is wired by hand, so that a test needs no Ray, can look into everything,
-and can put a proxy between the node and one server.
+The actors only wire these parts together. Here they are wired by hand, so that a test needs no Ray, can
+inspect everything, and can put a proxy between the node and a server.
 """
 
 from __future__ import annotations
@@ -41,9 +41,10 @@ CLUSTER = "cluster-of-the-test"
 
 
 class LiveNode:
-    """``reaches`` maps a server to the endpoint under which the node itself reaches it: a proxy's.
+    """A node that runs in the test's event loop.
 
-    ``master`` is the name under which the node and the replicas know the master.
+    ``reaches`` maps a server to the proxy through which the node connects to it. ``master`` is the key by
+    which the node and the replicas know the master.
     """
 
     def __init__(
@@ -92,8 +93,8 @@ class LiveNode:
         return [self.master, *(server.key for server in self.topology.servers[1:])]
 
     def _watcher(self, key: InstanceKey, policy: WatchPolicy) -> Watcher:
-        there = self._reaches.get(key, key)
-        return Watcher(there, login(self.settings), policy, lambda seen: self._report(_renamed(seen, key)))
+        endpoint = self._reaches.get(key, key)
+        return Watcher(endpoint, login(self.settings), policy, lambda seen: self._report(_renamed(seen, key)))
 
     async def stop(self) -> None:
         for task in self._tasks:
@@ -107,7 +108,7 @@ class LiveNode:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    # what Topology does
+    # The work of the Topology actor
 
     def _report(self, seen: Observation) -> None:
         changes = self.inventory.observe([seen], now=time.monotonic(), utc=utc_now())
@@ -146,7 +147,9 @@ class LiveNode:
             ClusterView(
                 cluster=cluster,
                 instances=topology.instances_of(cluster),
-                findings=tuple(one for one in findings if one.cluster_details.cluster_name == cluster.name),
+                findings=tuple(
+                    finding for finding in findings if finding.cluster_details.cluster_name == cluster.name
+                ),
                 side_replicas=topology.multi_source_replicas_of(cluster.master_key),
                 strays=stray_members(cluster, topology),
                 unread=self.inventory.polls.awaiting_first_poll(cluster, topology, now),
@@ -156,11 +159,11 @@ class LiveNode:
 
     async def _synchronise(self) -> None:
         await self._store_sync.synchronise()
-        redialled = self._store_sync.clusters.deposed_to_recheck(utc_now())
+        to_recheck = self._store_sync.clusters.deposed_to_recheck(utc_now())
         for key, watcher in self._watchers.items():
-            watcher.set_fast_reconnect(key in redialled)
+            watcher.set_fast_reconnect(key in to_recheck)
 
-    # Observer of the coordinator
+    # The coordinator's observer interface
 
     def event(self, kind: str, message: str, instance: InstanceKey, cluster: str) -> None:
         self.said.append(f"{kind}: {message}")
@@ -186,11 +189,13 @@ class LiveNode:
         began = time.monotonic()
         self.look(*self.keys, burst=False)
         with contextlib.suppress(AssertionError):
-            await self.until(lambda: all(self.seen(one).checked_at >= began for one in self.keys), 2)
+            await self.until(lambda: all(self.seen(polled).checked_at >= began for polled in self.keys), 2)
         views = self.views()
         (view,) = (view for view in views if view.instance(key) is not None)
-        beside = [one for one in views if one is not view and any(map(one.instance, others))]
-        return replace(view, instances=(*view.instances, *(each for one in beside for each in one.instances)))
+        other_views = [other for other in views if other is not view and any(map(other.instance, others))]
+        return replace(
+            view, instances=(*view.instances, *(found for other in other_views for found in other.instances))
+        )
 
     def identified(self, master: InstanceKey, message: str) -> None:
         self.said.append(f"identified: {message}")
@@ -199,7 +204,7 @@ class LiveNode:
         self.inventory.evidence.witnessed(master, time.monotonic(), failed=failed)
         self.judge()
 
-    # what tests ask
+    # Queries for tests
 
     def seen(self, key: InstanceKey) -> Instance:
         return self.inventory.topology(time.monotonic()).instances[key]
@@ -208,10 +213,10 @@ class LiveNode:
         return [line for line in self.said if part in line]
 
     def knows(self, key: InstanceKey) -> bool:
-        """It was seen well, and so were all that replicate from it, if any."""
-        one = self.seen(key)
-        below = [other for other in self.keys if self.seen(other).master_key == key]
-        return one.is_last_check_valid and len(one.replicas) == len(below)
+        """Return whether the server's last poll succeeded, and its replica count matches the inventory."""
+        instance = self.seen(key)
+        replicas = [other for other in self.keys if self.seen(other).master_key == key]
+        return instance.is_last_check_valid and len(instance.replicas) == len(replicas)
 
     async def recoveries(self) -> tuple[Recovery, ...]:
         return await self.store.recoveries.page(RecoveryFilter(), now=utc_now())
@@ -234,7 +239,7 @@ async def live_node(
     master: InstanceKey | None = None,
     **settings: object,
 ) -> AsyncIterator[LiveNode]:
-    """A node that has seen all running servers. A second one in a folder goes on where the first was."""
+    """Run a node that has polled all running servers. A later node in the same folder reuses the store."""
     account = topology.accounts.orchestray
     given = {
         "MySQLTopologyUser": account.user,

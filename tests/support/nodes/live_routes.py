@@ -1,4 +1,4 @@
-"""Routes of a live node with real servers, requested over HTTP and compared with orchestrator's."""
+"""Request the routes of a live node over HTTP, and compare the replies with orchestrator's."""
 
 from __future__ import annotations
 
@@ -21,19 +21,19 @@ from tests.support.outside.orchestrator_shapes import misfits
 
 T = TypeVar("T")
 
-ANSWER_SECONDS = 30  # the longest that a change may take, discover with its 20, is less
+REPLY_SECONDS = 30  # longer than the slowest change: discover, with 20 s
 _NOT_LEADING = "this node is not the leader"
 JSON = "application/json; charset=UTF-8"
 TEXT = "text/plain; charset=utf-8"
 NOT_FOUND = b"404 page not found\n"
-NOBODY = "127.0.0.1/1"  # a port at which no server is
+UNUSED_ADDRESS = "127.0.0.1/1"  # no server listens there
 
 
 class Reply:
-    """What came over the wire, not made nicer by a library."""
+    """A raw HTTP reply, which no client library has normalised."""
 
     def __init__(self, node: Node, target: str, method: str = "GET", **headers: str) -> None:
-        connection = http.client.HTTPConnection("127.0.0.1", node.port, timeout=ANSWER_SECONDS)
+        connection = http.client.HTTPConnection("127.0.0.1", node.port, timeout=REPLY_SECONDS)
         try:
             sent = {name.replace("_", "-"): value for name, value in headers.items()}
             connection.request(method, target, headers=sent)
@@ -53,24 +53,26 @@ class Reply:
 
 
 def get(watched: Watched, path: str, **headers: str) -> Reply:
-    """``/api/<path>``; ``{master}``, ``{one}``, ``{two}``, ``{leaf}`` in it are ``host/port``."""
+    """Request ``/api/<path>``, with ``host/port`` for ``{master}``, ``{one}``, ``{two}`` and ``{leaf}``."""
     target = f"/api/{filled(watched, path)}"
-    return _led(
+    return _retry_until_leader(
         lambda: Reply(watched.node, target, **headers), lambda reply: reply.body.decode(errors="replace")
     )
 
 
-def _led(ask: Callable[[], T], said: Callable[[T], str]) -> T:
-    """Ask again while the node does not lead: a busy machine cost it its lease, or it was told to stop.
-    Nothing was done then."""
+def _retry_until_leader(ask: Callable[[], T], text_of: Callable[[T], str]) -> T:
+    """Repeat a request while the node rejects it for not being the leader, in which case it did nothing.
+
+    The node may have lost its lease on a busy machine, or have been told to step down.
+    """
     found = [ask()]
 
     def is_answered() -> bool:
-        if _NOT_LEADING in said(found[0]):
+        if _NOT_LEADING in text_of(found[0]):
             found[0] = ask()
-        return _NOT_LEADING not in said(found[0])
+        return _NOT_LEADING not in text_of(found[0])
 
-    wait_until(is_answered, 60, lambda: said(found[0]))
+    wait_until(is_answered, 60, lambda: text_of(found[0]))
     return found[0]
 
 
@@ -78,11 +80,11 @@ def filled(watched: Watched, path: str) -> str:
     servers = dict(zip(("master", "one", "two", "leaf"), watched.topology.servers, strict=False))
     pairs = {name: f"{server.host}/{server.port}" for name, server in servers.items()}
     cluster = watched.node.api("clusters")[0] if "{cluster}" in path else ""
-    return path.format(**pairs, cluster=cluster, nobody=NOBODY)
+    return path.format(**pairs, cluster=cluster, nobody=UNUSED_ADDRESS)
 
 
 def bare(watched: Watched, path: str, kind: str) -> Any:
-    """A reply without envelope, of that kind."""
+    """Return a reply that has no envelope, after checking that its shape is ``kind``."""
     reply = get(watched, path)
     assert (reply.status, reply.type) == (200, JSON), (path, reply.body)
     assert misfits(reply.json, kind, path) == []
@@ -90,7 +92,7 @@ def bare(watched: Watched, path: str, kind: str) -> Any:
 
 
 def enveloped(watched: Watched, path: str, kind: str, code: str = "OK") -> Any:
-    """``Details`` of an envelope with that code, of that kind."""
+    """Return the ``Details`` of an envelope, after checking its code and that their shape is ``kind``."""
     reply = get(watched, path)
     assert (reply.status, reply.type) == (200 if code == "OK" else 500, JSON), (path, reply.body)
     assert list(reply.json) == ["Code", "Message", "Details"]
@@ -101,7 +103,7 @@ def enveloped(watched: Watched, path: str, kind: str, code: str = "OK") -> Any:
 
 
 def refused(watched: Watched, path: str, text: str, kind: str = "null") -> None:
-    """An error envelope whose message has the text."""
+    """Assert that the reply is an error envelope whose message contains the text."""
     enveloped(watched, path, kind, "ERROR")
     assert text in get(watched, path).json["Message"], get(watched, path).json["Message"]
 
@@ -111,55 +113,61 @@ def key(server: MySQLServer) -> dict[str, Any]:
 
 
 def by_key(servers: Any) -> list[str]:
-    return [str(each) for each in sorted(server.key for server in servers)]
+    return [str(server_key) for server_key in sorted(server.key for server in servers)]
 
 
 def client(watched: Watched, *words: str) -> tuple[int, list[str], str]:
-    """Exit status, lines of stdout, and stderr."""
-    done = _led(lambda: orchestray("-U", watched.node.url, "-c", *words), lambda done: done.stderr)
+    """Run ``orchestray -c`` against the node, and return its exit status, stdout lines and stderr."""
+    done = _retry_until_leader(
+        lambda: orchestray("-U", watched.node.url, "-c", *words), lambda done: done.stderr
+    )
     return done.returncode, done.stdout.splitlines(), done.stderr
 
 
-# what the node itself says that its routes answer
+# Comparison with the node's own OpenAPI document
 
 
 _DOCUMENTS: dict[str, Any] = {}
 
 
-def document(watched: Watched) -> Any:
-    """``/api/openapi.json``, asked once."""
+def openapi_document(watched: Watched) -> Any:
+    """Return ``/api/openapi.json``, which is cached for each node."""
     url = watched.node.url
     if url not in _DOCUMENTS:
         _DOCUMENTS[url] = Reply(watched.node, "/api/openapi.json").json
     return _DOCUMENTS[url]
 
 
-def undescribed(watched: Watched, target: str, reply: Reply) -> list[str]:
-    """Where a reply to ``/api/…`` is not as the OpenAPI document says; a line each."""
-    found = document(watched)
+def openapi_mismatches(watched: Watched, target: str, reply: Reply) -> list[str]:
+    """Return a line for each difference between a reply and the OpenAPI document."""
+    found = openapi_document(watched)
     path = target.partition("?")[0].rstrip("/")
-    fits = [one for one in found["paths"] if re.fullmatch(re.sub(r"{\w+}", "[^/#?]+", one), path)]
+    fits = [route for route in found["paths"] if re.fullmatch(re.sub(r"{\w+}", "[^/#?]+", route), path)]
     if not fits:
         return [f"{path} is not in the document"]
-    template = fits[0]  # they stand in the order in which they are served
-    said = found["paths"][template]["get"]["responses"].get(str(reply.status))
-    if said is None:
+    template = fits[0]  # the document lists routes in matching order
+    response = found["paths"][template]["get"]["responses"].get(str(reply.status))
+    if response is None:
         return [f"{template}: status {reply.status} is not described"]
-    schema = {**said["content"]["application/json"]["schema"], "components": found["components"]}
+    schema = {**response["content"]["application/json"]["schema"], "components": found["components"]}
     errors = jsonschema.Draft202012Validator(schema).iter_errors(reply.json)
     return [f"{template}: {error.json_path}: {error.message[:200]}" for error in errors]
 
 
 def misfits_of_group(watched: Watched, group: str) -> list[str]:
-    """Of all routes of a group, without other names of those that change servers: a plan takes a second."""
-    routes = (one for one in ROUTES if one.group == group and not (one.is_synonym and one.state == CHANGES))
-    return [each for route in routes for each in misfits_of(watched, route)]
+    """Check all routes of a group, except synonyms of those that change servers: a plan takes a second."""
+    routes = (
+        route
+        for route in ROUTES
+        if route.group == group and not (route.is_synonym and route.state == CHANGES)
+    )
+    return [line for route in routes for line in misfits_of(watched, route)]
 
 
 def misfits_of(watched: Watched, route: Route, *, is_for_real: bool = False) -> list[str]:
-    """The differences between the reply of a route and orchestrator's, a line each.
+    """Return a line for each difference between a route's reply and orchestrator's.
 
-    What changes servers is only planned, unless it ``is_for_real``.
+    A route that changes servers is requested as a dry run, unless ``is_for_real`` is set.
     """
     is_plan = route.state == CHANGES and not is_for_real
     path = f"{route.asked}{'&' if '?' in route.asked else '?'}dry-run=true" if is_plan else route.asked
@@ -167,7 +175,7 @@ def misfits_of(watched: Watched, route: Route, *, is_for_real: bool = False) -> 
     reply = get(watched, path)
     if reply.type != JSON:
         return [f"{target}: {reply.status} {reply.type} {reply.body[:80]!r}"]
-    wrong = undescribed(watched, target, reply)
+    wrong = openapi_mismatches(watched, target, reply)
     value = reply.json
     is_error = isinstance(value, dict) and value.get("Code") == "ERROR"
     is_expected = is_plan or is_error == (route.state == REFUSED or route.fails)
@@ -186,11 +194,11 @@ def misfits_of(watched: Watched, route: Route, *, is_for_real: bool = False) -> 
 
 
 def asked(watched: Watched, *words: str) -> tuple[int, list[str], str]:
-    """As `client`, in this process, which takes a tenth of the time."""
+    """Run the client like `run_client`, but in this process, which is ten times faster."""
 
     def run_it() -> tuple[int, list[str], str]:
         with redirect_stdout(io.StringIO()) as out, redirect_stderr(io.StringIO()) as err:
             status = run(("-U", watched.node.url, "-c", *words))
         return status, out.getvalue().splitlines(), err.getvalue()
 
-    return _led(run_it, lambda done: done[2])
+    return _retry_until_leader(run_it, lambda done: done[2])

@@ -1,4 +1,4 @@
-"""Several clusters of MariaDB on one node, which can fail together."""
+"""Several MariaDB clusters that one node monitors, and that can fail together."""
 
 from __future__ import annotations
 
@@ -39,21 +39,25 @@ class ManyClusters:
 
     @staticmethod
     def writable(topologies: Sequence[MySQLTopology]) -> list[list[MySQLServer]]:
-        """Of each cluster, those of its living servers that take writes."""
+        """Return the running, writable servers of each cluster."""
         return [
-            [one for one in topology.servers if one.is_running and one.variable("read_only") == "0"]
+            [
+                server
+                for server in topology.servers
+                if server.is_running and server.variable("read_only") == "0"
+            ]
             for topology in topologies
         ]
 
     def ended(self) -> Counter[int]:
-        """How many recoveries have ended, by the port of the failed server."""
+        """Count the finished recoveries by the port of the failed server."""
         ended = "SELECT port FROM recoveries WHERE ended_at <> ''"
         with closing(sqlite3.connect(f"file:{self.node.database}?mode=ro", uri=True)) as store:
             return Counter(port for (port,) in store.execute(ended))
 
 
 def _directory_of_servers(number: int) -> TemporaryDirectory[str]:
-    """In memory if there is room: on one disk, so many servers hold up each other and the node's store."""
+    """Create a folder, in memory if possible: on one disk, the servers slow each other and the store."""
     memory = Path("/dev/shm")
     has_room = memory.is_dir() and shutil.disk_usage(memory).free > number * _MIB_PER_SERVER * 2**20
     return TemporaryDirectory(prefix="orc-", dir=memory if has_room else None)
@@ -63,25 +67,25 @@ def _directory_of_servers(number: int) -> TemporaryDirectory[str]:
 def many_clusters(
     mariadbd: Mysqld, specs: Sequence[TopologySpec], **settings: object
 ) -> Iterator[ManyClusters]:
-    """A node that sees all of them."""
+    """Run the clusters, and a node that has discovered them all."""
     accounts = Accounts.random()
-    with ExitStack() as endings:
-        parent = Path(endings.enter_context(_directory_of_servers(sum(spec.servers for spec in specs))))
+    with ExitStack() as cleanups:
+        parent = Path(cleanups.enter_context(_directory_of_servers(sum(spec.servers for spec in specs))))
 
         def start(numbered: tuple[int, TopologySpec]) -> MySQLTopology:
             number, spec = numbered
             topology = MySQLTopology(mariadbd, parent / str(number), spec, die_with_parent=True)
             topology.accounts = accounts
-            endings.callback(topology.stop)
+            cleanups.callback(topology.stop)
             return topology.start()
 
         with ThreadPoolExecutor(_STARTED_AT_ONCE) as pool:
             topologies = list(pool.map(start, enumerate(specs)))
         folder = short_directory()
-        endings.callback(shutil.rmtree, folder, ignore_errors=True)
+        cleanups.callback(shutil.rmtree, folder, ignore_errors=True)
         masters = [topology.master for topology in topologies]
         node = Node(folder, settings_of(accounts.orchestray, *masters, **settings))
-        endings.callback(node.destroy)
+        cleanups.callback(node.destroy)
         node.start()
         node.wait_instances([server for topology in topologies for server in topology.servers], 60)
         yield ManyClusters(node, topologies)

@@ -1,7 +1,7 @@
-"""A whole node for tests: ``orchestray serve`` as a subprocess, its API, and the processes it consists of.
+"""A whole node for tests: ``orchestray serve`` as a subprocess, with access to its API and processes.
 
-All processes of a node inherit a mark in their environment, by which they are found even when they have lost
-their parent. A node dies with the test process (``PR_SET_PDEATHSIG``).
+All processes of a node inherit a mark in their environment, which identifies them even after their parent has
+died. A node dies with the test process (``PR_SET_PDEATHSIG``).
 """
 
 from __future__ import annotations
@@ -50,13 +50,13 @@ START_SECONDS = 90
 STOP_SECONDS = 10
 _MARK = "ORCHESTRAY_TEST_MARK"
 _ACTORS = {"leader": "LeaderActor", "topology": "TopologyActor", "gateway": "Gateway", "probe": "Probe"}
-"""Kind of actor: its class, which is in the title of its process."""
+"""The class of each kind of actor, which appears in the title of its process."""
 
 
 class Marked:
-    """An environment by which all descendants of a process are found, also those that lost their parent.
+    """Finds all descendants of a process, even orphans, by a mark in their environment.
 
-    A process that writes its title over its environment (Ray's agents do) is found by its ``session``.
+    A process that overwrites its environment with its title, as Ray's agents do, is found by ``session``.
     """
 
     def __init__(self) -> None:
@@ -69,7 +69,7 @@ class Marked:
         return {**inherited, _MARK: self.mark}
 
     def processes(self) -> dict[int, str]:
-        """Pid and command line of all that live."""
+        """Return the command line of each running process, by pid."""
         wanted = f"{_MARK}={self.mark}".encode()
         found: dict[int, str] = {}
         for entry in Path("/proc").iterdir():
@@ -79,25 +79,25 @@ class Marked:
                 if wanted in (entry / "environ").read_bytes().split(b"\0") or self._is_in_session(entry):
                     title = (entry / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
                     found[int(entry.name)] = title.strip()
-            except OSError:  # it ended meanwhile
+            except OSError:  # the process has exited
                 continue
         return found
 
     def _is_in_session(self, entry: Path) -> bool:
-        if self.session == 0:  # kernel threads, and the processes that started everything, have this one
+        if self.session == 0:  # kernel threads and the first processes also have session 0
             return False
         state, *fields = (entry / "stat").read_text().rpartition(")")[2].split()
         return int(fields[2]) == self.session and state not in "ZX"
 
     def kill_all(self) -> None:
-        """For the clearing away after a failed test."""
+        """Send SIGKILL to all tracked processes."""
         for pid in self.processes():
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
 
 
 def ask(url: str, timeout_seconds: float = 20, headers: Mapping[str, str] | None = None) -> tuple[int, Any]:
-    """Status and parsed body of a GET; a body that is not JSON as text. Raises OSError without a reply."""
+    """Send a GET. Return the status and the body, as JSON or else as text. Raise OSError without a reply."""
     request = urllib.request.Request(url, headers=dict(headers or {}))
     try:
         with urllib.request.urlopen(request, timeout=timeout_seconds) as reply:
@@ -120,7 +120,7 @@ def orchestray(
     timeout_seconds: float = 60,
     within: Sequence[str] = (),
 ) -> subprocess.CompletedProcess[str]:
-    """Run the command to its end."""
+    """Run the ``orchestray`` command, and wait for it to exit."""
     return subprocess.run(
         [*within, ORCHESTRAY, *words],
         env=dict(environment or os.environ),
@@ -132,7 +132,7 @@ def orchestray(
 
 
 def settings_of(account: Account, *seeds: MySQLServer | InstanceKey, **more: object) -> dict[str, object]:
-    """Settings of a node that finds these servers, polls each second and recovers everything."""
+    """Return node settings that discover these servers, poll every second and recover every master."""
     return {
         "MySQLTopologyUser": account.user,
         "MySQLTopologyPassword": account.password,
@@ -145,7 +145,7 @@ def settings_of(account: Account, *seeds: MySQLServer | InstanceKey, **more: obj
 
 
 def key_of(value: Mapping[str, Any]) -> str:
-    """``host:port`` of a Key in JSON."""
+    """Return ``host:port`` for a JSON Key object."""
     return f"{value['Hostname']}:{value['Port']}"
 
 
@@ -154,7 +154,7 @@ def keys_of(instances: Sequence[Mapping[str, Any]]) -> list[str]:
 
 
 class Node:
-    """One ``orchestray serve``. Its files are in ``folder``, whose path must be short."""
+    """An ``orchestray serve`` process. Its files are in ``folder``, whose path must be short."""
 
     def __init__(
         self,
@@ -165,7 +165,10 @@ class Node:
         within: Sequence[str] = (),
         program: Sequence[str] = (sys.executable, ORCHESTRAY),
     ) -> None:
-        """``within``: a prefix that runs the command on another host. ``program``: the command orchestray."""
+        """Configure the node without starting it.
+
+        ``program`` is the ``orchestray`` command, and ``command_prefix`` runs it on another host.
+        """
         self.folder = folder
         self.port = free_port()
         self.url = f"http://127.0.0.1:{self.port}"
@@ -192,20 +195,20 @@ class Node:
             (folder / name / "__init__.py").write_text("raise ImportError('imported from the wrong folder')")
 
     def configure(self, **changes: object) -> None:
-        """Write the configuration file; None removes a key."""
+        """Update the settings and write the configuration file. A value of None removes its key."""
         self.settings.update(changes)
         self.settings = {name: value for name, value in self.settings.items() if value is not None}
         self.config.write_text(json.dumps(self.settings, indent=1))
         self.config.chmod(0o600)
 
     def node_file(self, name: str) -> Path:
-        """A file of the node's directory; ``.`` is that itself."""
+        """Return the path of a file in the node's directory, or of the directory itself for ``.``."""
         return Path(f"{self.database}.node-{self.port}") / name
 
-    # life
+    # Starting and stopping
 
     def launch(self) -> Node:
-        """Start it and do not wait. What an earlier run printed is forgotten."""
+        """Start the node without waiting, and discard the output of an earlier run."""
         self.output.unlink(missing_ok=True)
         self._process = spawn(
             [
@@ -223,7 +226,7 @@ class Node:
         return self
 
     def start(self) -> Node:
-        """Start it and wait until it serves."""
+        """Start the node, and wait until it serves HTTP."""
         self.launch()
         wait_until(lambda: self.exited or "serving http" in self.said, START_SECONDS, lambda: self.said)
         assert not self.exited, f"serve ended with {self.exit_code}:\n{self.said}"
@@ -244,7 +247,7 @@ class Node:
         return self.exit_code is not None
 
     def wait_exit(self, timeout_seconds: float) -> int:
-        """Its exit status, awaited that long."""
+        """Wait for the node to exit, and return its exit status."""
         assert self._process is not None
         try:
             return self._process.wait(timeout_seconds)
@@ -255,12 +258,12 @@ class Node:
         os.kill(self.pid, number)
 
     def stop(self) -> int:
-        """SIGTERM and wait; its exit status."""
+        """Send SIGTERM, wait for the node to exit, and return its exit status."""
         self.signal(signal.SIGTERM)
         return self.wait_exit(STOP_SECONDS)
 
     def destroy(self) -> None:
-        """End whatever is left of it."""
+        """Stop the node if it is running, and kill any processes that remain."""
         if self._process is not None:
             with suppress(ProcessLookupError, AssertionError):
                 if not self.exited:
@@ -270,15 +273,15 @@ class Node:
             wait_until(self._kill_remains, 10, self.marked.processes)
 
     def _kill_remains(self) -> bool:
-        """A dying raylet may still have started a process. Return whether none is left."""
+        """Kill processes that a dying raylet may still have started. Return whether none is left."""
         self.marked.kill_all()
         return not self.marked.processes()
 
-    # its output and its API
+    # Output and API
 
     @property
     def said(self) -> str:
-        """All that it has printed."""
+        """Return everything that the node has printed."""
         return self.output.read_text(errors="replace") if self.output.exists() else ""
 
     def wait_said(self, pattern: str, timeout_seconds: float = 15) -> re.Match[str]:
@@ -287,7 +290,7 @@ class Node:
         )
 
     def get(self, path: str, timeout_seconds: float = 20) -> tuple[int, Any]:
-        """Status and parsed reply of ``/api/<path>``. Raises OSError without a reply."""
+        """Return the status and parsed body of ``/api/<path>``. Raise OSError without a reply."""
         headers = {}
         if self.settings.get("AuthenticationMethod") == "basic":
             pair = f"{self.settings['HTTPAuthUser']}:{self.http_password}"
@@ -295,7 +298,7 @@ class Node:
         return ask(f"{self.url}/api/{path}", timeout_seconds, headers)
 
     def api(self, path: str, timeout_seconds: float = 20) -> Any:
-        """The parsed reply, of an envelope its ``Details``. An ERROR fails the test."""
+        """Return the parsed body of ``/api/<path>``, or an envelope's ``Details``. Fail on an ERROR."""
         status, reply = self.get(path, timeout_seconds)
         assert status == 200, f"{path}: {status} {reply}"
         if isinstance(reply, dict) and set(reply) == {"Code", "Message", "Details"}:
@@ -304,14 +307,14 @@ class Node:
         return reply
 
     def answers(self, path: str, timeout_seconds: float = 1) -> Any:
-        """As ``api``, but None if there is no good reply now: for waiting."""
+        """Like ``api``, but return None if the request fails, for use in wait conditions."""
         with suppress(OSError, AssertionError):
             return self.api(path, timeout_seconds)
         return None
 
     def instances(self) -> dict[str, dict[str, Any]]:
-        """By ``host:port``; empty while it does not answer."""
-        return {key_of(one["Key"]): one for one in self.answers("all-instances", 5) or []}
+        """Return the known instances by ``host:port``, or none while the node is unreachable."""
+        return {key_of(instance["Key"]): instance for instance in self.answers("all-instances", 5) or []}
 
     @property
     def leads(self) -> bool:
@@ -323,20 +326,22 @@ class Node:
         timeout_seconds: float = 40,
         known_as: Callable[[InstanceKey], str] = str,
     ) -> dict[str, dict[str, Any]]:
-        """Wait until the node lists exactly these, and the last poll of each was successful."""
+        """Wait until the node lists exactly these servers, and the last poll of each has succeeded."""
         wanted = {known_as(server.key) for server in servers}
 
         def seen() -> dict[str, dict[str, Any]] | None:
             known = self.instances()
-            well = set(known) == wanted and all(one["IsLastCheckValid"] for one in known.values())
-            return known if well else None
+            is_complete = set(known) == wanted and all(
+                instance["IsLastCheckValid"] for instance in known.values()
+            )
+            return known if is_complete else None
 
-        return wait_until(seen, timeout_seconds, lambda: self._story(wanted))
+        return wait_until(seen, timeout_seconds, lambda: self._describe_instances(wanted))
 
     def wait_settled(
         self, master: MySQLServer, replicas: Sequence[MySQLServer], timeout_seconds: float = 40
     ) -> None:
-        """Until this master is seen with these replicas directly under it, receiving and applying."""
+        """Wait until the node sees this master writable, and both threads running on these replicas."""
 
         def settled() -> bool:
             known = self.instances()
@@ -346,30 +351,30 @@ class Node:
                 and top["IsLastCheckValid"]
                 and not top["ReadOnly"]
                 and all(
-                    (one := known.get(str(replica.key))) is not None
-                    and one["IsLastCheckValid"]
-                    and key_of(one["MasterKey"]) == str(master.key)
-                    and one["ReplicationIOThreadRuning"]
-                    and one["ReplicationSQLThreadRuning"]
-                    and one["ClusterName"] == str(master.key)
+                    (instance := known.get(str(replica.key))) is not None
+                    and instance["IsLastCheckValid"]
+                    and key_of(instance["MasterKey"]) == str(master.key)
+                    and instance["ReplicationIOThreadRuning"]
+                    and instance["ReplicationSQLThreadRuning"]
+                    and instance["ClusterName"] == str(master.key)
                     for replica in replicas
                 )
             )
 
         wanted = f"{[str(replica.key) for replica in replicas]} under {master.key}"
-        wait_until(settled, timeout_seconds, lambda: self._story(wanted))
+        wait_until(settled, timeout_seconds, lambda: self._describe_instances(wanted))
 
-    def _story(self, wanted: object) -> str:
+    def _describe_instances(self, wanted: object) -> str:
         known = {
-            name: (key_of(one["MasterKey"]), one["LastCheckOutcome"], one["Problems"])
-            for name, one in self.instances().items()
+            name: (key_of(instance["MasterKey"]), instance["LastCheckOutcome"], instance["Problems"])
+            for name, instance in self.instances().items()
         }
         return f"wanted {wanted}, known {known}; it said:\n{self.said}"
 
-    # what it consists of
+    # Processes
 
     def actors(self, kind: str) -> list[Process]:
-        """The living processes of a kind of actor."""
+        """Return the running processes of one kind of actor."""
         actor_class = _ACTORS[kind]
         found = []
         for pid, title in self.marked.processes().items():
@@ -382,7 +387,7 @@ class Node:
         return [process for process in found if process.is_alive]
 
     def actor(self, kind: str) -> Process:
-        """The only process of that kind, awaited."""
+        """Wait until exactly one process of this kind of actor runs, and return it."""
         return wait_until(
             lambda: found[0] if len(found := self.actors(kind)) == 1 else None,
             20,
@@ -390,21 +395,23 @@ class Node:
         )
 
     def probe_of(self, server: MySQLServer) -> Process:
-        """The probe that has a connection to this server; awaited."""
+        """Wait for a probe that is connected to this server, and return its process."""
         return wait_until(
-            lambda: next((one for one in self.actors("probe") if _is_connected(one.pid, server.port)), None),
+            lambda: next(
+                (probe for probe in self.actors("probe") if _is_connected(probe.pid, server.port)), None
+            ),
             20,
             f"a probe connected to {server.key}",
         )
 
     def ray_process(self, part: str) -> Process:
-        """The process of the Ray head whose command line has ``part``: gcs_server, raylet, …"""
+        """Return the Ray process whose program name contains ``part``, such as gcs_server or raylet."""
         pids = [pid for pid, title in self.marked.processes().items() if part in title.split(" ")[0]]
         assert len(pids) == 1, (part, self.marked.processes())
         return Process.of(pids[0])
 
     def head_process(self) -> Process:
-        """The parent of Ray's processes, which waits for their end."""
+        """Return the parent of Ray's processes, which waits for them to exit."""
         pids = [pid for pid, title in self.marked.processes().items() if "/processes/wait.py " in title]
         assert len(pids) == 1, self.marked.processes()
         return Process.of(pids[0])
@@ -412,7 +419,7 @@ class Node:
 
 @dataclass(frozen=True)
 class Watched:
-    """A node, and the topology that it watches."""
+    """A node and the topology that it monitors."""
 
     node: Node
     topology: MySQLTopology
@@ -427,25 +434,25 @@ def watching(
     known_as: Callable[[InstanceKey], str] = str,
     **settings: object,
 ) -> Iterator[Watched]:
-    """A topology, and a node that has discovered all of it from one seed.
+    """Run a topology, and a node that has discovered all of it from one seed.
 
-    ``known_as``: the name under which the node lists a server.
+    ``known_as`` returns the name under which the node lists a server.
     """
     stage, folder = Stage(mysqld), short_directory()
-    with ExitStack() as endings:
-        endings.callback(shutil.rmtree, folder, ignore_errors=True)
-        endings.callback(stage.clear)
+    with ExitStack() as cleanups:
+        cleanups.callback(shutil.rmtree, folder, ignore_errors=True)
+        cleanups.callback(stage.clear)
         topology = stage.topology(spec)
         account = topology.accounts.orchestray
         node = Node(folder, settings_of(account, seed(topology), **settings), *options)
-        endings.callback(node.destroy)
+        cleanups.callback(node.destroy)
         node.start()
         node.wait_instances(topology.servers, known_as=known_as)
         yield Watched(node, topology)
 
 
 def _is_connected(pid: int, port: int) -> bool:
-    """Whether the process has an established TCP connection to this local port."""
+    """Return whether the process has an established TCP connection to this local port."""
     sockets = set()
     with suppress(OSError):
         for fd in Path(f"/proc/{pid}/fd").iterdir():

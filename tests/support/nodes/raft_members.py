@@ -1,4 +1,4 @@
-"""Raft members, each a process on loopback, see ``tests/support/nodes/raft_process.py``."""
+"""Raft members that each run ``tests/support/nodes/raft_process.py`` on loopback."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ SECRET = "a secret of the test, long enough"
 
 
 class Member:
-    """A process; ``ask("state")`` and the like, see ``tests/support/nodes/raft_process.py``."""
+    """A member's process. ``ask`` sends it the commands that ``raft_process.py`` defines."""
 
     def __init__(
         self, name: str, order: dict[str, Any], folder: Path, environment: Mapping[str, str] | None = None
@@ -47,16 +47,16 @@ class Member:
             )  # fmt: skip
 
     async def ask(self, *asked: object, seconds: float = 20) -> Any:
-        """Raises RuntimeError with what the member refused."""
+        """Send a command and return its result. Raise RuntimeError if the member refuses it."""
         process = self.process
         assert process is not None and process.stdin is not None and process.stdout is not None
         async with self._asking:
             process.stdin.write(json.dumps(asked).encode() + b"\n")
             line = await asyncio.wait_for(process.stdout.readline(), seconds)
-        said = json.loads(line)
-        if "error" in said:
-            raise RuntimeError(f"{said['error']}: {said['text']}")
-        return said["ok"]
+        reply = json.loads(line)
+        if "error" in reply:
+            raise RuntimeError(f"{reply['error']}: {reply['text']}")
+        return reply["ok"]
 
     def signal(self, which: signal.Signals) -> None:
         assert self.process is not None
@@ -78,7 +78,7 @@ class Member:
 
 
 class Setup:
-    """Members a, b, c. ``more`` is added to the order of each, ``own`` to that of one."""
+    """A raft group, by default of a, b and c. ``more`` adds options to all members, and ``own`` to one."""
 
     def __init__(
         self,
@@ -96,7 +96,7 @@ class Setup:
             self.add(name, names)
 
     def add(self, name: str, configured: str) -> Member:
-        """One more, which is not started yet."""
+        """Add a member without starting it."""
         order = {
             "node_id": name,
             "bind": ["127.0.0.1", self.ports[name]],
@@ -110,7 +110,7 @@ class Setup:
         return self.members[name]
 
     def configure(self, name: str, configured: str) -> None:
-        """As of its next start."""
+        """Set the member list that ``name`` uses from its next start."""
         addresses = {other: ["127.0.0.1", self.ports[other]] for other in configured}
         self.members[name].order["members"] = addresses
 
@@ -118,7 +118,7 @@ class Setup:
         await asyncio.gather(*(member.start() for member in self.members.values()))
 
     async def leader(self, seconds: float = 10, besides: str = "") -> Member:
-        """The member that has the right to act."""
+        """Wait for a member that holds the leadership, and return it."""
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline:
             for member in self.members.values():
@@ -133,16 +133,16 @@ class Setup:
         return [other for other in self.members.values() if other is not member]
 
     async def equal(self) -> None:
-        """Until all have the same commands."""
+        """Wait until all running members have applied the same commands."""
         await self.until(lambda states: len({json.dumps(state) for state in states}) == 1, "commands")
 
     async def until(self, holds: Callable[[list[Any]], bool], asked: str, seconds: float = 10) -> None:
         deadline = time.monotonic() + seconds
         while True:
-            said = [await member.ask(asked) for member in self.members.values() if member.lives]
-            if holds(said):
+            replies = [await member.ask(asked) for member in self.members.values() if member.lives]
+            if holds(replies):
                 return
-            assert time.monotonic() < deadline, f"{asked}: {said}"
+            assert time.monotonic() < deadline, f"{asked}: {replies}"
             await asyncio.sleep(0.03)
 
     async def stop(self) -> None:

@@ -1,4 +1,4 @@
-"""A raft setup of whole nodes on loopback, each with a Ray head and a SQLite file of its own."""
+"""A raft group of whole nodes on loopback, each with its own Ray head and SQLite file."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ SECRET = "the secret of raft in a test"
 def raft_settings(
     folder: Path, ports: Sequence[int], number: int, addresses: Sequence[str] = ()
 ) -> dict[str, object]:
-    """``addresses`` of the members, without which all are 127.0.0.1."""
+    """Return the raft settings of member ``number``. Without ``addresses``, all members use 127.0.0.1."""
     members = [
         f"{address}:{port}" for address, port in zip(addresses or repeat("127.0.0.1"), ports, strict=False)
     ]
@@ -40,7 +40,7 @@ def raft_settings(
 
 
 class HostNode(Node):
-    """A node on a host of its own: in a namespace, in which it is asked too."""
+    """A node in its own network namespace. API requests are sent from inside that namespace."""
 
     def __init__(self, folder: Path, settings: dict[str, object], host: Namespace) -> None:
         self.host = host
@@ -52,53 +52,61 @@ class HostNode(Node):
 
 
 class RaftNodes:
-    """Nodes that watch one topology."""
+    """A raft group of nodes that monitor one topology."""
 
     def __init__(
         self,
         folder: Path,
         topology: MySQLTopology,
-        endings: ExitStack,
+        cleanups: ExitStack,
         *,
         size: int = 3,
         hosts: Sequence[Namespace] = (),
         own: Callable[[int], Mapping[str, object]] = lambda number: {},
         **more: object,
     ) -> None:
-        """``hosts``: one for each node, else all are on loopback. ``own`` settings of each, by its number."""
+        """Configure the nodes without starting them.
+
+        ``hosts`` has a namespace for each node; without it, all use loopback. ``own`` returns the extra
+        settings of a node, given its number.
+        """
         self.topology, self.folder = topology, folder
-        self._endings, self._settings = endings, more
+        self._cleanups, self._settings = cleanups, more
         self.hosts = hosts
         self.ports = [free_port() for _ in range(size)]
         account = topology.accounts.orchestray
         self.nodes: list[Node] = []
         for number in range(size):
-            place = folder / str(number)
-            place.mkdir()
+            node_folder = folder / str(number)
+            node_folder.mkdir()
             addresses = [host.address for host in hosts]
             settings = settings_of(
                 account,
                 topology.master,
-                **{**raft_settings(place, self.ports, number, addresses), **more, **own(number)},
+                **{**raft_settings(node_folder, self.ports, number, addresses), **more, **own(number)},
             )
-            node = HostNode(place, settings, hosts[number]) if hosts else Node(place, settings)
-            endings.callback(node.destroy)
+            node = HostNode(node_folder, settings, hosts[number]) if hosts else Node(node_folder, settings)
+            cleanups.callback(node.destroy)
             self.nodes.append(node)
-        endings.callback(self._kill_all)  # which is sooner than to stop them one by one
+        cleanups.callback(self._kill_all)  # faster than stopping them one by one
         self.routine = Routine(self.nodes, folder, self._new_node)
 
     def _new_node(self) -> Node:
         self.ports.append(free_port())
-        place = self.folder / str(len(self.ports))
-        place.mkdir()
-        settings = {**raft_settings(place, self.ports, -1), **self._settings}
-        node = Node(place, settings_of(self.topology.accounts.orchestray, self.topology.master, **settings))
-        self._endings.callback(node.destroy)
+        node_folder = self.folder / str(len(self.ports))
+        node_folder.mkdir()
+        settings = {**raft_settings(node_folder, self.ports, -1), **self._settings}
+        node = Node(
+            node_folder, settings_of(self.topology.accounts.orchestray, self.topology.master, **settings)
+        )
+        self._cleanups.callback(node.destroy)
         return node
 
     def start(self) -> None:
-        """One after another (Ray heads that look for ports at the same time meet); until one acts and all
-        have seen all servers."""
+        """Start the nodes, and wait until one is the leader and all have polled every server.
+
+        They start one at a time, because Ray heads that start together can pick the same ports.
+        """
         for node in self.nodes:
             node.start()
         wait_until(lambda: self.acting, 30, self.story)
@@ -115,7 +123,7 @@ class RaftNodes:
 
     @property
     def acting(self) -> Node | None:
-        """The only one that says so."""
+        """Return the node that reports being the leader, or None unless exactly one does."""
         found = [node for node in self.living if node.leads]
         return found[0] if len(found) == 1 else None
 
@@ -138,22 +146,22 @@ class RaftNodes:
     @classmethod
     @contextmanager
     def made(cls, mysqld: Mysqld, *, replicas: int = 2, size: int = 3) -> Iterator[RaftNodes]:
-        """With a topology of their own, within the block. The nodes are not started."""
+        """Provide nodes with a running topology of their own during the block. The nodes are not started."""
         stage, folder = Stage(mysqld), short_directory()
-        with ExitStack() as endings:
-            endings.callback(shutil.rmtree, folder, ignore_errors=True)
-            endings.callback(stage.clear)
-            yield cls(folder, stage.topology(TopologySpec(replicas=replicas)), endings, size=size)
+        with ExitStack() as cleanups:
+            cleanups.callback(shutil.rmtree, folder, ignore_errors=True)
+            cleanups.callback(stage.clear)
+            yield cls(folder, stage.topology(TopologySpec(replicas=replicas)), cleanups, size=size)
 
     @staticmethod
     def kill(node: Node) -> None:
-        """SIGKILL to all its processes, as if its host had gone."""
+        """Send SIGKILL to all processes of a node, as if its host had failed."""
         node.marked.kill_all()
         node.wait_exit(10)
         wait_until(lambda: not node.marked.processes(), 10, node.marked.processes)
 
     def forget_state(self, node: Node) -> None:
-        """As after the loss of its disk."""
+        """Delete the data of a stopped node, as if its disk had been lost."""
         assert not node.marked.processes()
         empty_disk(node)
 

@@ -1,9 +1,9 @@
-"""One raft member in a process of its own.
+"""One raft member in its own process.
 
-``python -m tests.support.nodes.raft_process FILE``; the file is a JSON `order`.
+Run ``python -m tests.support.nodes.raft_process FILE``, where the file holds the member's options as JSON.
 
-Takes commands on standard input, one JSON value a line, and answers each with a line of JSON. Its state
-machine is the list of all commands; ``poison`` cannot be applied, and after ``break`` nothing can, here.
+It reads one JSON command per line from stdin, and replies to each with a line of JSON. Its state machine is
+the list of all proposed commands. ``poison`` cannot be applied; after ``broken``, nothing can on this member.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from services.leadership.raft.node import RaftNode
 
 
 class Recorder:
-    """The state: every command, with its index."""
+    """A state machine that records every command with its index."""
 
     def __init__(self) -> None:
         self.commands: list[tuple[int, str]] = []
@@ -70,18 +70,18 @@ class Recorder:
         self.log_id = next((command for _, command in self.commands if command.startswith("log:")), "")
 
 
-def config_of(order: dict[str, Any]) -> RaftConfig:
-    tls = order.get("tls")
+def config_of(options: dict[str, Any]) -> RaftConfig:
+    tls = options.get("tls")
     return RaftConfig(
-        node_id=order["node_id"],
-        members={name: Address(host, port) for name, (host, port) in order["members"].items()},
-        bind=Address(*order["bind"]),
-        file=Path(order["file"]),
-        secret=order.get("secret"),
-        second_secret=order.get("second_secret"),
+        node_id=options["node_id"],
+        members={name: Address(host, port) for name, (host, port) in options["members"].items()},
+        bind=Address(*options["bind"]),
+        file=Path(options["file"]),
+        secret=options.get("secret"),
+        second_secret=options.get("second_secret"),
         tls=None if tls is None else TlsFiles(*(Path(file) for file in tls)),
-        snapshot_every=order.get("snapshot_every", 1024),
-        keep_entries=order.get("keep_entries", 1024),
+        snapshot_every=options.get("snapshot_every", 1024),
+        keep_entries=options.get("keep_entries", 1024),
     )
 
 
@@ -101,11 +101,11 @@ async def answer(node: RaftNode, machine: Recorder, asked: list[Any]) -> object:
     if what == "credentials":
         return node.use_credentials(config_of(arguments[0]))
     if what == "ask":
-        return await asked_of_all(node, arguments[0], arguments[1])
-    if what == "file_limit":  # from now on no file grows beyond: a full disk
+        return await query_members(node, arguments[0], arguments[1])
+    if what == "file_limit":  # simulate a full disk: no file may grow beyond this size
         limit = arguments[0] if arguments[0] is not None else resource.RLIM_INFINITY
         return resource.setrlimit(resource.RLIMIT_FSIZE, (limit, resource.RLIM_INFINITY))
-    if what == "slow":  # from now on each write takes so much longer: a slow disk
+    if what == "slow":  # simulate a slow disk: each write takes this much longer
         return slow_down(node, arguments[0])
     if what in ("hindrance", "broken"):
         return setattr(machine, what, arguments[0])
@@ -120,19 +120,19 @@ async def answer(node: RaftNode, machine: Recorder, asked: list[Any]) -> object:
     return simple[what]()
 
 
-async def asked_of_all(node: RaftNode, question: str, seconds: float) -> list[tuple[str, str]]:
-    heard: list[tuple[str, str]] = []
+async def query_members(node: RaftNode, question: str, seconds: float) -> list[tuple[str, str]]:
+    replies: list[tuple[str, str]] = []
 
-    def hear(member: str, answer: bytes) -> bool:
-        heard.append((member, answer.decode()))
+    def record_reply(member: str, answer: bytes) -> bool:
+        replies.append((member, answer.decode()))
         return False
 
-    await node.query(question.encode(), seconds=seconds, on_reply=hear)
-    return heard
+    await node.query(question.encode(), seconds=seconds, on_reply=record_reply)
+    return replies
 
 
 def slow_down(node: RaftNode, seconds: float) -> None:
-    """In the thread that writes, before the real write with its fsync."""
+    """Delay each storage write in the writer thread, before the real write and its fsync."""
     storage = node._storage
     write = type(storage)._write
 
@@ -143,24 +143,24 @@ def slow_down(node: RaftNode, seconds: float) -> None:
     storage._write = slow  # type: ignore[method-assign]
 
 
-async def serve(order: dict[str, Any]) -> None:
+async def serve(options: dict[str, Any]) -> None:
     machine = Recorder()
 
     async def answer_question(question: bytes) -> bytes:
-        await asyncio.sleep(order.get("answers_after", 0.0))
-        return f"{order['node_id']} heard {question.decode()}".encode()
+        await asyncio.sleep(options.get("answers_after", 0.0))
+        return f"{options['node_id']} heard {question.decode()}".encode()
 
-    node = RaftNode(config_of(order), machine, answer=answer_question)
+    node = RaftNode(config_of(options), machine, answer=answer_question)
     await node.start()
     loop = asyncio.get_running_loop()
     reader = asyncio.StreamReader(limit=16 * 1024 * 1024)
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
     while line := await reader.readline():
         try:
-            said: object = {"ok": await answer(node, machine, json.loads(line))}
+            reply: object = {"ok": await answer(node, machine, json.loads(line))}
         except RaftError as error:
-            said = {"error": type(error).__name__, "text": str(error)}
-        print(json.dumps(said), flush=True)
+            reply = {"error": type(error).__name__, "text": str(error)}
+        print(json.dumps(reply), flush=True)
     await node.stop()
 
 

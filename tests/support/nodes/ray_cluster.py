@@ -1,6 +1,6 @@
-"""A Ray cluster as it is run for real, on loopback addresses: a head and workers, by the units in ``deploy``.
+"""A Ray cluster with a head and workers on loopback addresses, run by the systemd units in ``deploy``.
 
-Only addresses, ports and paths differ from a real one, and that all runs as the user of the test.
+It differs from production only in addresses, ports and paths, and in running as the test's user.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from pathlib import Path
 
 from services.host.ports import free_port
 from services.sandbox.processes import Process
-from tests.support.hosts.units import UNITS, Supervised, Unit, environment_of
+from tests.support.hosts.units import UNITS, SupervisedUnit, Unit, environment_of
 from tests.support.mysql.servers import short_directory
 from tests.support.nodes.node import Node
 
@@ -26,7 +26,7 @@ _START_SECONDS = 120
 
 
 class RayCluster(Node):
-    """A node whose Ray has workers. Its ``url`` is that of the head's gateway."""
+    """A node whose Ray cluster has workers. Its ``url`` is that of the head's gateway."""
 
     def __init__(
         self, folder: Path, settings: Mapping[str, object], address: str, within: Sequence[str]
@@ -36,7 +36,7 @@ class RayCluster(Node):
         self.url = f"http://{address}:{self.port}"
         self.configure(ListenAddress=f"{address}:{self.port}", NodeDirectory=str(folder / "lib" / "node"))
         self.ray_port = free_port()
-        self.workers: dict[str, Supervised] = {}
+        self.workers: dict[str, SupervisedUnit] = {}
         etc = folder / "etc"
         etc.mkdir()
         (folder / "lib").mkdir()
@@ -54,10 +54,10 @@ class RayCluster(Node):
 
     @property
     def ray_environment(self) -> dict[str, str]:
-        """For processes that connect to its Ray."""
+        """Return the environment for processes that connect to this Ray cluster."""
         return environment_of(UNITS / "ray.env", self._paths)
 
-    def _supervised(self, name: str, address: str, within: Sequence[str], *options: str) -> Supervised:
+    def _supervised(self, name: str, address: str, within: Sequence[str], *options: str) -> SupervisedUnit:
         environment = environment_of(
             UNITS / "ray.env",
             self._paths,
@@ -77,7 +77,7 @@ class RayCluster(Node):
         if address != self.address:  # on one host they would share Ray's folder
             paths["/var/lib/orchestray/ray"] = str(self.folder / address.rpartition(".")[2])
         unit = Unit(UNITS / f"{name}.service", dict(sorted(paths.items(), reverse=True)))
-        return Supervised(unit, environment, self.folder, f"{name}-{address}", within)
+        return SupervisedUnit(unit, environment, self.folder, f"{name}-{address}", within)
 
     def start(self) -> RayCluster:
         """Start the head, and wait until it serves."""
@@ -85,18 +85,18 @@ class RayCluster(Node):
         return self
 
     def head_process(self) -> Process:
-        """``ray start --block``, as the unit runs it."""
+        """Return the ``ray start --block`` process that the unit runs."""
         pids = [pid for pid, title in self.marked.processes().items() if " start --head " in title]
         assert len(pids) == 1, self.marked.processes()
         return Process.of(pids[0])
 
-    def add_worker(self, address: str, within: Sequence[str] = ()) -> Supervised:
+    def add_worker(self, address: str, within: Sequence[str] = ()) -> SupervisedUnit:
         worker = self._supervised("orchestray-worker", address, within)
         self.workers[address] = worker
         return worker.start()
 
     def story(self) -> str:
-        """The last output of the units and the actors' warnings, for the report of a failed test."""
+        """Return the units' latest output and the actors' warnings, for a failure report."""
         parts = [
             f"--- {part.output.name}\n{part.said[-2000:]}" for part in (self.head, *self.workers.values())
         ]
@@ -119,10 +119,10 @@ class RayCluster(Node):
 def ray_cluster(
     settings: Mapping[str, object], address: str = HEAD, within: Sequence[str] = ()
 ) -> Iterator[RayCluster]:
-    """Configured and not started yet."""
+    """Provide a cluster that is configured but not started, and destroy it after the block."""
     folder = short_directory()
-    with ExitStack() as endings:
-        endings.callback(shutil.rmtree, folder, ignore_errors=True)
+    with ExitStack() as cleanups:
+        cleanups.callback(shutil.rmtree, folder, ignore_errors=True)
         cluster = RayCluster(folder, settings, address, within)
-        endings.callback(cluster.destroy)
+        cleanups.callback(cluster.destroy)
         yield cluster

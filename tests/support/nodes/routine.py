@@ -13,7 +13,7 @@ from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import orchestray
 
 _HEALTHY_SECONDS = 90
-_LOOK_SECONDS = 0.02
+_CHECK_SECONDS = 0.02
 
 
 def member_of(node):
@@ -45,7 +45,10 @@ def empty_disk(node):
 
 
 class Routine:
-    """``nodes`` is changed in place. ``new_node`` returns a raft node that has not been started."""
+    """Runs routine operations on ``nodes``, a list that it changes in place.
+
+    ``new_node`` must return a raft node that has not been started.
+    """
 
     def __init__(self, nodes, folder, new_node=None, start=lambda node: node.start()):
         self.nodes, self.former = nodes, []
@@ -59,7 +62,7 @@ class Routine:
         return bool(self.nodes[0].settings.get("RaftEnabled"))
 
     def leader(self):
-        return wait_until(lambda: next((one for one in self.nodes if one.leads), None), 60, self.story)
+        return wait_until(lambda: next((node for node in self.nodes if node.leads), None), 60, self.story)
 
     def story(self):
         return "\n".join(f"--- {node.url}: {_health(node)}\n{node.said[-2500:]}" for node in self.nodes)
@@ -79,21 +82,21 @@ class Routine:
     # Members
 
     def add(self):
-        node = self._joiner()
-        self._ask("add", member_of(node))
+        node = self._start_new_member()
+        self._run_raft_command("add", member_of(node))
         self.nodes.append(node)
         return node
 
     def remove(self, node):
-        self._ask("remove", member_of(node))
+        self._run_raft_command("remove", member_of(node))
         self._retire(node)
 
     def replace(self, old, *, is_dead):
         if is_dead:
             self.stopped.add(old)
             old.marked.kill_all()
-        new = self._joiner()
-        self._ask("replace", member_of(old), member_of(new), besides=old)
+        new = self._start_new_member()
+        self._run_raft_command("replace", member_of(old), member_of(new), besides=old)
         self.nodes.append(new)
         self._retire(old)
         return new
@@ -102,9 +105,9 @@ class Routine:
         asked.api(f"raft-yield/{member_of(to)}")
         wait_until(lambda: to.leads, 20, self.story)
 
-    def _joiner(self):
+    def _start_new_member(self):
         node, model = self._new_node(), self.nodes[0]
-        members = [member_of(one) for one in (*self.nodes, node)]
+        members = [member_of(member) for member in (*self.nodes, node)]
         node.configure(RaftNodes=members, RaftSecret=model.settings["RaftSecret"])
         if self._authority is not None:
             self._give_certificate(node, self._authority.file.read_bytes())
@@ -117,8 +120,8 @@ class Routine:
         self.former.append(node)
         self.stop(node)
 
-    def _ask(self, *words, besides=None):
-        asked = next(one for one in self.nodes if one is not besides and one not in self.stopped)
+    def _run_raft_command(self, *words, besides=None):
+        asked = next(node for node in self.nodes if node is not besides and node not in self.stopped)
         done = raft_command(asked, *words)
         assert done.returncode == 0, f"raft {' '.join(words)}: {done.stderr}\n{self.story()}"
 
@@ -133,28 +136,28 @@ class Routine:
         for node in self.nodes:
             self.stop(node)
         offline_command(on, "restore", file, "--replace")
-        self._begin_with(on)
+        self._restart_from(on)
 
     def recover(self, survivor):
-        """All other members are lost with their disks, and are set up again under their names."""
+        """Kill all other members, recover raft on the survivor, and add them back with empty disks."""
         for node in self.nodes:
             if node is not survivor:
                 self.stopped.add(node)
                 node.marked.kill_all()
         self.stop(survivor)
         offline_command(survivor, "raft", "recover")
-        self._begin_with(survivor)
+        self._restart_from(survivor)
 
-    def _begin_with(self, first):
+    def _restart_from(self, first):
         self.start(first)
         self.wait_healthy(first)
-        for node in [one for one in self.nodes if one is not first]:
+        for node in [node for node in self.nodes if node is not first]:
             if self.has_raft:
                 node.destroy()
                 empty_disk(node)
             self._start_node(node)
             if self.has_raft:
-                self._ask("add", member_of(node))
+                self._run_raft_command("add", member_of(node))
             self.stopped.discard(node)
 
     # Rotations
@@ -167,7 +170,7 @@ class Routine:
                 node.api("reload-configuration")
 
     def use_tls(self):
-        """Call this before the nodes start."""
+        """Give every node a certificate. Call this before the nodes start."""
         self._authority = Authority(self._folder / "authority")
         for node in self.nodes:
             self._give_certificate(node, self._authority.file.read_bytes())
@@ -196,7 +199,7 @@ class Routine:
     # Releases
 
     def install(self, node, release):
-        """Restart the node with the code in the folder ``release``, or with today's for None."""
+        """Restart the node with the code in the folder ``release``, or with this checkout's for None."""
         self.stop(node)
         node.release = release
         self.start(node)
@@ -215,14 +218,14 @@ def times_without_leader(nodes):
     """Yield a list that gets, after the block, the intervals between successful leader checks on any node."""
     seen, gaps, done = [time.monotonic()], [], threading.Event()
 
-    def look():
+    def check_leaders():
         last = nodes[0]
-        while not done.wait(_LOOK_SECONDS):
-            if found := next((one for one in (last, *nodes) if one.leads), None):
+        while not done.wait(_CHECK_SECONDS):
+            if found := next((node for node in (last, *nodes) if node.leads), None):
                 last = found
                 seen.append(time.monotonic())
 
-    thread = threading.Thread(target=look)
+    thread = threading.Thread(target=check_leaders)
     thread.start()
     try:
         yield gaps

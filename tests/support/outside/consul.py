@@ -1,4 +1,4 @@
-"""A stand-in for Consul: the part of its HTTP API that is used, as its documentation describes it."""
+"""A fake Consul that implements the part of the documented HTTP API that orchestray uses."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ __all__ = ["FakeConsul"]
 
 
 class FakeConsul:
-    """``async with FakeConsul() as consul``: ``consul.data[data center]`` has keys and values."""
+    """A fake Consul server for ``async with``. ``data`` holds the keys and values of each data center."""
 
     def __init__(
         self, *data_centers: str, token: str = "", certificate: tuple[Path, Path] | None = None
@@ -75,12 +75,12 @@ class FakeConsul:
         return web.json_response(found) if found else web.Response(status=404)
 
     async def _write(self, request: web.Request) -> web.Response:
-        operations = [one["KV"] for one in await request.json()]
+        operations = [op["KV"] for op in await request.json()]
         assert len(operations) <= 64
-        assert {one["Verb"] for one in operations} == {"set"}
+        assert {op["Verb"] for op in operations} == {"set"}
         where = request.query.get("dc", self.own)
-        self.transactions.append((where, [one["Key"] for one in operations]))
-        self.data[where].update({one["Key"]: base64.b64decode(one["Value"]).decode() for one in operations})
+        self.transactions.append((where, [op["Key"] for op in operations]))
+        self.data[where].update({op["Key"]: base64.b64decode(op["Value"]).decode() for op in operations})
         return web.json_response({"Results": [], "Errors": None})
 
     async def _data_centers(self, request: web.Request) -> web.Response:

@@ -1,4 +1,4 @@
-"""HAProxy with the configuration of the documentation, its addresses replaced."""
+"""HAProxy with the configuration from the documentation, adapted to the test's addresses."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from services.host.ports import free_port, is_free
 from services.sandbox.processes import spawn
 from tests.support.mysql.servers import wait_until
 
-__all__ = ["HAProxy", "documented"]
+__all__ = ["HAProxy", "documented_section"]
 
 _DOCUMENTATION = Path(__file__).parents[3] / "docs"
 _START_SECONDS = 10
 
 
-def documented(listener: str) -> str:
-    """The section ``listen <listener>`` that the documentation shows."""
+def documented_section(listener: str) -> str:
+    """Return the section ``listen <listener>`` from the documentation."""
     wanted, found = f"    listen {listener}", []
     lines = (line for page in sorted(_DOCUMENTATION.glob("*.md")) for line in page.read_text().splitlines())
     for line in lines:
@@ -33,7 +33,7 @@ def documented(listener: str) -> str:
 
 
 class HAProxy:
-    """``replaced`` maps each address of the documentation to one of the test; all have to be there."""
+    """A running HAProxy. ``replaced`` must map every address in the documented section to a test address."""
 
     def __init__(self, folder: Path, listener: str, bind: str, replaced: Mapping[str, str]) -> None:
         program = shutil.which("haproxy", path=f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin")
@@ -42,7 +42,7 @@ class HAProxy:
                 raise AssertionError("there is no haproxy: scripts/install-test-packages")
             pytest.skip("there is no haproxy on PATH (Debian: haproxy)")
         self.port = free_port()
-        text = documented(listener)
+        text = documented_section(listener)
         for old, new in {bind: f"bind 127.0.0.1:{self.port}", **replaced}.items():
             assert old in text, (old, text)
             text = text.replace(old, new)
@@ -54,14 +54,16 @@ class HAProxy:
             [program, "-f", str(file), "-db"], log=self._log, directory=folder, die_with_parent=True
         )
         try:
-            wait_until(lambda: not self._runs or not is_free(self.port), _START_SECONDS, lambda: self.said)
-            assert self._runs, self.said
+            wait_until(
+                lambda: not self._is_running or not is_free(self.port), _START_SECONDS, lambda: self.said
+            )
+            assert self._is_running, self.said
         except AssertionError:
             self.stop()
             raise
 
     @property
-    def _runs(self) -> bool:
+    def _is_running(self) -> bool:
         return self._process.poll() is None
 
     @property
@@ -69,6 +71,6 @@ class HAProxy:
         return self._log.read_text(errors="replace") if self._log.exists() else ""
 
     def stop(self) -> None:
-        if self._runs:
+        if self._is_running:
             self._process.kill()
         self._process.wait(10)

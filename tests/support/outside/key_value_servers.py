@@ -1,4 +1,4 @@
-"""Real Consul, etcd and ZooKeeper servers on loopback, where they are installed."""
+"""Real Consul, etcd and ZooKeeper servers on loopback, if they are installed."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def served(folder: Path, port: int, command: list[str]) -> Iterator[None]:
         process.wait(10)
 
 
-def _needs(program: str, package: str) -> str:
+def _require_program(program: str, package: str) -> str:
     found = shutil.which(program)
     if found is None and os.environ.get("CI") == "true":
         pytest.fail(f"{program} is not here: scripts/install-test-packages installs {package}")
@@ -51,7 +51,7 @@ def _needs(program: str, package: str) -> str:
 
 @contextmanager
 def consul(folder: Path, **more: object) -> Iterator[str]:
-    """Its address. ``more`` goes into its configuration."""
+    """Run Consul and yield its address. ``more`` is added to its configuration."""
     program = shutil.which("consul", path=f"{os.environ['PATH']}:{cache_directory() / 'consul' / 'bin'}")
     if program is None:
         pytest.skip("Consul is not here: scripts/install-test-packages installs it where micromamba is")
@@ -68,15 +68,15 @@ def consul(folder: Path, **more: object) -> Iterator[str]:
 
 @contextmanager
 def etcd(folder: Path, tls: TlsFiles | None = None) -> Iterator[str]:
-    """Its address. With ``tls`` it demands a client certificate."""
-    port, of_peers = free_port(), free_port()
+    """Run etcd and yield its address. With ``tls`` it requires a client certificate."""
+    port, peer_port = free_port(), free_port()
     url = f"{'https' if tls else 'http'}://127.0.0.1:{port}"
     command = [
-        _needs("etcd", "etcd-server"), "--data-dir", str(folder / "etcd"),
+        _require_program("etcd", "etcd-server"), "--data-dir", str(folder / "etcd"),
         "--listen-client-urls", url, "--advertise-client-urls", url,
-        "--listen-peer-urls", f"http://127.0.0.1:{of_peers}",
-        "--initial-advertise-peer-urls", f"http://127.0.0.1:{of_peers}",
-        "--initial-cluster", f"default=http://127.0.0.1:{of_peers}",
+        "--listen-peer-urls", f"http://127.0.0.1:{peer_port}",
+        "--initial-advertise-peer-urls", f"http://127.0.0.1:{peer_port}",
+        "--initial-cluster", f"default=http://127.0.0.1:{peer_port}",
     ]  # fmt: skip
     if tls:
         certificate, key, authority = astuple(tls)
@@ -88,7 +88,7 @@ def etcd(folder: Path, tls: TlsFiles | None = None) -> Iterator[str]:
 
 @contextmanager
 def zookeeper(folder: Path, *, port: int = 0) -> Iterator[str]:
-    """Its address."""
+    """Run ZooKeeper and yield its address."""
     java, jar = shutil.which("java"), Path("/usr/share/java/zookeeper.jar")
     if java is None or not jar.exists():
         pytest.skip("ZooKeeper is not here: install zookeeper and default-jre-headless")
@@ -101,7 +101,7 @@ def zookeeper(folder: Path, *, port: int = 0) -> Iterator[str]:
     main = "org.apache.zookeeper.server.ZooKeeperServerMain"
 
     def is_ready() -> bool:
-        """Not by ``ruok``, which is answered before sessions are."""
+        """Check with ``srvr``, because ``ruok`` succeeds before the server accepts sessions."""
         with suppress(OSError), socket.create_connection(("127.0.0.1", port), 2) as client:
             client.sendall(b"srvr")
             return client.recv(100).startswith(b"Zookeeper version")

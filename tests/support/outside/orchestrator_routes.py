@@ -1,10 +1,10 @@
-"""The routes of orchestrator's API, written down for tests.
+"""A table of the routes of orchestrator's API, written independently of the code under test.
 
-A row per route: its path, its reply (``env`` or ``bare``, and a kind of ``orchestrator_shapes``), what
-orchestray does about it, and the path that a test requests if the parameters alone are not enough. Nothing
-here is taken from the code that is tested.
+Each row has the path, the reply (``env`` for an envelope or ``bare``, and a kind from
+``orchestrator_shapes``), how orchestray handles the route, and the path to request if default parameters are
+not enough.
 
-``python -m tests.support.outside.orchestrator_routes`` prints how many are answered, by group.
+``python -m tests.support.outside.orchestrator_routes`` prints the number of supported routes by group.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ __all__ = ["ANSWERED", "CHANGES", "REFUSED", "ROUTES", "Route", "counts"]
 
 ANSWERED = "answered"
 CHANGES = "changes"
-"""Answered too, and it changes servers: requested of a topology of its own, elsewhere only as a dry run."""
+"""A supported route that changes servers. Tests give it a separate topology, or request a dry run."""
 REFUSED = "refused"
-"""With the reason: changes of topologies, which come later, and unsupported features."""
+"""A route that is refused with a reason, because its feature is not supported."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,15 +28,15 @@ class Route:
     group: str
     path: str
     form: str
-    """bare or env"""
+    """Either ``bare`` or ``env``, for a reply in an envelope."""
     kind: str
     state: str
     asked: str
     """The path that a test requests; ``{leaf}``, ``{master}``, ``{cluster}`` and so on are filled in."""
     fails: bool
-    """The test requests something that must be refused with an ERROR."""
+    """Whether the test's request must be refused with an ERROR."""
     is_synonym: bool = False
-    """It is another name of the route before it."""
+    """Whether this is another name for the previous route."""
 
 
 _SYNONYMS = {
@@ -66,9 +66,9 @@ _SYNONYMS = {
     "enable-semi-sync-master": "enable-semi-sync-source",
     "disable-semi-sync-master": "disable-semi-sync-source",
 }
-"""Each is served with the other name too."""
+"""The second name under which each of these routes is served."""
 
-_FILLED = {
+_DEFAULT_PARAMETERS = {
     ":host/:port/:belowHost/:belowPort": "{leaf}/{master}",
     ":host/:port/:siblingHost/:siblingPort": "{one}/{two}",
     ":host/:port": "{leaf}",
@@ -84,8 +84,9 @@ _FILLED = {
     ":pool": "web",
 }
 
-# path | reply | state | what is asked: all of it, or what stands behind the path (``?…``). With ``!`` before
-# it, it has to be refused, with ``Details`` of that kind. A line that begins with ``|`` goes on with another.
+# Columns: path | reply | state | request. The request is a whole path, or a query string (``?…``) to append.
+# A leading ``!`` means that it must be refused, with ``Details`` of the given kind. A line that begins with
+# ``|`` continues the previous row.
 _TABLE = {
     "smart relocation": """
         relocate/:host/:port/:belowHost/:belowPort | env Instance | changes
@@ -362,7 +363,7 @@ def _rows() -> Iterator[Route]:
             form, _, kind = reply.partition(" ")
             fails, asks = bool(asked) and asked[0].startswith("!"), asked[0].lstrip("!") if asked else ""
             if not asks or asks.startswith("?"):
-                asks = _filled(path) + asks
+                asks = _with_default_parameters(path) + asks
             route = Route(group, path, form, kind, state, asks, fails)
             yield route
             name = path.partition("/")[0]
@@ -374,8 +375,8 @@ def _rows() -> Iterator[Route]:
                 )  # fmt: skip
 
 
-def _filled(path: str) -> str:
-    for parameters, value in _FILLED.items():
+def _with_default_parameters(path: str) -> str:
+    for parameters, value in _DEFAULT_PARAMETERS.items():
         path = path.replace(parameters, value)
     return re.sub(r":\w+", "1", path)
 
@@ -384,7 +385,7 @@ ROUTES = tuple(_rows())
 
 
 def counts() -> list[str]:
-    """A line for each group, and one for all."""
+    """Return a table of supported and refused routes, with a line for each group and a total."""
     states = (ANSWERED, REFUSED)
     found: Counter[tuple[str, str]] = Counter()
     for route in ROUTES:

@@ -1,7 +1,7 @@
-"""The objects of orchestrator's HTTP API, written down for tests.
+"""The objects of orchestrator's HTTP API, described independently of the code under test.
 
-A row per object: its fields in orchestrator's order, each with its kind. ``[X]`` is a list, ``X?`` may be
-null, a capital names another object. Nothing here is taken from the code that is tested.
+Each entry lists an object's fields in orchestrator's order, with their kinds. ``[X]`` is a list, ``X?`` may
+be null, and a capitalised kind names another object.
 """
 
 from __future__ import annotations
@@ -10,9 +10,9 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any
 
-__all__ = ["OURS", "SHAPES", "misfits", "names_of"]
+__all__ = ["ADDED_FIELDS", "SHAPES", "misfits", "names_of"]
 
-OURS = {
+ADDED_FIELDS = {
     "Instance": "LastCheckPartialSuccess:bool BinlogCoordinatesStaleSeconds:number LastCheckOutcome:str "
     "LastCheckError:str ReplicationChannels:[ReplicationChannel]",
     "HealthStatus": "Warnings:[str]",
@@ -86,7 +86,7 @@ SHAPES = {
         StartActivePeriod:time? SkippableDueToDowntime:bool GTIDMode:str MinReplicaGTIDMode:str
         MaxReplicaGTIDMode:str MaxReplicaGTIDErrant:str CommandHint:hint IsReadOnly:bool
         """,
-    # Two columns of one table: as read from the audit of recoveries, and of detections.
+    # Recoveries and detections have the same fields, filled in differently.
     "Recovery": """
         Id:id UID:uid AnalysisEntry:ReplicationAnalysis SuccessorKey:Key SuccessorAlias:str
         SuccessorBinlogCoordinates:null IsActive:bool IsSuccessful:bool LostReplicas:[Key]
@@ -169,7 +169,7 @@ _MOMENT = re.compile(r"(20\d\d-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{9}|0001-01-01T00:00:
 _COMPUTED = re.compile(r"20\d\d-\d\d-\d\d \d\d:\d\d:\d\d")
 
 
-def _whole(value: object, least: int = -(2**63)) -> bool:
+def _is_integer(value: object, least: int = -(2**63)) -> bool:
     return type(value) is int and least <= value < 2**64
 
 
@@ -178,17 +178,17 @@ def _text(pattern: re.Pattern[str] | str) -> Callable[[object], bool]:
 
 
 def _is(*wanted: object) -> Callable[[object], bool]:
-    return lambda value: any(type(value) is type(one) and value == one for one in wanted)
+    return lambda value: any(type(value) is type(option) and value == option for option in wanted)
 
 
 _KINDS: Mapping[str, Callable[[Any], bool]] = {
     "str": lambda value: isinstance(value, str),
-    "host": lambda value: isinstance(value, str) and value != "",  # any text, but one
+    "host": lambda value: isinstance(value, str) and value != "",  # any non-empty text
     "bool": lambda value: isinstance(value, bool),
-    "int": _whole,
-    "uint": lambda value: _whole(value, 0),
-    "id": lambda value: _whole(value, 1),
-    "port": lambda value: _whole(value, 0) and value < 2**16,
+    "int": _is_integer,
+    "uint": lambda value: _is_integer(value, 0),
+    "id": lambda value: _is_integer(value, 1),
+    "port": lambda value: _is_integer(value, 0) and value < 2**16,
     "number": lambda value: type(value) in (int, float),
     "state": _is(-1, 0, 1, 2),
     "rule": _is("must", "prefer", "neutral", "prefer_not", "must_not"),
@@ -200,7 +200,7 @@ _KINDS: Mapping[str, Callable[[Any], bool]] = {
         "replication_lag",
         "errant_gtid",
         "group_replication_member_not_online",
-        "duplicate_server_uuid",  # ours
+        "duplicate_server_uuid",  # added by orchestray
     ),
     "token": _text("[0-9a-f]{64}"),
     "uid": _text("[0-9]{19}:[0-9a-f]{64}"),
@@ -223,23 +223,22 @@ _KINDS: Mapping[str, Callable[[Any], bool]] = {
 
 
 def names_of(shape: str) -> list[str]:
-    """The fields of an object, orchestrator's first."""
+    """Return the field names of an object: orchestrator's, then those that orchestray adds."""
     return [field.partition(":")[0] for field in _fields(shape)]
 
 
 def misfits(value: Any, kind: str, path: str = "") -> list[str]:
-    """The differences between a value and its kind, a line each: a field that is missing, unknown, of another
-    type, or in another order."""
+    """Return a line for each field that is missing, unknown, of the wrong type or out of order."""
     if kind.endswith("?"):
         return [] if value is None or value == "" else misfits(value, kind[:-1], path)
     if kind.startswith("["):
         if not isinstance(value, list):
             return [f"{path}: no list: {value!r}"]
-        return [each for at, one in enumerate(value) for each in misfits(one, kind[1:-1], f"{path}[{at}]")]
-    if kind.startswith("{") and len(kind) > 2:  # an object whose names are data
+        return [line for at, item in enumerate(value) for line in misfits(item, kind[1:-1], f"{path}[{at}]")]
+    if kind.startswith("{") and len(kind) > 2:  # an object with arbitrary keys
         if not isinstance(value, dict):
             return [f"{path}: no object: {value!r}"]
-        return [each for name, one in value.items() for each in misfits(one, kind[1:-1], f"{path}.{name}")]
+        return [line for name, item in value.items() for line in misfits(item, kind[1:-1], f"{path}.{name}")]
     if kind not in SHAPES:
         return [] if _KINDS[kind](value) else [f"{path}: {value!r} is not {kind}"]
     if not isinstance(value, dict):
@@ -257,4 +256,4 @@ def misfits(value: Any, kind: str, path: str = "") -> list[str]:
 
 
 def _fields(shape: str) -> list[str]:
-    return [*SHAPES[shape].split(), *OURS.get(shape, "").split()]
+    return [*SHAPES[shape].split(), *ADDED_FIELDS.get(shape, "").split()]

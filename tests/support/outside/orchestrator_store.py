@@ -1,6 +1,6 @@
-"""A store as orchestrator left it: its tables, as its manual and its users' questions show them, with rows.
+"""A sample orchestrator database, with the tables as its manual and its users' questions show them.
 
-Only what is read, or must be left alone, is here. Times are in UTC.
+It has only the tables that the import reads or must leave untouched. Times are in UTC.
 """
 
 from __future__ import annotations
@@ -46,7 +46,10 @@ _TABLES = (
 def make_tables(
     connection: Connection, master: tuple[str, int] = MASTER, replica: tuple[str, int] = REPLICA
 ) -> None:
-    """Recoveries are disabled; the replica has one registration of each kind; the master was promoted."""
+    """Create and fill the tables.
+
+    Recoveries are disabled, the replica has one registration of each kind, and the master has been promoted.
+    """
     now = datetime.now(timezone.utc)
 
     def at(hours: float) -> str:
@@ -86,7 +89,7 @@ def make_tables(
 
 
 def content(connection: Connection) -> dict[str, list[tuple[object, ...]]]:
-    """All rows of orchestrator's tables, to be compared."""
+    """Return all rows of orchestrator's tables, for comparison."""
     names = [statement.split()[2] for statement in _TABLES]
     assert set(names) <= set(inspect(connection).get_table_names())
     return {

@@ -1,10 +1,11 @@
-"""A stand-in for ProxySQL, which neither Debian nor conda-forge has: both of its ports, by MySQL's protocol.
+"""A stand-in for ProxySQL 2.7, which neither Debian nor conda-forge packages. It has no TLS.
 
-It models ProxySQL 2.7. The admin interface is SQLite, with tables in memory, in the runtime and on disk. A
-client gets a connection to an ONLINE server for each transaction, waits while there is none, and keeps it for
-some statements after an insert id. `monitor` and `join` start the read_only monitor and cluster replication.
-A SELECT outside a transaction goes to a reader, and to another one if that is dead, which is then shunned.
-There is no TLS.
+It speaks the MySQL protocol on an admin port and a client port. The admin interface is SQLite, with tables
+for the memory, runtime and disk layers. For each transaction a client gets a connection to an ONLINE server,
+or waits for one. It keeps that connection for some statements after an insert id. A SELECT outside a
+transaction goes to a reader; a dead reader is shunned and another one is tried.
+
+`monitor` and `join` start the read_only monitor and cluster replication.
 """
 
 from __future__ import annotations
@@ -69,7 +70,7 @@ _COMMANDS = {
 
 
 class ProxySQLStandIn:
-    """Clients log in with ``account``, as on the servers, and get the hostgroup WRITERS."""
+    """A fake ProxySQL. Clients log in with ``account``, as on the servers, and use hostgroup `WRITERS`."""
 
     def __init__(self, account: Account = ADMIN) -> None:
         self.account = account
@@ -97,9 +98,9 @@ class ProxySQLStandIn:
         self._stopped.set()
         for thread in self._periodic:
             thread.join(_WAIT_SECONDS)
-        for one, thread in self._open:
+        for sock, thread in self._open:
             with suppress(OSError):
-                one.shutdown(socket.SHUT_RDWR)
+                sock.shutdown(socket.SHUT_RDWR)
             thread.join(2 * _WAIT_SECONDS)
         self._tables.close()
 
@@ -109,7 +110,7 @@ class ProxySQLStandIn:
     def fill(self, writer: InstanceKey, *readers: InstanceKey, first: int = WRITERS) -> None:
         """Set the proxy up as the documentation says."""
         self.set_variable(STICKY, 0)
-        rows = [(first, writer), *((first + READERS - WRITERS, one) for one in readers)]
+        rows = [(first, writer), *((first + READERS - WRITERS, reader) for reader in readers)]
         values = ", ".join(f"({group}, '{key.hostname}', {key.port})" for group, key in rows)
         self.change(f"INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES {values}")
 
@@ -124,8 +125,8 @@ class ProxySQLStandIn:
 
     def sql(self, statement: str) -> tuple[list[str], list[tuple]]:
         with self._changed:
-            for one in _COMMANDS.get(statement, (statement,)):
-                cursor = self._tables.execute(one)
+            for step in _COMMANDS.get(statement, (statement,)):
+                cursor = self._tables.execute(step)
             if statement.startswith("LOAD"):
                 self._loaded_at = time.monotonic()
                 self._changed.notify_all()
@@ -256,7 +257,7 @@ class ProxySQLStandIn:
                     caller.sendall(packets.framed(self._read(statement), 1))
                     continue
                 try:
-                    used = used or self._take(pool)
+                    used = used or self._acquire_writer(pool)
                     if self.servers().get(used, "OFFLINE_HARD") == "OFFLINE_HARD":
                         raise pymysql.OperationalError(2013, "Lost connection to MySQL server during query")
                     pool[used].query(statement)
@@ -302,7 +303,7 @@ class ProxySQLStandIn:
         query = f"SELECT variable_value FROM runtime_global_variables WHERE variable_name = '{STICKY}'"
         return int(self.sql(query)[1][0][0])
 
-    def _take(self, pool: dict[InstanceKey, pymysql.Connection]) -> InstanceKey:
+    def _acquire_writer(self, pool: dict[InstanceKey, pymysql.Connection]) -> InstanceKey:
         deadline = time.monotonic() + _WAIT_SECONDS
         while time.monotonic() < deadline:
             with self._changed:
@@ -313,7 +314,7 @@ class ProxySQLStandIn:
                     return key
                 self._changed.wait(0.1 if key is None else 0.001)
             if key is not None:
-                _close(pool)  # those to a server that has left the hostgroup
+                _close(pool)  # these connections go to a server that has left the hostgroup
                 with suppress(pymysql.Error):
                     pool[key] = _connect(key.port, self.account)
         raise pymysql.OperationalError(
@@ -333,7 +334,7 @@ def _close(pool: dict[InstanceKey, pymysql.Connection]) -> None:
 
 
 def _statements(caller: socket.socket, account: Account) -> Iterator[str]:
-    """Those of a caller that has logged in, until it leaves."""
+    """Authenticate a client, and yield its statements until it disconnects."""
     with caller.makefile("rb") as stream:
 
         def packet() -> bytes:
@@ -353,10 +354,12 @@ def _statements(caller: socket.socket, account: Account) -> Iterator[str]:
 
 
 def _result(names: list[str], rows: list[tuple]) -> list[bytes]:
-    """Every column is a text."""
+    """Encode a result set in which every column is text."""
 
     def texts(*values: object) -> bytes:
-        return b"".join(packets.length(len(one)) + one for one in (str(value).encode() for value in values))
+        return b"".join(
+            packets.length(len(data)) + data for data in (str(value).encode() for value in values)
+        )
 
     kind = b"\x0c\x21\x00\xff\x00\x00\x00\xfd" + bytes(5)
     columns = [texts("def", "", "", "", name, name) + kind for name in names]
@@ -368,7 +371,7 @@ def _result(names: list[str], rows: list[tuple]) -> list[bytes]:
 
 
 class Clients:
-    """What clients that write transactions through proxies have seen. They try nothing again."""
+    """Clients that write transactions through proxies, without retries, and record the outcomes."""
 
     def __init__(self, table: str) -> None:
         self._table = table
@@ -378,7 +381,7 @@ class Clients:
         self.stop = threading.Event()
 
     def go_on(self) -> None:
-        """Wait for some more writes."""
+        """Wait until more than 40 further writes are acknowledged."""
         enough = len(self.acknowledged) + 40
         wait_until(lambda: len(self.acknowledged) > enough, 30, lambda: self.errors)
 
@@ -400,9 +403,9 @@ class Clients:
 
 @contextmanager
 def writing_through(*proxies: ProxySQLStandIn, table: str = "app.acknowledged") -> Iterator[Clients]:
-    """One client for each."""
+    """Run one writing client for each proxy during the block."""
     clients, rows = Clients(table), count(time.time_ns())
-    threads = [threading.Thread(target=clients.write, args=(one, rows), daemon=True) for one in proxies]
+    threads = [threading.Thread(target=clients.write, args=(proxy, rows), daemon=True) for proxy in proxies]
     for thread in threads:
         thread.start()
     try:

@@ -1,6 +1,7 @@
-"""On a node's PYTHONPATH, holds the node after it has made a server writable, while $HOLD_AT_OPEN exists.
+"""Hold a node right after it makes a server writable, for as long as the file $HOLD_AT_OPEN exists.
 
-The statement is then sent again, so a test can make the server hang before the node has seen a reply.
+Put this folder on the node's PYTHONPATH. The statement is sent again after the hold, so a test can make the
+server hang before the node has seen a reply.
 """
 
 import asyncio
@@ -11,7 +12,7 @@ from importlib.machinery import PathFinder
 from pathlib import Path
 
 
-def _hold_at_open(session_class):
+def _patch_set_writable(session_class):
     set_writable, flag = session_class.set_writable, Path(os.environ["HOLD_AT_OPEN"])
 
     def wait():
@@ -30,7 +31,7 @@ def _hold_at_open(session_class):
 
 
 class _Finder:
-    """Patches the module when it is imported. Importing it here would slow down every process of Ray."""
+    """An import hook that patches the session module. Importing that here would slow every Ray process."""
 
     @staticmethod
     def find_spec(name, path, _target=None):
@@ -41,7 +42,7 @@ class _Finder:
 
         def exec_module(module):
             load(module)
-            _hold_at_open(module.FencedSession)
+            _patch_set_writable(module.FencedSession)
 
         spec.loader.exec_module = exec_module
         return spec
