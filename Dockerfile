@@ -1,11 +1,11 @@
-# orchestray in an image: docker build -t orchestray .
-# A node in a container: `docker run -v ./orchestray.conf.json:/etc/orchestray/orchestray.conf.json orchestray`
-# Three raft nodes: compose.yaml.
+# Build the image: docker build -t orchestray .
+# Run one node: `docker run -v ./orchestray.conf.json:/etc/orchestray/orchestray.conf.json orchestray`
+# For three raft nodes, see compose.yaml.
 
 FROM python:3.12-slim AS build
 WORKDIR /src
 RUN python -m venv /opt/orchestray
-# First the dependencies: Docker keeps this layer until pyproject.toml changes
+# Install the dependencies first, so that Docker caches this layer until pyproject.toml changes
 COPY pyproject.toml ./
 RUN mkdir actors api orchestray services && touch README.md orchestray/orchestray.pth && /opt/orchestray/bin/pip install --no-cache-dir --quiet '.[zookeeper]' \
     && /opt/orchestray/bin/pip uninstall --yes --quiet orchestray
@@ -16,7 +16,7 @@ COPY services services
 RUN /opt/orchestray/bin/pip install --no-cache-dir --quiet --no-deps .
 
 FROM python:3.12-slim
-# bash, curl and jq are for hooks, and for operators' scripts, which also want orchestrator at its usual place
+# bash, curl and jq are for hooks and Kubernetes operators' scripts, which also expect orchestrator at its usual path
 RUN apt-get update && apt-get install --yes --no-install-recommends bash curl jq tini && rm -rf /var/lib/apt/lists/*
 COPY --from=build /opt/orchestray /opt/orchestray
 RUN useradd --system --uid 990 --create-home --home-dir /var/lib/orchestray orchestray \
@@ -27,12 +27,12 @@ COPY deploy/docker/orc-topology.cnf /etc/orchestrator/orc-topology.cnf
 USER 990
 WORKDIR /var/lib/orchestray
 VOLUME /var/lib/orchestray
-# USER and HOME also hold for a user id that has no name
+# USER and HOME are set so that a user id without a name also works
 ENV PATH=/opt/orchestray/bin:$PATH PYTHONUNBUFFERED=1 USER=orchestray HOME=/var/lib/orchestray \
     ORCHESTRAY_SOURCES_FILE=/tmp/orchestray-sources.json
 EXPOSE 3000 10008
 STOPSIGNAL SIGTERM
-# It reads the configuration that the node was started with, and so follows its port and TLS
+# The check reads the configuration that the node was started with, so it uses the same port and TLS settings
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s CMD ["orchestray", "health"]
 ENTRYPOINT ["tini", "--", "orchestray"]
 CMD ["serve", "--config", "/etc/orchestray/orchestray.conf.json"]

@@ -1,6 +1,6 @@
-# A Ray cluster with orchestray in it: a head and workers, over ssh.
+# Runs orchestray on a Ray cluster with a head and workers, set up over ssh.
 #
-#   ray get-auth-token --generate           once, on the machine from which this is run
+#   ray get-auth-token --generate           once, on the machine that runs these commands
 #   $EDITOR cluster.yaml orchestray.conf.json
 #   ray up cluster.yaml                     in this folder: installs, starts the head, `orchestray up`, the workers
 #   ray dashboard cluster.yaml              then http://127.0.0.1:8265, with the token
@@ -8,8 +8,8 @@
 #
 # Needs ssh and rsync here and on the head, and Python >= 3.10 with venv everywhere. Ray requires the same Python
 # on all hosts, including its patch version. The head reaches the workers by ssh, with a copy of the key.
-# Nothing restarts what is started like this: for a head that is restarted when
-# it is killed, use the systemd units in deploy/systemd (docs/ray-cluster.md).
+# A head that is started this way is not restarted if it is killed. For that, use the systemd units in
+# deploy/systemd (docs/ray-cluster.md).
 
 cluster_name: orchestray
 
@@ -22,7 +22,7 @@ auth:
   ssh_user: root
   ssh_private_key: ~/.ssh/id_ed25519
 
-# All workers, always: probes request no processors, so Ray would remove the workers as idle.
+# Keep all workers running: probes request no CPUs, so Ray would remove the workers as idle.
 min_workers: 2
 max_workers: 2
 
@@ -42,9 +42,9 @@ setup_commands:
 head_setup_commands:
   - ~/orchestray/bin/pip list --disable-pip-version-check --format=freeze | grep '^ray==' >~/orchestray-src/ray-version.txt
 
-# `ray stop` would end every Ray on the host. This ends only the processes that were started from here, found by
+# `ray stop` would stop every Ray on the host. The first command kills only this cluster's processes, found by
 # their open files. (Ray's agents hide their command line, and outlive a worker whose head is gone.)
-# RAY_enable_autoscaler_v2=0: Ray 2.60's new one counts the head as a worker, and would start one too few.
+# RAY_enable_autoscaler_v2=0: Ray 2.60's new autoscaler counts the head as a worker, and would start one too few.
 # RAY_worker_niceness=0: with Ray's default of 15, failovers would wait for other programs on a busy host.
 # RAY_memory_monitor_refresh_ms=0, RAY_worker_oom_score_adjustment=0: when memory is short, Ray would kill its workers,
 # which are orchestray's actors, or let the kernel kill them.
@@ -79,8 +79,8 @@ worker_start_ray_commands:
     --num-cpus=2 --object-store-memory=100000000 --include-log-monitor=false
     --dashboard-agent-listen-port=52365
 
-# In a cloud, instead of `provider`, `auth`, `min_workers`, and with $(hostname -I | cut -d ' ' -f 1) for the head's
-# address in the commands above (AWS here; its keys and groups are made by Ray):
+# In a cloud, replace `provider`, `auth` and `min_workers` with the following, and use $(hostname -I | cut -d ' ' -f 1)
+# as the head's address in the commands above. This example is for AWS, where Ray creates the keys and groups:
 #
 # provider:
 #   type: aws
@@ -93,7 +93,7 @@ worker_start_ray_commands:
 # available_node_types:
 #   head:
 #     resources: {}
-#     node_config: {InstanceType: t3.medium, ImageId: ami-0123456789abcdef0}   # an Ubuntu or Debian
+#     node_config: {InstanceType: t3.medium, ImageId: ami-0123456789abcdef0}   # an Ubuntu or Debian image
 #   worker:
 #     min_workers: 2
 #     max_workers: 2

@@ -1,4 +1,4 @@
-# Three raft nodes, on one host to try them out; each on a host of its own to survive the loss of one.
+# Three raft nodes on one host, for evaluation. To survive the loss of a host, run each node on its own host.
 #
 #   ORCHESTRAY_RAFT_SECRET=… ORCHESTRAY_PASSWORD=… docker compose up --build
 #   orchestray -c raft-leader -U 'http://127.0.0.1:3001 http://127.0.0.1:3002 http://127.0.0.1:3003'
@@ -6,10 +6,10 @@
 x-node: &node
   image: orchestray
   pull_policy: never # orc-1 builds it
-  init: true # reaps what Ray leaves
+  init: true # reaps Ray's orphaned processes
   restart: unless-stopped
   stop_grace_period: 20s
-  shm_size: 128m # of Ray's object store
+  shm_size: 128m # for Ray's object store
   environment:
     ORCHESTRAY_RAFT_SECRET: ${ORCHESTRAY_RAFT_SECRET:?at least 16 characters, the same for all}
     ORCHESTRAY_PASSWORD: ${ORCHESTRAY_PASSWORD:?of MySQLTopologyUser}

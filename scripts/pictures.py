@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from pictures_stage import CLUSTERS, SETTINGS, NamedTopology, address, await_that, trouble
+from pictures_stage import CLUSTERS, SETTINGS, NamedTopology, address, cause_problems, wait_until
 from playwright.sync_api import Page, sync_playwright
 
 from scripts.benchmarks.harness import Service
@@ -30,9 +30,9 @@ _FONTS = """<?xml version="1.0"?><!DOCTYPE fontconfig SYSTEM "fonts.dtd"><fontco
 _FONT = """<match target="pattern"><test name="family"><string>{}</string></test>
 <edit name="family" mode="assign" binding="strong"><string>Inter</string></edit></match>"""
 _SETTLES_MS = 500
-"""Until what was requested last has arrived."""
+"""The pause before a screenshot, in which the page's last request completes."""
 _QUALITY = 80
-"""Of WebP: half of what PNG takes, without a visible difference."""
+"""The WebP quality: half the size of PNG, without a visible difference."""
 
 
 def main() -> None:
@@ -41,16 +41,18 @@ def main() -> None:
     parser.add_argument("--only", default="", help="names of pictures, with commas between them")
     options = parser.parse_args()
     options.folder.mkdir(parents=True, exist_ok=True)
-    with ExitStack() as endings:
-        work = Path(endings.enter_context(tempfile.TemporaryDirectory(prefix="pictures-")))
-        _furnish(work)
-        _take(_stage(work, endings), options.folder, set(filter(None, options.only.split(","))))
+    with ExitStack() as cleanups:
+        work = Path(cleanups.enter_context(tempfile.TemporaryDirectory(prefix="pictures-")))
+        _prepare_namespaces(work)
+        _take_pictures(
+            _start_clusters(work, cleanups), options.folder, set(filter(None, options.only.split(",")))
+        )
 
 
-def _furnish(work: Path) -> None:
-    """Names, and a loopback device, which a new network namespace has switched off."""
+def _prepare_namespaces(work: Path) -> None:
+    """Set up host names, fonts and the loopback device, which is down in a new network namespace."""
     hosts = work / "hosts"
-    names = [f"{address(host)} {host}" for shown in CLUSTERS for host in shown.hosts]
+    names = [f"{address(host)} {host}" for cluster in CLUSTERS for host in cluster.hosts]
     hosts.write_text("\n".join(["127.0.0.1 localhost orc-1", *names, ""]))
     subprocess.run(["mount", "--bind", str(hosts), "/etc/hosts"], check=True)
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
@@ -61,13 +63,13 @@ def _furnish(work: Path) -> None:
     os.environ["FONTCONFIG_FILE"] = str(work / "fonts.conf")
 
 
-def _stage(work: Path, endings: ExitStack) -> Service:
+def _start_clusters(work: Path, cleanups: ExitStack) -> Service:
     """Start the clusters, and return a node that knows them."""
     mysqld, topologies = find_mysqld(), {}
-    for shown in CLUSTERS:
-        topology = topologies[shown.alias] = NamedTopology(mysqld, new_folder("pictures-"), shown)
+    for cluster in CLUSTERS:
+        topology = topologies[cluster.alias] = NamedTopology(mysqld, new_folder("pictures-"), cluster)
         topology.accounts = next(iter(topologies.values())).accounts
-        endings.callback(topology.stop)
+        cleanups.callback(topology.stop)
         topology.start()
     account = topologies["orders"].accounts.orchestray
     seeds = [str(topology.master.key) for topology in topologies.values()]
@@ -77,12 +79,12 @@ def _stage(work: Path, endings: ExitStack) -> Service:
         {**SETTINGS, **login, "RecoveryPeriodBlockSeconds": 3600, "DiscoverySeeds": seeds},
         dashboard=True,
     )
-    endings.callback(service.stop)
+    cleanups.callback(service.stop)
     get = partial(_get, service.url)
-    servers = sum(shown.spec.servers for shown in CLUSTERS)
-    await_that(lambda: len(get("all-instances") or ()) == servers, f"{servers} servers are known")
-    await_that(lambda: all(one["IsLastCheckValid"] for one in get("all-instances")), "all are polled")
-    trouble(topologies, partial(_change, service.url))
+    servers = sum(cluster.spec.servers for cluster in CLUSTERS)
+    wait_until(lambda: len(get("all-instances") or ()) == servers, f"{servers} servers are known")
+    wait_until(lambda: all(server["IsLastCheckValid"] for server in get("all-instances")), "all are polled")
+    cause_problems(topologies, partial(_change, service.url))
     inventory, invoices = topologies["inventory"], topologies["invoices"]
     inventory.master.kill()
     for server in (invoices.master, invoices.replicas[1]):
@@ -95,10 +97,10 @@ def _stage(work: Path, endings: ExitStack) -> Service:
     }
 
     def is_as_wanted() -> bool:
-        found = {one["ClusterAlias"]: one["State"] for one in get("v2/overview")["Clusters"]}
+        found = {entry["ClusterAlias"]: entry["State"] for entry in get("v2/overview")["Clusters"]}
         return found.items() >= states.items()
 
-    await_that(is_as_wanted, f"clusters are {states}")
+    wait_until(is_as_wanted, f"clusters are {states}")
     return service
 
 
@@ -117,7 +119,7 @@ def _change(url: str, path: str) -> None:
 
 def _recovery(url: str, alias: str) -> str:
     found = _get(url, "v2/recoveries")["Recoveries"]
-    return next(f"recovery/{one['UID']}" for one in found if one["ClusterAlias"] == alias)
+    return next(f"recovery/{entry['UID']}" for entry in found if entry["ClusterAlias"] == alias)
 
 
 def _plan(page: Page) -> None:
@@ -125,7 +127,7 @@ def _plan(page: Page) -> None:
     page.get_by_role("button", name="Switch master").wait_for()
 
 
-def _photograph(page: Page) -> bytes:
+def _screenshot(page: Page) -> bytes:
     options = {"format": "webp", "quality": _QUALITY}
     shot = page.context.new_cdp_session(page).send("Page.captureScreenshot", options)
     return base64.b64decode(shot["data"])
@@ -145,7 +147,7 @@ def _show_probe(page: Page, service: Service) -> None:
     page.get_by_text("stderr").first.evaluate("tab => scrollBy(0, tab.getBoundingClientRect().top - 170)")
 
 
-def _take(service: Service, folder: Path, only: set[str]) -> None:
+def _take_pictures(service: Service, folder: Path, only: set[str]) -> None:
     url, program = service.url, shutil.which("chromium")
     if program is None:
         raise SystemExit("pictures: chromium is missing")
@@ -177,12 +179,12 @@ def _take(service: Service, folder: Path, only: set[str]) -> None:
             page.wait_for_timeout(_SETTLES_MS)
             for scheme in ("light", "dark"):
                 page.emulate_media(color_scheme=scheme)
-                (folder / f"{name}-{scheme}.webp").write_bytes(_photograph(page))
+                (folder / f"{name}-{scheme}.webp").write_bytes(_screenshot(page))
         if not only or "dashboard" in only:
             page = browser.new_page(viewport={"width": 1280, "height": 800})
             _show_probe(page, service)
             page.wait_for_timeout(4 * _SETTLES_MS)
-            (folder / "dashboard.webp").write_bytes(_photograph(page))
+            (folder / "dashboard.webp").write_bytes(_screenshot(page))
         browser.close()
 
 

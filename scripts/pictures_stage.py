@@ -13,13 +13,13 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 
-__all__ = ["CLUSTERS", "SETTINGS", "NamedTopology", "address", "await_that", "trouble"]
+__all__ = ["CLUSTERS", "SETTINGS", "NamedTopology", "address", "cause_problems", "wait_until"]
 
 _PORT = 3306
 
 
 @dataclass(frozen=True)
-class Shown:
+class PicturedCluster:
     alias: str
     spec: TopologySpec
 
@@ -29,11 +29,11 @@ class Shown:
 
 
 CLUSTERS = (
-    Shown("orders", TopologySpec(replicas=5, below_last=2, semi_sync="lossless")),
-    Shown("inventory", TopologySpec(replicas=3, semi_sync="lossless")),
-    Shown("invoices", TopologySpec(replicas=2, semi_sync="lossless")),
-    Shown("search", TopologySpec(replicas=1)),
-    Shown("users", TopologySpec(replicas=2, semi_sync="lossless")),
+    PicturedCluster("orders", TopologySpec(replicas=5, below_last=2, semi_sync="lossless")),
+    PicturedCluster("inventory", TopologySpec(replicas=3, semi_sync="lossless")),
+    PicturedCluster("invoices", TopologySpec(replicas=2, semi_sync="lossless")),
+    PicturedCluster("search", TopologySpec(replicas=1)),
+    PicturedCluster("users", TopologySpec(replicas=2, semi_sync="lossless")),
 )
 
 _CENTERS = "ELT(1 + @@server_id % 3, 'fra1', 'fra2', 'ams1')"
@@ -48,18 +48,18 @@ SETTINGS: dict[str, object] = {
 
 
 def address(host: str) -> str:
-    """A loopback address for each name."""
+    """Return the loopback address of a host name."""
     alias, _, number = host.partition("-db")
-    cluster = next(at for at, one in enumerate(CLUSTERS, 1) if one.alias == alias)
+    cluster = next(at for at, pictured in enumerate(CLUSTERS, 1) if pictured.alias == alias)
     return f"127.0.{cluster}.{number}"
 
 
 class NamedTopology(MySQLTopology):
-    """Its servers listen at port 3306 of a name each."""
+    """A topology whose servers each listen on port 3306 of their own host name."""
 
-    def __init__(self, mysqld: Mysqld, folder: Path, shown: Shown) -> None:
-        super().__init__(mysqld, folder, shown.spec, die_with_parent=True)
-        self._hosts = shown.hosts
+    def __init__(self, mysqld: Mysqld, folder: Path, cluster: PicturedCluster) -> None:
+        super().__init__(mysqld, folder, cluster.spec, die_with_parent=True)
+        self._hosts = cluster.hosts
 
     def _make(self, name: str) -> MySQLServer:
         number = int(name.removeprefix("replica") or 0) if name != "master" else 0
@@ -80,14 +80,14 @@ class NamedTopology(MySQLTopology):
         return server
 
 
-def trouble(topologies: dict[str, MySQLTopology], change: Callable[[str], Any]) -> None:
-    """Whatever there is to see, but for masters that die. ``change`` requests a route."""
+def cause_problems(topologies: dict[str, MySQLTopology], change: Callable[[str], Any]) -> None:
+    """Cause every condition that the pictures show, except dead masters. ``change`` requests a route."""
     orders = topologies["orders"]
-    late, tried, broken = orders.replicas[3], orders.replicas[2], orders.below[0]
-    change(f"delay-replication/{late.host}/{late.port}/3600")
-    change(f"register-candidate/{late.host}/{late.port}/must_not")
+    delayed, downtimed, broken = orders.replicas[3], orders.replicas[2], orders.below[0]
+    change(f"delay-replication/{delayed.host}/{delayed.port}/3600")
+    change(f"register-candidate/{delayed.host}/{delayed.port}/must_not")
     change(f"register-candidate/{orders.replicas[0].host}/{_PORT}/prefer")
-    change(f"begin-downtime/{tried.host}/{_PORT}?owner=dba&reason=Trying%20new%20disks&duration=2h")
+    change(f"begin-downtime/{downtimed.host}/{_PORT}?owner=dba&reason=Trying%20new%20disks&duration=2h")
     change(f"tag/{broken.host}/{_PORT}?tag=purpose=reports")
     change(f"register-candidate/{topologies['search'].replicas[0].host}/{_PORT}/must_not")
     new = topologies["users"].replicas[0]
@@ -101,7 +101,7 @@ def trouble(topologies: dict[str, MySQLTopology], change: Callable[[str], Any]) 
     orders.master.execute("CREATE TABLE app.line_items (id INT PRIMARY KEY)")
 
 
-def await_that(condition: Callable[[], object], what: str, seconds: float = 60.0) -> None:
+def wait_until(condition: Callable[[], object], what: str, seconds: float = 60.0) -> None:
     deadline = time.monotonic() + seconds
     while not condition():
         if time.monotonic() > deadline:

@@ -1,6 +1,6 @@
 # Three raft nodes in one namespace: kubectl apply -n NAMESPACE -f orchestray.yaml
 #
-# First make the secret, with values of your own:
+# First create the secret, with your own values:
 #   kubectl create secret generic orchestray -n NAMESPACE \
 #     --from-literal=raft-secret="$(openssl rand -hex 24)" --from-literal=password=PASSWORD_ON_THE_MYSQL_SERVERS
 apiVersion: v1
@@ -26,7 +26,7 @@ data:
       "RecoverMasterClusterFilters": ["*"]
     }
 ---
-# The names by which the nodes find each other
+# A headless service, whose DNS names let the nodes find each other
 apiVersion: v1
 kind: Service
 metadata:
@@ -40,7 +40,7 @@ spec:
     - { name: http, port: 3000 }
     - { name: raft, port: 10008 }
 ---
-# Every node answers reads, and passes changes on to the one that acts
+# Every node serves reads, and forwards changes to the leader
 apiVersion: v1
 kind: Service
 metadata:
@@ -70,7 +70,7 @@ spec:
   serviceName: orchestray-nodes
   replicas: 3
   minReadySeconds: 15 # a member is reported ready for its first 5 s, before an election can have ended
-  podManagementPolicy: Parallel # the first start of raft needs all of them
+  podManagementPolicy: Parallel # raft needs all pods for its first start
   selector:
     matchLabels: { app.kubernetes.io/name: orchestray }
   template:
@@ -113,7 +113,7 @@ spec:
             httpGet: { path: /health/ready, port: http }
             periodSeconds: 5
             timeoutSeconds: 3
-          livenessProbe: # it restarts its own parts, so this is for a node that cannot
+          livenessProbe: # a node restarts its own actors; this covers a node that cannot
             httpGet: { path: /health/live, port: http }
             periodSeconds: 10
             timeoutSeconds: 5

@@ -1,11 +1,11 @@
-# Alerts about orchestray and the clusters that it watches. In prometheus.yml:
+# Alerts about orchestray and the clusters that it monitors. In prometheus.yml:
 #
 #   rule_files: [orchestray.rules.yml]
 #   scrape_configs:
 #     - job_name: orchestray
 #       static_configs: [{targets: ["orc-1:3000", "orc-2:3000", "orc-3:3000"]}]
 #
-# All nodes report on all clusters, so alerts about clusters take the worst that any of them reports.
+# All nodes report on all clusters, so alerts about clusters use the worst value that any node reports.
 groups:
   - name: orchestray
     rules:

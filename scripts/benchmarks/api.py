@@ -1,10 +1,11 @@
-"""How long the API takes to answer, with a given number of instances; run by ``scripts/bench api``.
+"""Measure API latency for a given number of instances: ``scripts/bench api``.
 
-The gateway's own application and node in one process, served by uvicorn; another process stands for
-Topology: it merges polls of so many servers, of which a fifth is dead and the others work, and pushes what
-has changed three times a second, pickled as Ray does. The store is a SQLite file with recoveries, detections
-and audit entries. Each route gets many requests over one connection, at moments that are not in step with the
-pushes and, by default, so far apart that most replies have to be made from a new snapshot.
+One process runs the gateway's application under uvicorn. Another plays the Topology actor: it merges polls of
+the servers, a fifth of them dead and the rest under write load, and pushes the changes three times a second,
+pickled as Ray does. The store is a SQLite file with recoveries, detections and audit entries.
+
+Each route is requested many times over one connection, out of step with the pushes. By default the requests
+are so far apart that most replies must be built from a new snapshot.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ _ROUNDS_PER_PUSH = 3
 _AUDITED = 1000
 _LIMIT_MS = 50.0
 _ZIP_FROM = 100 * 1024
-"""Bytes: larger replies are also measured with compression."""
+"""Replies larger than this many bytes are also measured with compression."""
 
 
 def main() -> None:
@@ -76,7 +77,7 @@ def measure(folder: Path, instances: int, requests: int, apart: float) -> None:
         for part in parts:
             part.start()
         try:
-            _await(port)
+            _wait_for_gateway(port)
             print(f"{instances} instances, {requests} requests of each route, {apart:g} s apart, ms")
             print(f"{'':52}{'KiB':>7}{'median':>8}{'95 %':>8}{'most':>8}")
             for route, path in _routes(instances).items():
@@ -118,13 +119,13 @@ def _routes(instances: int) -> dict[str, str]:
 
 
 def _measure(port: int, path: str, requests: int, apart: float, *, zipped: bool) -> tuple[list[float], int]:
-    """Milliseconds of each, and bytes of the last."""
+    """Return the milliseconds of each request, and the size of the last reply in bytes."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=30)
     times, length = [], 0
     headers = {"Accept-Encoding": "gzip"} if zipped else {}
-    chance = random.Random(7)
+    rng = random.Random(7)
     for _ in range(requests):
-        time.sleep(chance.uniform(0.0, 2 * apart))
+        time.sleep(rng.uniform(0.0, 2 * apart))
         began = time.perf_counter()
         connection.request("GET", f"/api/{path}", headers=headers)
         reply = connection.getresponse()
@@ -148,7 +149,7 @@ def _report(route: str, zipped: bool, times: list[float], length: int) -> None:
     )
 
 
-def _await(port: int) -> None:
+def _wait_for_gateway(port: int) -> None:
     until = time.monotonic() + 60
     while time.monotonic() < until:
         try:
@@ -162,7 +163,7 @@ def _await(port: int) -> None:
     raise SystemExit("the gateway did not respond within a minute")
 
 
-# the gateway
+# The gateway process
 
 
 def _serve(folder: Path, listening: socket.socket, pushes: Connection) -> None:
@@ -192,7 +193,7 @@ async def _serving(folder: Path, listening: socket.socket, pushes: Connection) -
 
 
 async def _fill(store: Store) -> None:
-    """A thousand rows each, in one transaction."""
+    """Insert a thousand audit entries, recoveries and detections, in one transaction."""
     now = utc_now()
     rows = [
         {
@@ -221,23 +222,23 @@ async def _fill(store: Store) -> None:
     await store.database.write(work)
 
 
-# Topology
+# The Topology process
 
 
 def _push(instances: int, pushed: Connection) -> None:
-    """As many servers are polled as in reality, and most of them have moved."""
-    world = ManyServers(instances // PER_CLUSTER)
-    world.pushes.confirm(0)  # the gateway has none yet
-    due = itertools.cycle(random.Random(3).sample(world.keys, len(world.keys)))
+    """Poll servers at the real rate, most of them with new positions, and push the changes."""
+    servers = ManyServers(instances // PER_CLUSTER)
+    servers.pushes.confirm(0)  # the gateway has no state yet
+    due = itertools.cycle(random.Random(3).sample(servers.keys, len(servers.keys)))
     began = time.monotonic()
     for number in itertools.count(1):
-        polled = list(itertools.islice(due, max(1, int(len(world.keys) * _ROUND_SECONDS / POLL_SECONDS))))
-        world.now += _ROUND_SECONDS
-        world.works(polled)
-        world.poll(polled)
+        polled = list(itertools.islice(due, max(1, int(len(servers.keys) * _ROUND_SECONDS / POLL_SECONDS))))
+        servers.now += _ROUND_SECONDS
+        servers.works(polled)
+        servers.poll(polled)
         if number % _ROUNDS_PER_PUSH == 1:
-            push = world.pushes.next()
-            world.pushes.confirm(push.number)
+            push = servers.pushes.next()
+            servers.pushes.confirm(push.number)
             pushed.send_bytes(pickle.dumps(push, protocol=5))
         time.sleep(max(0.0, began + number * _ROUND_SECONDS - time.monotonic()))
 

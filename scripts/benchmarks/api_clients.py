@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from multiprocessing.connection import Connection
 from urllib.parse import urlsplit
 
-__all__ = ["polled"]
+__all__ = ["polling_clients"]
 
 _ROUTES = ("leader-check", "clusters-info", "all-instances", "replication-analysis", "problems")
 _REPLY_SECONDS = 2.0
@@ -20,8 +20,8 @@ _START_SECONDS = 3.0
 
 
 @contextmanager
-def polled(url: str, clients: int) -> Iterator[None]:
-    """Poll during the block. Ends the benchmark if any request fails or takes more than 2 s."""
+def polling_clients(url: str, clients: int) -> Iterator[None]:
+    """Poll during the block. Exit the benchmark if any request fails or takes more than 2 s."""
     if not clients:
         yield
         return

@@ -1,4 +1,4 @@
-"""How long replies of the API take; for the benchmarks."""
+"""Timed API requests for the benchmarks."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ __all__ = ["read_for", "timed_get"]
 def timed_get(
     connection: http.client.HTTPConnection, path: str, headers: Mapping[str, str] | None = None
 ) -> tuple[float, bytes]:
-    """Milliseconds, and the body. Ends the benchmark at an error."""
+    """Return the milliseconds that a request took, and its body. Exit the benchmark on an error."""
     began = time.perf_counter()
     connection.request("GET", f"/api/{path}", headers=headers or {})
     reply = connection.getresponse()
@@ -28,7 +28,7 @@ def timed_get(
 def read_for(
     address: str, paths: Mapping[str, str], seconds: float, apart: float
 ) -> tuple[dict[str, list[float]], dict[str, bytes]]:
-    """Get one path after the other for so long; by name, the milliseconds of each, and the last body."""
+    """Request the paths in turn for ``seconds``. Return their times in ms and last bodies, by name."""
     connection = http.client.HTTPConnection(address, timeout=30)
     times: defaultdict[str, list[float]] = defaultdict(list)
     bodies = {}

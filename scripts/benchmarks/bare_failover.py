@@ -17,7 +17,7 @@ from tests.support.hosts.namespaces import Namespace
 
 
 def bare_failover(topology: MySQLTopology, far: Namespace | None) -> Iterator[float]:
-    """Seconds from the kill until a write is acknowledged elsewhere, for two masters in a row."""
+    """Fail over twice, and yield the seconds from each kill until another server acknowledges a write."""
     master, *others = topology.servers
     account = topology.accounts.application
     writer = Writer(list(topology.servers), account.user, account.password)
@@ -40,7 +40,9 @@ def _replace(
     successor, *rest = others
     source = "master" if topology.flavour.name == "mariadb" else "source"
     with far.inside() if far else contextlib.nullcontext():
-        watched, *connections = (connect(one, topology.accounts.orchestray) for one in (master, *others))
+        watched, *connections = (
+            connect(server, topology.accounts.orchestray) for server in (master, *others)
+        )
     change = (
         f"CHANGE {'MASTER' if source == 'master' else 'REPLICATION SOURCE'} TO "
         f"{source}_host = '{successor.host}', {source}_port = {successor.port}"
@@ -53,9 +55,9 @@ def _replace(
         killed_at = time.perf_counter()
         os.kill(master.pid, signal.SIGKILL)
         select.select([watched._sock], [], [], 10)
-        list(threads.map(lambda one: one.query(stop), connections))
+        list(threads.map(lambda link: link.query(stop), connections))
         connections[0].query(f"SET GLOBAL rpl_semi_sync_{source}_enabled = 1, GLOBAL read_only = 0")
-        list(threads.map(lambda one: (one.query(change), one.query("START REPLICA")), connections[1:]))
+        list(threads.map(lambda link: (link.query(change), link.query("START REPLICA")), connections[1:]))
     wait_for("a write elsewhere", lambda: successor.port in writer.first_at, 0.01)
     wait_for("the replicas", lambda: all_receive(rest, successor))
     return writer.first_at[successor.port] - killed_at

@@ -1,7 +1,7 @@
-"""How fast a dead co-master is replaced by the other one: scripts/bench failover --kind co-master.
+"""Measure the failover from a dead co-master to its partner: scripts/bench failover --kind co-master.
 
-A master and a replica that replicate from each other, another replica of the master, lossless semi-sync, and
-a client that writes to the master, which is killed. The figures are those of any dead master.
+Two servers replicate from each other with lossless semi-sync, and the master has one more replica. A client
+writes to the master, which is killed. The figures are the same as for any dead master.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ __all__ = ["run"]
 
 
 def run(arguments: argparse.Namespace) -> Figures:
-    found = [one for number in range(1, arguments.rounds + 1) for one in _round(number, arguments)]
+    found = [result for number in range(1, arguments.rounds + 1) for result in _round(number, arguments)]
     figures = report(found)
     require_no_loss(found)
     return figures
@@ -38,7 +38,7 @@ def _round(number: int, arguments: argparse.Namespace) -> Iterator[Failover]:
         topology = MySQLTopology(program, Path(name) / "t", spec, die_with_parent=True)
         try:
             topology.start().master.execute(TABLE)
-            result = _measured(topology, Path(name), arguments)
+            result = _measure(topology, Path(name), arguments)
             print(
                 f"round {number}: write after {result.write:.3f} s, replicas after {result.replicas:.3f} s, "
                 f"{result.missing} of {result.acknowledged} acknowledged writes missing",
@@ -49,7 +49,7 @@ def _round(number: int, arguments: argparse.Namespace) -> Iterator[Failover]:
             topology.stop()
 
 
-def _measured(topology: MySQLTopology, folder: Path, arguments: argparse.Namespace) -> Failover:
+def _measure(topology: MySQLTopology, folder: Path, arguments: argparse.Namespace) -> Failover:
     account, application = topology.accounts.orchestray, topology.accounts.application
     master, (other, _), servers = topology.master, topology.replicas, list(topology.servers)
     settings: dict[str, object] = {
@@ -63,9 +63,9 @@ def _measured(topology: MySQLTopology, folder: Path, arguments: argparse.Namespa
     writer = Writer(servers, application.user, application.password)
     try:
         wait_settled(service, master, servers)
-        made = service.get(f"make-co-master/{other.host}/{other.port}")
+        reply = service.get(f"make-co-master/{other.host}/{other.port}")
         if not receives(master, other):
-            sys.exit(f"bench: {other.key} did not become a co-master: {made}")
+            sys.exit(f"bench: {other.key} did not become a co-master: {reply}")
         wait_at_rest(service)
         writer.start()
         wait_for("the first write", lambda: master.port in writer.first_at)

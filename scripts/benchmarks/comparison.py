@@ -1,4 +1,4 @@
-"""Compares this checkout with another one: the options ``--against`` and ``--runs`` of a benchmark.
+"""Compare this checkout with another one: the options ``--against`` and ``--runs`` of a benchmark.
 
 The benchmark code, the servers and the Python packages are this checkout's. Only the nodes run the other
 checkout's source. The two take turns, and swap their order each time, so that both meet the same conditions.
@@ -19,7 +19,7 @@ from pathlib import Path
 from tests.support.nodes.node import orchestray
 
 Figures = Mapping[str, Sequence[float]]
-"""The measurements of one run, by name. Less is better."""
+"""The measurements of one run, by name. Lower is better."""
 
 _HERE = Path(__file__).resolve().parents[2]
 _RUNS = 10

@@ -1,11 +1,12 @@
-"""Benchmarks on real servers; run by scripts/bench.
+"""Measure failovers on real servers: ``scripts/bench failover``.
 
-failover: a 1+3 topology with lossless semi-sync and clients that write all the time. The master is killed
-(``--how kill``: SIGKILL), hangs (``--how stop``: SIGSTOP) or loses its network (``--how lost``). Measured
-from there: until another server has acknowledged a write, until all remaining replicas receive from it; and
-how many acknowledged writes are missing at the end. Then the old master is started again, or continued by
-SIGCONT, with a client that goes on writing to it: for how long it is writable, and how many writes it
-acknowledges that the new master does not have, are reported. In each round two masters fail in a row, so that
+Clients write continuously to a master with three replicas and lossless semi-sync. The master is killed
+(``--how kill``: SIGKILL), hangs (``--how stop``: SIGSTOP) or loses its network (``--how lost``). The
+benchmark reports the time until another server acknowledges a write, the time until all remaining replicas
+receive from it, and the number of acknowledged writes that are missing in the end.
+
+The old master then comes back while a client keeps writing to it. The benchmark reports how long it is
+writable, and how many writes it acknowledges that the new master lacks. Two masters fail in each round, so
 the second failover shows whether the topology is still protected after the first.
 """
 
@@ -26,7 +27,7 @@ from functools import partial
 from importlib import import_module
 from pathlib import Path
 
-from scripts.benchmarks.api_clients import polled
+from scripts.benchmarks.api_clients import polling_clients
 from scripts.benchmarks.bare_failover import bare_failover
 from scripts.benchmarks.comparison import Figures, parse_arguments, run_or_compare
 from scripts.benchmarks.harness import (
@@ -40,10 +41,10 @@ from scripts.benchmarks.harness import (
     wait_for,
     wait_settled,
 )
-from scripts.benchmarks.load import loaded
+from scripts.benchmarks.load import under_load
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.hosts.namespaces import Namespace, plug
+from tests.support.hosts.namespaces import Namespace, set_connected
 
 _OTHER_KINDS = {
     "proxysql": "scripts.benchmarks.proxysql",
@@ -51,12 +52,12 @@ _OTHER_KINDS = {
     "co-master": "scripts.benchmarks.co_master",
     "many": "scripts.benchmarks.many",
 }
-"""Of failovers: by name the module that measures them."""
+"""The module that measures each other kind of failover."""
 
 
 @dataclass(frozen=True)
 class Failover:
-    """Seconds from the failure, and what was lost. The last two are about the old master's return."""
+    """A failover's times in seconds, and its losses. The last two fields cover the old master's return."""
 
     write: float
     replicas: float
@@ -97,7 +98,7 @@ def run(arguments: argparse.Namespace) -> Figures:
     failovers = list(run_failovers(arguments, bare))
     figures = report(failovers)
     if bare:
-        ratio = statistics.median(one.write for one in failovers) / statistics.median(bare)
+        ratio = statistics.median(failover.write for failover in failovers) / statistics.median(bare)
         print(
             f"bare script: median {statistics.median(bare):.3f} s; orchestray takes {ratio:.2f} times as long"
         )
@@ -106,7 +107,7 @@ def run(arguments: argparse.Namespace) -> Figures:
 
 
 def require_no_loss(failovers: list[Failover]) -> None:
-    if any(one.missing or one.late for one in failovers):
+    if any(failover.missing or failover.late for failover in failovers):
         sys.exit("bench: acknowledged writes were lost")
 
 
@@ -115,24 +116,32 @@ def spec_of(arguments: argparse.Namespace) -> TopologySpec:
 
 
 def run_failovers(arguments: argparse.Namespace, bare: list[float]) -> Iterator[Failover]:
-    """Rounds of the node and of the bare script alternate, so that both meet the same conditions."""
+    """Alternate rounds of the node and of the bare script, so that both meet the same conditions."""
     for number in range(1, arguments.rounds + 1):
         if arguments.how == "lost":
             with cluster_on_hosts(arguments.flavour, spec_of(arguments)) as (topology, folder, hosts):
                 yield from one_round(number, topology, folder, None, arguments, hosts=hosts)
             continue
-        with cluster(arguments.flavour, spec_of(arguments), arguments.round_trip) as (topology, folder, far):
-            yield from one_round(number, topology, folder, far, arguments)
+        with cluster(arguments.flavour, spec_of(arguments), arguments.round_trip) as (
+            topology,
+            folder,
+            node_host,
+        ):
+            yield from one_round(number, topology, folder, node_host, arguments)
         if arguments.bare:
-            with cluster(arguments.flavour, spec_of(arguments), arguments.round_trip) as (topology, _, far):
-                bare += bare_failover(topology, far)
+            with cluster(arguments.flavour, spec_of(arguments), arguments.round_trip) as (
+                topology,
+                _,
+                node_host,
+            ):
+                bare += bare_failover(topology, node_host)
 
 
 def one_round(
     number: int,
     topology: MySQLTopology,
     folder: Path,
-    far: Namespace | None,
+    node_host: Namespace | None,
     arguments: argparse.Namespace,
     *,
     hosts: Sequence[Namespace] = (),
@@ -148,14 +157,14 @@ def one_round(
             "MySQLTopologyPassword": account.password,
             "DiscoverySeeds": [str(topology.master.key)],
         },
-        far,
+        node_host,
     )
     application = topology.accounts.application
     writer = Writer(servers, application.user, application.password)
     try:
         wait_settled(service, topology.master, servers)
         wait_at_rest(service)
-        with polled(service.url, arguments.clients):
+        with polling_clients(service.url, arguments.clients):
             results = list(
                 two_failovers(topology, service, writer, arguments.how, is_loaded=arguments.load, hosts=hosts)
             )
@@ -187,14 +196,14 @@ def two_failovers(
     is_loaded: bool = False,
     hosts: Sequence[Namespace] = (),
 ) -> Iterator[Failover]:
-    """Of a topology that is settled, in a row. Starts the writer."""
+    """Start the writer, and run two failovers in a row on a settled topology."""
     master, servers = topology.master, list(topology.servers)
     writer.start()
     wait_for("the first write", lambda: master.port in writer.first_at)
     for _ in range(2):
         others = [server for server in servers if server is not master]
-        with loaded(master, topology.accounts.application) if is_loaded else contextlib.nullcontext():
-            time.sleep(random.uniform(1.0, 2.0))  # a fixed pause locks onto the node's periodic work
+        with under_load(master, topology.accounts.application) if is_loaded else contextlib.nullcontext():
+            time.sleep(random.uniform(1.0, 2.0))  # a fixed pause would sync with the node's timers
             result, successor = one_failover(master, others, service, writer, how, hosts=hosts)
         servers, master = others, successor
         yield result
@@ -211,8 +220,8 @@ def one_failover(
 ) -> tuple[Failover, MySQLServer]:
     failed_at = time.perf_counter()
     if how == "lost":
-        plug(master.host, hosts, is_in=False)
-        bring_back: Callable[[], None] = partial(plug, master.host, hosts, is_in=True)
+        set_connected(master.host, hosts, is_connected=False)
+        bring_back: Callable[[], None] = partial(set_connected, master.host, hosts, is_connected=True)
     else:
         os.kill(master.pid, signal.SIGKILL if how == "kill" else signal.SIGSTOP)
         bring_back = master.resume if how == "stop" else partial(restart, master)
@@ -222,7 +231,7 @@ def one_failover(
     remaining = [server for server in others if server is not successor]
     at = wait_for("the replicas", partial(all_receive, remaining, successor), 0.01)
     wait_settled(service, successor, others)
-    writable = come_back(master, bring_back)
+    writable = measure_return(master, bring_back)
     acknowledged = dict(writer.acknowledged)
     present = {row["id"] for row in successor.query("SELECT id FROM app.acknowledged")}
     missing = sum(row not in present for row in acknowledged)
@@ -232,13 +241,13 @@ def one_failover(
 
 
 def restart(master: MySQLServer) -> None:
-    """As its supervisor does, as soon as it is gone."""
+    """Restart the master as soon as it has died, as a supervisor would."""
     master.kill()
     master.start()
 
 
-def come_back(master: MySQLServer, bring_back: Callable[[], None]) -> float:
-    """Bring the old master back; for how long it was seen to be writable until it was fenced for good."""
+def measure_return(master: MySQLServer, bring_back: Callable[[], None]) -> float:
+    """Bring the old master back, and return the seconds for which it was writable before being fenced."""
     bringing = threading.Thread(target=bring_back, daemon=True)
     bringing.start()
     writable: list[float] = []
@@ -251,17 +260,17 @@ def come_back(master: MySQLServer, bring_back: Callable[[], None]) -> float:
 
     at = wait_for("the old master to be fenced", fenced, 0.005)
     bringing.join(60)
-    time.sleep(0.5)  # whatever clients still try
+    time.sleep(0.5)  # let pending client writes finish
     return at - writable[0] if writable else 0.0
 
 
 def report(failovers: list[Failover]) -> Figures:
     rows = {
-        "write accepted elsewhere, s": [one.write for one in failovers],
-        "all replicas under it, s": [one.replicas for one in failovers],
-        "acknowledged writes missing": [float(one.missing) for one in failovers],
-        "old master writable again, s": [one.writable for one in failovers],
-        "writes it acknowledged then": [float(one.late) for one in failovers],
+        "write accepted elsewhere, s": [failover.write for failover in failovers],
+        "all replicas under it, s": [failover.replicas for failover in failovers],
+        "acknowledged writes missing": [float(failover.missing) for failover in failovers],
+        "old master writable again, s": [failover.writable for failover in failovers],
+        "writes it acknowledged then": [float(failover.late) for failover in failovers],
     }
     print(f"\n{len(failovers)} failovers{'':<22}{'min':>8}{'median':>8}{'max':>8}")
     for name, values in rows.items():

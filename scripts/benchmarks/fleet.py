@@ -1,9 +1,10 @@
-"""Watching thousands of servers; run by ``scripts/bench fleet``.
+"""Measure the monitoring of thousands of servers: ``scripts/bench fleet``.
 
-Responders stand for the servers: each has a loopback address of its own, and answers as a real server did
-(``scripts/fleet``). Beside them are real clusters, whose masters are killed at the end. First all servers
-live; when the node has polled them all, some die: they refuse connections, hang, or their host drops packets.
-The responders note when each server is polled, so nothing that is measured takes part in measuring.
+Responders (``scripts/benchmarks/responders``) simulate the servers. Each server has its own loopback address
+and replays the replies of a real one. There are also real clusters, whose masters are killed at the end.
+
+At first all servers are up. Once the node has polled them all, some fail: they refuse connections, hang, or
+drop packets. The responders record the time of each poll, so the node does not measure itself.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from pathlib import Path
 from scripts.benchmarks.api_requests import read_for
 from scripts.benchmarks.failover import Failover, two_failovers
 from scripts.benchmarks.harness import TABLE, Service, Writer, wait_for, wait_settled
-from scripts.benchmarks.processes import TICKS, processor_seconds, uses
+from scripts.benchmarks.processes import TICKS, cpu_seconds, usage_by_pid
 from scripts.benchmarks.responders.fleet import Fleet
 from scripts.benchmarks.responders.profiles import profile
 from scripts.benchmarks.responders.slopes import print_slopes
@@ -48,7 +49,7 @@ _ROUTING_MS = 100.0
 _WORST = 5
 _LINES = 60
 _FREQUENT = ("check", "watching")
-"""Kinds of lines that a node prints about each dead server."""
+"""The kinds of log lines that a node prints for each dead server."""
 
 
 def main() -> None:
@@ -82,13 +83,13 @@ def main() -> None:
     for servers in arguments.servers:
         if servers % arguments.per_cluster or arguments.per_cluster < 2:
             parser.error(f"--servers {servers} is no multiple of --per-cluster {arguments.per_cluster}")
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("bench: terminated"))  # and end what was started
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("bench: terminated"))  # so that cleanups run
     accounts, templates = Accounts.random(), dict[tuple[str, str], Template]()
-    with ExitStack() as endings:
-        folder = Path(endings.enter_context(tempfile.TemporaryDirectory(prefix="of-", dir="/tmp")))
+    with ExitStack() as cleanups:
+        folder = Path(cleanups.enter_context(tempfile.TemporaryDirectory(prefix="of-", dir="/tmp")))
         for name in arguments.flavour or _FLAVOURS:
             topology, found = start_templates(_FLAVOURS[name](), folder / name, accounts)
-            endings.callback(topology.stop)
+            cleanups.callback(topology.stop)
             templates |= found
         runs = [_run(arguments, servers, templates, accounts, folder) for servers in arguments.servers]
     if len(set(arguments.servers)) > 1:
@@ -103,28 +104,28 @@ def _run(
     own.mkdir()
     with (
         Fleet(templates, servers, arguments.per_cluster, arguments.responders) as fleet,
-        ExitStack() as endings,
+        ExitStack() as cleanups,
     ):
-        real = list(_real_clusters(arguments.real, own, accounts, endings))
+        real = list(_real_clusters(arguments.real, own, accounts, cleanups))
         run = Run(arguments, fleet, real, own)
         run.measure()
     return run
 
 
 def _real_clusters(
-    number: int, folder: Path, accounts: Accounts, endings: ExitStack
+    number: int, folder: Path, accounts: Accounts, cleanups: ExitStack
 ) -> Iterator[MySQLTopology]:
-    for each in range(number):
+    for index in range(number):
         spec = TopologySpec(semi_sync="lossless")
-        topology = MySQLTopology(find_mysqld(), folder / f"r{each}", spec, die_with_parent=True)
+        topology = MySQLTopology(find_mysqld(), folder / f"r{index}", spec, die_with_parent=True)
         topology.accounts = accounts
-        endings.callback(topology.stop)
+        cleanups.callback(topology.stop)
         topology.start().master.execute(TABLE)
         yield topology
 
 
 class Run:
-    """One node that watches the fleet and the real clusters."""
+    """One benchmark run, in which a node monitors the fleet and the real clusters."""
 
     def __init__(
         self, arguments: argparse.Namespace, fleet: Fleet, real: Sequence[MySQLTopology], folder: Path
@@ -151,15 +152,17 @@ class Run:
 
     def measure(self) -> None:
         try:
-            self._find_all()
-            self._rest()
-            self._have_some_die()
+            self._measure_discovery()
+            self._measure_idle_cpu()
+            self._measure_mass_failure()
             if self._arguments.profile:
-                actors = {pid: use.kind for pid, use in uses(self._service.pid).items() if use.is_actor}
+                actors = {
+                    pid: use.kind for pid, use in usage_by_pid(self._service.pid).items() if use.is_actor
+                }
                 profile(actors, self._arguments.profile, self._arguments.seconds)
-            self._watch()
-            self._read()
-            self._fail()
+            self._measure_steady_state()
+            self._measure_api()
+            self._measure_failovers()
         except BaseException:
             self._print_log()
             raise
@@ -171,32 +174,34 @@ class Run:
             print(f"refused {times} times: {text}")
 
     def _print_log(self) -> None:
-        """What the node said last, without what it says of each dead server."""
+        """Print the end of the node's log, without the lines about each dead server."""
         lines = self._service.output().splitlines()
-        telling = [line for line in lines if line[9:].split(" ")[0] not in _FREQUENT]
-        print(*telling[-_LINES:], sep="\n", file=sys.stderr)
+        relevant = [line for line in lines if line[9:].split(" ")[0] not in _FREQUENT]
+        print(*relevant[-_LINES:], sep="\n", file=sys.stderr)
 
     def _row(self, name: str, figure: str, *, missed: str = "") -> None:
-        """``missed`` is the target that was not met."""
+        """Print a result. ``missed`` is the target, if it was not met."""
         self.is_good = self.is_good and not missed
         print(f"{name:<48}{figure:>10}{f'   target: {missed}' if missed else ''}", flush=True)
 
-    def _find_all(self) -> None:
+    def _measure_discovery(self) -> None:
         total = self.servers + sum(len(topology.servers) for topology in self._real)
         load = os.getloadavg()[0]
         print(f"{total} servers, InstancePollSeconds {self._arguments.poll_seconds}; load before {load:.1f}")
         polled = wait_for("a poll of each", lambda: not self._fleet.unpolled(), 0.2, _KNOWN_SECONDS)
         self._row("start of the node until all are polled, s", f"{polled - self._began:.1f}")
-        known = wait_for("all in the API", lambda: self._seen() == (total, total), 1.0, _KNOWN_SECONDS)
+        known = wait_for(
+            "all in the API", lambda: self._count_instances() == (total, total), 1.0, _KNOWN_SECONDS
+        )
         self._row("and until the API has them, s", f"{known - self._began:.1f}")
 
-    def _seen(self) -> tuple[int, int]:
-        """How many servers are known, and how many of them answered their last poll."""
+    def _count_instances(self) -> tuple[int, int]:
+        """Return the number of known servers, and the number whose last poll succeeded."""
         known = self._service.get("all-instances")
         assert isinstance(known, list)
-        return len(known), sum(one["IsLastCheckValid"] for one in known)
+        return len(known), sum(entry["IsLastCheckValid"] for entry in known)
 
-    def _have_some_die(self) -> None:
+    def _measure_mass_failure(self) -> None:
         if not self._arguments.dead:
             return
         master = self._real[0].master.key if self._real else self._fleet.masters[0]
@@ -222,24 +227,26 @@ class Run:
     def _dead(self) -> set[str]:
         problems = self._service.get("problems")
         assert isinstance(problems, list)
-        return {"{Hostname}:{Port}".format(**one["Key"]) for one in problems if not one["IsLastCheckValid"]}
+        return {
+            "{Hostname}:{Port}".format(**entry["Key"]) for entry in problems if not entry["IsLastCheckValid"]
+        }
 
-    def _rest(self) -> None:
-        """What the node costs while all servers live."""
+    def _measure_idle_cpu(self) -> None:
+        """Report the node's CPU use while all servers are up."""
         seconds = min(30, self._arguments.seconds)
         time.sleep(seconds)  # it is still storing the new servers
-        used = processor_seconds(self._service.pid)
+        used = cpu_seconds(self._service.pid)
         time.sleep(seconds)
-        self._row("CPU at rest, cores", f"{(processor_seconds(self._service.pid) - used) / seconds:.2f}")
+        self._row("CPU at rest, cores", f"{(cpu_seconds(self._service.pid) - used) / seconds:.2f}")
 
-    def _watch(self) -> None:
-        """What a quiet time costs."""
-        before, responders = uses(self._service.pid), self._fleet.processor_seconds()
-        began, used = time.monotonic(), processor_seconds(self._service.pid)
+    def _measure_steady_state(self) -> None:
+        """Report CPU and memory use by kind of process, during a period without new failures."""
+        before, responders = usage_by_pid(self._service.pid), self._fleet.cpu_seconds()
+        began, used = time.monotonic(), cpu_seconds(self._service.pid)
         time.sleep(self._arguments.seconds)
-        ended, used = time.monotonic(), processor_seconds(self._service.pid) - used
-        responders, after = self._fleet.processor_seconds() - responders, uses(self._service.pid)
-        polls = max(1, self._stale(began, ended))
+        ended, used = time.monotonic(), cpu_seconds(self._service.pid) - used
+        responders, after = self._fleet.cpu_seconds() - responders, usage_by_pid(self._service.pid)
+        polls = max(1, self._report_poll_ages(began, ended))
         memory = sum(use.pss for use in after.values())
         by_kind: defaultdict[str, list[tuple[float, float]]] = defaultdict(list)
         for pid, use in after.items():
@@ -263,8 +270,8 @@ class Run:
         missed = f"under {_MEMORY_MIB:g}" if memory > _MEMORY_MIB else ""
         self._row("memory of the node, MiB", f"{memory:.0f}", missed=missed)
 
-    def _stale(self, began: float, ended: float) -> int:
-        """How old the last polls of living servers are in this time. The number of their polls."""
+    def _report_poll_ages(self, began: float, ended: float) -> int:
+        """Report the age of the healthy servers' last polls in this period. Return their number of polls."""
         polls = {name: times for name, times in self._fleet.polls().items() if name not in self._deaths}
         found, limit = ages(polls, began, ended), _POLLS_STALE * self._arguments.poll_seconds
         late = quantile(found, 0.99)
@@ -275,8 +282,8 @@ class Run:
                 print(f"        {name} was not polled for {pause:.1f} s")
         return sum(began < at < ended for times in polls.values() for at in times)
 
-    def _read(self) -> None:
-        """The API's answers while all this goes on."""
+    def _measure_api(self) -> None:
+        """Report API latency, and the age of the polls under that load."""
         cluster = self._fleet.clusters[-1]
         paths = {
             "clusters-info": "clusters-info",
@@ -288,28 +295,28 @@ class Run:
         began = time.monotonic()
         address = self._service.url.removeprefix("http://")
         times, bodies = read_for(address, paths, self._arguments.seconds, _APART_SECONDS)
-        self._stale(began, time.monotonic())
+        self._report_poll_ages(began, time.monotonic())
         for name, taken in times.items():
             middle, late = statistics.median(taken), quantile(sorted(taken), 0.95)
             missed = f"under {_REPLY_MS:g}" if middle > _REPLY_MS else ""
             self._row(f"{name}, ms: median", f"{middle:.1f}", missed=missed)
             self._row("    95 %", f"{late:.1f}")
         shown = sorted(
-            one["SecondsSinceLastSeen"]["Int64"]
-            for one in json.loads(bodies["all-instances"])
-            if f"{one['Key']['Hostname']}:{one['Key']['Port']}" not in self._deaths
+            entry["SecondsSinceLastSeen"]["Int64"]
+            for entry in json.loads(bodies["all-instances"])
+            if f"{entry['Key']['Hostname']}:{entry['Key']['Port']}" not in self._deaths
         )
         late, limit = quantile(shown, 0.99), _POLLS_STALE * self._arguments.poll_seconds
         missed = f"under {limit:g}" if late > limit else ""
         self._row("SecondsSinceLastSeen in the API: 99 %", f"{late}", missed=missed)
 
-    def _fail(self) -> None:
-        found = [each for topology in self._real for each in self._failovers(topology)]
+    def _measure_failovers(self) -> None:
+        found = [result for topology in self._real for result in self._failovers(topology)]
         if found:
-            middle = statistics.median(one.write for one in found)
+            middle = statistics.median(result.write for result in found)
             missed = f"under {_FAILOVER_SECONDS:g}" if middle > _FAILOVER_SECONDS else ""
             self._row(f"{len(found)} masters killed; writes after, s: median", f"{middle:.3f}", missed=missed)
-            self._row("    at most", f"{max(one.write for one in found):.3f}")
+            self._row("    at most", f"{max(result.write for result in found):.3f}")
             if missed:
                 self._print_log()
 

@@ -1,4 +1,4 @@
-"""What the benchmarks share: a node, a cluster, a writing client, and waiting for them."""
+"""Shared parts of the benchmarks: a node, a cluster, a writing client and wait functions."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pymysql
 
-from scripts.benchmarks.processes import processor_seconds
+from scripts.benchmarks.processes import cpu_seconds
 from services.host.ports import free_port
 from services.mysql.dialect import modern_columns
 from services.sandbox.accounts import Account
@@ -31,25 +31,27 @@ from tests.support.nodes.node import ORCHESTRAY
 
 _READ_ONLY = (1290, 1836)
 TABLE = "CREATE TABLE app.acknowledged (id BIGINT PRIMARY KEY)"
-"""For `Writer`."""
+"""The table into which `Writer` inserts."""
 _WRITE = "INSERT INTO app.acknowledged (id) VALUES (%s)"
 _LIMIT_SECONDS = 60.0
 _FROM_ANY_HOST = {"AuthenticationMethod": "proxy", "PowerAuthUsers": ["*"]}
-_REST = 0.25
-"""Processor seconds in a second. Watching four servers takes less."""
+_IDLE_CORES = 0.25
+"""The CPU use below which a node counts as idle. Monitoring four servers takes less."""
 
 
 class Writer:
-    """A client for each server, which writes there whenever it can, and notes what was acknowledged."""
+    """One client for each server, which writes whenever it can and records the acknowledged writes."""
 
     def __init__(self, servers: list[MySQLServer], user: str, password: str) -> None:
         self._login = (user, password)
         self._stop = threading.Event()
-        self._rows = itertools.count(1)  # never used twice: one that failed may have been committed
-        self.acknowledged: dict[int, tuple[int, float]] = {}  # row -> port of the server, when
-        self._last = 0.0  # when a write was acknowledged last
-        self.first_at: dict[int, float] = {}  # port -> when it acknowledged its first write
-        self._threads = [threading.Thread(target=self._run, args=(one,), daemon=True) for one in servers]
+        self._rows = itertools.count(1)  # never reused: a failed INSERT may have been committed
+        self.acknowledged: dict[int, tuple[int, float]] = {}  # row -> port of the server, time
+        self._last = 0.0  # time of the latest acknowledged write
+        self.first_at: dict[int, float] = {}  # port -> time of its first acknowledged write
+        self._threads = [
+            threading.Thread(target=self._run, args=(server,), daemon=True) for server in servers
+        ]
 
     def start(self) -> None:
         for thread in self._threads:
@@ -62,9 +64,9 @@ class Writer:
                 thread.join(10)
 
     def late(self, port: int, since: float, present: set[int]) -> int:
-        """How many writes that are not ``present`` a server has acknowledged since then.
+        """Count the writes that a server has acknowledged after ``since`` and that are not ``present``.
 
-        One that was under way may be acknowledged late, because a replica had it: then it is present.
+        A write in flight may be acknowledged late because a replica had received it, but then it is present.
         """
         found = dict(self.acknowledged).items()
         return sum(by == port and at > since and row not in present for row, (by, at) in found)
@@ -80,7 +82,7 @@ class Writer:
             except (pymysql.Error, OSError) as error:
                 if not (error.args and error.args[0] in _READ_ONLY):  # then the connection is fine
                     connection = None
-                # Seldom while one of them writes: it would be load of our own making.
+                # Retry less often while another server accepts writes, to avoid adding load.
                 time.sleep(0.01 if time.perf_counter() - self._last > 0.02 else 0.05)
             else:
                 now = self._last = time.perf_counter()
@@ -96,7 +98,7 @@ class Writer:
 
 
 class Service:
-    """``orchestray serve`` with the defaults that matter, on a free port."""
+    """An ``orchestray serve`` process on a free port, with the settings that all benchmarks need."""
 
     def __init__(
         self,
@@ -145,7 +147,7 @@ class Service:
         return self._process.pid
 
     def output(self) -> str:
-        """What it has printed so far."""
+        """Return everything that the node has printed so far."""
         self._log.seek(0)
         return self._log.read().decode(errors="replace")
 
@@ -158,7 +160,7 @@ class Service:
 def wait_for(
     what: str, condition: Callable[[], bool], pause: float = 0.05, limit: float = _LIMIT_SECONDS
 ) -> float:
-    """Wait until it holds; the moment at which it was seen to. Ends the benchmark if it does not."""
+    """Wait for the condition, and return the time at which it was met. Exit the benchmark on a timeout."""
     deadline = time.perf_counter() + limit
     while time.perf_counter() < deadline:
         with contextlib.suppress(OSError, ValueError, KeyError, pymysql.Error):
@@ -178,30 +180,30 @@ def receives(replica: MySQLServer, source: MySQLServer) -> bool:
 
 
 def wait_settled(service: Service, master: MySQLServer, servers: list[MySQLServer]) -> None:
-    """Until the service sees this master and all the others under it, running."""
+    """Wait until the node sees this master with semi-sync on, and the IO thread running on all others."""
 
     def settled() -> bool:
         cluster = service.get(f"cluster/{master.key}")
         good = [
-            one
-            for one in cluster
-            if one["IsLastCheckValid"]
-            and (one["Key"]["Port"] == master.port or one["ReplicationIOThreadRuning"])
+            instance
+            for instance in cluster
+            if instance["IsLastCheckValid"]
+            and (instance["Key"]["Port"] == master.port or instance["ReplicationIOThreadRuning"])
         ]
         return len(good) == len(servers) and all(
-            one["SemiSyncMasterStatus"] for one in good if one["Key"]["Port"] == master.port
+            instance["SemiSyncMasterStatus"] for instance in good if instance["Key"]["Port"] == master.port
         )
 
     wait_for(f"the service to see {len(servers)} servers under {master.key}", settled)
 
 
 def wait_at_rest(service: Service) -> None:
-    """Until what Ray and the actors do when they start is over."""
+    """Wait until Ray and the actors have finished starting, and the node is idle."""
 
     def at_rest() -> bool:
-        before = processor_seconds(service.pid)
+        before = cpu_seconds(service.pid)
         time.sleep(1.0)
-        return processor_seconds(service.pid) - before < _REST
+        return cpu_seconds(service.pid) - before < _IDLE_CORES
 
     wait_for("the service to be at rest", at_rest)
 
@@ -224,24 +226,29 @@ def describe(server: MySQLServer) -> None:
 def cluster(
     flavour: str, spec: TopologySpec, round_trip_ms: float = 0.0
 ) -> Iterator[tuple[MySQLTopology, Path, Namespace | None]]:
-    """A running topology with `TABLE`, a folder, and the node's host if that is distant (as root only).
+    """Yield a running topology with `TABLE`, a folder, and with a round trip the node's host (needs root).
 
-    The caller, and threads that it starts, are beside the servers.
+    The caller, and threads that it starts, run on the servers' host.
     """
     mysqld = find_mysqld() if flavour == "mysql" else find_mariadbd()
-    with contextlib.ExitStack() as endings:
-        folder, far = Path(endings.enter_context(tempfile.TemporaryDirectory(prefix="ob-", dir="/tmp"))), None
+    with contextlib.ExitStack() as cleanups:
+        folder, node_host = (
+            Path(cleanups.enter_context(tempfile.TemporaryDirectory(prefix="ob-", dir="/tmp"))),
+            None,
+        )
         if round_trip_ms:
             if why := why_none():
                 sys.exit(f"bench: --round-trip: {why}")
-            near, far = endings.enter_context(distant(2, round_trip_ms / 1000))
-            endings.enter_context(near.inside())
-            topology: MySQLTopology = HostedTopology(mysqld, spec, endings, master=near, replicas=near)
+            server_host, node_host = cleanups.enter_context(distant(2, round_trip_ms / 1000))
+            cleanups.enter_context(server_host.inside())
+            topology: MySQLTopology = HostedTopology(
+                mysqld, spec, cleanups, master=server_host, replicas=server_host
+            )
         else:
             topology = MySQLTopology(mysqld, folder / "t", spec, die_with_parent=True)
-            endings.callback(topology.stop)
+            cleanups.callback(topology.stop)
         topology.start().master.execute(TABLE)
-        yield topology, folder, far
+        yield topology, folder, node_host
 
 
 @contextlib.contextmanager
@@ -252,11 +259,11 @@ def cluster_on_hosts(
     if why := why_none():
         sys.exit(f"bench: --how lost: {why}")
     mysqld = find_mysqld() if flavour == "mysql" else find_mariadbd()
-    with contextlib.ExitStack() as endings:
-        folder = Path(endings.enter_context(tempfile.TemporaryDirectory(prefix="ob-", dir="/tmp")))
-        own, *hosts = endings.enter_context(switched(spec.servers + 1))
-        endings.enter_context(own.inside())
-        topology = HostedTopology(mysqld, spec, endings, master=hosts[0], replicas=hosts[1:])
+    with contextlib.ExitStack() as cleanups:
+        folder = Path(cleanups.enter_context(tempfile.TemporaryDirectory(prefix="ob-", dir="/tmp")))
+        own, *hosts = cleanups.enter_context(switched(spec.servers + 1))
+        cleanups.enter_context(own.inside())
+        topology = HostedTopology(mysqld, spec, cleanups, master=hosts[0], replicas=hosts[1:])
         topology.start().master.execute(TABLE)
         yield topology, folder, hosts
 

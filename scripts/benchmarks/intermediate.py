@@ -1,7 +1,7 @@
-"""How fast replicas replicate again whose intermediate master was killed: scripts/bench failover --kind.
+"""Measure the recovery from a dead intermediate master: scripts/bench failover --kind intermediate.
 
-A master with two replicas, and two more below the second one, which is killed. Measured from there, until
-both receive from another server; then a write to the master has to arrive on them.
+A master has two replicas. The second has two replicas of its own, and is killed. The benchmark measures the
+time until both receive from another server, and checks that a write to the master reaches them.
 """
 
 from __future__ import annotations
@@ -41,14 +41,14 @@ def _round(number: int, arguments: argparse.Namespace) -> Iterator[float]:
         topology = MySQLTopology(program, Path(name) / "t", spec, die_with_parent=True)
         try:
             topology.start()
-            took = _measured(topology, Path(name), arguments.poll_seconds)
+            took = _measure(topology, Path(name), arguments.poll_seconds)
             print(f"round {number}: all replicate again after {took:.3f} s", flush=True)
             yield took
         finally:
             topology.stop()
 
 
-def _measured(topology: MySQLTopology, folder: Path, poll_seconds: int) -> float:
+def _measure(topology: MySQLTopology, folder: Path, poll_seconds: int) -> float:
     account, dead = topology.accounts.orchestray, topology.replicas[-1]
     settings: dict[str, object] = {
         "InstancePollSeconds": poll_seconds,
@@ -64,21 +64,26 @@ def _measured(topology: MySQLTopology, folder: Path, poll_seconds: int) -> float
         def all_seen() -> bool:
             cluster = service.get(f"cluster/{topology.master.key}")
             assert isinstance(cluster, list)
-            return sum(one["IsLastCheckValid"] for one in cluster) == expected
+            return sum(instance["IsLastCheckValid"] for instance in cluster) == expected
 
         wait_for(f"the service to see {expected} servers", all_seen)
         wait_at_rest(service)
         began = time.perf_counter()
         os.kill(dead.pid, signal.SIGKILL)
-        ended = wait_for("the replicas", lambda: all(_receives(one, dead) for one in topology.below), 0.01)
+        ended = wait_for(
+            "the replicas", lambda: all(_has_new_source(replica, dead) for replica in topology.below), 0.01
+        )
         topology.master.execute("CREATE DATABASE arrives")
-        wait_for("a write", lambda: all(one.query("SHOW DATABASES LIKE 'arrives'") for one in topology.below))
+        wait_for(
+            "a write",
+            lambda: all(replica.query("SHOW DATABASES LIKE 'arrives'") for replica in topology.below),
+        )
         return ended - began
     finally:
         service.stop()
 
 
-def _receives(replica: MySQLServer, dead: MySQLServer) -> bool:
+def _has_new_source(replica: MySQLServer, dead: MySQLServer) -> bool:
     is_mariadb = "MariaDB" in replica.variable("version")
     row = modern_columns(replica.query(f"SHOW {'SLAVE' if is_mariadb else 'REPLICA'} STATUS")[0])
     return row["Source_Port"] != dead.port and row["Replica_IO_Running"] == "Yes"

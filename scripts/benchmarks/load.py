@@ -19,7 +19,7 @@ _WARM_UP_SECONDS = 3.0
 
 
 @contextlib.contextmanager
-def loaded(master: MySQLServer, account: Account) -> Iterator[None]:
+def under_load(master: MySQLServer, account: Account) -> Iterator[None]:
     if shutil.which("sysbench") is None:
         sys.exit("bench: --load needs sysbench on PATH")
     command = [
@@ -30,12 +30,12 @@ def loaded(master: MySQLServer, account: Account) -> Iterator[None]:
     master.execute(f"SET GLOBAL max_connections = {2 * _IDLE_SESSIONS}")
     if not master.query("SHOW TABLES FROM app LIKE 'sbtest1'"):
         subprocess.run([*command, "prepare"], check=True, stdout=subprocess.DEVNULL, timeout=120)
-    with contextlib.ExitStack() as endings:
+    with contextlib.ExitStack() as cleanups:
         for _ in range(_IDLE_SESSIONS):
-            endings.callback(connect(master, account).close)
+            cleanups.callback(connect(master, account).close)
         options = f"--rate={_TRANSACTIONS_A_SECOND}", "--time=120", "run"
-        running = endings.enter_context(subprocess.Popen([*command, *options], stdout=subprocess.DEVNULL))
-        endings.callback(running.kill)
+        running = cleanups.enter_context(subprocess.Popen([*command, *options], stdout=subprocess.DEVNULL))
+        cleanups.callback(running.kill)
         time.sleep(_WARM_UP_SECONDS)
         if running.poll() is not None:
             sys.exit("bench: sysbench ended before the failover")

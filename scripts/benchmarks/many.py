@@ -1,8 +1,8 @@
-"""How fast clusters are recovered whose masters all die at once: scripts/bench failover --kind many.
+"""Measure the failover of many clusters whose masters die at once: scripts/bench failover --kind many.
 
-Each is a master with two replicas and lossless semi-sync. All are killed together. Measured from then:
-until a client's write is accepted in each cluster, and until each remaining replica receives from its new
-master. In the end there must have been exactly one recovery for each.
+Each cluster is a master with two replicas and lossless semi-sync. The benchmark measures the time from the
+kill until each cluster accepts a write, and until each remaining replica receives from its new master. Each
+cluster must end with exactly one recovery.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ import pymysql
 
 from scripts.benchmarks.comparison import Figures
 from scripts.benchmarks.harness import Service, wait_at_rest, wait_for
-from scripts.benchmarks.processes import processor_seconds, uses
+from scripts.benchmarks.processes import cpu_seconds, usage_by_pid
 from scripts.benchmarks.responders.profiles import profile
 from services.mysql.dialect import modern_columns
 from services.sandbox.accounts import Accounts
@@ -57,10 +57,10 @@ def run(arguments: argparse.Namespace) -> Figures:
 
 
 def _round(number: int, arguments: argparse.Namespace) -> list[float]:
-    """Seconds until each cluster takes writes again."""
-    with ExitStack() as endings:
-        folder = Path(endings.enter_context(tempfile.TemporaryDirectory(prefix="om-", dir="/tmp")))
-        topologies = start_clusters(arguments.clusters, arguments.flavour, folder, endings)
+    """Return, for each cluster, the seconds until it accepts writes again."""
+    with ExitStack() as cleanups:
+        folder = Path(cleanups.enter_context(tempfile.TemporaryDirectory(prefix="om-", dir="/tmp")))
+        topologies = start_clusters(arguments.clusters, arguments.flavour, folder, cleanups)
         account = topologies[0].accounts.orchestray
         service = Service(
             folder,
@@ -71,59 +71,59 @@ def _round(number: int, arguments: argparse.Namespace) -> list[float]:
                 "DiscoverySeeds": [str(topology.master.key) for topology in topologies],
             },
         )
-        endings.callback(service.stop)
+        cleanups.callback(service.stop)
         try:
-            wait_for("the service to see all servers", lambda: _seen(service) == 3 * len(topologies))
+            wait_for("the service to see all servers", lambda: _count_polled(service) == 3 * len(topologies))
             wait_at_rest(service)
-            return _measured(number, topologies, service, arguments.profile)
+            return _measure(number, topologies, service, arguments.profile)
         except SystemExit:
             print(service.output(), file=sys.stderr)
             raise
 
 
-def start_clusters(number: int, flavour: str, folder: Path, endings: ExitStack) -> list[MySQLTopology]:
-    """Of a master and two replicas each, with the same accounts, a few at a time."""
+def start_clusters(number: int, flavour: str, folder: Path, cleanups: ExitStack) -> list[MySQLTopology]:
+    """Start clusters of a master and two replicas with the same accounts, a few at a time."""
     program = find_mysqld() if flavour == "mysql" else find_mariadbd()
     spec, accounts = TopologySpec(replicas=2, semi_sync="lossless"), Accounts.random()
-    memory = Path("/dev/shm")  # on one disk, so many servers hold up each other and the node's store
+    memory = Path("/dev/shm")  # on one disk, the servers would slow each other and the node's store
     if memory.is_dir() and shutil.disk_usage(memory).free > number * spec.servers * _MIB_PER_SERVER * 2**20:
-        folder = Path(endings.enter_context(tempfile.TemporaryDirectory(prefix="om-", dir=memory)))
+        folder = Path(cleanups.enter_context(tempfile.TemporaryDirectory(prefix="om-", dir=memory)))
 
     def start(name: str) -> MySQLTopology:
         topology = MySQLTopology(program, folder / name, spec, die_with_parent=True)
         topology.accounts = accounts
-        endings.callback(topology.stop)
+        cleanups.callback(topology.stop)
         topology.start().master.execute("CREATE TABLE app.alive (id BIGINT PRIMARY KEY AUTO_INCREMENT)")
         return topology
 
     with ThreadPoolExecutor(_STARTED_AT_ONCE) as pool:
-        return list(pool.map(start, [f"t{each}" for each in range(number)]))
+        return list(pool.map(start, [f"t{index}" for index in range(number)]))
 
 
-def _seen(service: Service) -> int:
+def _count_polled(service: Service) -> int:
     known = service.get("all-instances")
     assert isinstance(known, list)
-    return sum(one["IsLastCheckValid"] for one in known)
+    return sum(instance["IsLastCheckValid"] for instance in known)
 
 
-def _measured(
+def _measure(
     number: int, topologies: Sequence[MySQLTopology], service: Service, folder: Path | None
 ) -> list[float]:
     clients = [_Client(topology) for topology in topologies]
     profiling = None
     if folder is not None:
-        actors = {pid: use.kind for pid, use in uses(service.pid).items() if use.is_actor}
+        actors = {pid: use.kind for pid, use in usage_by_pid(service.pid).items() if use.is_actor}
         profiling = threading.Thread(target=profile, args=(actors, folder, _PROFILE_SECONDS))
         profiling.start()
         time.sleep(1.0)
-    used, killed_at = processor_seconds(service.pid), time.perf_counter()
+    used, killed_at = cpu_seconds(service.pid), time.perf_counter()
     for topology in topologies:
         os.kill(topology.master.pid, signal.SIGKILL)
     for client in clients:
         client.start()
     try:
         wait_for("a write in each cluster", lambda: all(client.accepted for client in clients))
-        used = processor_seconds(service.pid) - used
+        used = cpu_seconds(service.pid) - used
         receiving = wait_for("the replicas", lambda: all(client.other_receives() for client in clients))
     finally:
         for client in clients:
@@ -142,16 +142,16 @@ def _measured(
 
 
 class _Client:
-    """Tries to write to the replicas of one cluster in turn until one of them accepts it."""
+    """A client that tries to write to each replica of a cluster in turn, until one accepts."""
 
     def __init__(self, topology: MySQLTopology) -> None:
         self._replicas = topology.replicas
         self._account = topology.accounts.application
-        self._connections = [self._connect(one) for one in self._replicas]
+        self._connections = [self._connect(replica) for replica in self._replicas]
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
         self.accepted = 0.0
-        """When a write was; 0: none yet."""
+        """The time at which a write was accepted, or 0 if none was yet."""
         self.promoted: MySQLServer | None = None
 
     def start(self) -> None:
@@ -177,7 +177,9 @@ class _Client:
 
     def other_receives(self) -> bool:
         assert self.promoted is not None
-        return all(_receives(one, self.promoted) for one in self._replicas if one is not self.promoted)
+        return all(
+            _receives(replica, self.promoted) for replica in self._replicas if replica is not self.promoted
+        )
 
 
 def _receives(replica: MySQLServer, source: MySQLServer) -> bool:
@@ -187,13 +189,15 @@ def _receives(replica: MySQLServer, source: MySQLServer) -> bool:
 
 
 def _check_recoveries(service: Service, topologies: Sequence[MySQLTopology]) -> None:
-    """Exactly one for each master that was killed, or the benchmark has failed."""
+    """Exit the benchmark unless each killed master has had exactly one recovery."""
 
     def ended() -> bool:
-        return all(one["RecoveryEndTimestamp"] for one in _recoveries(service))
+        return all(recovery["RecoveryEndTimestamp"] for recovery in _recoveries(service))
 
     wait_for("the end of all recoveries", ended)
-    found = Counter(one["AnalysisEntry"]["AnalyzedInstanceKey"]["Port"] for one in _recoveries(service))
+    found = Counter(
+        recovery["AnalysisEntry"]["AnalyzedInstanceKey"]["Port"] for recovery in _recoveries(service)
+    )
     wanted = Counter(topology.master.port for topology in topologies)
     if found != wanted:
         sys.exit(f"bench: recoveries by port of the dead master are {found}, not one for each")

@@ -1,8 +1,8 @@
-"""The cost of polling servers; run by ``scripts/bench polls``.
+"""Measure the cost of polling servers: ``scripts/bench polls``.
 
-Real servers in topologies of ten are polled each second. The polls are counted in the servers' own general
-logs, so nothing that is measured takes part in measuring. Reported: how punctual the polls are, and for each
-kind of process the processor time of a poll and the memory (proportional set size).
+Real servers in topologies of ten are polled every second. The polls are counted in the servers' general logs,
+so the node does not measure itself. The benchmark reports how punctual the polls are and, for each kind of
+process, the CPU time per poll and the memory (proportional set size).
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from pathlib import Path
 
 from scripts.benchmarks.comparison import Figures, parse_arguments, run_or_compare
 from scripts.benchmarks.harness import Service, wait_for
-from scripts.benchmarks.processes import TICKS, Use, uses
+from scripts.benchmarks.processes import TICKS, Usage, usage_by_pid
 from services.sandbox.accounts import Accounts
 from services.sandbox.binaries import Mysqld, find_mariadbd, find_mysqld
 from services.sandbox.server import MySQLServer
@@ -44,20 +44,20 @@ def main() -> None:
     arguments = parse_arguments(parser)
     if arguments.servers % _PER_TOPOLOGY:
         parser.error(f"--servers {arguments.servers} is no multiple of {_PER_TOPOLOGY}")
-    with ExitStack() as endings:
-        folder = Path(endings.enter_context(tempfile.TemporaryDirectory(prefix="op-", dir="/tmp")))
+    with ExitStack() as cleanups:
+        folder = Path(cleanups.enter_context(tempfile.TemporaryDirectory(prefix="op-", dir="/tmp")))
         program = find_mysqld() if arguments.flavour == "mysql" else find_mariadbd()
-        topologies = list(_topologies(program, arguments.servers // _PER_TOPOLOGY, folder, endings))
+        topologies = list(_topologies(program, arguments.servers // _PER_TOPOLOGY, folder, cleanups))
         run_or_compare(arguments, lambda: measure(topologies, Path(tempfile.mkdtemp(dir=folder)), arguments))
 
 
-def _topologies(program: Mysqld, number: int, folder: Path, endings: ExitStack) -> Iterator[MySQLTopology]:
+def _topologies(program: Mysqld, number: int, folder: Path, cleanups: ExitStack) -> Iterator[MySQLTopology]:
     accounts = Accounts.random()
-    for each in range(number):
+    for index in range(number):
         spec = TopologySpec(replicas=_PER_TOPOLOGY - 1)
-        topology = MySQLTopology(program, folder / f"t{each}", spec, die_with_parent=True)
+        topology = MySQLTopology(program, folder / f"t{index}", spec, die_with_parent=True)
         topology.accounts = accounts
-        endings.callback(topology.stop)
+        cleanups.callback(topology.stop)
         yield topology.start()
 
 
@@ -79,14 +79,14 @@ def measure(topologies: Sequence[MySQLTopology], folder: Path, arguments: argpar
         def all_are_seen() -> bool:
             known = service.get("all-instances")
             assert isinstance(known, list)
-            return len(known) == len(servers) and all(one["IsLastCheckValid"] for one in known)
+            return len(known) == len(servers) and all(instance["IsLastCheckValid"] for instance in known)
 
         wait_for(f"{len(servers)} servers", all_are_seen)
-        time.sleep(arguments.warm_up)  # actors that have just started are no steady state
+        time.sleep(arguments.warm_up)  # let the new actors reach a steady state
         _general_log(servers, on=True)
-        began, before = time.monotonic(), uses(service.pid)
+        began, before = time.monotonic(), usage_by_pid(service.pid)
         time.sleep(arguments.seconds)
-        elapsed, after = time.monotonic() - began, uses(service.pid)
+        elapsed, after = time.monotonic() - began, usage_by_pid(service.pid)
         _general_log(servers, on=False)
     finally:
         service.stop()
@@ -107,12 +107,14 @@ def _general_log(servers: Sequence[MySQLServer], *, on: bool) -> None:
 
 
 def report_punctuality(polls: Sequence[Sequence[str]], wanted: float) -> None:
-    times = [[datetime.fromisoformat(at.replace("Z", "+00:00")).timestamp() for at in one] for one in polls]
-    late = [after - before - wanted for one in times for before, after in pairwise(one)]
+    times = [
+        [datetime.fromisoformat(at.replace("Z", "+00:00")).timestamp() for at in series] for series in polls
+    ]
+    late = [after - before - wanted for series in times for before, after in pairwise(series)]
     if not late:
         sys.exit("bench: no server was polled twice")
-    off = sorted(abs(each) for each in late)
-    punctual = sum(each <= _PUNCTUAL * wanted for each in off) / len(off)
+    off = sorted(abs(delay) for delay in late)
+    punctual = sum(delay <= _PUNCTUAL * wanted for delay in off) / len(off)
     print(f"polls within 10 % of their time {punctual:.2%}")
     print(
         f"off by {1000 * statistics.median(off):.1f} ms (median), "
@@ -120,7 +122,7 @@ def report_punctuality(polls: Sequence[Sequence[str]], wanted: float) -> None:
     )
 
 
-def report_costs(polls: int, elapsed: float, before: dict[int, Use], after: dict[int, Use]) -> Figures:
+def report_costs(polls: int, elapsed: float, before: dict[int, Usage], after: dict[int, Usage]) -> Figures:
     ticks: defaultdict[str, int] = defaultdict(int)
     sizes: defaultdict[str, list[float]] = defaultdict(list)
     for pid, use in after.items():

@@ -1,4 +1,4 @@
-"""What the processes of a service use; for the benchmarks."""
+"""The CPU and memory use of a node's processes, for the benchmarks."""
 
 from __future__ import annotations
 
@@ -21,9 +21,12 @@ _OTHERS = "Ray and the supervisor"
 
 
 @dataclass(frozen=True, slots=True)
-class Use:
-    """Of one process. ``ticks`` of processor time since its start; ``waited`` are the seconds for which its
-    threads had to wait for a processor; memory in MiB."""
+class Usage:
+    """The resource use of one process.
+
+    ``ticks`` is its CPU time since it started, and ``waited`` the seconds that its threads have waited for a
+    CPU. Memory is in MiB.
+    """
 
     kind: str
     ticks: int
@@ -42,7 +45,7 @@ def tree(root: int) -> list[int]:
         if entry.name.isdigit():
             try:
                 parent = int((entry / "stat").read_text().rpartition(")")[2].split()[1])
-            except OSError:  # it has ended meanwhile
+            except OSError:  # the process has exited
                 continue
             children[parent].append(int(entry.name))
     found = [root]
@@ -51,8 +54,8 @@ def tree(root: int) -> list[int]:
     return found
 
 
-def processor_seconds(root: int) -> float:
-    """User and system time of all processes of the tree that live, and of their children that ended."""
+def cpu_seconds(root: int) -> float:
+    """Return the user and system time of a process tree, including children that have exited."""
     total = 0
     for pid in tree(root):
         try:
@@ -63,21 +66,21 @@ def processor_seconds(root: int) -> float:
     return total / TICKS
 
 
-def uses(root: int) -> dict[int, Use]:
-    """Of all processes of the tree, by their ids."""
+def usage_by_pid(root: int) -> dict[int, Usage]:
+    """Return the resource use of each process in a process tree."""
     found = {}
     for pid in tree(root):
         try:
             title = Path(f"/proc/{pid}/cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
             stat = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
             rollup = Path(f"/proc/{pid}/smaps_rollup").read_text()
-        except OSError:  # it has ended meanwhile
+        except OSError:  # the process has exited
             continue
         kind = _KIND.match(title)
         sizes = dict(re.findall(r"^(Rss|Pss):\s+(\d+) kB", rollup, re.MULTILINE))
         if not sizes:
             continue
-        found[pid] = Use(
+        found[pid] = Usage(
             _TITLES[kind[1]] if kind else _OTHERS,
             int(stat[11]) + int(stat[12]),
             _waited(pid),
@@ -90,14 +93,14 @@ def uses(root: int) -> dict[int, Use]:
 def _waited(pid: int) -> float:
     total = 0
     for thread in Path(f"/proc/{pid}/task").glob("*/schedstat"):
-        with contextlib.suppress(OSError):  # the thread has ended meanwhile
+        with contextlib.suppress(OSError):  # the thread has exited
             total += int(thread.read_text().split()[1])
     return total / 1e9
 
 
 def memory_by_kind(root: int) -> dict[str, list[float]]:
-    """MiB of each process of the tree, by what it is. Shared memory counts in parts (PSS)."""
+    """Return the proportional set size (PSS) in MiB of each process in the tree, by kind of process."""
     found: defaultdict[str, list[float]] = defaultdict(list)
-    for use in uses(root).values():
+    for use in usage_by_pid(root).values():
         found[use.kind].append(use.pss)
     return found

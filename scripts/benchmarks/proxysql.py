@@ -1,4 +1,7 @@
-"""What clients behind the stand-in of ProxySQL see of takeovers, held and not, and of failovers."""
+"""Measure pauses and errors of clients behind the ProxySQL stand-in, during takeovers and failovers.
+
+Takeovers are measured with and without holding the clients' traffic.
+"""
 
 from __future__ import annotations
 
@@ -25,13 +28,16 @@ def run(arguments: argparse.Namespace) -> Figures:
         for what, clients in _round(mysqld):
             seen[what].append(clients)
     for what, rounds in seen.items():
-        pauses, errors = [one.longest_pause for one in rounds], sum(len(one.errors) for one in rounds)
+        pauses, errors = (
+            [result.longest_pause for result in rounds],
+            sum(len(result.errors) for result in rounds),
+        )
         print(
             f"{what:20} pause: median {statistics.median(pauses):.3f} s, max {max(pauses):.3f} s;",
             errors,
             "errors",
         )
-    return {f"{what}: pause, s": [one.longest_pause for one in rounds] for what, rounds in seen.items()}
+    return {f"{what}: pause, s": [result.longest_pause for result in rounds] for what, rounds in seen.items()}
 
 
 def _round(mysqld: Mysqld) -> Iterator[tuple[str, Clients]]:
@@ -65,7 +71,7 @@ def _round(mysqld: Mysqld) -> Iterator[tuple[str, Clients]]:
 def _during(proxy: ProxySQLStandIn, change: Callable[[], object]) -> Clients:
     with writing_through(*[proxy] * _CLIENTS) as clients:
         clients.go_on()
-        clients.longest_pause = 0.0  # not that of their logins
+        clients.longest_pause = 0.0  # ignore the time that the logins took
         change()
         clients.go_on()
     return clients

@@ -1,8 +1,8 @@
-"""Processor time and memory of nodes while nothing happens; run by ``scripts/bench rest``.
+"""Measure the CPU time and memory of idle nodes: ``scripts/bench rest``.
 
-A raft setup of N nodes (or one node, without raft) watches a topology in which nothing happens. Measured
-over a while, of each process of each node's tree, by what it is: the processor time, and the memory at the
-end, resident (RSS) and proportional (PSS, in which what is shared is divided among those that share it).
+N raft nodes, or one node without raft, monitor an idle topology. For each kind of process on each node, the
+benchmark reports the CPU time over a period and the memory at its end: resident (RSS), and proportional
+(PSS), which divides shared memory among the processes that share it.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from pathlib import Path
 
 from scripts.benchmarks.comparison import Figures, parse_arguments, run_or_compare
 from scripts.benchmarks.harness import Service, wait_for
-from scripts.benchmarks.processes import TICKS, Use, uses
+from scripts.benchmarks.processes import TICKS, Usage, usage_by_pid
 from services.host.ports import free_port
 from services.sandbox.binaries import find_mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec
@@ -38,19 +38,19 @@ def main() -> None:
 
 
 def run(arguments: argparse.Namespace) -> Figures:
-    with ExitStack() as endings:
-        folder = Path(endings.enter_context(tempfile.TemporaryDirectory(prefix="or-", dir="/tmp")))
+    with ExitStack() as cleanups:
+        folder = Path(cleanups.enter_context(tempfile.TemporaryDirectory(prefix="or-", dir="/tmp")))
         spec = TopologySpec(replicas=arguments.replicas)
         topology = MySQLTopology(find_mysqld(), folder / "t", spec, die_with_parent=True)
-        endings.callback(topology.stop)
+        cleanups.callback(topology.stop)
         topology.start()
-        services = started(arguments, topology, folder, endings)
-        time.sleep(_SETTLE_SECONDS)  # actors that have just started are no steady state
+        services = start_nodes(arguments, topology, folder, cleanups)
+        time.sleep(_SETTLE_SECONDS)  # let the new actors reach a steady state
         return measure(services, arguments)
 
 
-def started(
-    arguments: argparse.Namespace, topology: MySQLTopology, folder: Path, endings: ExitStack
+def start_nodes(
+    arguments: argparse.Namespace, topology: MySQLTopology, folder: Path, cleanups: ExitStack
 ) -> list[Service]:
     members = [f"127.0.0.1:{free_port()}" for _ in range(arguments.nodes)]
     secret, account, services = secrets.token_urlsafe(24), topology.accounts.orchestray, []
@@ -72,20 +72,20 @@ def started(
                 "RaftSecret": secret,
             }
         services.append(Service(own, settings))
-        endings.callback(services[-1].stop)
+        cleanups.callback(services[-1].stop)
     for service in services:
         wait_for("all servers", lambda service=service: sees_all(service, len(topology.servers)))
-    wait_for("one that acts", lambda: any(acts(service) for service in services))
+    wait_for("one that acts", lambda: any(is_leader(service) for service in services))
     return services
 
 
 def sees_all(service: Service, number: int) -> bool:
     known = service.get("all-instances")
     assert isinstance(known, list)
-    return len(known) == number and all(one["IsLastCheckValid"] for one in known)
+    return len(known) == number and all(instance["IsLastCheckValid"] for instance in known)
 
 
-def acts(service: Service) -> bool:
+def is_leader(service: Service) -> bool:
     try:
         return service.get("leader-check") == "OK"
     except OSError:
@@ -93,24 +93,24 @@ def acts(service: Service) -> bool:
 
 
 def measure(services: list[Service], arguments: argparse.Namespace) -> Figures:
-    before = [uses(service.pid) for service in services]
+    before = [usage_by_pid(service.pid) for service in services]
     began = time.monotonic()
     time.sleep(arguments.seconds)
     elapsed = time.monotonic() - began
-    after = [uses(service.pid) for service in services]
-    leading = [acts(service) for service in services]
+    after = [usage_by_pid(service.pid) for service in services]
+    leading = [is_leader(service) for service in services]
     servers, load = arguments.replicas + 1, os.getloadavg()[0]
     print(f"{len(services)} nodes, {servers} servers, {elapsed:.0f} s; load of the machine {load:.1f}")
     print(f"{'':<44}{'processes':>10}{'% of a core':>13}{'RSS, MiB':>10}{'PSS, MiB':>10}")
-    for number, (old, new, acting) in enumerate(zip(before, after, leading, strict=True), 1):
-        by_kind: defaultdict[str, list[tuple[float, Use]]] = defaultdict(list)
+    for number, (old, new, is_leading) in enumerate(zip(before, after, leading, strict=True), 1):
+        by_kind: defaultdict[str, list[tuple[float, Usage]]] = defaultdict(list)
         for pid, use in new.items():
             ticks = use.ticks - old[pid].ticks if pid in old else use.ticks
             by_kind[use.kind].append((100 * ticks / TICKS / elapsed, use))
-        print(f"node {number}, which {'acts' if acting else 'follows'}")
+        print(f"node {number}, which {'acts' if is_leading else 'follows'}")
         for kind, found in sorted(by_kind.items()):
-            row(f"    {kind}", found, median=True)
-        row("    in all", [one for found in by_kind.values() for one in found], median=False)
+            print_row(f"    {kind}", found, median=True)
+        print_row("    in all", [entry for found in by_kind.values() for entry in found], median=False)
     first, last = ([use for node in nodes for use in node.values()] for nodes in (before, after))
     ticks = sum(use.ticks for use in last) - sum(use.ticks for use in first)
     return {
@@ -119,8 +119,8 @@ def measure(services: list[Service], arguments: argparse.Namespace) -> Figures:
     }
 
 
-def row(name: str, found: list[tuple[float, Use]], *, median: bool) -> None:
-    """Processor time in sum; memory of the median process, or in sum."""
+def print_row(name: str, found: list[tuple[float, Usage]], *, median: bool) -> None:
+    """Print the total CPU use, and either the median or the total memory."""
     total = statistics.median if median else sum
     rss, pss = total([use.rss for _, use in found]), total([use.pss for _, use in found])
     print(f"{name:<44}{len(found):>10}{sum(share for share, _ in found):>13.1f}{rss:>10.1f}{pss:>10.1f}")

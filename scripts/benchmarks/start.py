@@ -1,8 +1,8 @@
-"""How fast a node starts, and what it needs; run by ``scripts/bench start``.
+"""Measure a node's startup time and resource use: ``scripts/bench start``.
 
-Measured from the start of ``orchestray serve``: until ``lb-check`` answers, until all servers have been
-polled, and the processor time that the node has used by then. Then the node rests: its processor time and the
-memory (proportional set size) of its processes by kind.
+The benchmark reports the wall time and CPU time from the start of ``orchestray serve`` until ``lb-check``
+succeeds, and until all servers have been polled. It then reports the idle node's CPU time, and its memory
+(proportional set size) by kind of process.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from pathlib import Path
 
 from scripts.benchmarks.comparison import Figures, parse_arguments, run_or_compare
 from scripts.benchmarks.harness import Service, wait_for
-from scripts.benchmarks.processes import memory_by_kind, processor_seconds
+from scripts.benchmarks.processes import cpu_seconds, memory_by_kind
 from services.sandbox.accounts import Accounts
 from services.sandbox.binaries import find_mariadbd, find_mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec
@@ -36,9 +36,9 @@ def main() -> None:
     parser.add_argument("--busy", type=int, default=0, metavar="N", help="loops that take the processors (0)")
     parser.add_argument("--seconds", type=int, default=30, help="how long the node rests at the end (30)")
     arguments = parse_arguments(parser, rounds=5)
-    with ExitStack() as endings:
-        folder = Path(endings.enter_context(tempfile.TemporaryDirectory(prefix="os-", dir="/tmp")))
-        topologies = list(_topologies(arguments, folder, endings))
+    with ExitStack() as cleanups:
+        folder = Path(cleanups.enter_context(tempfile.TemporaryDirectory(prefix="os-", dir="/tmp")))
+        topologies = list(_topologies(arguments, folder, cleanups))
         run_or_compare(arguments, lambda: _run(topologies, folder, arguments))
 
 
@@ -52,14 +52,14 @@ def _run(topologies: list[MySQLTopology], folder: Path, arguments: argparse.Name
     return _report(rounds)
 
 
-def _topologies(arguments: argparse.Namespace, folder: Path, endings: ExitStack) -> Iterator[MySQLTopology]:
+def _topologies(arguments: argparse.Namespace, folder: Path, cleanups: ExitStack) -> Iterator[MySQLTopology]:
     server = find_mysqld() if arguments.flavour == "mysql" else find_mariadbd()
     accounts = Accounts.random()
     for number in range(arguments.clusters):
         spec = TopologySpec(replicas=arguments.replicas)
         topology = MySQLTopology(server, folder / f"t{number}", spec, die_with_parent=True)
         topology.accounts = accounts
-        endings.callback(topology.stop)
+        cleanups.callback(topology.stop)
         yield topology.start()
 
 
@@ -69,15 +69,15 @@ def _busy(loops: int) -> Iterator[None]:
     try:
         yield
     finally:
-        for one in running:
-            one.kill()
-            one.wait()
+        for process in running:
+            process.kill()
+            process.wait()
 
 
 def _start(
     topologies: list[MySQLTopology], folder: Path, arguments: argparse.Namespace, *, rests: bool
 ) -> tuple[float, float, float, float]:
-    """Seconds until it answers, the processor time of that, until all servers are seen, and again."""
+    """Return the wall and CPU seconds until the node is reachable, and until it has polled all servers."""
     account = topologies[0].accounts.orchestray
     number = len(topologies) * (arguments.replicas + 1)
     began = time.perf_counter()
@@ -91,27 +91,27 @@ def _start(
         },
     )
     try:
-        answers, used = time.perf_counter() - began, processor_seconds(service.pid)
+        reachable, used = time.perf_counter() - began, cpu_seconds(service.pid)
         seen = wait_for(f"{number} servers", lambda: _polled(service) == number) - began
-        used_then = processor_seconds(service.pid)
+        used_then = cpu_seconds(service.pid)
         if rests:
             _report_rest(service, arguments.seconds)
     finally:
         service.stop()
-    return answers, used, seen, used_then
+    return reachable, used, seen, used_then
 
 
 def _polled(service: Service) -> int:
     known = service.get("all-instances")
     assert isinstance(known, list)
-    return sum(one["IsLastCheckValid"] for one in known)
+    return sum(instance["IsLastCheckValid"] for instance in known)
 
 
 def _report_rest(service: Service, seconds: int) -> None:
     time.sleep(_SETTLE_SECONDS)
-    began, used = time.perf_counter(), processor_seconds(service.pid)
+    began, used = time.perf_counter(), cpu_seconds(service.pid)
     time.sleep(seconds)
-    used = (processor_seconds(service.pid) - used) / (time.perf_counter() - began)
+    used = (cpu_seconds(service.pid) - used) / (time.perf_counter() - began)
     memory = memory_by_kind(service.pid)
     print(f"\nat rest: {100 * used:.1f} % of a core, {sum(map(sum, memory.values())):.0f} MiB")
     for kind, sizes in sorted(memory.items()):

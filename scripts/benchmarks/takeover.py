@@ -48,18 +48,18 @@ _BETWEEN_SECONDS = 1.0
 
 @dataclass(frozen=True)
 class Round:
-    """Seconds without a writable server; for how long the whole request took; whether two were open."""
+    """The seconds without a writable server and for the whole request, and whether two were writable."""
 
     gap: float
     took: float
-    both_open: bool
+    both_writable: bool
 
 
 class Client:
-    """Writes to one server until it refuses, then at once to the next."""
+    """A client that writes to one server until it refuses, and then moves to the next at once."""
 
     def __init__(self, servers: Sequence[MySQLServer], account: Account) -> None:
-        self.acknowledged: list[tuple[int, int, float]] = []  # row, port, when
+        self.acknowledged: list[tuple[int, int, float]] = []  # row, port, time
         self._servers = servers
         self._account = account
         self._stop = threading.Event()
@@ -85,7 +85,7 @@ class Client:
         for server in self._servers:
             connections[server.port] = connect(server, self._account)
         turn = 0
-        for row in itertools.count(1):  # never used twice: one that failed may have been committed
+        for row in itertools.count(1):  # never reused: a failed INSERT may have been committed
             if self._stop.is_set():
                 return
             server = self._servers[turn % len(self._servers)]
@@ -103,11 +103,11 @@ class Client:
             time.sleep(_PAUSE_SECONDS)
 
 
-class Watch:
-    """Reads whether a server is open, all the time."""
+class WritableMonitor:
+    """A thread that keeps checking whether a server is writable."""
 
     def __init__(self, server: MySQLServer, account: Account) -> None:
-        self.open_at: list[tuple[float, float]] = []  # sent, answered
+        self.writable_at: list[tuple[float, float]] = []  # times of request and reply
         self._connection = connect(server, account)
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
@@ -125,35 +125,35 @@ class Watch:
                 cursor.execute("SELECT @@global.read_only")
                 (read_only,) = cursor.fetchone() or (1,)
                 if str(read_only) in ("0", "OFF"):
-                    self.open_at.append((sent, time.perf_counter()))
+                    self.writable_at.append((sent, time.perf_counter()))
                 time.sleep(0.002)
 
 
-def both_open(old: Watch, new: Watch) -> bool:
-    """The old one was seen open after the new one was: each changes once."""
-    return bool(old.open_at and new.open_at) and old.open_at[-1][0] > new.open_at[0][1]
+def both_writable(old: WritableMonitor, new: WritableMonitor) -> bool:
+    """Return whether the old master was seen writable after the new one. Each changes state only once."""
+    return bool(old.writable_at and new.writable_at) and old.writable_at[-1][0] > new.writable_at[0][1]
 
 
-def measured(
+def measure(
     old: MySQLServer, new: MySQLServer, client: Client, account: Account, work: Callable[[], None]
 ) -> Round:
     time.sleep(_BETWEEN_SECONDS)
-    watches = Watch(old, account), Watch(new, account)
+    monitors = WritableMonitor(old, account), WritableMonitor(new, account)
     began = time.perf_counter()
     try:
         work()
         took = time.perf_counter() - began
         wait_for("a write on the new master", lambda: client.wrote_to(new, began), 0.01)
     finally:
-        for watch in watches:
-            watch.stop()
-    return Round(client.gap(old, new, began), took, both_open(*watches))
+        for monitor in monitors:
+            monitor.stop()
+    return Round(client.gap(old, new, began), took, both_writable(*monitors))
 
 
 def by_service(
-    topology: MySQLTopology, client: Client, folder: Path, rounds: int, far: Namespace | None
+    topology: MySQLTopology, client: Client, folder: Path, rounds: int, node_host: Namespace | None
 ) -> Iterator[tuple[MySQLServer, Round]]:
-    """With the new master of each round."""
+    """Run takeovers through a node, and yield the new master and the result of each."""
     account = topology.accounts.orchestray
     settings: dict[str, object] = {
         "MySQLTopologyUser": account.user,
@@ -161,7 +161,7 @@ def by_service(
         "ReplicationCredentialsQuery": topology.flavour.account_query,
         "DiscoverySeeds": [str(topology.master.key)],
     }
-    service, master = Service(folder, settings, far), topology.master
+    service, master = Service(folder, settings, node_host), topology.master
     try:
         wait_settled(service, master, list(topology.servers))
         wait_at_rest(service)
@@ -172,7 +172,7 @@ def by_service(
             def take_over(path: str = path, new: MySQLServer = new) -> None:
                 service.get(f"{path}/{new.key.hostname}/{new.port}")
 
-            result = measured(master, new, client, account, take_over)
+            result = measure(master, new, client, account, take_over)
             master = new
             wait_settled(service, master, list(topology.servers))
             yield master, result
@@ -188,7 +188,7 @@ def by_service(
 def by_script(
     topology: MySQLTopology, client: Client, master: MySQLServer, rounds: int
 ) -> Iterator[tuple[MySQLServer, Round]]:
-    """The least that has to be done while nobody writes, with everything else done before."""
+    """Run takeovers by a script that prepares everything and does the minimum while writes are paused."""
     mariadb, account = topology.flavour.name == "mariadb", topology.accounts.orchestray
     source = "master" if mariadb else "source"
     closing = "read_only" if mariadb else "super_read_only"
@@ -200,10 +200,10 @@ def by_script(
         for server in siblings if mariadb else (*siblings, master):
             follow(topology, server, new)
         with (
-            contextlib.closing(connect(master, account)) as old_one,
-            contextlib.closing(connect(new, account)) as new_one,
+            contextlib.closing(connect(master, account)) as old_connection,
+            contextlib.closing(connect(new, account)) as new_connection,
         ):
-            on_old, on_new = old_one.cursor(), new_one.cursor()
+            on_old, on_new = old_connection.cursor(), new_connection.cursor()
 
             def switch(
                 on_old: pymysql.cursors.Cursor = on_old, on_new: pymysql.cursors.Cursor = on_new
@@ -215,7 +215,7 @@ def by_script(
                 on_new.execute(f"SET GLOBAL rpl_semi_sync_{source}_enabled = 1")
                 on_new.execute("SET GLOBAL read_only = 0")
 
-            result = measured(master, new, client, account, switch)
+            result = measure(master, new, client, account, switch)
         master.execute(f"SET GLOBAL rpl_semi_sync_{source}_enabled = 0")
         if mariadb:
             (row,) = master.query("SELECT @@global.gtid_binlog_pos AS place")
@@ -243,7 +243,7 @@ def follow(topology: MySQLTopology, server: MySQLServer, source: MySQLServer) ->
 
 
 def missing(topology: MySQLTopology, client: Client) -> int:
-    """Acknowledged writes that some server does not have, once replication had time."""
+    """Count the acknowledged writes that servers still lack after replication has had time to catch up."""
     rows = {row for row, _, _ in client.acknowledged}
 
     def lacking() -> int:
@@ -259,22 +259,22 @@ def missing(topology: MySQLTopology, client: Client) -> int:
 
 
 def report(title: str, rounds: Sequence[Round]) -> None:
-    gaps, took = sorted(one.gap for one in rounds), [one.took for one in rounds]
+    gaps, took = sorted(result.gap for result in rounds), [result.took for result in rounds]
     print(
         f"{title:<28}{len(rounds):>3} takeovers; nobody writable: min {gaps[0]:.3f} s, median "
         f"{statistics.median(gaps):.3f} s, max {gaps[-1]:.3f} s; request: median "
-        f"{statistics.median(took):.3f} s; two open: {sum(one.both_open for one in rounds)}",
+        f"{statistics.median(took):.3f} s; two open: {sum(result.both_writable for result in rounds)}",
         flush=True,
     )
 
 
 def run(flavour: str, rounds: int, round_trip_ms: float, *, limit: bool) -> Figures:
-    """Measure one flavour. Ends the benchmark if a write was lost or two servers were writable."""
-    with cluster(flavour, TopologySpec(semi_sync="lossless"), round_trip_ms) as (topology, folder, far):
+    """Measure one flavour. Exit the benchmark if a write was lost or two servers were writable."""
+    with cluster(flavour, TopologySpec(semi_sync="lossless"), round_trip_ms) as (topology, folder, node_host):
         client = Client(topology.servers, topology.accounts.application)
         client.start()
         master, ours, bare = topology.master, list[Round](), list[Round]()
-        for successor, result in by_service(topology, client, folder, rounds, far):
+        for successor, result in by_service(topology, client, folder, rounds, node_host):
             master = successor
             ours.append(result)
             print(f"{flavour} {len(ours)}: {result.gap:.3f} s", flush=True)
@@ -288,11 +288,11 @@ def run(flavour: str, rounds: int, round_trip_ms: float, *, limit: bool) -> Figu
     print(
         f"{flavour}: {lost} of {len(client.acknowledged)} acknowledged writes missing somewhere", flush=True
     )
-    if lost or any(one.both_open for one in ours):
+    if lost or any(result.both_writable for result in ours):
         sys.exit(f"bench: on {flavour}, acknowledged writes were lost or two servers were writable")
     return {
-        f"{flavour}: write pause, s": [one.gap for one in ours],
-        f"{flavour}: request, s": [one.took for one in ours],
+        f"{flavour}: write pause, s": [result.gap for result in ours],
+        f"{flavour}: request, s": [result.took for result in ours],
     }
 
 

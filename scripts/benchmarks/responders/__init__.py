@@ -1,1 +1,1 @@
-"""Responders that stand for thousands of database servers; used by ``scripts/bench fleet``."""
+"""Responders that simulate thousands of database servers, for ``scripts/bench fleet``."""

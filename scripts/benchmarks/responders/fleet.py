@@ -1,4 +1,4 @@
-"""Starts and steers the responders of a fleet."""
+"""Start and control the responder processes of a fleet."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from multiprocessing.connection import Connection as Pipe
 from typing import Any
 
-from scripts.benchmarks.processes import processor_seconds
+from scripts.benchmarks.processes import cpu_seconds
 from scripts.benchmarks.responders.members import clusters
 from scripts.benchmarks.responders.responder import respond
 from scripts.benchmarks.responders.templates import Templates
@@ -16,16 +16,16 @@ from services.host.ports import free_port
 
 __all__ = ["Fleet"]
 
-_ANSWER_SECONDS = 30.0
+_REPLY_SECONDS = 30.0
 
 
 class Fleet:
-    """Servers that answer polls, in clusters of one size. Use as a context manager."""
+    """Simulated servers that reply to polls, in clusters of equal size. Use it as a context manager."""
 
     def __init__(self, templates: Templates, servers: int, per_cluster: int, processes: int) -> None:
-        """Clusters of the templates' flavours in turn; ``processes`` share them."""
+        """Lay out clusters that alternate between the templates' flavours, spread over ``processes``."""
         self.account = next(iter(templates.values())).account
-        """By which a node logs in."""
+        """The account with which a node logs in."""
         flavours = sorted({flavour for flavour, _ in templates})
         self.clusters = list(clusters(servers // per_cluster, per_cluster, free_port(), flavours))
         self._templates = templates
@@ -41,7 +41,7 @@ class Fleet:
             process.start()
             theirs.close()
             self._responders.append((process, ours))
-            self._answer(ours)
+            self._receive(ours)
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -55,35 +55,35 @@ class Fleet:
         return [str(cluster.master) for cluster in self.clusters]
 
     def unpolled(self) -> list[str]:
-        """The living servers that nobody has polled yet."""
-        return [name for part in self._all("unpolled") for name in part]
+        """Return the healthy servers that have not been polled yet."""
+        return [name for part in self._call_all("unpolled") for name in part]
 
     def polls(self) -> dict[str, Sequence[float]]:
-        """When each server was polled, on the monotonic clock."""
-        return {name: times for part in self._all("polls") for name, times in part.items()}
+        """Return the monotonic times at which each server was polled."""
+        return {name: times for part in self._call_all("polls") for name, times in part.items()}
 
     def die(self, share: float) -> dict[str, str]:
-        """Have this share of the servers die, and say how each did."""
-        return {name: death for part in self._all("die", share) for name, death in part.items()}
+        """Make this fraction of the servers fail, and return the kind of failure of each."""
+        return {name: death for part in self._call_all("die", share) for name, death in part.items()}
 
     def counts(self) -> tuple[int, int, Counter[str]]:
-        """Connections; statements that a template was given; those that were refused, with how often."""
+        """Return the numbers of connections and of statements run on templates, and the refusal counts."""
         connections, learnt, refused = 0, 0, Counter[str]()
-        for more, statements, texts in self._all("counts"):
+        for more, statements, texts in self._call_all("counts"):
             connections, learnt = connections + more, learnt + statements
             refused.update(texts)
         return connections, learnt, refused
 
-    def processor_seconds(self) -> float:
-        return sum(processor_seconds(process.pid or 0) for process, _ in self._responders)
+    def cpu_seconds(self) -> float:
+        return sum(cpu_seconds(process.pid or 0) for process, _ in self._responders)
 
-    def _all(self, name: str, *arguments: object) -> list[Any]:
+    def _call_all(self, name: str, *arguments: object) -> list[Any]:
         for _, pipe in self._responders:
             pipe.send((name, *arguments))
-        return [self._answer(pipe) for _, pipe in self._responders]
+        return [self._receive(pipe) for _, pipe in self._responders]
 
     @staticmethod
-    def _answer(pipe: Pipe) -> Any:
-        if not pipe.poll(_ANSWER_SECONDS):
-            raise TimeoutError(f"a responder is silent for {_ANSWER_SECONDS:g} s")
+    def _receive(pipe: Pipe) -> Any:
+        if not pipe.poll(_REPLY_SECONDS):
+            raise TimeoutError(f"a responder is silent for {_REPLY_SECONDS:g} s")
         return pipe.recv()

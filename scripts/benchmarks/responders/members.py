@@ -1,4 +1,4 @@
-"""The servers that a fleet pretends to have: their addresses, names and clusters."""
+"""The simulated servers of a fleet: their addresses, names and clusters."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _PER_NETWORK = 250
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """What distinguishes a server from others of its kind and role."""
+    """The values that distinguish a server from others of its flavour and role."""
 
     host: str
     port: int
@@ -30,7 +30,7 @@ class Identity:
 
 @dataclass(slots=True)
 class Cluster:
-    """A master and its replicas, of one flavour. ``gone`` are those that have left the master's lists."""
+    """A master and its replicas, of one flavour. ``gone`` holds the replicas that it no longer lists."""
 
     flavour: str
     master: Identity
@@ -43,17 +43,17 @@ class Cluster:
 
 
 def clusters(number: int, size: int, port: int, flavours: Sequence[str]) -> Iterator[Cluster]:
-    """Each server has an address of its own in 127.0.0.0/8, all have one port."""
-    for each in range(number):
-        network, place = divmod(each, _PER_NETWORK)
+    """Yield clusters whose servers share one port, each at its own address in 127.0.0.0/8."""
+    for cluster in range(number):
+        network, place = divmod(cluster, _PER_NETWORK)
         servers = [
             Identity(
-                host=f"127.{_FIRST_NETWORK + network}.{place + 1}.{one + 1}",
+                host=f"127.{_FIRST_NETWORK + network}.{place + 1}.{index + 1}",
                 port=port,
-                hostname=f"db-{each}-{one}",
-                server_id=1_000_000 + 1000 * each + one,
-                uuid=str(uuid.uuid5(uuid.NAMESPACE_DNS, f"db-{each}-{one}")),
+                hostname=f"db-{cluster}-{index}",
+                server_id=1_000_000 + 1000 * cluster + index,
+                uuid=str(uuid.uuid5(uuid.NAMESPACE_DNS, f"db-{cluster}-{index}")),
             )
-            for one in range(size)
+            for index in range(size)
         ]
-        yield Cluster(flavours[each % len(flavours)], servers[0], servers[1:])
+        yield Cluster(flavours[cluster % len(flavours)], servers[0], servers[1:])

@@ -1,4 +1,4 @@
-"""The server's side of the MySQL protocol: greeting, login by ``mysql_native_password``, texts."""
+"""The server's side of the MySQL protocol: the greeting, ``mysql_native_password`` and text results."""
 
 from __future__ import annotations
 
@@ -26,23 +26,23 @@ __all__ = [
 
 PLUGIN = b"mysql_native_password"
 SALT = b"orchestray fleet 020"
-"""The same for every login, so that the expected reply is computed once. The responders have no data."""
+"""Every login uses this salt, so the expected reply is computed once. The responders have no data."""
 OK = b"\x00\x00\x00\x02\x00\x00\x00"
-"""No rows affected, autocommit."""
+"""An OK packet with no affected rows, and autocommit on."""
 _CAPABILITIES = (
     CLIENT.LONG_PASSWORD | CLIENT.FOUND_ROWS | CLIENT.LONG_FLAG | CLIENT.CONNECT_WITH_DB | CLIENT.PROTOCOL_41
     | CLIENT.TRANSACTIONS | CLIENT.SECURE_CONNECTION | CLIENT.MULTI_STATEMENTS | CLIENT.MULTI_RESULTS
     | CLIENT.PS_MULTI_RESULTS | CLIENT.PLUGIN_AUTH | CLIENT.CONNECT_ATTRS
     | CLIENT.PLUGIN_AUTH_LENENC_CLIENT_DATA
 )  # fmt: skip
-"""Without DEPRECATE_EOF, TLS and compression: clients do without what a server does not offer."""
+"""DEPRECATE_EOF, TLS and compression are not offered, so clients do without them."""
 _UTF8MB4 = 255
 _SHORTEST_LOGIN = 33
 NULL = 0xFB
 
 
 def framed(payloads: Iterable[bytes], first: int = 0) -> bytes:
-    """With headers; ``first`` is the number of the first packet."""
+    """Add packet headers to the payloads. ``first`` is the sequence number of the first packet."""
     return b"".join(
         len(payload).to_bytes(3, "little") + bytes([(first + number) & 255]) + payload
         for number, payload in enumerate(payloads)
@@ -50,15 +50,15 @@ def framed(payloads: Iterable[bytes], first: int = 0) -> bytes:
 
 
 def packets(data: bytes) -> tuple[list[bytes], bytes]:
-    """The payloads of the whole packets, and what is left."""
-    found, place = [], 0
-    while len(data) - place >= 4:
-        end = place + 4 + int.from_bytes(data[place : place + 3], "little")
+    """Split data into the payloads of its complete packets and the remaining bytes."""
+    found, offset = [], 0
+    while len(data) - offset >= 4:
+        end = offset + 4 + int.from_bytes(data[offset : offset + 3], "little")
         if end > len(data):
             break
-        found.append(data[place + 4 : end])
-        place = end
-    return found, data[place:]
+        found.append(data[offset + 4 : end])
+        offset = end
+    return found, data[offset:]
 
 
 def greeting(version: str, thread_id: int) -> bytes:
@@ -73,19 +73,19 @@ def greeting(version: str, thread_id: int) -> bytes:
 
 
 def login_of(payload: bytes) -> tuple[str, bytes]:
-    """User and scrambled password. Raises ValueError for what is no login of this protocol."""
+    """Return the user and scrambled password. Raise ValueError unless this is a protocol 4.1 login."""
     if len(payload) < _SHORTEST_LOGIN or not int.from_bytes(payload[:4], "little") & CLIENT.PROTOCOL_41:
         raise ValueError("no login of protocol 4.1")
     user, _, rest = payload[32:].partition(b"\x00")
-    size, place = _number(rest, 0) if rest else (0, 0)
-    return user.decode(errors="replace"), rest[place : place + size]
+    size, offset = _number(rest, 0) if rest else (0, 0)
+    return user.decode(errors="replace"), rest[offset : offset + size]
 
 
 def scramble(password: str) -> bytes:
-    """What a client that knows the password answers to `SALT`."""
+    """Return the response to `SALT` of a client that knows the password."""
     once = hashlib.sha1(password.encode()).digest()
     mixed = hashlib.sha1(SALT + hashlib.sha1(once).digest()).digest()
-    return bytes(one ^ other for one, other in zip(once, mixed, strict=True))
+    return bytes(left ^ right for left, right in zip(once, mixed, strict=True))
 
 
 def error(number: int, text: str, state: str = "HY000") -> bytes:
@@ -93,32 +93,32 @@ def error(number: int, text: str, state: str = "HY000") -> bytes:
 
 
 def status_of_end(payload: bytes) -> int:
-    """The server's status in the packet after columns or rows."""
+    """Return the server status from the EOF packet that follows columns or rows."""
     return int.from_bytes(payload[3:5], "little")
 
 
 def status_of_ok(payload: bytes) -> int:
-    _, place = _number(payload, 1)
-    _, place = _number(payload, place)
-    return int.from_bytes(payload[place : place + 2], "little")
+    _, offset = _number(payload, 1)
+    _, offset = _number(payload, offset)
+    return int.from_bytes(payload[offset : offset + 2], "little")
 
 
 def cells(payload: bytes) -> Iterator[bytes | None]:
-    """The values of a row of a text result."""
-    place = 0
-    while place < len(payload):
-        if payload[place] == NULL:
-            place += 1
+    """Yield the values in a row of a text result set."""
+    offset = 0
+    while offset < len(payload):
+        if payload[offset] == NULL:
+            offset += 1
             yield None
             continue
-        size, place = _number(payload, place)
-        yield payload[place : place + size]
-        place += size
+        size, offset = _number(payload, offset)
+        yield payload[offset : offset + size]
+        offset += size
 
 
 def column_name(definition: bytes) -> str:
-    """The name in a column's definition: the fifth of six texts."""
-    return [each or b"" for _, each in zip(range(5), cells(definition), strict=False)][4].decode()
+    """Return the name from a column definition, which is the fifth of its six strings."""
+    return [cell or b"" for _, cell in zip(range(5), cells(definition), strict=False)][4].decode()
 
 
 def length(number: int) -> bytes:
@@ -129,10 +129,10 @@ def length(number: int) -> bytes:
     return b"\xfd" + number.to_bytes(3, "little")
 
 
-def _number(data: bytes, place: int) -> tuple[int, int]:
-    """A length, and the place behind it."""
-    first = data[place]
+def _number(data: bytes, offset: int) -> tuple[int, int]:
+    """Decode a length-encoded integer, and return it with the offset that follows it."""
+    first = data[offset]
     size = {0xFC: 2, 0xFD: 3, 0xFE: 8}.get(first, 0)
     if not size:
-        return first, place + 1
-    return int.from_bytes(data[place + 1 : place + 1 + size], "little"), place + 1 + size
+        return first, offset + 1
+    return int.from_bytes(data[offset + 1 : offset + 1 + size], "little"), offset + 1 + size

@@ -1,4 +1,4 @@
-"""Profiles of a node's actors, by py-spy, which Ray brings along."""
+"""Profile a node's actors with py-spy, which is installed with Ray."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ _MOST = 25
 
 
 def profile(processes: Mapping[int, str], folder: Path, seconds: int) -> None:
-    """Sample processes, given with their kinds, side by side. Only threads that run Python count.
+    """Sample processes, given as pid and kind, in parallel. Only threads that hold the GIL count.
 
-    For each there are the stacks, as flamegraph.pl takes them, and a list of the functions that took most.
+    For each process, write its stacks in the format of flamegraph.pl, and a list of the costliest functions.
     """
     folder.mkdir(parents=True, exist_ok=True)
     program = Path(sys.executable).with_name("py-spy")
@@ -36,15 +36,17 @@ def profile(processes: Mapping[int, str], folder: Path, seconds: int) -> None:
 
 
 def _summary(stacks: str, seconds: int) -> str:
-    inside, below = Counter[str](), Counter[str]()
+    self_samples, total_samples = Counter[str](), Counter[str]()
     for line in stacks.splitlines():
         stack, _, times = line.rpartition(" ")
         functions = stack.split(";")
-        inside[functions[-1]] += int(times)
-        below.update(dict.fromkeys(functions, int(times)))
-    lines = [f"{sum(inside.values()) / _RATE / seconds:.1%} of a core; of that, in the function itself:"]
-    whole = max(1, sum(inside.values()))
-    for title, counted in (("", inside), ("with what it calls:", below)):
+        self_samples[functions[-1]] += int(times)
+        total_samples.update(dict.fromkeys(functions, int(times)))
+    lines = [
+        f"{sum(self_samples.values()) / _RATE / seconds:.1%} of a core; of that, in the function itself:"
+    ]
+    whole = max(1, sum(self_samples.values()))
+    for title, counted in (("", self_samples), ("with what it calls:", total_samples)):
         lines += [title] * bool(title)
         lines += [f"{times / whole:7.1%} {function}" for function, times in counted.most_common(_MOST * 2)]
     return "\n".join([*lines, ""])

@@ -1,8 +1,8 @@
-"""Makes the reply of one server of a fleet from what a template answered.
+"""Build a simulated server's reply from the reply of a real template server.
 
-All that differs between servers is replaced by what the server has: names, addresses, ids, GTID sets. A row
-about the template's replica is repeated for each replica. Numbers that move with time have a fixed width, so
-that a reply is encoded once, and only their digits are written again.
+The template's names, addresses, ids and GTID sets are replaced with the simulated server's. A row about the
+template's replica is repeated for each replica. Numbers that change over time have a fixed width, so a reply
+is encoded once and only their digits are rewritten.
 """
 
 from __future__ import annotations
@@ -15,28 +15,27 @@ from scripts.benchmarks.responders.members import Cluster, Identity
 from scripts.benchmarks.responders.packets import NULL, length
 from scripts.benchmarks.responders.templates import Result, Template
 
-__all__ = ["Form", "Reply", "Words", "moving", "words_of"]
+__all__ = ["Reply", "ReplyPattern", "Words", "changing_numbers", "words_of"]
 
 _DUMP_PORT = 40000
 _TRANSACTION, _POSITION, _UPTIME, _LAG = b"\xfetransact\xfe", b"\xfeposition\xfe", b"\xfeuptime\xfe", b"\xfe"
-"""What stands for a moving number until its place in the reply is known: as many bytes as it has digits. No
-text contains these bytes."""
+"""Placeholders for the changing numbers, each as long as its number. No text contains these bytes."""
 _MARKS = re.compile(b"|".join((_TRANSACTION, _POSITION, _UPTIME, _LAG)))
 _BEHIND = ("Seconds_Behind_Source", "Seconds_Behind_Master")
 _TRANSACTION_BYTES = 300
 _START = 1_000_000_000
 _LONGEST_LAG = 9
 _LOOPBACK = b"127.0.0.1"
-"""The host of the template's source, as its replicas have it."""
+"""The host of the template's source, as its replicas report it."""
 
 Words = dict[bytes, bytes]
-"""What a server has instead of each word of its template."""
+"""Maps each word of a template to its replacement for one server."""
 _Cell = bytes | tuple[bytes, ...] | None
-"""In a tuple, each second element is a word to replace."""
+"""A cell of a row. In a tuple, every second element is a word to replace."""
 
 
-def moving(seconds: float, per_second: float, lag: int) -> dict[bytes, bytes]:
-    """The numbers of a server whose cluster has run for ``seconds``, with so many transactions in each."""
+def changing_numbers(seconds: float, per_second: float, lag: int) -> dict[bytes, bytes]:
+    """Return a server's changing numbers after ``seconds`` at ``per_second`` transactions per second."""
     done = int((seconds - lag) * per_second)
     return {
         _TRANSACTION: b"%010d" % (_START + done),
@@ -47,12 +46,12 @@ def moving(seconds: float, per_second: float, lag: int) -> dict[bytes, bytes]:
 
 
 class Reply:
-    """The bytes of a reply, and where its moving numbers are."""
+    """The bytes of a reply, and the offsets of its changing numbers."""
 
     __slots__ = ("_data", "_places", "is_poll")
 
     def __init__(self, payloads: Iterable[bytes | Sequence[bytes | None]], *, is_poll: bool) -> None:
-        """A packet each, as it is or as the cells of a row."""
+        """Encode the packets, each given as bytes or as the cells of a row."""
         self.is_poll = is_poll
         self._data = bytearray()
         self._places: list[tuple[int, int, bytes]] = []
@@ -67,7 +66,7 @@ class Reply:
             self._data[start : start + 3] = (len(self._data) - start - 4).to_bytes(3, "little")
 
     def at(self, numbers: Mapping[bytes, bytes]) -> bytearray:
-        """With these moving numbers. The buffer is used again for the next reply."""
+        """Return the reply with these numbers filled in. The next call reuses the buffer."""
         data = self._data
         for start, end, mark in self._places:
             data[start:end] = numbers[mark]
@@ -91,21 +90,21 @@ class _Row:
     is_of_replica: bool
 
 
-class Form:
-    """A template's answer, cut at the words that differ between servers."""
+class ReplyPattern:
+    """A template's reply, split at the words that differ between servers."""
 
     def __init__(self, template: Template, results: Iterable[Result]) -> None:
         self._template = template
         self._executed = _executed(template.master)
         positions = {b"%d" % position: b"" for position in template.positions}
-        self._positions = _whole(positions)
-        self._words = _whole(_template_words(template))
+        self._positions = _whole_word_pattern(positions)
+        self._words = _whole_word_pattern(_template_words(template))
         self._packets: list[bytes | _Row] = []
         for result in results:
             self._packets += [*result.head, *self._rows(result), *([result.end] if result.end else [])]
 
     def reply(self, words: Words, of_replicas: Sequence[Words], *, is_poll: bool) -> Reply:
-        """For one server; a row about the template's replica appears for each of ``of_replicas``."""
+        """Build one server's reply. A row about the template's replica is repeated for ``of_replicas``."""
         return Reply(self._payloads(words, of_replicas), is_poll=is_poll)
 
     def _payloads(
@@ -115,18 +114,20 @@ class Form:
             if isinstance(packet, bytes):
                 yield packet
             else:
-                for each in of_replicas if packet.is_of_replica else (words,):
+                for mapping in of_replicas if packet.is_of_replica else (words,):
                     yield [
-                        b"".join([each.get(part, part) for part in cell]) if isinstance(cell, tuple) else cell
+                        b"".join([mapping.get(part, part) for part in cell])
+                        if isinstance(cell, tuple)
+                        else cell
                         for cell in packet.cells
                     ]
 
     def _rows(self, result: Result) -> Iterator[_Row]:
-        """Without those about replicas that only the template's master has."""
+        """Yield the rows, except those about replicas that only the template's master has."""
         template = self._template
         is_master = template.role == "master"
-        replica = _whole(_of_replica(template, template.replica))
-        others = [_whole(_of_replica(template, other)) for other in template.others]
+        replica = _whole_word_pattern(_of_replica(template, template.replica))
+        others = [_whole_word_pattern(_of_replica(template, other)) for other in template.others]
         for row in result.rows:
             text = b"\0".join(cell for cell in row if cell)
             if not (is_master and any(other.search(text) for other in others)):
@@ -150,7 +151,7 @@ class Form:
 
 
 def words_of(template: Template, cluster: Cluster, server: Identity) -> tuple[Words, list[Words]]:
-    """For a server, and for each of the replicas that it lists."""
+    """Return the replacements for a server, and for each replica that it lists."""
     own = _words(template.own, server) | {template.own.hostname.encode(): server.hostname.encode()}
     if server is not cluster.master:
         return own | _words(template.master, cluster.master) | {_LOOPBACK: cluster.master.host.encode()}, []
@@ -174,27 +175,27 @@ def _words(template: Identity, server: Identity) -> Words:
 
 
 def _of_replica(template: Template, replica: Identity) -> Words:
-    """The words by which a master's rows about this replica are recognised."""
+    """Return the words that identify a master's rows about this replica."""
     return _words(replica, replica) | {template.dumps[replica].encode(): b""}
 
 
 def _template_words(template: Template) -> Words:
-    """All that are replaced in its answers."""
+    """Return all words that are replaced in a template's replies."""
     words = _words(template.own, template.own) | {template.own.hostname.encode(): b""}
     if template.role == "master":
         return words | _of_replica(template, template.replica)
     return words | _words(template.master, template.master) | {_LOOPBACK: b""}
 
 
-def _whole(words: Iterable[bytes]) -> re.Pattern[bytes]:
-    """Finds them where they are no part of a longer word or number."""
+def _whole_word_pattern(words: Iterable[bytes]) -> re.Pattern[bytes]:
+    """Return a pattern that matches these words, unless they are part of a longer word or number."""
     longest_first = sorted(words, key=len, reverse=True)
     return re.compile(rb"(?<![\w.])(" + b"|".join(map(re.escape, longest_first)) + rb")(?!\w)")
 
 
 def _executed(master: Identity) -> re.Pattern[bytes]:
-    """The end of what a master has executed, in GTID sets of either flavour."""
+    """Return a pattern for the master's last transaction number, in GTID sets of either flavour."""
     if master.uuid:
         return re.compile(rb"(%s:(?:\d+-)?)\d+" % master.uuid.encode())
-    # Its first transaction is from a time when it had another id.
+    # The master wrote its first transaction under another server id.
     return re.compile(rb"(?:\b\d+-%d-\d+,)?(\b\d+-%d-)\d+" % (master.port, master.server_id))

@@ -1,7 +1,7 @@
-"""A process that answers for many servers, each on a loopback address of its own, as real ones did.
+"""A process that simulates many servers, each at its own loopback address, by replaying real replies.
 
-A statement that is new is run on the template of the server's flavour and role; from then on it is answered
-from memory. Statements that change something are refused.
+A new statement is run once on the template for the server's flavour and role, and its reply is cached.
+Statements that change anything are refused.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from pymysql.constants import COMMAND
 
 from scripts.benchmarks.responders.members import Cluster
 from scripts.benchmarks.responders.packets import OK, error, framed, greeting, login_of, packets, scramble
-from scripts.benchmarks.responders.replies import Form
+from scripts.benchmarks.responders.replies import ReplyPattern
 from scripts.benchmarks.responders.servers import DEATHS, Server
-from scripts.benchmarks.responders.statements import changes, killed, shapes_session
+from scripts.benchmarks.responders.statements import changes_session, is_write, killed_connection
 from scripts.benchmarks.responders.templates import Result, Templates
 
 __all__ = ["Responder", "respond"]
@@ -37,12 +37,12 @@ _OK = framed([OK], 1)
 _OPTION_SET = framed([b"\xfe\x00\x00\x02\x00"], 1)
 _POLLED = b"read_only"
 """A statement that reads this variable belongs to a poll."""
-_LAGGING, _LAG = 20, 3
-"""Each so many-th replica is so many seconds behind."""
-_STOPPED = 50
-"""Each so many-th replica has a stopped applier …"""
-_TURN_SECONDS = 10.0
-"""… and so often the applier of another one stops or starts."""
+_LAGGING_EVERY, _LAG = 20, 3
+"""One replica in 20 is 3 s behind."""
+_STOPPED_EVERY = 50
+"""One replica in this many has a stopped applier."""
+_TOGGLE_SECONDS = 10.0
+"""The interval at which the applier of another replica stops or starts."""
 
 
 class Client:
@@ -58,16 +58,16 @@ class Client:
         self.received = b""
         self.unsent = b""
         self.session: tuple[bytes, ...] = ()
-        """Commands that shape what later ones return."""
+        """The commands that affect the results of later commands."""
 
 
 class Responder:
     def __init__(self, templates: Templates, clusters: Iterable[Cluster]) -> None:
         self._epoll = select.epoll()
         self._handlers: dict[int, Callable[[], None]] = {}
-        self._clients: dict[int, Client] = {}  # by number, as KILL has it
+        self._clients: dict[int, Client] = {}  # by connection id, which KILL uses
         self._connected = 0
-        self._forms: dict[tuple[str, str, tuple[bytes, ...], bytes], Form] = {}
+        self._patterns: dict[tuple[str, str, tuple[bytes, ...], bytes], ReplyPattern] = {}
         self._refused: Counter[str] = Counter()
         self._began = time.monotonic()
         account = next(iter(templates.values())).account
@@ -76,16 +76,16 @@ class Responder:
         for cluster in clusters:
             self._servers.append(Server(templates[cluster.flavour, "master"], cluster, cluster.master, 0))
             for number, replica in enumerate(cluster.replicas, len(self._servers)):
-                role = "stopped" if number % _STOPPED == 0 else "replica"
-                lag = _LAG if number % _LAGGING == 1 else 0
+                role = "stopped" if number % _STOPPED_EVERY == 0 else "replica"
+                lag = _LAG if number % _LAGGING_EVERY == 1 else 0
                 self._servers.append(Server(templates[cluster.flavour, role], cluster, replica, lag))
         self._templates = templates
-        self._turning = itertools.cycle(random.Random(1).sample(self._servers, len(self._servers)))
+        self._to_toggle = itertools.cycle(random.Random(1).sample(self._servers, len(self._servers)))
         for server in self._servers:
             self._register(server.listener, partial(self._accept, server))
 
     def run(self, pipe: Pipe) -> None:
-        """The pipe carries names of methods with arguments, and back what they return."""
+        """Serve clients, and execute the method calls that arrive on the pipe, until it is closed."""
 
         def command() -> None:
             name, *arguments = pipe.recv()
@@ -93,39 +93,41 @@ class Responder:
 
         self._epoll.register(pipe.fileno(), select.EPOLLIN)
         self._handlers[pipe.fileno()] = command
-        turned = time.monotonic()
+        toggled_at = time.monotonic()
         with contextlib.suppress(EOFError):
             while True:
-                if time.monotonic() - turned > _TURN_SECONDS:
-                    turned = time.monotonic()
-                    self._turn()
-                for descriptor, _ in self._epoll.poll(_TURN_SECONDS):
+                if time.monotonic() - toggled_at > _TOGGLE_SECONDS:
+                    toggled_at = time.monotonic()
+                    self._toggle_applier()
+                for descriptor, _ in self._epoll.poll(_TOGGLE_SECONDS):
                     handler = self._handlers.get(descriptor)
-                    if handler is not None:  # not one that an earlier event of this round has closed
+                    if handler is not None:  # an earlier event of this round may have closed it
                         handler()
 
-    def _turn(self) -> None:
-        server = next(self._turning)
+    def _toggle_applier(self) -> None:
+        server = next(self._to_toggle)
         role = {"replica": "stopped", "stopped": "replica"}.get(server.template.role)
         if role is not None and server.death is None:
             server.change(self._templates[server.cluster.flavour, role])
 
-    # what the benchmark may call
+    # Methods that the benchmark calls through the pipe
 
     def unpolled(self) -> list[str]:
-        """The living servers that were not polled yet."""
-        return [str(one.identity) for one in self._servers if not one.polled and one.death is None]
+        """Return the healthy servers that have not been polled yet."""
+        return [
+            str(server.identity) for server in self._servers if not server.polled and server.death is None
+        ]
 
     def polls(self) -> dict[str, Sequence[float]]:
-        """When each server was polled, on the monotonic clock."""
+        """Return the monotonic times at which each server was polled."""
         return {str(server.identity): server.polled for server in self._servers}
 
     def counts(self) -> tuple[int, int, dict[str, int]]:
-        """Connections; statements that a template was given; those that were refused, with how often."""
-        return self._connected, len(self._forms), dict(self._refused)
+        """Return the numbers of connections and of statements run on templates, and the refusal counts."""
+        return self._connected, len(self._patterns), dict(self._refused)
 
     def die(self, share: float) -> dict[str, str]:
-        """Have this share of the servers die, and say how. Half are whole clusters, the others replicas."""
+        """Make this fraction of the servers fail, and return how. Half fail as whole clusters."""
         clusters = list({id(server.cluster): server.cluster for server in self._servers}.values())
         whole = round(len(clusters) * share / 2)
         dying = [identity for cluster in clusters[:whole] for identity in cluster.servers]
@@ -139,7 +141,7 @@ class Responder:
             if death == "refuses":
                 server.cluster.gone.add(server.identity)
                 self._forget(server.listener)
-                for client in [one for one in self._clients.values() if one.server is server]:
+                for client in [client for client in self._clients.values() if client.server is server]:
                     self._close(client)
             elif death == "drops":
                 self._forget(server.listener)
@@ -150,7 +152,7 @@ class Responder:
                 server.change()
         return {str(identity): death for identity, death in deaths.items()}
 
-    # connections
+    # Connections
 
     def _register(self, stream: socket.socket, handler: Callable[[], None]) -> None:
         self._handlers[stream.fileno()] = handler
@@ -211,7 +213,7 @@ class Responder:
             wanted = select.EPOLLOUT if client.unsent else select.EPOLLIN
             self._epoll.modify(client.stream.fileno(), wanted)
 
-    # answers
+    # Replies
 
     def _answer(self, client: Client, payload: bytes) -> None:
         server = client.server
@@ -239,12 +241,12 @@ class Responder:
             self._send(client, _OPTION_SET)
         elif command != _QUERY:
             self._refuse(client, 1047, f"command {command[0]}")
-        elif (number := killed(text)) is not None:
+        elif (number := killed_connection(text)) is not None:
             victim = self._clients.get(number)
             if victim is not None and victim.server is client.server:
                 self._close(victim)
             self._send(client, _OK)
-        elif changes(text):
+        elif is_write(text):
             self._refuse(client, 1290, text.decode(errors="replace"))
         else:
             self._learn(client, payload)
@@ -263,25 +265,25 @@ class Responder:
         self._send(client, framed([error(number, why[:400])], 1))
 
     def _learn(self, client: Client, payload: bytes) -> None:
-        """Answer a statement that is new for this server, and perhaps for all."""
+        """Build, cache and send the reply to a statement that this server has not seen yet."""
         server, template = client.server, client.server.template
-        place = template.flavour, template.role, client.session, payload
-        form = self._forms.get(place)
-        if form is None:
+        key = template.flavour, template.role, client.session, payload
+        pattern = self._patterns.get(key)
+        if pattern is None:
             try:
                 results = template.ask(client.session, payload)
             except (OSError, pymysql.Error) as problem:
                 results = [Result((error(1105, f"the template {template.own}: {problem}"),))]
-            form = self._forms[place] = Form(template, results)
+            pattern = self._patterns[key] = ReplyPattern(template, results)
         session = client.session
-        server.replies[session, payload] = server.reply(form, is_poll=_POLLED in payload)
+        server.replies[session, payload] = server.reply(pattern, is_poll=_POLLED in payload)
         self._answer(client, payload)
-        if shapes_session(payload[1:]) and payload not in session:
+        if changes_session(payload[1:]) and payload not in session:
             client.session = (*session, payload)
 
 
 def respond(pipe: Pipe, templates: Templates, clusters: Sequence[Cluster]) -> None:
-    """The work of a process: say how many servers listen, then answer for them until it is terminated."""
+    """Run a responder process: report the number of listening servers, then serve until terminated."""
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     responder = Responder(templates, clusters)
     pipe.send(sum(len(cluster.servers) for cluster in clusters))

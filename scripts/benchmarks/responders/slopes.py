@@ -1,4 +1,4 @@
-"""What more servers cost, from measurements of several sizes."""
+"""Estimate the cost of additional servers from measurements at several fleet sizes."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ from statistics import linear_regression
 __all__ = ["Costs", "print_slopes"]
 
 Costs = Mapping[str, tuple[float, float]]
-"""By kind of process: percent of a core, and MiB."""
+"""The percentage of a core and the MiB that each kind of process uses."""
 _PER, _FORECAST = 1000, 10_000
 
 
 def print_slopes(found: Mapping[int, Costs]) -> None:
-    """``found`` by number of servers: at least two sizes. The forecast assumes that costs grow evenly."""
+    """Print a linear forecast from ``found``, which has the costs of at least two fleet sizes."""
     print(f"\n{'':<32}{'% of a core':>24}{'PSS, MiB':>24}")
     print(f"{'':<32}" + 2 * f"{f'each {_PER:,}':>12}{f'at {_FORECAST:,}':>12}")
     for kind in sorted(set.intersection(*map(set, found.values()))):
         line = f"{kind:<32}"
-        for place in (0, 1):
-            slope, start = linear_regression(list(found), [costs[kind][place] for costs in found.values()])
+        for column in (0, 1):
+            slope, start = linear_regression(list(found), [costs[kind][column] for costs in found.values()])
             line += f"{slope * _PER:>12.1f}{start + slope * _FORECAST:>12.0f}"
         print(line)

@@ -1,4 +1,4 @@
-"""How old the last poll of each server is, at all moments of a time."""
+"""Compute the age of each server's last poll throughout a period."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ _STEP_SECONDS = 0.25
 
 
 def ages(polls: Mapping[str, Sequence[float]], began: float, ended: float) -> list[float]:
-    """Sorted; of each server at each quarter of a second in between. All were polled before."""
+    """Return the sorted poll ages of all servers, sampled every 0.25 s. Each needs an earlier poll."""
     found = []
     moments = [began + _STEP_SECONDS * step for step in range(int((ended - began) / _STEP_SECONDS))]
     for times in polls.values():
-        place = bisect_right(times, began)
+        index = bisect_right(times, began)
         for moment in moments:
-            while place < len(times) and times[place] <= moment:
-                place += 1
-            found.append(moment - times[place - 1])
+            while index < len(times) and times[index] <= moment:
+                index += 1
+            found.append(moment - times[index - 1])
     return sorted(found)
 
 
@@ -31,9 +31,9 @@ def quantile(ordered: Sequence[float], share: float) -> float:
 def longest_pauses(
     polls: Mapping[str, Sequence[float]], began: float, ended: float
 ) -> list[tuple[float, str]]:
-    """Of each server in this time, the longest first."""
+    """Return each server's longest time without a poll in this period, the longest first."""
     found = []
     for name, times in polls.items():
-        within = [began, *(at for at in times if began < at < ended), ended]
-        found.append((max(after - before for before, after in pairwise(within)), name))
+        edges = [began, *(at for at in times if began < at < ended), ended]
+        found.append((max(after - before for before, after in pairwise(edges)), name))
     return sorted(found, reverse=True)

@@ -1,6 +1,6 @@
-"""The real servers whose answers the responders give: a master with two replicas, of each flavour.
+"""The real servers whose replies the responders replay: a master and two replicas of each flavour.
 
-Their names, ids and positions are such that they can be found in any answer: see ``replies``.
+Their names, ids and positions are distinctive, so that ``replies.py`` can find them in any reply.
 """
 
 from __future__ import annotations
@@ -29,14 +29,14 @@ _MORE_RESULTS = 0x0008
 _SECONDS = 20.0
 _FIRST_ID = 3_900_000_001
 _WRITTEN = 300_000
-"""Bytes, so that positions in binary logs are numbers that nothing else is."""
+"""The number of bytes to write, so that binary log positions differ from all other numbers."""
 
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """What a server sent for one statement. ``head`` are the packets before the rows, ``end`` the one after.
+    """The reply to one statement. ``head`` has the packets before the rows, and ``end`` the one after.
 
-    For a statement without rows, ``head`` is all.
+    A reply without rows has only ``head``.
     """
 
     head: tuple[bytes, ...]
@@ -47,7 +47,7 @@ class Result:
 
 @dataclass(frozen=True, slots=True)
 class Template:
-    """A running server of one role, and how to recognise it and its neighbours in its answers."""
+    """A running server of one role, with the values that identify it and its neighbours in replies."""
 
     flavour: str
     role: str
@@ -57,15 +57,15 @@ class Template:
     own: Identity
     master: Identity
     replica: Identity
-    """The one that stands for all replicas."""
+    """The replica that represents all simulated replicas."""
     others: tuple[Identity, ...]
-    """Replicas that the members' masters do not have."""
+    """The template's other replicas, which simulated masters do not list."""
     dumps: Mapping[Identity, str]
-    """By replica, the address from which it reads the master's binary log."""
+    """The address from which each replica reads the master's binary log."""
     positions: frozenset[int]
 
     def ask(self, session: tuple[bytes, ...], command: bytes) -> list[Result]:
-        """Run a command on a new connection, after those of its session.
+        """Run a command on a new connection, after replaying the commands of its session.
 
         Raises OSError or pymysql.Error.
         """
@@ -83,15 +83,15 @@ class Template:
                     length = int.from_bytes(reader.read(4)[:3], "little")
                     return reader.read(length)
 
-                for each in (*session, command):
-                    stream.sendall(framed([each]))
+                for payload in (*session, command):
+                    stream.sendall(framed([payload]))
                     found = _results(packet)
             driver.close()
         return found
 
 
 Templates = Mapping[tuple[str, str], Template]
-"""By flavour and role."""
+"""The templates, by flavour and role."""
 
 
 def _results(packet: Callable[[], bytes]) -> list[Result]:
@@ -115,7 +115,7 @@ def _results(packet: Callable[[], bytes]) -> list[Result]:
 
 def start_templates(mysqld: Mysqld, folder: Path, accounts: Accounts) -> tuple[MySQLTopology, Templates]:
     """Start the servers; the caller stops the topology."""
-    options = {"performance-schema": "ON"} if mysqld.flavour.name == "mysql" else {}  # as delivered
+    options = {"performance-schema": "ON"} if mysqld.flavour.name == "mysql" else {}  # MySQL's default
     spec = TopologySpec(replicas=len(ROLES) - 1, semi_sync="lossless", options=options)
     topology = MySQLTopology(mysqld, folder, spec, die_with_parent=True)
     topology.accounts = accounts
@@ -128,15 +128,15 @@ def start_templates(mysqld: Mysqld, folder: Path, accounts: Accounts) -> tuple[M
             name = f"fleet-template-{mysqld.flavour.name}-{number}"
             server.options |= {"server-id": str(_FIRST_ID + number), "report-host": name}
             server.restart()
-        _write(topology)
-        return topology, _described(topology)
+        _write_filler(topology)
+        return topology, _build_templates(topology)
     except BaseException:
         topology.stop()
         raise
 
 
-def _write(topology: MySQLTopology) -> None:
-    """Until all replicas have it; then the last one stops to apply."""
+def _write_filler(topology: MySQLTopology) -> None:
+    """Write filler data, wait until all replicas have it, and stop the last replica's SQL thread."""
     master = topology.master
     master.execute(
         "CREATE TABLE app.filling (id INT PRIMARY KEY, text LONGTEXT)",
@@ -150,7 +150,7 @@ def _write(topology: MySQLTopology) -> None:
     topology.replicas[-1].execute("STOP REPLICA SQL_THREAD")
 
 
-def _described(topology: MySQLTopology) -> Templates:
+def _build_templates(topology: MySQLTopology) -> Templates:
     known = [_identity(server) for server in topology.servers]
     master, replica, *others = known
     dumps = _dumps(topology)
@@ -174,7 +174,7 @@ def _described(topology: MySQLTopology) -> Templates:
 
 
 def _dumps(topology: MySQLTopology) -> list[str]:
-    """The addresses from which the replicas read, once the threads from before a restart have ended."""
+    """Return the addresses of the replicas' dump threads, once those from before the restart are gone."""
     deadline = time.monotonic() + _SECONDS
     while time.monotonic() < deadline:
         sessions = topology.master.query("SHOW PROCESSLIST")
@@ -203,4 +203,4 @@ def _positions(server: MySQLServer) -> frozenset[int]:
     for row in map(modern_columns, server.query("SHOW REPLICA STATUS")):
         names = ("Read_Source_Log_Pos", "Exec_Source_Log_Pos", "Relay_Log_Pos")
         found |= {int(row[name]) for name in names}
-    return frozenset(each for each in found if each > _WRITTEN)
+    return frozenset(position for position in found if position > _WRITTEN)
