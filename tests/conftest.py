@@ -26,7 +26,7 @@ from tests.support.mysql.servers import Stage, StandaloneServer, remove_folders_
 # A stray call would otherwise start a default Ray, without the guard against outside contact.
 os.environ["RAY_ENABLE_AUTO_CONNECT"] = "0"
 
-pytest.register_assert_rewrite("tests.support.changes.recovery_world")  # report failed assertions in detail
+pytest.register_assert_rewrite("tests.support.changes.recovery_harness")  # report failed assertions in detail
 
 # The duration of an example depends on the load of the machine, so it must not fail a test.
 hypothesis.settings.register_profile("no deadline", deadline=None)
@@ -159,7 +159,7 @@ if os.environ.get(WITH_PAIR):
         yield
         if "[mariadb" in request.node.name:
             pair: Pair = request.getfixturevalue("statement_pair")
-            assert (pair.differences(), pair.complaints()) == ([], [])
+            assert (pair.differences(), pair.replication_errors()) == ([], [])
 
 
 @pytest.fixture

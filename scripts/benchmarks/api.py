@@ -234,7 +234,7 @@ def _push(instances: int, pushed: Connection) -> None:
     for number in itertools.count(1):
         polled = list(itertools.islice(due, max(1, int(len(servers.keys) * _ROUND_SECONDS / POLL_SECONDS))))
         servers.now += _ROUND_SECONDS
-        servers.works(polled)
+        servers.advance_positions(polled)
         servers.poll(polled)
         if number % _ROUNDS_PER_PUSH == 1:
             push = servers.pushes.next()

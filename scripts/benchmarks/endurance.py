@@ -13,7 +13,7 @@ import time
 
 from scripts.benchmarks.comparison import Figures, parse_arguments, run_or_compare
 from services.sandbox.binaries import find_mariadbd, find_mysqld
-from tests.support.changes.healing import healing
+from tests.support.changes.healing import self_healing_cluster
 
 _REDUNDANT_SECONDS = 30.0
 
@@ -29,25 +29,25 @@ def main() -> None:
 
 def run(arguments: argparse.Namespace) -> Figures:
     outages, repairs = [], []
-    with healing(find_mariadbd() if arguments.mariadb else find_mysqld()) as cluster:
-        master = cluster.watch().settled()
+    with self_healing_cluster(find_mariadbd() if arguments.mariadb else find_mysqld()) as cluster:
+        master = cluster.start_node().wait_settled()
         cluster.supervise()
         cluster.write(count=8, pause=0.01)
         for number in range(1, arguments.rounds + 1):
             began = time.monotonic()
             master.signal_kill()
-            outages.append(cluster.resume())
-            master = cluster.settled(seconds=120)
+            outages.append(cluster.wait_for_write())
+            master = cluster.wait_settled(seconds=120)
             repairs.append(time.monotonic() - began)
             rebuilds = sum(
-                "rebuild of" in line and "done in" in line for line in cluster.node.said.splitlines()
+                "rebuild of" in line and "done in" in line for line in cluster.node.log_text.splitlines()
             )
             print(
                 f"{number}: writes after {outages[-1]:.2f} s, redundant after {repairs[-1]:.1f} s; "
                 f"{rebuilds} rebuilds",
                 flush=True,
             )
-        cluster.check_data()
+        cluster.assert_no_data_loss()
         print(f"{len(cluster.writers.acknowledged)} acknowledged writes, none lost; equal checksums")
     for name, times in (("writes resume", outages), ("full redundancy", repairs)):
         print(f"{name}: median {statistics.median(times):.2f} s, maximum {max(times):.2f} s")

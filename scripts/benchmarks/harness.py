@@ -24,8 +24,8 @@ from services.sandbox.accounts import Account
 from services.sandbox.binaries import find_mariadbd, find_mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.hosts.distant_hosts import distant
-from tests.support.hosts.namespaces import Namespace, switched, why_none
+from tests.support.hosts.distant_hosts import distant_namespaces
+from tests.support.hosts.namespaces import Namespace, switched_namespaces, why_no_namespaces
 from tests.support.mysql.hosted_servers import HostedTopology
 from tests.support.nodes.node import ORCHESTRAY
 
@@ -125,10 +125,10 @@ class Service:
         )
         config.chmod(0o600)
         self._log = (folder / "serve.log").open("w+b")
-        within = host.within if host else ()
+        command_prefix = host.command_prefix if host else ()
         options = ["--config", str(config), *["--dashboard"] * dashboard]
         self._process = subprocess.Popen(
-            [*within, sys.executable, ORCHESTRAY, "serve", *options],
+            [*command_prefix, sys.executable, ORCHESTRAY, "serve", *options],
             stdout=self._log, stderr=subprocess.STDOUT,
         )  # fmt: skip
         try:
@@ -237,9 +237,9 @@ def cluster(
             None,
         )
         if round_trip_ms:
-            if why := why_none():
+            if why := why_no_namespaces():
                 sys.exit(f"bench: --round-trip: {why}")
-            server_host, node_host = cleanups.enter_context(distant(2, round_trip_ms / 1000))
+            server_host, node_host = cleanups.enter_context(distant_namespaces(2, round_trip_ms / 1000))
             cleanups.enter_context(server_host.inside())
             topology: MySQLTopology = HostedTopology(
                 mysqld, spec, cleanups, master=server_host, replicas=server_host
@@ -256,12 +256,12 @@ def cluster_on_hosts(
     flavour: str, spec: TopologySpec
 ) -> Iterator[tuple[MySQLTopology, Path, Sequence[Namespace]]]:
     """Like `cluster`, but the caller and each server have a network namespace of their own."""
-    if why := why_none():
+    if why := why_no_namespaces():
         sys.exit(f"bench: --how lost: {why}")
     mysqld = find_mysqld() if flavour == "mysql" else find_mariadbd()
     with contextlib.ExitStack() as cleanups:
         folder = Path(cleanups.enter_context(tempfile.TemporaryDirectory(prefix="ob-", dir="/tmp")))
-        own, *hosts = cleanups.enter_context(switched(spec.servers + 1))
+        own, *hosts = cleanups.enter_context(switched_namespaces(spec.servers + 1))
         cleanups.enter_context(own.inside())
         topology = HostedTopology(mysqld, spec, cleanups, master=hosts[0], replicas=hosts[1:])
         topology.start().master.execute(TABLE)

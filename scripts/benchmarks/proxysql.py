@@ -15,7 +15,7 @@ from services.sandbox.binaries import Mysqld, find_mariadbd, find_mysqld
 from services.sandbox.topology import TopologySpec
 from tests.support.mysql.servers import wait_until
 from tests.support.mysql.writing_client import TABLE
-from tests.support.nodes.node import watching
+from tests.support.nodes.node import run_watched_cluster
 from tests.support.outside.proxysql import ADMIN, WRITERS, Clients, ProxySQLStandIn, writing_through
 
 _CLIENTS = 4
@@ -41,7 +41,7 @@ def run(arguments: argparse.Namespace) -> Figures:
 
 
 def _round(mysqld: Mysqld) -> Iterator[tuple[str, Clients]]:
-    with watching(mysqld, TopologySpec(replicas=2, semi_sync="lossless")) as watched:
+    with run_watched_cluster(mysqld, TopologySpec(replicas=2, semi_sync="lossless")) as watched:
         node, topology = watched.node, watched.topology
         first, second, third = topology.servers
         first.execute(TABLE)
@@ -70,8 +70,8 @@ def _round(mysqld: Mysqld) -> Iterator[tuple[str, Clients]]:
 
 def _during(proxy: ProxySQLStandIn, change: Callable[[], object]) -> Clients:
     with writing_through(*[proxy] * _CLIENTS) as clients:
-        clients.go_on()
+        clients.wait_for_writes()
         clients.longest_pause = 0.0  # ignore the time that the logins took
         change()
-        clients.go_on()
+        clients.wait_for_writes()
     return clients

@@ -11,7 +11,7 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.support.nodes.node import Watched, watching
+from tests.support.nodes.node import WatchedCluster, run_watched_cluster
 
 OpenPage = Callable[..., Page]
 
@@ -36,18 +36,18 @@ def browser() -> Iterator[Browser]:
 
 
 @pytest.fixture(scope="package")
-def live_cluster(mysqld: Mysqld) -> Iterator[Watched]:
+def live_cluster(mysqld: Mysqld) -> Iterator[WatchedCluster]:
     """Start a master with three replicas, the last with its own replica. Tests must restore this tree."""
     spec = TopologySpec(replicas=3, below_last=1, semi_sync="lossless")
     settings = {"RestartLeaderAfterSeconds": 30, "AuditToBackendDB": True}
-    with watching(mysqld, spec, **settings) as watched:
-        name_cluster(watched)
-        yield watched
+    with run_watched_cluster(mysqld, spec, **settings) as watched_cluster:
+        name_cluster(watched_cluster)
+        yield watched_cluster
 
 
-def name_cluster(watched: Watched) -> None:
-    watched.node.wait_settled(watched.topology.master, watched.topology.replicas)
-    watched.node.api(f"set-cluster-alias/{watched.topology.master.key}?alias={ALIAS}")
+def name_cluster(watched_cluster: WatchedCluster) -> None:
+    watched_cluster.node.wait_settled(watched_cluster.topology.master, watched_cluster.topology.replicas)
+    watched_cluster.node.api(f"set-cluster-alias/{watched_cluster.topology.master.key}?alias={ALIAS}")
 
 
 @pytest.fixture
@@ -55,13 +55,13 @@ def open_page(browser: Browser) -> Iterator[OpenPage]:
     """Yield ``open_page(node, path, width=1280)``. Page and console errors fail the test at its end."""
     contexts, errors = [], []
 
-    def show(watched: Watched, path: str = "", *, width: int = 1280, **more: object) -> Page:
+    def show(watched_cluster: WatchedCluster, path: str = "", *, width: int = 1280, **more: object) -> Page:
         context = browser.new_context(viewport={"width": width, "height": 800}, **more)  # type: ignore[arg-type]
         contexts.append(context)
         page = context.new_page()
         page.on("pageerror", lambda error: errors.append(f"{path}: {error}"))
         page.on("console", lambda message: errors.extend(_unexpected_errors(message.type, message.text)))
-        page.goto(f"{watched.node.url}/web/{path}")
+        page.goto(f"{watched_cluster.node.url}/web/{path}")
         return page
 
     yield show

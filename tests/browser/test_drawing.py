@@ -9,7 +9,7 @@ from itertools import combinations
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from tests.browser.drawn import CpuMeter, State, cluster, draw, server
+from tests.browser.fake_states import CpuMeter, State, cluster, draw, server
 from tests.support.hosts.promises import check_speed
 
 GROUP = {"Name": "g", "State": "ONLINE", "IsSinglePrimary": True}

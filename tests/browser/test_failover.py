@@ -11,21 +11,21 @@ from playwright.sync_api import expect
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.browser.conftest import ALIAS, OpenPage, name_cluster
-from tests.support.nodes.node import Watched, watching
+from tests.support.nodes.node import WatchedCluster, run_watched_cluster
 
 
 @pytest.fixture
-def disposable_cluster(mysqld: Mysqld) -> Iterator[Watched]:
+def disposable_cluster(mysqld: Mysqld) -> Iterator[WatchedCluster]:
     """Start a separate cluster, whose master the test may kill."""
     settings = {"RestartLeaderAfterSeconds": 30, "AuditToBackendDB": True}
-    with watching(mysqld, TopologySpec(replicas=2, semi_sync="lossless"), **settings) as watched:
+    with run_watched_cluster(mysqld, TopologySpec(replicas=2, semi_sync="lossless"), **settings) as watched:
         name_cluster(watched)
         yield watched
 
 
 @pytest.mark.timeout(240)
 @pytest.mark.long
-def test_a_failover_is_seen_without_a_reload(disposable_cluster: Watched, open_page: OpenPage) -> None:
+def test_a_failover_is_seen_without_a_reload(disposable_cluster: WatchedCluster, open_page: OpenPage) -> None:
     master = disposable_cluster.topology.master
     page, tree = open_page(disposable_cluster), open_page(disposable_cluster, f"cluster/{ALIAS}")
     row = page.locator(f'[data-cluster="{ALIAS}"]')

@@ -11,7 +11,7 @@ from services.sandbox.topology import TopologySpec
 from tests.browser.conftest import ALIAS, name_cluster
 from tests.browser.test_page import card, confirm
 from tests.support.mysql.servers import wait_until
-from tests.support.nodes.node import ask, watching
+from tests.support.nodes.node import http_get, run_watched_cluster
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.timeout(300)
 @pytest.mark.long
 def test_the_page_handles_a_refused_a_forced_and_a_blocked_failover(mysqld, open_page) -> None:
     spec = TopologySpec(replicas=3, semi_sync="lossless")
-    with watching(
+    with run_watched_cluster(
         mysqld, spec, RecoveryPeriodBlockSeconds=3600, RestartLeaderAfterSeconds=30
     ) as live_cluster:
         name_cluster(live_cluster)
@@ -63,7 +63,9 @@ def test_the_page_handles_a_refused_a_forced_and_a_blocked_failover(mysqld, open
         page = open_page(live_cluster, f"recovery/{forced['UID']}")
         expect(page.locator(".figures")).to_contain_text("At least 5 transactions (forced)")
         expect(page.locator(".verdict.safe")).to_have_count(0)
-        wait_until(lambda: "orchestray_write_outage_seconds_count 1" in ask(f"{node.url}/metrics")[1], 20)
+        wait_until(
+            lambda: "orchestray_write_outage_seconds_count 1" in http_get(f"{node.url}/metrics")[1], 20
+        )
 
         (new,) = (replica for replica in behind if replica.variable("read_only") == "0")
         page = open_page(live_cluster, f"cluster/{ALIAS}", width=390)

@@ -15,7 +15,7 @@ from playwright.sync_api import Locator, Page, expect
 from services.sandbox.server import MySQLServer
 from tests.browser.conftest import ALIAS, OpenPage
 from tests.support.mysql.servers import wait_until
-from tests.support.nodes.node import Watched
+from tests.support.nodes.node import WatchedCluster
 
 CONFIRM_DELAY_MS = 300
 """The page accepts no confirmation until the user has had time to see the plan."""
@@ -31,13 +31,13 @@ def confirm(page: Page, verb: str) -> None:
     page.get_by_role("dialog").get_by_role("button", name=verb, exact=True).click()
 
 
-def source_of(live_cluster: Watched, server: MySQLServer) -> str:
+def source_of(live_cluster: WatchedCluster, server: MySQLServer) -> str:
     key = live_cluster.node.instances()[str(server.key)]["MasterKey"]
     return f"{key['Hostname']}:{key['Port']}"
 
 
 def test_the_overview_shows_cluster_health_and_the_expected_successor(
-    live_cluster: Watched, open_page: OpenPage
+    live_cluster: WatchedCluster, open_page: OpenPage
 ) -> None:
     page = open_page(live_cluster)
     row = page.locator(f'[data-cluster="{ALIAS}"]')
@@ -52,7 +52,7 @@ def test_the_overview_shows_cluster_health_and_the_expected_successor(
 
 
 def test_a_dragged_server_is_moved_only_after_confirmation(
-    live_cluster: Watched, open_page: OpenPage
+    live_cluster: WatchedCluster, open_page: OpenPage
 ) -> None:
     leaf, master, before = (
         live_cluster.topology.below[0],
@@ -74,7 +74,7 @@ def test_a_dragged_server_is_moved_only_after_confirmation(
 
 
 def test_an_invalid_drop_target_shows_the_reason_before_and_after_the_drop(
-    live_cluster: Watched, open_page: OpenPage
+    live_cluster: WatchedCluster, open_page: OpenPage
 ) -> None:
     source, leaf = live_cluster.topology.replicas[-1], live_cluster.topology.below[0]
     page = open_page(live_cluster, f"cluster/{ALIAS}")
@@ -92,7 +92,7 @@ def test_an_invalid_drop_target_shows_the_reason_before_and_after_the_drop(
 
 
 @pytest.mark.long
-def test_the_keyboard_alone_moves_a_server(live_cluster: Watched, open_page: OpenPage) -> None:
+def test_the_keyboard_alone_moves_a_server(live_cluster: WatchedCluster, open_page: OpenPage) -> None:
     leaf, master, before = (
         live_cluster.topology.below[0],
         live_cluster.topology.master,
@@ -133,7 +133,7 @@ def focus_with_arrow_keys(page: Page, server: MySQLServer) -> None:
 
 
 def test_html_in_tags_downtimes_and_searches_is_shown_as_text(
-    live_cluster: Watched, open_page: OpenPage
+    live_cluster: WatchedCluster, open_page: OpenPage
 ) -> None:
     hostile = "<img src=x onerror=document.title='hacked'>"
     leaf, text = live_cluster.topology.below[0].key, quote(hostile)
@@ -154,7 +154,7 @@ def test_html_in_tags_downtimes_and_searches_is_shown_as_text(
 
 
 def test_a_read_only_user_is_told_why_changes_are_disabled(
-    live_cluster: Watched, open_page: OpenPage
+    live_cluster: WatchedCluster, open_page: OpenPage
 ) -> None:
     leaf = live_cluster.topology.below[0]
     with read_only(live_cluster):
@@ -168,7 +168,7 @@ def test_a_read_only_user_is_told_why_changes_are_disabled(
 
 
 @contextmanager
-def read_only(live_cluster: Watched) -> Iterator[None]:
+def read_only(live_cluster: WatchedCluster) -> Iterator[None]:
     def set_read_only(value: bool) -> None:
         live_cluster.node.configure(ReadOnly=value)
         live_cluster.node.signal(signal.SIGHUP)
@@ -183,7 +183,9 @@ def read_only(live_cluster: Watched) -> Iterator[None]:
         set_read_only(False)
 
 
-def test_the_first_page_load_transfers_less_than_300_kb(live_cluster: Watched, open_page: OpenPage) -> None:
+def test_the_first_page_load_transfers_less_than_300_kb(
+    live_cluster: WatchedCluster, open_page: OpenPage
+) -> None:
     page = open_page(live_cluster)
     expect(page.locator(".rows .row")).to_have_count(1)
     sizes = "performance.getEntries().map(one => one.transferSize || 0)"
@@ -193,7 +195,7 @@ def test_the_first_page_load_transfers_less_than_300_kb(live_cluster: Watched, o
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 @pytest.mark.parametrize("path", ["", f"cluster/{ALIAS}"])
 def test_axe_finds_no_serious_accessibility_violation(
-    live_cluster: Watched, open_page: OpenPage, path: str, scheme: str
+    live_cluster: WatchedCluster, open_page: OpenPage, path: str, scheme: str
 ) -> None:
     page = open_page(live_cluster, path, color_scheme=scheme)
     expect(page.locator(".rows .row, .card").first).to_be_visible()

@@ -11,12 +11,12 @@ from playwright.sync_api import Locator, Page, expect
 from services.sandbox.server import MySQLServer
 from tests.browser.conftest import ALIAS, OpenPage
 from tests.support.mysql.servers import wait_until
-from tests.support.nodes.node import Watched
+from tests.support.nodes.node import WatchedCluster
 
 HOSTILE = "<img src=x onerror=document.title='hacked'>"
 
 
-def server_page(open_page: OpenPage, live_cluster: Watched, server: MySQLServer) -> Page:
+def server_page(open_page: OpenPage, live_cluster: WatchedCluster, server: MySQLServer) -> Page:
     page = open_page(live_cluster, f"cluster/{ALIAS}/{server.key.hostname}/{server.key.port}")
     expect(page.get_by_role("heading", level=2)).to_contain_text(str(server.port))
     return page
@@ -28,7 +28,9 @@ def open_dialog(page: Page, name: str) -> Locator:
     return page.get_by_role("dialog")
 
 
-def test_the_master_is_switched_to_a_replica_and_back(live_cluster: Watched, open_page: OpenPage) -> None:
+def test_the_master_is_switched_to_a_replica_and_back(
+    live_cluster: WatchedCluster, open_page: OpenPage
+) -> None:
     old, new = live_cluster.topology.master, live_cluster.topology.replicas[0]
     page = server_page(open_page, live_cluster, new)
     dialog = open_dialog(page, "Make master…")
@@ -50,7 +52,7 @@ def test_the_master_is_switched_to_a_replica_and_back(live_cluster: Watched, ope
 
 
 def test_a_refusal_shows_its_reason_and_restores_the_focus(
-    live_cluster: Watched, open_page: OpenPage
+    live_cluster: WatchedCluster, open_page: OpenPage
 ) -> None:
     replica = live_cluster.topology.replicas[0]
     page = server_page(open_page, live_cluster, replica)
@@ -66,7 +68,9 @@ def test_a_refusal_shows_its_reason_and_restores_the_focus(
 
 
 @pytest.mark.long
-def test_a_stale_plan_is_recomputed_instead_of_executed(live_cluster: Watched, open_page: OpenPage) -> None:
+def test_a_stale_plan_is_recomputed_instead_of_executed(
+    live_cluster: WatchedCluster, open_page: OpenPage
+) -> None:
     master, (first, second, source) = live_cluster.topology.master, live_cluster.topology.replicas
     page = server_page(open_page, live_cluster, source)
     dialog = open_dialog(page, "Move its 1 replica…")
@@ -85,7 +89,9 @@ def test_a_stale_plan_is_recomputed_instead_of_executed(live_cluster: Watched, o
         live_cluster.node.wait_settled(master, live_cluster.topology.replicas)
 
 
-def test_a_downtime_reason_may_contain_special_characters(live_cluster: Watched, open_page: OpenPage) -> None:
+def test_a_downtime_reason_may_contain_special_characters(
+    live_cluster: WatchedCluster, open_page: OpenPage
+) -> None:
     leaf = live_cluster.topology.below[0]
     page = server_page(open_page, live_cluster, leaf)
     dialog = open_dialog(page, "Downtime…")
@@ -101,7 +107,9 @@ def test_a_downtime_reason_may_contain_special_characters(live_cluster: Watched,
     assert "hacked" not in page.title()
 
 
-def test_an_invalid_hostname_is_refused_and_shown_as_text(live_cluster: Watched, open_page: OpenPage) -> None:
+def test_an_invalid_hostname_is_refused_and_shown_as_text(
+    live_cluster: WatchedCluster, open_page: OpenPage
+) -> None:
     page = open_page(live_cluster)
     dialog = open_dialog(page, "Discover…")
     dialog.get_by_label("Host").fill(HOSTILE)
@@ -112,7 +120,7 @@ def test_an_invalid_hostname_is_refused_and_shown_as_text(live_cluster: Watched,
 
 
 @pytest.fixture
-def read_only(live_cluster: Watched) -> Iterator[Watched]:
+def read_only(live_cluster: WatchedCluster) -> Iterator[WatchedCluster]:
     def switch(value: bool) -> None:
         live_cluster.node.configure(ReadOnly=value)
         live_cluster.node.signal(signal.SIGHUP)
@@ -125,7 +133,7 @@ def read_only(live_cluster: Watched) -> Iterator[Watched]:
     switch(False)
 
 
-def test_a_read_only_user_sees_no_action_buttons(read_only: Watched, open_page: OpenPage) -> None:
+def test_a_read_only_user_sees_no_action_buttons(read_only: WatchedCluster, open_page: OpenPage) -> None:
     page = server_page(open_page, read_only, read_only.topology.replicas[0])
     expect(page.locator(".panel")).to_contain_text("Promotion rule")
     texts = page.locator(".panel button").all_inner_texts()

@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 from playwright.sync_api import expect
 
-from tests.support.changes.by_hand import detach, run
-from tests.support.changes.healing import healing
+from tests.support.changes.dba_actions import detach, run_command
+from tests.support.changes.healing import self_healing_cluster
 
 
 @pytest.mark.long
 def test_a_replica_is_rebuilt_from_the_page_after_confirmation(mysqld, open_page):
-    with healing(mysqld) as cluster:
-        master, target = cluster.watch().settled(), cluster.servers[2]
+    with self_healing_cluster(mysqld) as cluster:
+        master, target = cluster.start_node().wait_settled(), cluster.servers[2]
         cluster.supervise(target)
         target.execute("SET GLOBAL read_only = 0", "SET sql_log_bin = 0", "CREATE DATABASE stray")
         page = open_page(cluster, f"cluster/{master.key}/{target.host}/{target.port}")
@@ -24,19 +24,19 @@ def test_a_replica_is_rebuilt_from_the_page_after_confirmation(mysqld, open_page
         dialog.get_by_role("button", name="Delete its data and rebuild").click()
         expect(dialog.get_by_role("button", name="Stop the rebuild")).to_be_visible()
         expect(page.locator(".toast")).to_contain_text("is rebuilt", timeout=60_000)
-        cluster.settled()
+        cluster.wait_settled()
         assert not target.query("SHOW DATABASES LIKE 'stray'")
 
 
 @pytest.mark.long
 def test_a_rebuild_that_was_requested_elsewhere_is_shown_and_stopped(mariadbd, open_page):
-    with healing(mariadbd) as cluster:
-        master, target = cluster.watch(RebuildProcesses=["sleep 100"]).settled(), cluster.servers[2]
-        run(cluster, "rebuild", "-i", target.key, "--confirm")
+    with self_healing_cluster(mariadbd) as cluster:
+        master, target = cluster.start_node(RebuildProcesses=["sleep 100"]).wait_settled(), cluster.servers[2]
+        run_command(cluster, "rebuild", "-i", target.key, "--confirm")
         page = open_page(cluster, "clusters")
         running, rows = page.get_by_label("Running operations"), page.locator(".clusters .rows .row")
         expect(running).to_contain_text(f"rebuild of {target.key}")
-        cluster.node.wait_said("still waiting")
+        cluster.node.wait_for_log("still waiting")
         detach(target)
         cluster.until(lambda: len(cluster.node.api("clusters")) == 2)
         expect(rows).to_have_count(1)

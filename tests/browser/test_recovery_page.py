@@ -12,7 +12,7 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.browser.conftest import ALIAS, OpenPage, name_cluster
 from tests.support.mysql.servers import wait_until
-from tests.support.nodes.node import Watched, watching
+from tests.support.nodes.node import WatchedCluster, run_watched_cluster
 
 pytestmark = pytest.mark.long
 
@@ -21,10 +21,10 @@ _HOOK = f"printf '%s ' '{_HOSTILE}'; printf '%04000d' 7"
 
 
 @pytest.fixture(scope="module")
-def recovered(mysqld: Mysqld) -> Iterator[Watched]:
+def recovered(mysqld: Mysqld) -> Iterator[WatchedCluster]:
     """Yield a cluster whose master was killed and replaced."""
     settings = {"AuditToBackendDB": True, "PostMasterFailoverProcesses": [_HOOK]}
-    with watching(mysqld, TopologySpec(replicas=2, semi_sync="lossless"), **settings) as watched:
+    with run_watched_cluster(mysqld, TopologySpec(replicas=2, semi_sync="lossless"), **settings) as watched:
         name_cluster(watched)
         watched.topology.master.kill()
         wait_until(lambda: watched.node.api("v2/recoveries")["Recoveries"], 30, "it is recovered")
@@ -34,7 +34,9 @@ def recovered(mysqld: Mysqld) -> Iterator[Watched]:
         yield watched
 
 
-def test_a_recovery_is_shown_and_acknowledged_on_the_page(recovered: Watched, open_page: OpenPage) -> None:
+def test_a_recovery_is_shown_and_acknowledged_on_the_page(
+    recovered: WatchedCluster, open_page: OpenPage
+) -> None:
     page = open_page(recovered, "recoveries")
     row = page.get_by_role("row").filter(has_text=ALIAS)
     expect(row).to_contain_text("Not acknowledged")
@@ -61,7 +63,7 @@ def test_a_recovery_is_shown_and_acknowledged_on_the_page(recovered: Watched, op
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 @pytest.mark.parametrize("path", ["recoveries", "audit", "nodes", f"rehearsal/{ALIAS}", "recovery/"])
 def test_axe_finds_no_serious_accessibility_violation(
-    recovered: Watched, open_page: OpenPage, path: str, scheme: str
+    recovered: WatchedCluster, open_page: OpenPage, path: str, scheme: str
 ) -> None:
     if path == "recovery/":
         path += recovered.node.api("v2/recoveries")["Recoveries"][0]["UID"]

@@ -8,12 +8,12 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.browser.conftest import ALIAS, OpenPage
-from tests.support.nodes.node import Watched
+from tests.support.nodes.node import WatchedCluster
 
 
 @pytest.mark.long
 def test_replicas_marked_as_dead_change_the_rehearsal_and_are_kept_in_the_url(
-    live_cluster: Watched, open_page: OpenPage
+    live_cluster: WatchedCluster, open_page: OpenPage
 ) -> None:
     page = open_page(live_cluster, f"rehearsal/{ALIAS}")
     answer = page.locator(".verdict")

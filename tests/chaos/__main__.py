@@ -26,6 +26,7 @@ from typing import Any
 from services.sandbox.binaries import find_mysqld
 from tests.chaos.backends import ON_LOOPBACK
 from tests.chaos.checker import check
+from tests.chaos.environment import SETUPS, ChaosEnvironment
 from tests.chaos.faults import InjectedFault, assign_roles, run_round
 from tests.chaos.healing import heal
 from tests.chaos.health import HealthWatch
@@ -36,7 +37,6 @@ from tests.chaos.plan import rounds
 from tests.chaos.registrar import Registrar
 from tests.chaos.report import as_text, summary
 from tests.chaos.workers import run_workers
-from tests.chaos.world import SETUPS, ChaosEnvironment
 from tests.support.mysql.servers import remove_folders_of_killed_runs, short_directory
 from tests.support.nodes.releases import RELEASES, check_out
 

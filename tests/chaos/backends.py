@@ -1,8 +1,8 @@
 """The stores that the nodes of a run can share."""
 
 from tests.chaos.hosted import HostedBackend
-from tests.support.backends.leader_handover import mysql_settings, opened_shared, settings_of
-from tests.support.backends.synchronous import opened_setup
+from tests.support.backends.leader_handover import mysql_settings, running_shared_store, settings_of
+from tests.support.backends.synchronous import running_setup
 
 ON_LOOPBACK = {"pair": "mariadb-pair", "galera": "galera-multi-writer", "group": "group-single-primary"}
 """These backends listen on loopback only, so their runs have no network faults."""
@@ -31,7 +31,7 @@ class OneServer:
 
 class ActivePair:
     def __init__(self, cleanup):
-        self._shared = cleanup.enter_context(opened_shared(ON_LOOPBACK["pair"]))
+        self._shared = cleanup.enter_context(running_shared_store(ON_LOOPBACK["pair"]))
 
     def settings(self, _number):
         return self._shared.settings
@@ -48,12 +48,12 @@ class ActivePair:
 
     def problem(self):
         pair = self._shared.pair
-        return "" if pair.replicates() else f"the pair does not replicate: {pair.complaints()}"
+        return "" if pair.replicates() else f"the pair does not replicate: {pair.replication_errors()}"
 
 
 class Synchronous:
     def __init__(self, name, cleanup):
-        self._setup = cleanup.enter_context(opened_setup(ON_LOOPBACK[name]))
+        self._setup = cleanup.enter_context(running_setup(ON_LOOPBACK[name]))
 
     def settings(self, number):
         return settings_of(self._setup, number)
@@ -62,11 +62,11 @@ class Synchronous:
         return self._setup.cluster.servers[self._setup.writer_of(number)]
 
     def restart(self, server):
-        self._setup.make_whole()
+        self._setup.restore_servers()
 
     def problem(self):
         """Rejoin any member that the group expelled while it was paused. Never report a problem."""
-        self._setup.make_whole()
+        self._setup.restore_servers()
         return ""
 
 

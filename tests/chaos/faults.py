@@ -14,10 +14,10 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from services.sandbox.server import MySQLServer
+from tests.chaos.environment import ChaosEnvironment
 from tests.chaos.history import FaultPeriod, Outage
 from tests.chaos.node import ChaosNode
 from tests.chaos.plan import Fault, Round
-from tests.chaos.world import ChaosEnvironment
 
 __all__ = ["InjectedFault", "Roles", "assign_roles", "killed_until_replaced", "run_round"]
 
@@ -148,7 +148,7 @@ def _fault_context(env: ChaosEnvironment, fault: Fault, roles: Roles):  # type: 
 
 def _node_fault(env: ChaosEnvironment, fault: Fault, node: ChaosNode, roles: Roles):  # type: ignore[no-untyped-def]
     if fault.kind == "node-kill":
-        return _killed(node.marked.kill_all, node.start_again)
+        return _killed(node.tracker.kill_all, node.start_again)
     if fault.kind in ("node-stop", "leader-pause"):
         return _paused_in_failover(env, node, fault.way) if fault.way else _frozen(node)
     if fault.kind == "actor-kill":

@@ -19,10 +19,10 @@ import pymysql
 
 from services.sandbox.errors import SandboxError
 from services.sandbox.server import MySQLServer
+from tests.chaos.environment import ChaosEnvironment
 from tests.chaos.history import Healing, RegistrationSnapshot
 from tests.chaos.node import ChaosNode
 from tests.chaos.registrar import Registrar, read_registrations
-from tests.chaos.world import ChaosEnvironment
 from tests.support.nodes.node import key_of
 
 __all__ = ["heal"]
@@ -68,7 +68,7 @@ class _Healing:
         leading = [node.name for node in env.nodes if node.leads]
         if len(leading) != 1:
             yield f"{leading or 'no node'} leads"
-        yield from (f"{node.name} is not healthy" for node in env.nodes if not node.answers("health", 5))
+        yield from (f"{node.name} is not healthy" for node in env.nodes if not node.try_api("health", 5))
         writable = env.writable()
         if len(writable) != 1:
             if not writable:

@@ -38,10 +38,10 @@ class HealthWatch:
 def _report(node):
     """Return the node's state, or None unless the node is healthy both before and after it is read."""
     began = time.monotonic()
-    if not node.answers("health"):
+    if not node.try_api("health"):
         return None
-    state, raft = read_registrations(node), node.answers("raft-members")
-    if state is None or not node.answers("health") or time.monotonic() - began > _SAMPLE_SECONDS:
+    state, raft = read_registrations(node), node.try_api("raft-members")
+    if state is None or not node.try_api("health") or time.monotonic() - began > _SAMPLE_SECONDS:
         return None
     own = (
         [member for member in raft["Members"] if member["Address"] == raft["Self"]]

@@ -32,16 +32,16 @@ _KEPT_RELAY_LOG: dict[str, str | None] = {"sync-relay-log": "1"}
 
 @dataclass(frozen=True, slots=True)
 class _MysqldOnHost(Mysqld):
-    within: tuple[str, ...] = ()
+    command_prefix: tuple[str, ...] = ()
 
     def spawn(self, arguments: list[str], *, log: Path, directory: Path, die_with_parent: bool) -> Child:  # type: ignore[override]
-        command = [*self.within, str(self.path), *arguments]
+        command = [*self.command_prefix, str(self.path), *arguments]
         return spawn(command, log=log, directory=directory, die_with_parent=die_with_parent)
 
 
 def on_host(host: Host, mysqld: Mysqld) -> Mysqld:
     values = {field.name: getattr(mysqld, field.name) for field in dataclasses.fields(Mysqld)}
-    return _MysqldOnHost(**values, within=host.within)
+    return _MysqldOnHost(**values, command_prefix=host.command_prefix)
 
 
 class HostedTopology(MySQLTopology):

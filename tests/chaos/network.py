@@ -20,7 +20,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.support.hosts.namespaces import why_none
+from tests.support.hosts.namespaces import why_no_namespaces
 
 __all__ = ["Host", "Network", "loopback", "networked"]
 
@@ -36,11 +36,11 @@ _NAMESPACE_DIRECTORY = Path("/run/netns")
 
 @dataclass(frozen=True, slots=True)
 class Host:
-    """``within``: the prefix for a command that is to run on this host."""
+    """``command_prefix``: the prefix for a command that is to run on this host."""
 
     name: str
     address: str
-    within: tuple[str, ...] = ()
+    command_prefix: tuple[str, ...] = ()
 
 
 class Network:
@@ -132,7 +132,7 @@ def networked() -> Iterator[tuple[Network, str]]:
 
     Call this before any other thread is started. The process stays in the new namespace afterwards.
     """
-    reason = why_none()
+    reason = why_no_namespaces()
     if reason:
         yield loopback(), reason
         return

@@ -21,10 +21,10 @@ class ChaosNode(Node):
     """A node on a host. The output of each of its processes is kept."""
 
     def __init__(self, name: str, host: Host, folder: Path, settings: dict[str, object]) -> None:
-        super().__init__(folder, settings, within=host.within)
+        super().__init__(folder, settings, command_prefix=host.command_prefix)
         self.name, self.host = name, host
         self.url = f"http://{host.address}:{self.port}"
-        if host.within:
+        if host.command_prefix:
             self.configure(ListenAddress=f":{self.port}")
         self.earlier_outputs: list[str] = []
 
@@ -35,24 +35,24 @@ class ChaosNode(Node):
 
     def _save_output(self) -> None:
         if self.output.exists():
-            self.earlier_outputs.append(self.said)
+            self.earlier_outputs.append(self.log_text)
 
     def outputs(self) -> list[str]:
         """Return the output of each start of the node, in order."""
-        return [*self.earlier_outputs, self.said]
+        return [*self.earlier_outputs, self.log_text]
 
     def start_again(self) -> None:
         """Restart the node as a supervisor would: retry until it serves HTTP, a few times at most."""
         for remaining in reversed(range(_START_ATTEMPTS)):
-            self.marked.kill_all()
+            self.tracker.kill_all()
             if self._process is not None:
                 self.wait_exit(20)
             self.launch()
             with suppress(AssertionError):
-                wait_until(lambda: self.exited or "serving http" in self.said, _START_SECONDS)
+                wait_until(lambda: self.exited or "serving http" in self.log_text, _START_SECONDS)
                 if not self.exited:
                     return
-            assert remaining, f"{self.name} does not start:\n{self.said}"
+            assert remaining, f"{self.name} does not start:\n{self.log_text}"
 
     @property
     def is_running(self) -> bool:
@@ -62,7 +62,7 @@ class ChaosNode(Node):
         """Send SIGSTOP to all of the node's processes, and return them."""
         stopped: dict[int, Process] = {}
         for _ in range(3):  # repeated for processes that it started meanwhile
-            for pid in self.marked.processes():
+            for pid in self.tracker.processes():
                 if pid not in stopped:
                     with suppress(ProcessLookupError):
                         stopped[pid] = Process.of(pid)

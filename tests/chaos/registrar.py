@@ -8,9 +8,9 @@ import time
 from typing import Any
 from urllib.parse import quote
 
+from tests.chaos.environment import ChaosEnvironment
 from tests.chaos.history import Registration, RegistrationSnapshot
 from tests.chaos.node import ChaosNode
-from tests.chaos.world import ChaosEnvironment
 from tests.support.nodes.node import key_of
 
 __all__ = ["Registrar", "read_registrations"]
@@ -80,7 +80,7 @@ class Registrar:
         self._env.history.registrations.append(Registration(sent, time.time(), key, value, outcome))
 
     def _unacknowledged(self, node: ChaosNode) -> str | None:
-        recoveries = node.answers("audit-recovery", 5) or []
+        recoveries = node.try_api("audit-recovery", 5) or []
         return next((str(recovery["UID"]) for recovery in recoveries if not recovery["Acknowledged"]), None)
 
     def _outcome(self, node: ChaosNode, path: str) -> str:
@@ -96,12 +96,12 @@ class Registrar:
 
 def read_registrations(node: ChaosNode) -> RegistrationSnapshot | None:
     """Return all registrations that the node has, or None if a request fails."""
-    instances: list[dict[str, Any]] | None = node.answers("all-instances", 5)
+    instances: list[dict[str, Any]] | None = node.try_api("all-instances", 5)
     if instances is None:
         return None
     recoveries: list[dict[str, Any]] = []
     for page in range(_PAGES):
-        found = node.answers(f"audit-recovery/{page}", 5)
+        found = node.try_api(f"audit-recovery/{page}", 5)
         if found is None:
             return None
         recoveries += found

@@ -7,10 +7,10 @@ import signal
 import pytest
 
 from services.sandbox.processes import Process
-from tests.chaos.parts import assert_no_duplicate_actors
+from tests.chaos.actor_helpers import assert_no_duplicate_actors
 from tests.support.hosts.promises import Promise
 from tests.support.mysql.servers import wait_until
-from tests.support.nodes.node import Watched
+from tests.support.nodes.node import WatchedCluster
 
 REPLACED_SECONDS = 10
 PROBE_REPLACED_SECONDS = 20
@@ -24,47 +24,49 @@ def pause(victim: Process) -> None:
     assert victim.wait_paused(5)
 
 
-def test_a_paused_leader_actor_is_killed_and_replaced(watched: Watched) -> None:
-    node = watched.node
+def test_a_paused_leader_actor_is_killed_and_replaced(watched_cluster: WatchedCluster) -> None:
+    node = watched_cluster.node
     victim = node.actor("leader")
     pause(victim)
     promise = Promise(REPLACED_SECONDS)
     wait_until(lambda: node.get("leader-check")[0] == 404, 10)  # its lease has expired
-    promise.kept(lambda: not victim.is_alive and node.leads, lambda: node.said)
-    node.wait_said(r"supervision +leader did not respond for 5 s and was killed")
+    promise.wait_for(lambda: not victim.is_alive and node.leads, lambda: node.log_text)
+    node.wait_for_log(r"supervision +leader did not respond for 5 s and was killed")
 
 
 @pytest.mark.long
-def test_a_paused_topology_actor_is_killed_and_replaced(watched: Watched) -> None:
-    node = watched.node
+def test_a_paused_topology_actor_is_killed_and_replaced(watched_cluster: WatchedCluster) -> None:
+    node = watched_cluster.node
     victim = node.actor("topology")
     pause(victim)
     promise = Promise(REPLACED_SECONDS)
 
     def is_fresh() -> bool:
         known = node.instances()
-        return len(known) == len(watched.topology.servers) and all(
+        return len(known) == len(watched_cluster.topology.servers) and all(
             instance["IsLastCheckValid"] and instance["SecondsSinceLastSeen"]["Int64"] <= 2
             for instance in known.values()
         )
 
-    promise.kept(lambda: not victim.is_alive and is_fresh(), lambda: node.said)
-    node.wait_said(r"supervision +topology did not respond for 5 s and was killed")
+    promise.wait_for(lambda: not victim.is_alive and is_fresh(), lambda: node.log_text)
+    node.wait_for_log(r"supervision +topology did not respond for 5 s and was killed")
 
 
 @pytest.mark.long
-def test_a_paused_gateway_is_killed_and_replaced(watched: Watched) -> None:
-    node = watched.node
+def test_a_paused_gateway_is_killed_and_replaced(watched_cluster: WatchedCluster) -> None:
+    node = watched_cluster.node
     victim = node.actor("gateway")
     pause(victim)
     promise = Promise(REPLACED_SECONDS)
-    promise.kept(lambda: not victim.is_alive and node.answers("all-instances"), lambda: node.said)
-    node.wait_said(r"supervision +gateway:head did not respond for 5 s and was killed")
+    promise.wait_for(lambda: not victim.is_alive and node.try_api("all-instances"), lambda: node.log_text)
+    node.wait_for_log(r"supervision +gateway:head did not respond for 5 s and was killed")
 
 
 @pytest.mark.long
-def test_a_paused_probe_is_replaced_without_delaying_polls_of_other_servers(watched: Watched) -> None:
-    node, replica = watched.node, watched.topology.replicas[-1]
+def test_a_paused_probe_is_replaced_without_delaying_polls_of_other_servers(
+    watched_cluster: WatchedCluster,
+) -> None:
+    node, replica = watched_cluster.node, watched_cluster.topology.replicas[-1]
     name = str(replica.key)
     victim = node.probe_of(replica)
     pause(victim)
@@ -81,6 +83,6 @@ def test_a_paused_probe_is_replaced_without_delaying_polls_of_other_servers(watc
         )
         return not victim.is_alive and known[name]["SecondsSinceLastSeen"]["Int64"] <= 2
 
-    promise.kept(is_replaced, lambda: node.instances().get(name, {}).get("SecondsSinceLastSeen"))
+    promise.wait_for(is_replaced, lambda: node.instances().get(name, {}).get("SecondsSinceLastSeen"))
     assert not late
-    assert_no_duplicate_actors(watched)
+    assert_no_duplicate_actors(watched_cluster)

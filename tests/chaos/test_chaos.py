@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.chaos.world import SETUPS
+from tests.chaos.environment import SETUPS
 
 MINUTES = 2
 SEED = 20261128

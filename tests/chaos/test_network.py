@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.hosts.namespaces import why_none
+from tests.support.hosts.namespaces import why_no_namespaces
 
 pytestmark = pytest.mark.alone
 
@@ -29,10 +29,11 @@ SEND = (
 )
 
 def arrives(sender, receiver):
-    receive = [*receiver.within, sys.executable, "-c", RECEIVE]
+    receive = [*receiver.command_prefix, sys.executable, "-c", RECEIVE]
     there = subprocess.Popen(receive, stdout=subprocess.PIPE, text=True)
     assert there.stdout.readline() == "ready\\n"
-    subprocess.run([*sender.within, sys.executable, "-c", SEND, receiver.address], check=True, timeout=10)
+    send = [*sender.command_prefix, sys.executable, "-c", SEND, receiver.address]
+    subprocess.run(send, check=True, timeout=10)
     return there.communicate(timeout=10)[0] == "something\\n"
 
 with networked() as (network, why):
@@ -53,7 +54,7 @@ with networked() as (network, why):
 @pytest.mark.long
 def test_a_cut_drops_packets_in_one_direction_until_it_is_healed() -> None:
     """The script needs its own process, because it moves into the network's namespace."""
-    if reason := why_none():
+    if reason := why_no_namespaces():
         pytest.skip(reason)
     root = Path(__file__).parents[2]
     done = subprocess.run(

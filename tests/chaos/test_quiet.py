@@ -17,7 +17,7 @@ from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
 from tests.support.mysql.servers import connect, wait_until
 from tests.support.mysql.writing_client import WritingClient, writing
-from tests.support.nodes.node import Watched, watching
+from tests.support.nodes.node import WatchedCluster, run_watched_cluster
 
 pytestmark = pytest.mark.long
 
@@ -28,14 +28,16 @@ RESTART_SECONDS = 2.0
 
 
 @pytest.fixture(scope="module")
-def watched(mysqld: Mysqld) -> Iterator[Watched]:
-    with watching(mysqld, TopologySpec(semi_sync="lossless"), InstancePollSeconds=5) as watched:
-        yield watched
+def watched_cluster(mysqld: Mysqld) -> Iterator[WatchedCluster]:
+    with run_watched_cluster(
+        mysqld, TopologySpec(semi_sync="lossless"), InstancePollSeconds=5
+    ) as watched_cluster:
+        yield watched_cluster
 
 
 @pytest.fixture(scope="module")
-def client(watched: Watched) -> Iterator[WritingClient]:
-    topology = watched.topology
+def client(watched_cluster: WatchedCluster) -> Iterator[WritingClient]:
+    topology = watched_cluster.topology
     with writing(topology.servers, topology.accounts.application) as client:
         yield client
 
@@ -43,8 +45,8 @@ def client(watched: Watched) -> Iterator[WritingClient]:
 class Disturbances:
     """Everyday events in a healthy cluster. Each restores the former state."""
 
-    def __init__(self, watched: Watched, rng: random.Random) -> None:
-        self._topology = watched.topology
+    def __init__(self, watched_cluster: WatchedCluster, rng: random.Random) -> None:
+        self._topology = watched_cluster.topology
         self._rng = rng
 
     def choose(self) -> Callable[[], None]:
@@ -110,9 +112,11 @@ class Disturbances:
 
 
 @pytest.mark.timeout(QUIET_SECONDS + 300)
-def test_ten_minutes_of_short_disturbances_cause_no_failover(watched: Watched, client: WritingClient) -> None:
-    node, topology = watched.node, watched.topology
-    disturbances, happened = Disturbances(watched, random.Random(SEED)), Counter[str]()
+def test_ten_minutes_of_short_disturbances_cause_no_failover(
+    watched_cluster: WatchedCluster, client: WritingClient
+) -> None:
+    node, topology = watched_cluster.node, watched_cluster.topology
+    disturbances, happened = Disturbances(watched_cluster, random.Random(SEED)), Counter[str]()
     until = time.monotonic() + QUIET_SECONDS
     while time.monotonic() < until:
         disturbance = disturbances.choose()
@@ -136,8 +140,10 @@ def restart_at_once(master: MySQLServer) -> None:
 
 
 @pytest.mark.alone
-def test_with_hold_down_a_restarted_master_stays_master(watched: Watched, client: WritingClient) -> None:
-    node, topology = watched.node, watched.topology
+def test_with_hold_down_a_restarted_master_stays_master(
+    watched_cluster: WatchedCluster, client: WritingClient
+) -> None:
+    node, topology = watched_cluster.node, watched_cluster.topology
     node.configure(FailureHoldDownMilliseconds=HOLD_DOWN_MS)
     node.api("reload-configuration")
     restart_at_once(topology.master)
@@ -150,10 +156,10 @@ def test_with_hold_down_a_restarted_master_stays_master(watched: Watched, client
 
 @pytest.mark.alone
 def test_without_hold_down_there_is_one_failover_and_the_old_master_is_fenced(
-    watched: Watched, client: WritingClient
+    watched_cluster: WatchedCluster, client: WritingClient
 ) -> None:
     """The old master restarts writable, as configured, after the failover (rule 12 of docs/recovery.md)."""
-    node, topology = watched.node, watched.topology
+    node, topology = watched_cluster.node, watched_cluster.topology
     node.configure(FailureHoldDownMilliseconds=0)
     node.api("reload-configuration")
     old = topology.master

@@ -18,7 +18,7 @@ from services.sandbox.kinds import find_server_binary
 from services.sandbox.processes import Process
 from tests.chaos.network import networked
 from tests.support.mysql.servers import server_directory, wait_until
-from tests.support.nodes.node import ask, settings_of
+from tests.support.nodes.node import http_get, settings_of
 from tests.support.nodes.ray_cluster import ray_cluster
 from tests.trials.console import give_cpu_share
 from tests.trials.scenario import MASTER, Fault, Replica, Scenario
@@ -45,7 +45,7 @@ def run_workers(seed, minutes, log):
                 for fault in rng.sample(FAULTS, len(FAULTS)):
                     setup.run_round(fault, rng)
         except AssertionError as error:
-            log(f"VIOLATION: {error}\n{setup.ray.story()}")
+            log(f"VIOLATION: {error}\n{setup.ray.diagnostics()}")
             return 1
     log("no violations")
     return 0
@@ -78,36 +78,36 @@ class _Setup:
             "ReplicationCredentialsQuery": MARIADB.account_query,
         }
         head, *self._workers = map(self._network.host, (site.node_host, "w1", "w2"))
-        self.ray = cleanup.enter_context(ray_cluster(settings, head.address, head.within)).start()
+        self.ray = cleanup.enter_context(ray_cluster(settings, head.address, head.command_prefix)).start()
         give_cpu_share(self.ray)
         for worker in self._workers:
-            self.ray.add_worker(worker.address, worker.within)
+            self.ray.add_worker(worker.address, worker.command_prefix)
         self._operator = Operator(site, self.ray)
         self._operator.is_node_up = True
         self._heal()
 
     def _processes(self, worker):
-        return self.ray.workers[worker.address].marked.processes()
+        return self.ray.workers[worker.address].tracker.processes()
 
     def _has_probe(self, worker, server=""):
         return any(title.startswith(f"ray::Probe({server}") for title in self._processes(worker).values())
 
     def _heal(self):
         def is_healed():
-            moment = self._operator.look()
+            moment = self._operator.observe()
             self._master = writer_of(moment)
             is_spread = all(map(self._has_probe, self._workers)) and "Ray worker" not in str(
-                self.ray.answers("health", 5)
+                self.ray.try_api("health", 5)
             )
             return is_sound(moment, is_managed=True) and is_spread
 
         wait_until(
-            is_healed, _HEAL_SECONDS, lambda: (self._operator.findings(), self.ray.answers("health", 5))
+            is_healed, _HEAL_SECONDS, lambda: (self._operator.findings(), self.ray.try_api("health", 5))
         )
         time.sleep(7)  # until the workers' reports count again
-        seen = self._site.seen
-        seen.writes = self._site.clients.writes
-        violations = [*second_writers(seen), *incomplete_masters(seen)]
+        evidence = self._site.evidence
+        evidence.writes = self._site.clients.writes
+        violations = [*second_writers(evidence), *incomplete_masters(evidence)]
         assert not violations, violations
 
     def run_round(self, fault, rng):
@@ -154,7 +154,7 @@ class _Setup:
             )
         if fault == "loses the head":
             with suppress(OSError):
-                assert ask(f"{self.ray.worker_url(worker.address)}/api/master/{min(known)}")[0] == 503
+                assert http_get(f"{self.ray.worker_url(worker.address)}/api/master/{min(known)}")[0] == 503
 
     def _count_stop_statements(self):
         return {
@@ -179,7 +179,7 @@ class _Setup:
         yield
         self._network.heal(cuts)
         if fault == "dies":
-            self.ray.add_worker(worker.address, worker.within)
+            self.ray.add_worker(worker.address, worker.command_prefix)
 
     def _signal(self, worker, number):
         for pid in self._processes(worker):

@@ -17,7 +17,7 @@ from pathlib import Path
 from services.host.clock import boottime
 from services.leadership.election.lease_election import LeaseElection
 from services.store.store import Store
-from tests.support.backends.stores import from_text
+from tests.support.backends.stores import decode_backend
 
 
 @dataclass(frozen=True)
@@ -29,7 +29,7 @@ class Act:
     deadline: float
 
 
-def acts_in(log: Path) -> list[Act]:
+def read_acts(log: Path) -> list[Act]:
     """Return all complete lines of the log, ordered by time."""
     lines = log.read_text().split("\n")[:-1] if log.exists() else []
     fields = [line.split() for line in lines]
@@ -40,7 +40,7 @@ def acts_in(log: Path) -> list[Act]:
 
 
 async def main(backend: str, log: str, node: str, lock: str, length: str, renew: str) -> None:
-    store = await Store.open(from_text(backend))
+    store = await Store.open(decode_backend(backend))
     election = LeaseElection(
         store.database, node, length=float(length), renew=float(renew), holds_node_lock=lock == "holds-lock"
     )

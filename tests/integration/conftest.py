@@ -10,15 +10,15 @@ import pytest
 
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.recovery_world import World
+from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.mysql.servers import short_directory
-from tests.support.nodes.node import Node, Watched, watching
+from tests.support.nodes.node import Node, WatchedCluster, run_watched_cluster
 
 MakeNode = Callable[..., Node]
 
 
 @pytest.fixture(scope="package")
-def watched(mysqld: Mysqld) -> Iterator[Watched]:
+def watched_cluster(mysqld: Mysqld) -> Iterator[WatchedCluster]:
     """Provide a shared node, with dashboard, that monitors a master and two replicas.
 
     The second replica has a replica of its own, which is the node's only discovery seed.
@@ -26,17 +26,17 @@ def watched(mysqld: Mysqld) -> Iterator[Watched]:
     spec = TopologySpec(replicas=2, below_last=1, semi_sync="lossless")
     # A long limit, so that a busy machine does not get the Leader actor restarted for being slow.
     settings = {"RestartLeaderAfterSeconds": 30, "AuditToBackendDB": True}
-    with watching(
+    with run_watched_cluster(
         mysqld, spec, "--dashboard", seed=lambda topology: topology.below[0], **settings
     ) as cluster:
         yield cluster
 
 
 @pytest.fixture
-def live(watched: Watched) -> Watched:
+def settled_cluster(watched_cluster: WatchedCluster) -> WatchedCluster:
     """Return ``watched_cluster`` once the node sees a writable master with both replicas replicating."""
-    watched.node.wait_settled(watched.topology.master, watched.topology.replicas)
-    return watched
+    watched_cluster.node.wait_settled(watched_cluster.topology.master, watched_cluster.topology.replicas)
+    return watched_cluster
 
 
 @pytest.fixture
@@ -66,13 +66,13 @@ def make_cluster(request):
     make = request.getfixturevalue(request.param)
 
     def make_harness(**spec):
-        world = World(make(**{"replicas": 2, **spec}))
-        world.create_table()
-        return world
+        harness = RecoveryHarness(make(**{"replicas": 2, **spec}))
+        harness.create_table()
+        return harness
 
     return make_harness
 
 
 @pytest.fixture(params=["mysqld", "mariadbd"], ids=["mysql", "mariadb"])
-def program(request):
+def server_binary(request):
     return request.getfixturevalue(request.param)

@@ -16,7 +16,7 @@ from services.leadership.consensus.state import LEARNER
 from services.leadership.raft.member_changes import why_change_unsafe
 from tests.simulation.chaos import Chaos, run_chaos
 from tests.simulation.checker import BrokenPromiseError
-from tests.simulation.world import World
+from tests.simulation.world import RaftSimulation
 
 __all__ = ["ChangingMembers", "simulate_member_changes"]
 
@@ -29,7 +29,7 @@ class ChangingMembers(Chaos):
     ``wanted`` is the target member list, and ``done`` counts the committed changes.
     """
 
-    def __init__(self, world: World, *, records: bool = False) -> None:
+    def __init__(self, world: RaftSimulation, *, records: bool = False) -> None:
         super().__init__(world)
         self._records = records
         self.wanted = frozenset(world.members)
@@ -79,7 +79,7 @@ class ChangingMembers(Chaos):
         self.world.at(self.world.now + self._random.uniform(0.1, 0.6), self._operate)
 
     def _is_agreed(self) -> bool:
-        member = self.world.members.get(self.world.acting() or "")
+        member = self.world.members.get(self.world.lease_holder() or "")
         if member is None or member.raft is None:
             return False
         index, agreed = member.raft.log.voter_history.newest
@@ -164,7 +164,7 @@ class ChangingMembers(Chaos):
                 elif new := sorted(self.wanted - members):
                     raft.record_members(members | {new[0]}, now)
 
-        if leader := self.world.acting():
+        if leader := self.world.lease_holder():
             self.world.call(leader, request)
         self.world.at(self.world.now + 0.5, self._finish_by_request)
 
@@ -175,13 +175,13 @@ class RequestedChanges(ChangingMembers):
     No configuration is edited, so a member that loses its disk restarts with its original member list.
     """
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: RaftSimulation) -> None:
         super().__init__(world, records=True)
 
     def _operate(self) -> None:
         if self.is_over:
             return
-        if leader := self.world.acting():
+        if leader := self.world.lease_holder():
             self.world.call(leader, self._request)
         self.world.at(self.world.now + self._random.uniform(0.05, 0.5), self._operate)
 
@@ -204,7 +204,7 @@ class RequestedChanges(ChangingMembers):
                 self._start_all_later()
 
     def _leader_core(self) -> Raft | None:
-        leader = self.world.members.get(self.world.acting() or "")
+        leader = self.world.members.get(self.world.lease_holder() or "")
         return leader and leader.raft
 
     def _wipe(self) -> None:
@@ -233,12 +233,12 @@ class RequestedChanges(ChangingMembers):
             self.world.leave(name)
 
 
-def simulate_member_changes(seed: int, core: type[Raft] = Raft) -> tuple[World, int]:
+def simulate_member_changes(seed: int, core: type[Raft] = Raft) -> tuple[RaftSimulation, int]:
     """Run one seed, and return the simulation and the number of committed changes.
 
     Raises the same errors as `simulate_faults`.
     """
-    world = World(seed, size=(3, 3, 5, 1, 2)[seed % 5], core=core)
+    world = RaftSimulation(seed, size=(3, 3, 5, 1, 2)[seed % 5], core=core)
     chaos = RequestedChanges(world) if seed % 3 == 2 else ChangingMembers(world, records=seed % 3 == 1)
     run_chaos(chaos)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from services.leadership.consensus.core import Raft
 from services.leadership.consensus.state import Timing
 from tests.simulation.checker import BrokenPromiseError
-from tests.simulation.world import FaultRates, World
+from tests.simulation.world import FaultRates, RaftSimulation
 
 __all__ = ["Chaos", "run_chaos", "simulate_faults"]
 
@@ -16,7 +16,7 @@ _HEALING_SECONDS = 10.0
 class Chaos:
     """Injects random faults and proposes commands, using the simulation's random generator."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: RaftSimulation) -> None:
         self.world = world
         self.is_over = False
         self._random = world.random
@@ -100,7 +100,7 @@ class Chaos:
 
     def _wipe(self) -> None:
         """Wipe a disk, but only while all members are voters: raft cannot survive the loss of a majority."""
-        if len(self._names) > 1 and self.world.all_vote() and self._may_wipe():
+        if len(self._names) > 1 and self.world.all_are_voters() and self._may_wipe():
             self.world.wipe(self._random_member())
             self._start_all_later()
 
@@ -133,15 +133,15 @@ class Chaos:
             self._start_if_down(member.name)
 
 
-def simulate_faults(seed: int, core: type[Raft] = Raft, timing: Timing | None = None) -> World:
+def simulate_faults(seed: int, core: type[Raft] = Raft, timing: Timing | None = None) -> RaftSimulation:
     """Run one seed. A violated invariant raises `BrokenPromiseError` or the raft core's own error."""
-    chaos = Chaos(World(seed, size=(3, 3, 5, 1)[seed % 4], core=core, timing=timing))
+    chaos = Chaos(RaftSimulation(seed, size=(3, 3, 5, 1)[seed % 4], core=core, timing=timing))
     if seed % 3 == 2:
         chaos.vary_round_trips()
     return run_chaos(chaos)
 
 
-def run_chaos(chaos: Chaos) -> World:
+def run_chaos(chaos: Chaos) -> RaftSimulation:
     """Inject faults for a while, end them, and check that the cluster recovers with consistent logs."""
     world = chaos.world
     for _ in range(12):
@@ -154,21 +154,23 @@ def run_chaos(chaos: Chaos) -> World:
     return world
 
 
-def _check_recovered(world: World) -> None:
+def _check_recovered(world: RaftSimulation) -> None:
     """Check that a new command is committed and applied everywhere, and that all members are voters."""
     deadline = world.now + _HEALING_SECONDS
-    if not world.run(_HEALING_SECONDS, until=lambda: world.acting() is not None):
+    if not world.run(_HEALING_SECONDS, until=lambda: world.lease_holder() is not None):
         raise BrokenPromiseError("nobody may act although all is healed")
-    last = world.propose(world.acting() or "")
+    last = world.propose(world.lease_holder() or "")
 
     def has_recovered() -> bool:
         nonlocal last
-        acting = world.acting()
-        if acting is not None and (last is None or world.checker.leaders.get(last.term) != acting):
-            last = world.propose(acting)
+        lease_holder = world.lease_holder()
+        if lease_holder is not None and (
+            last is None or world.checker.leaders.get(last.term) != lease_holder
+        ):
+            last = world.propose(lease_holder)
         return (
             last is not None
-            and world.all_vote()
+            and world.all_are_voters()
             and all(raft.applied_index >= last.index for raft in world.running_cores())
         )
 

@@ -23,11 +23,11 @@ from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.plan import FailoverPlan
 from services.planning.semi_sync.policy_changes import due_plans
 from services.planning.step_kinds import StepKind
-from tests.unit.planning import stories
+from tests.unit.planning import builders
 
 WAS_WRITABLE = Membership(
-    members=(Member(key=stories.key("m"), role=Role.MASTER),),
-    master=stories.key("m"),
+    members=(Member(key=builders.key("m"), role=Role.MASTER),),
+    master=builders.key("m"),
     writes=WriteState.WRITABLE,
     started_at=100,
 )
@@ -103,9 +103,9 @@ class ModelCluster:
                 victim.enabled, victim.status, victim.waits = False, False, rng.random() < 0.2
 
     def poll(self):
-        master = stories.master(
+        master = builders.master(
             f"m:1-{self.confirmed}",
-            **{**(stories.LOSSLESS if self.waits else {}), "semi_sync_master_wait_count": self.count},
+            **{**(builders.LOSSLESS if self.waits else {}), "semi_sync_master_wait_count": self.count},
             semi_sync_master_clients=len(self.acknowledging),
             commit_wait=STUCK if self.is_stuck and self.waits else None,
             read_only=self.read_only,
@@ -118,7 +118,7 @@ class ModelCluster:
 
     @staticmethod
     def _polled(replica):
-        return stories.replica(
+        return builders.replica(
             replica.name,
             f"m:1-{replica.received}",
             data_center=replica.zone,
@@ -176,7 +176,9 @@ class ModelCluster:
                 assert step.kind is StepKind.CONFIRM_BLOCKED, step
 
     def check_invariant(self):
-        recorded = [replica for replica in self.replicas if stories.key(replica.name) in self.record.replicas]
+        recorded = [
+            replica for replica in self.replicas if builders.key(replica.name) in self.record.replicas
+        ]
         assert all(replica in recorded for replica in self.replicas if replica.enabled or replica.status), (
             "an unrecorded replica"
         )

@@ -20,7 +20,7 @@ from services.leadership.raft.admission import PROTOCOL, AnnouncedStatus, why_no
 from tests.simulation.checker import BrokenPromiseError, Checker
 from tests.simulation.disk import Disk
 
-__all__ = ["FaultRates", "Member", "World"]
+__all__ = ["FaultRates", "Member", "RaftSimulation"]
 
 _COMPACT_AFTER = 20
 _KEEP = 5
@@ -69,7 +69,7 @@ def _announced_status(raft: Raft) -> AnnouncedStatus:
     return AnnouncedStatus(members=raft.configured, stamp=raft.members_stamp, protocol=PROTOCOL)
 
 
-class World:
+class RaftSimulation:
     """The members, their network and the event queue. Commands are numbered, so that each is unique."""
 
     def __init__(
@@ -170,7 +170,7 @@ class World:
     def leaders(self) -> list[str]:
         return [raft.node_id for raft in self.running_cores() if raft.role is Role.LEADER]
 
-    def acting(self) -> str | None:
+    def lease_holder(self) -> str | None:
         """Return the member that holds the leader's lease now."""
         for member in self.members.values():
             if member.raft is not None and member.raft.leadership(member.clock(self.now)) is not None:
@@ -343,5 +343,5 @@ class World:
                 self.checker.may_act(raft, at=self.now, until=until, applied=member.state_at)
         member.newest_term = max(member.newest_term, member.disk.hard.term)
 
-    def all_vote(self) -> bool:
+    def all_are_voters(self) -> bool:
         return all(member.disk.hard.votes_after != LEARNER for member in self.members.values())

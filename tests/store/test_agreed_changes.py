@@ -34,8 +34,8 @@ from services.store.recoveries import RecoveryFilter, RecoveryOutcome
 from services.store.schema import LEASE, METADATA, RAFT_NUMBERS, SETTINGS
 from services.store.store import Store
 from tests.store.samples import MASTER, OTHER, REPLICA, T0, detection, entry, recovery
-from tests.support.backends.stores import ONE_MYSQL, SERVERS, empty_backend
-from tests.unit.leadership.replicated_store.members import alone
+from tests.support.backends.stores import SERVERS, SLOW_TEST_FLAVOURS, empty_backend
+from tests.unit.leadership.replicated_store.members import single_member
 
 LATER = "2026-11-22T21:00:00Z"
 TERM = 1_000_000
@@ -246,7 +246,7 @@ async def direct(tmp_path: Path) -> AsyncIterator[Store]:
     await store.close()
 
 
-@pytest.mark.parametrize("flavour", ONE_MYSQL)
+@pytest.mark.parametrize("flavour", SLOW_TEST_FLAVOURS)
 async def test_each_operation_has_the_same_effect_with_and_without_raft(
     tmp_path: Path, direct: Store, flavour: str, request: pytest.FixtureRequest
 ) -> None:
@@ -261,7 +261,7 @@ async def test_each_operation_has_the_same_effect_with_and_without_raft(
         )
     )
     errors = set()
-    async with alone(tmp_path, backend) as member:
+    async with single_member(tmp_path, backend) as member:
         for call in CALLS:
             expected, found = await _call_outcome(direct, call), await _call_outcome(member.store, call)
             if "StaleTermError" in expected:  # its message names the newest term

@@ -34,7 +34,7 @@ from tests.store.samples import (
     recovery,
     start_python_process,
 )
-from tests.support.backends.stores import as_text
+from tests.support.backends.stores import encode_backend
 
 HOUR = 3600
 PROMOTED = RecoveryOutcome(
@@ -132,11 +132,11 @@ REGISTER_AT_A_SIGNAL = """
     import asyncio, sys
     from services.store.errors import ClusterBusyError
     from services.store.store import Store
-    from tests.support.backends.stores import from_text
+    from tests.support.backends.stores import decode_backend
     from tests.store.samples import entry, recovery
 
     async def main():
-        store = await Store.open(from_text(sys.argv[1]))
+        store = await Store.open(decode_backend(sys.argv[1]))
         print("ready", flush=True)
         sys.stdin.readline()
         won = 0
@@ -158,7 +158,7 @@ REGISTER_AT_A_SIGNAL = """
 async def test_only_one_of_several_concurrent_processes_locks_each_cluster(
     backend: Backend, store: Store
 ) -> None:
-    processes = [start_python_process(REGISTER_AT_A_SIGNAL, as_text(backend), name) for name in "xyz"]
+    processes = [start_python_process(REGISTER_AT_A_SIGNAL, encode_backend(backend), name) for name in "xyz"]
     assert [process.stdout.readline() for process in processes if process.stdout] == ["ready\n"] * 3
     for process in processes:
         assert process.stdin is not None

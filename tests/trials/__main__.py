@@ -90,7 +90,7 @@ def _run(args: argparse.Namespace, scenarios: list[Trial], logs: Path) -> dict[s
             if any(map(needs_keyring, scenarios)):
                 rig.prepare_keyrings(cleanup)
             rig.start_shared_node(cleanup, is_managed=any(scenario.policy for scenario in scenarios))
-            cleanup.callback(lambda: (logs / "node.log").write_text(rig.node.said))
+            cleanup.callback(lambda: (logs / "node.log").write_text(rig.node.log_text))
         run = rig.topology_walk if args.topologies else rig.walk if args.walk else rig.run
         pool = ThreadPoolExecutor(args.jobs)
         cleanup.callback(pool.shutdown, cancel_futures=True)

@@ -96,7 +96,7 @@ class Cluster:
 
     def connect(self, name: str, account: Account, origin: Host) -> pymysql.Connection:
         """Connect to a server over TCP from the host ``origin``."""
-        with Namespace(Path(origin.within[-1]).name, origin.address).inside():
+        with Namespace(Path(origin.command_prefix[-1]).name, origin.address).inside():
             stream = socket.create_connection((self[name].host, _PORT), _REPLY_SECONDS)
         stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         connection = pymysql.connect(

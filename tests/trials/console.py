@@ -45,7 +45,7 @@ def give_cpu_share(node: Node) -> None:
 
     The scheduler shares CPU time by session, so all actors together would get as much as one server.
     """
-    for pid in node.marked.processes():
+    for pid in node.tracker.processes():
         with suppress(OSError):
             Path(f"/proc/{pid}/autogroup").write_text("-8")
 
@@ -87,7 +87,7 @@ class Console:
             self.call("discover", name)
         path = f"cluster/{self._cluster[MASTER].key}"
         keys = {str(server.key) for server in self._cluster.servers.values()}
-        wait_until(lambda: keys <= {*keys_of(self._node.answers(path, 5) or ())}, SETUP_SECONDS, "discovery")
+        wait_until(lambda: keys <= {*keys_of(self._node.try_api(path, 5) or ())}, SETUP_SECONDS, "discovery")
 
     def refresh(self, names: Iterable[str]) -> None:
         """Poll now, instead of waiting for the next regular poll."""
@@ -187,7 +187,7 @@ class Console:
 
     def files(self) -> dict[str, str]:
         """Return the files to keep: the node's replies, and its log lines about this cluster."""
-        output = self._node.said
+        output = self._node.log_text
         pairs = zip(output.splitlines(), self.with_names(output).splitlines(), strict=True)
         lines = [named for line, named in pairs if named != line]
         replies = self.with_names(json.dumps(self.replies, indent=1))

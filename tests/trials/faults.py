@@ -122,7 +122,9 @@ class Injection:
         The master's link is throttled to leave time for that.
         """
         throttle = "tc qdisc add dev eth0 root tbf rate 100mbit burst 128k latency 30ms"
-        subprocess.run([*self._cluster.hosts[MASTER].within, *throttle.split()], check=True, timeout=20)
+        subprocess.run(
+            [*self._cluster.hosts[MASTER].command_prefix, *throttle.split()], check=True, timeout=20
+        )
 
         def relayed() -> int:
             return sum(

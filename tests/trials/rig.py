@@ -88,7 +88,7 @@ class Rig:
         self.node = self._new_node(NODE, {**own, "DetectInstanceAliasQuery": LABEL_QUERY})
         cleanup.callback(self.node.destroy)
         self.node.start()
-        wait_until(lambda: self.node.leads, SETUP_SECONDS, lambda: self.node.said)
+        wait_until(lambda: self.node.leads, SETUP_SECONDS, lambda: self.node.log_text)
         give_cpu_share(self.node)
 
     def prepare_keyrings(self, cleanup: ExitStack) -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from pydantic import TypeAdapter
 
-from tests.support.hosts.namespaces import why_none
+from tests.support.hosts.namespaces import why_no_namespaces
 from tests.trials.scenario import Scenario
 from tests.trials.verdict import Verdict
 from tests.trials.walks.walk import Walk
@@ -23,7 +23,7 @@ RUN_SECONDS = 600
 
 def run_trials(scenarios: Iterable[Scenario | Walk], folder: Path, *options: str) -> dict[str, Verdict]:
     """Run the trials and return their verdicts by name. ``options`` are those of ``scripts/trials``."""
-    if reason := why_none():
+    if reason := why_no_namespaces():
         pytest.skip(reason)
     files = {folder / f"{scenario.name}.json": scenario for scenario in scenarios}
     for file, scenario in files.items():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from tests.support.paths import ROOT
-from tests.unit.docs_tests import cited_tests, missing_tests, read_page
+from tests.unit.cited_tests import cited_tests, missing_tests, read_page
 
 PAGE = read_page("promises")
 TESTS = (ROOT / "tests" / "promises.md").read_text(encoding="utf-8")

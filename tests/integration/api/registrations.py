@@ -13,173 +13,212 @@ from typing import Any
 
 from services.sandbox.server import MySQLServer
 from tests.support.mysql.servers import wait_until
-from tests.support.nodes.live_routes import bare, client, enveloped, get, key
-from tests.support.nodes.node import Node, Watched, keys_of
+from tests.support.nodes.live_routes import get, get_bare, get_details, key, run_client
+from tests.support.nodes.node import Node, WatchedCluster, keys_of
 
-__all__ = ["known_to_all", "what_is_registered"]
+__all__ = ["check_all_registrations", "check_registrations_reach_all_nodes"]
 
 _SHOWN_SECONDS = 10
 _EXPIRED_SECONDS = 20
 
 
-def what_is_registered(watched: Watched) -> None:
+def check_all_registrations(watched_cluster: WatchedCluster) -> None:
     """Check every kind of registration. Needs a healthy master with two replicas."""
-    replica = watched.topology.replicas[0]
-    _check_downtime(watched, replica)
-    _check_maintenance(watched, replica)
-    _check_promotion_rules(watched, replica)
-    _check_aliases_and_hostnames(watched, replica)
-    _check_tags(watched, replica)
-    _check_pools(watched, replica)
+    replica = watched_cluster.topology.replicas[0]
+    _check_downtime(watched_cluster, replica)
+    _check_maintenance(watched_cluster, replica)
+    _check_promotion_rules(watched_cluster, replica)
+    _check_aliases_and_hostnames(watched_cluster, replica)
+    _check_tags(watched_cluster, replica)
+    _check_pools(watched_cluster, replica)
 
 
-def _wait_for_fields(watched: Watched, server: MySQLServer, **fields: Any) -> None:
+def _wait_for_fields(watched_cluster: WatchedCluster, server: MySQLServer, **fields: Any) -> None:
     """Wait until the server's instance has these field values."""
 
     def shows() -> bool:
-        instance = bare(watched, f"instance/{server.host}/{server.port}", "Instance")
+        instance = get_bare(watched_cluster, f"instance/{server.host}/{server.port}", "Instance")
         return {name: instance[name] for name in fields} == fields
 
-    wait_until(shows, _SHOWN_SECONDS, lambda: bare(watched, "instance/{one}", "Instance"))
+    wait_until(shows, _SHOWN_SECONDS, lambda: get_bare(watched_cluster, "instance/{one}", "Instance"))
 
 
-def _run_client(watched: Watched, *arguments: str) -> list[str]:
-    status, lines, stderr = client(watched, *arguments)
+def _run_client(watched_cluster: WatchedCluster, *arguments: str) -> list[str]:
+    status, lines, stderr = run_client(watched_cluster, *arguments)
     assert (status, stderr) == (0, ""), (arguments, lines, stderr)
     return lines
 
 
-def _check_downtime(watched: Watched, replica: MySQLServer) -> None:
+def _check_downtime(watched_cluster: WatchedCluster, replica: MySQLServer) -> None:
     name = str(replica.key)
-    assert enveloped(watched, "begin-downtime/{one}/me/new%20disk/1h", "Key") == key(replica)
-    _wait_for_fields(watched, replica, IsDowntimed=True, DowntimeOwner="me", DowntimeReason="new disk")
-    shown = bare(watched, "instance/{one}", "Instance")
+    assert get_details(watched_cluster, "begin-downtime/{one}/me/new%20disk/1h", "Key") == key(replica)
+    _wait_for_fields(
+        watched_cluster, replica, IsDowntimed=True, DowntimeOwner="me", DowntimeReason="new disk"
+    )
+    shown = get_bare(watched_cluster, "instance/{one}", "Instance")
     assert shown["DowntimeEndTimestamp"][10] == " " and shown["ElapsedDowntime"] >= 0
     for path in ("downtimed", "downtimed/{cluster}", f"downtimed/{name}"):
-        assert keys_of(bare(watched, path, "[Instance]")) == [name]
-    assert _run_client(watched, "downtimed") == [name]
-    (line,) = (line for line in _run_client(watched, "topology", "-i", name) if name in line)
+        assert keys_of(get_bare(watched_cluster, path, "[Instance]")) == [name]
+    assert _run_client(watched_cluster, "downtimed") == [name]
+    (line,) = (line for line in _run_client(watched_cluster, "topology", "-i", name) if name in line)
     assert line.endswith(",downtimed]")
     replica.execute("STOP REPLICA SQL_THREAD")  # the downtime must hide this problem
-    wait_until(lambda: "not_replicating" in bare(watched, "instance/{one}", "Instance")["Problems"], 20)
-    assert name not in keys_of(bare(watched, "problems", "[Instance]"))
-    assert _run_client(watched, "end-downtime", "-i", name) == [name]
-    _wait_for_fields(
-        watched, replica, IsDowntimed=False, DowntimeOwner="", DowntimeReason="", DowntimeEndTimestamp=""
+    wait_until(
+        lambda: "not_replicating" in get_bare(watched_cluster, "instance/{one}", "Instance")["Problems"], 20
     )
-    assert name in keys_of(bare(watched, "problems", "[Instance]"))
+    assert name not in keys_of(get_bare(watched_cluster, "problems", "[Instance]"))
+    assert _run_client(watched_cluster, "end-downtime", "-i", name) == [name]
+    _wait_for_fields(
+        watched_cluster,
+        replica,
+        IsDowntimed=False,
+        DowntimeOwner="",
+        DowntimeReason="",
+        DowntimeEndTimestamp="",
+    )
+    assert name in keys_of(get_bare(watched_cluster, "problems", "[Instance]"))
     replica.execute("START REPLICA SQL_THREAD")
-    wait_until(lambda: bare(watched, "instance/{one}", "Instance")["Problems"] == [], 20)
-    assert _run_client(watched, "begin-downtime", "-i", name, "-r", "soon over", "-u", "1s") == [name]
-    wait_until(lambda: bare(watched, "downtimed", "[Instance]") == [], _EXPIRED_SECONDS)
-    wait_until(lambda: _downtime_audit_types(watched, replica)[-1] == "expire-downtime", _EXPIRED_SECONDS)
-    assert _downtime_audit_types(watched, replica) == [
+    wait_until(lambda: get_bare(watched_cluster, "instance/{one}", "Instance")["Problems"] == [], 20)
+    assert _run_client(watched_cluster, "begin-downtime", "-i", name, "-r", "soon over", "-u", "1s") == [name]
+    wait_until(lambda: get_bare(watched_cluster, "downtimed", "[Instance]") == [], _EXPIRED_SECONDS)
+    wait_until(
+        lambda: _downtime_audit_types(watched_cluster, replica)[-1] == "expire-downtime", _EXPIRED_SECONDS
+    )
+    assert _downtime_audit_types(watched_cluster, replica) == [
         "begin-downtime",
         "end-downtime",
         "begin-downtime",
         "expire-downtime",
     ]
-    assert enveloped(watched, "end-downtime/{one}", "Key") == key(replica), "there is none"
+    assert get_details(watched_cluster, "end-downtime/{one}", "Key") == key(replica), "there is none"
 
 
-def _downtime_audit_types(watched: Watched, server: MySQLServer) -> list[str]:
+def _downtime_audit_types(watched_cluster: WatchedCluster, server: MySQLServer) -> list[str]:
     """Return the types of the server's downtime entries in the node's audit log, oldest first."""
     rows = "SELECT type FROM audit_log WHERE host = ? AND port = ? AND type LIKE '%downtime' ORDER BY id"
-    with closing(sqlite3.connect(f"file:{watched.node.database}?mode=ro", uri=True)) as store:
+    with closing(sqlite3.connect(f"file:{watched_cluster.node.database}?mode=ro", uri=True)) as store:
         return [kind for (kind,) in store.execute(rows, (server.host, server.port))]
 
 
-def _check_maintenance(watched: Watched, replica: MySQLServer) -> None:
+def _check_maintenance(watched_cluster: WatchedCluster, replica: MySQLServer) -> None:
     name = str(replica.key)
-    assert bare(watched, "maintenance", "[Maintenance]") == []
-    assert enveloped(watched, "begin-maintenance/{one}/me/disk", "Key") == key(replica)
-    assert enveloped(watched, "begin-maintenance/{one}/you/disk", "0", "ERROR") == 0
-    (listed,) = bare(watched, "maintenance", "[Maintenance]")
+    assert get_bare(watched_cluster, "maintenance", "[Maintenance]") == []
+    assert get_details(watched_cluster, "begin-maintenance/{one}/me/disk", "Key") == key(replica)
+    assert get_details(watched_cluster, "begin-maintenance/{one}/you/disk", "0", "ERROR") == 0
+    (listed,) = get_bare(watched_cluster, "maintenance", "[Maintenance]")
     assert (listed["Key"], listed["Owner"], listed["Reason"]) == (key(replica), "me", "disk")
-    assert enveloped(watched, "in-maintenance/{one}", "str") == name
+    assert get_details(watched_cluster, "in-maintenance/{one}", "str") == name
     number = listed["MaintenanceId"]
-    assert enveloped(watched, f"end-maintenance/{number}", "id") == number
-    assert get(watched, "in-maintenance/{one}").json == {"Code": "OK", "Message": "false", "Details": ""}
-    assert _run_client(watched, "begin-maintenance", "-i", name, "-r", "disk", "-o", "me") == [name]
-    assert _run_client(watched, "end-maintenance", "-i", name) == [name]
-    assert bare(watched, "maintenance", "[Maintenance]") == []
+    assert get_details(watched_cluster, f"end-maintenance/{number}", "id") == number
+    assert get(watched_cluster, "in-maintenance/{one}").json == {
+        "Code": "OK",
+        "Message": "false",
+        "Details": "",
+    }
+    assert _run_client(watched_cluster, "begin-maintenance", "-i", name, "-r", "disk", "-o", "me") == [name]
+    assert _run_client(watched_cluster, "end-maintenance", "-i", name) == [name]
+    assert get_bare(watched_cluster, "maintenance", "[Maintenance]") == []
 
 
-def _check_promotion_rules(watched: Watched, replica: MySQLServer) -> None:
+def _check_promotion_rules(watched_cluster: WatchedCluster, replica: MySQLServer) -> None:
     name = str(replica.key)
-    assert enveloped(watched, "register-candidate/{one}/must_not", "Key") == key(replica)
-    _wait_for_fields(watched, replica, PromotionRule="must_not", IsCandidate=False)
-    rules = bare(watched, "bulk-promotion-rules", "[CandidateDatabaseInstance]")
+    assert get_details(watched_cluster, "register-candidate/{one}/must_not", "Key") == key(replica)
+    _wait_for_fields(watched_cluster, replica, PromotionRule="must_not", IsCandidate=False)
+    rules = get_bare(watched_cluster, "bulk-promotion-rules", "[CandidateDatabaseInstance]")
     assert [rule["PromotionRule"] for rule in rules if rule["Port"] == replica.port] == ["must_not"]
-    assert _run_client(watched, "register-candidate", "-i", name, "-R", "prefer") == [name]
-    _wait_for_fields(watched, replica, PromotionRule="prefer", IsCandidate=True)
+    assert _run_client(watched_cluster, "register-candidate", "-i", name, "-R", "prefer") == [name]
+    _wait_for_fields(watched_cluster, replica, PromotionRule="prefer", IsCandidate=True)
 
 
-def _check_aliases_and_hostnames(watched: Watched, replica: MySQLServer) -> None:
-    name, cluster = str(replica.key), watched.node.api("clusters")[0]
-    assert enveloped(watched, "set-cluster-alias/{cluster}?alias=b%C3%B6se", "null") is None
-    wait_until(lambda: _run_client(watched, "which-cluster-alias", "-i", name) == ["böse"], _SHOWN_SECONDS)
-    assert len(bare(watched, "cluster/alias/b%C3%B6se", "[Instance]")) == len(watched.topology.servers)
-    assert enveloped(watched, "set-cluster-alias/{cluster}?alias=", "null") is None
-    wait_until(lambda: _run_client(watched, "which-cluster-alias", "-i", name) == [cluster], _SHOWN_SECONDS)
-    assert enveloped(watched, "register-hostname-unresolve/{one}/vip", "Key") == key(replica)
-    _wait_for_fields(watched, replica, UnresolvedHostname="vip")
-    assert _run_client(watched, "deregister-hostname-unresolve", "-i", name) == [name]
-    _wait_for_fields(watched, replica, UnresolvedHostname="")
-    status, lines, warning = client(watched, "register-hostname-unresolve", "-i", name, "-H", "vip2")
+def _check_aliases_and_hostnames(watched_cluster: WatchedCluster, replica: MySQLServer) -> None:
+    name, cluster = str(replica.key), watched_cluster.node.api("clusters")[0]
+    assert get_details(watched_cluster, "set-cluster-alias/{cluster}?alias=b%C3%B6se", "null") is None
+    wait_until(
+        lambda: _run_client(watched_cluster, "which-cluster-alias", "-i", name) == ["böse"], _SHOWN_SECONDS
+    )
+    assert len(get_bare(watched_cluster, "cluster/alias/b%C3%B6se", "[Instance]")) == len(
+        watched_cluster.topology.servers
+    )
+    assert get_details(watched_cluster, "set-cluster-alias/{cluster}?alias=", "null") is None
+    wait_until(
+        lambda: _run_client(watched_cluster, "which-cluster-alias", "-i", name) == [cluster], _SHOWN_SECONDS
+    )
+    assert get_details(watched_cluster, "register-hostname-unresolve/{one}/vip", "Key") == key(replica)
+    _wait_for_fields(watched_cluster, replica, UnresolvedHostname="vip")
+    assert _run_client(watched_cluster, "deregister-hostname-unresolve", "-i", name) == [name]
+    _wait_for_fields(watched_cluster, replica, UnresolvedHostname="")
+    status, lines, warning = run_client(
+        watched_cluster, "register-hostname-unresolve", "-i", name, "-H", "vip2"
+    )
     assert (status, lines) == (0, [name])
     assert "vip2 does not resolve on this node" in warning
-    _wait_for_fields(watched, replica, UnresolvedHostname="vip2")
-    assert enveloped(watched, "deregister-hostname-unresolve/{one}", "Key") == key(replica)
-    assert bare(watched, f"host-attribute/{replica.host}/rack/7", "true") is True
-    (attribute,) = bare(watched, "host-attribute/attr/rack?valueMatch=7", "[HostAttributes]")
+    _wait_for_fields(watched_cluster, replica, UnresolvedHostname="vip2")
+    assert get_details(watched_cluster, "deregister-hostname-unresolve/{one}", "Key") == key(replica)
+    assert get_bare(watched_cluster, f"host-attribute/{replica.host}/rack/7", "true") is True
+    (attribute,) = get_bare(watched_cluster, "host-attribute/attr/rack?valueMatch=7", "[HostAttributes]")
     assert (attribute["Hostname"], attribute["AttributeValue"]) == (replica.host, "7")
 
 
-def _check_tags(watched: Watched, replica: MySQLServer) -> None:
-    name, master = str(replica.key), str(watched.topology.master.key)
-    assert enveloped(watched, "tag/{one}?tag=role%3Dbackup", "Key") == key(replica)
-    assert enveloped(watched, "tag/{master}/role/main", "Key") == key(watched.topology.master)
-    assert _run_client(watched, "tag", "-i", name, "-t", "new") == [name]
-    assert bare(watched, "tags/{one}", "[str]") == ["new=", "role=backup"]
-    assert _run_client(watched, "tags", "-i", name) == ["new=", "role=backup"]
+def _check_tags(watched_cluster: WatchedCluster, replica: MySQLServer) -> None:
+    name, master = str(replica.key), str(watched_cluster.topology.master.key)
+    assert get_details(watched_cluster, "tag/{one}?tag=role%3Dbackup", "Key") == key(replica)
+    assert get_details(watched_cluster, "tag/{master}/role/main", "Key") == key(
+        watched_cluster.topology.master
+    )
+    assert _run_client(watched_cluster, "tag", "-i", name, "-t", "new") == [name]
+    assert get_bare(watched_cluster, "tags/{one}", "[str]") == ["new=", "role=backup"]
+    assert _run_client(watched_cluster, "tags", "-i", name) == ["new=", "role=backup"]
     (line,) = (
-        line for line in enveloped(watched, "topology-tags/{cluster}", "str").splitlines() if name in line
+        line
+        for line in get_details(watched_cluster, "topology-tags/{cluster}", "str").splitlines()
+        if name in line
     )
     assert line.endswith("] [new,role=backup]")
-    assert bare(watched, "tag-value/{one}?tag=role", "str") == "backup"
-    assert _run_client(watched, "tag-value", "-i", name, "-t", "role") == ["backup"]
-    assert bare(watched, "tagged?tag=role,~new", "[Key]") == [key(watched.topology.master)]
-    assert _run_client(watched, "tagged", "-t", "role=backup") == [name]
-    assert enveloped(watched, "untag/{one}?tag=role=other", "[Key]") == []
-    assert _run_client(watched, "untag", "-i", name, "-t", "role") == [name]
-    assert enveloped(watched, "untag/{one}/new", "[Key]") == [key(replica)]
-    assert _run_client(watched, "untag-all", "-t", "role=main") == [master]
-    assert enveloped(watched, "untag-all?tag=role=main", "[Key]") == []
-    assert bare(watched, "tagged?tag=role", "[Key]") == []
+    assert get_bare(watched_cluster, "tag-value/{one}?tag=role", "str") == "backup"
+    assert _run_client(watched_cluster, "tag-value", "-i", name, "-t", "role") == ["backup"]
+    assert get_bare(watched_cluster, "tagged?tag=role,~new", "[Key]") == [
+        key(watched_cluster.topology.master)
+    ]
+    assert _run_client(watched_cluster, "tagged", "-t", "role=backup") == [name]
+    assert get_details(watched_cluster, "untag/{one}?tag=role=other", "[Key]") == []
+    assert _run_client(watched_cluster, "untag", "-i", name, "-t", "role") == [name]
+    assert get_details(watched_cluster, "untag/{one}/new", "[Key]") == [key(replica)]
+    assert _run_client(watched_cluster, "untag-all", "-t", "role=main") == [master]
+    assert get_details(watched_cluster, "untag-all?tag=role=main", "[Key]") == []
+    assert get_bare(watched_cluster, "tagged?tag=role", "[Key]") == []
 
 
-def _check_pools(watched: Watched, replica: MySQLServer) -> None:
-    name, cluster, master = str(replica.key), watched.node.api("clusters")[0], watched.topology.master
+def _check_pools(watched_cluster: WatchedCluster, replica: MySQLServer) -> None:
+    name, cluster, master = (
+        str(replica.key),
+        watched_cluster.node.api("clusters")[0],
+        watched_cluster.topology.master,
+    )
     both = sorted((str(master.key), name))
-    assert enveloped(watched, f"submit-pool-instances/web?instances={','.join(both)}", "str") == "web"
-    pools = get(watched, "cluster-pool-instances/{cluster}").json["Details"]
+    assert (
+        get_details(watched_cluster, f"submit-pool-instances/web?instances={','.join(both)}", "str") == "web"
+    )
+    pools = get(watched_cluster, "cluster-pool-instances/{cluster}").json["Details"]
     assert pools == {
         "web": [key(server) for server in sorted((master, replica), key=lambda member: member.key)]
     }
     for hint in ("{cluster}", f"{name}/web"):
-        found = enveloped(watched, f"heuristic-cluster-pool-instances/{hint}", "[Instance]")
+        found = get_details(watched_cluster, f"heuristic-cluster-pool-instances/{hint}", "[Instance]")
         assert keys_of(found) == both
-    assert enveloped(watched, "heuristic-cluster-pool-lag/{cluster}/web", "uint") >= 0
-    enveloped(watched, "heuristic-cluster-pool-lag/{cluster}/nobody", "null", "ERROR")
-    assert _run_client(watched, "submit-pool-instances", "-i", name, "-l", "web") == ["web"]
+    assert get_details(watched_cluster, "heuristic-cluster-pool-lag/{cluster}/web", "uint") >= 0
+    get_details(watched_cluster, "heuristic-cluster-pool-lag/{cluster}/nobody", "null", "ERROR")
+    assert _run_client(watched_cluster, "submit-pool-instances", "-i", name, "-l", "web") == ["web"]
     arguments = ["which-heuristic-cluster-pool-instances", "-a", cluster]
-    assert _run_client(watched, *arguments) == _run_client(watched, *arguments, "-l", "web") == [name]
-    assert enveloped(watched, "submit-pool-instances/web?instances=", "str") == "web"
-    assert get(watched, "cluster-pool-instances/{cluster}").json["Details"] == {}
+    assert (
+        _run_client(watched_cluster, *arguments)
+        == _run_client(watched_cluster, *arguments, "-l", "web")
+        == [name]
+    )
+    assert get_details(watched_cluster, "submit-pool-instances/web?instances=", "str") == "web"
+    assert get(watched_cluster, "cluster-pool-instances/{cluster}").json["Details"] == {}
 
 
-def known_to_all(acting: Node, nodes: Sequence[Node], replica: MySQLServer) -> None:
+def check_registrations_reach_all_nodes(acting: Node, nodes: Sequence[Node], replica: MySQLServer) -> None:
     """Check that every node shows the registrations made on one node, and then their removal."""
     server, cluster, shown = f"{replica.host}/{replica.port}", acting.api("clusters")[0], {}
     for path in (

@@ -7,8 +7,8 @@ import pytest
 
 from services.sandbox.topology import TopologySpec
 from tests.integration.api.test_check import check
-from tests.support.changes.by_hand import is_writable, rows_of, run, stays_read_only
-from tests.support.changes.healing import Healing
+from tests.support.changes.dba_actions import is_writable, rows_of, run_command, stays_read_only
+from tests.support.changes.healing import SelfHealingCluster
 from tests.support.mysql.servers import Stage
 
 pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
@@ -16,12 +16,12 @@ UNMANAGED = {"DurabilityPolicy": "unmanaged", "RejoinPolicy": "none", "RebuildPr
 
 
 @contextmanager
-def ordinary_cluster(program, replicas, **spec):
+def ordinary_cluster(server_binary, replicas, **spec):
     """Start asynchronous GTID replication, with a master that starts writable."""
-    stage = Stage(program)
+    stage = Stage(server_binary)
     with ExitStack() as cleanup:
         cleanup.callback(stage.clear)
-        cluster = Healing(stage.topology(TopologySpec(replicas=replicas, **spec)), cleanup)
+        cluster = SelfHealingCluster(stage.topology(TopologySpec(replicas=replicas, **spec)), cleanup)
         cluster.synchronise()
         yield cluster
 
@@ -62,9 +62,9 @@ def execute_step(cluster, server, step):
 
 @contextmanager
 def without_failover(cluster, master):
-    run(cluster, "disable-recoveries", "-i", master.key, "-r", "test")
+    run_command(cluster, "disable-recoveries", "-i", master.key, "-r", "test")
     yield
-    run(cluster, "enable-recoveries", "-i", master.key)
+    run_command(cluster, "enable-recoveries", "-i", master.key)
 
 
 def crash_and_restart(cluster, master):
@@ -81,7 +81,7 @@ def crash_and_restart(cluster, master):
 
 
 def await_lossless(cluster, master):
-    cluster.resume(40)
+    cluster.wait_for_write(40)
     assert cluster.master() is master
     cluster.until(lambda: cluster.rehearsal(master).get("Loss", {}).get("IsLossless"))
 
@@ -94,15 +94,15 @@ def unacknowledged_commits(server):
     ("replicas", "policy"),
     [(2, "declined"), (2, "from the plan"), (2, "beforehand"), (1, "from the plan"), (1, "beforehand")],
 )
-def test_no_acknowledged_write_is_lost_and_writes_resume(program, replicas, policy, tmp_path):
-    with ordinary_cluster(program, replicas) as cluster:
+def test_no_acknowledged_write_is_lost_and_writes_resume(server_binary, replicas, policy, tmp_path):
+    with ordinary_cluster(server_binary, replicas) as cluster:
         old, *others = cluster.servers
         settings = UNMANAGED | ({"DurabilityPolicy": "lossless"} if policy == "beforehand" else {})
         before = check_report(cluster, settings, tmp_path)
         assert before["Problems"] and "sync_relay_log" not in str(before)
         keys = follow_plan(cluster, before["Plan"])
         settings |= {} if policy == "declined" else keys
-        cluster.watch(**settings).write_everywhere()
+        cluster.start_node(**settings).write_everywhere()
         await_lossless(cluster, old)
         after = check_report(cluster, settings, tmp_path)
         assert (after["Problems"], after["Plan"]) == ([], []) and "lossless" in after["Summary"]
@@ -112,32 +112,32 @@ def test_no_acknowledged_write_is_lost_and_writes_resume(program, replicas, poli
         with without_failover(cluster, old):
             crash_and_restart(cluster, old)
             cluster.until(lambda: all(cluster.source_of(replica) == old.port for replica in others))
-            cluster.node.wait_said(f"{old.key} is reachable, but read-only", 30)
+            cluster.node.wait_for_log(f"{old.key} is reachable, but read-only", 30)
         if policy == "declined":
             assert "`orchestray -c set-writeable -i MASTER`" in before["Plan"][-1]["Text"]
-            run(cluster, "set-writeable", "-i", old.key)
+            run_command(cluster, "set-writeable", "-i", old.key)
         await_lossless(cluster, old)
-        assert cluster.waits(old) and not unacknowledged_commits(old)
+        assert cluster.is_semi_sync_source(old) and not unacknowledged_commits(old)
 
         old.kill()
         new = cluster.master(others)
-        cluster.resume()
+        cluster.wait_for_write()
         with cluster.node_down():  # so that only its option file keeps the old master read-only
             old.start()
             assert stays_read_only(old)
-        cluster.resume()
+        cluster.wait_for_write()
         cluster.writers.stop()
         assert {row for row, _, _ in cluster.writers.acknowledged} <= rows_of(new)
 
 
-def test_a_pair_still_fails_over_if_the_configuration_step_is_skipped(program, tmp_path):
-    with ordinary_cluster(program, 1) as cluster:
+def test_a_pair_still_fails_over_if_the_configuration_step_is_skipped(server_binary, tmp_path):
+    with ordinary_cluster(server_binary, 1) as cluster:
         follow_plan(cluster, check_report(cluster, UNMANAGED, tmp_path)["Plan"])
         assert "can lose acknowledged writes" in problems(check_report(cluster, UNMANAGED, tmp_path))[0]
-        cluster.watch(**UNMANAGED).write_everywhere()
-        cluster.resume()
+        cluster.start_node(**UNMANAGED).write_everywhere()
+        cluster.wait_for_write()
         cluster.servers[0].kill()
-        cluster.resume()
+        cluster.wait_for_write()
 
 
 def test_the_plan_lowers_a_wait_count_that_no_successor_could_meet(mysqld, tmp_path):
@@ -145,14 +145,14 @@ def test_the_plan_lowers_a_wait_count_that_no_successor_could_meet(mysqld, tmp_p
     with ordinary_cluster(mysqld, 2, semi_sync="lossless", options=options) as cluster:
         follow_plan(cluster, check_report(cluster, UNMANAGED, tmp_path)["Plan"])
         assert problems(check_report(cluster, UNMANAGED, tmp_path)) == []
-        cluster.watch(**UNMANAGED).write_everywhere()
+        cluster.start_node(**UNMANAGED).write_everywhere()
         await_lossless(cluster, cluster.servers[0])
         cluster.servers[0].kill()
-        cluster.resume()
+        cluster.wait_for_write()
 
 
-def test_a_master_that_starts_writable_without_semi_sync_is_a_problem(program, tmp_path):
-    with ordinary_cluster(program, 2, semi_sync="lossless") as cluster:
+def test_a_master_that_starts_writable_without_semi_sync_is_a_problem(server_binary, tmp_path):
+    with ordinary_cluster(server_binary, 2, semi_sync="lossless") as cluster:
         master, enabled = cluster.servers[0], cluster.topology.flavour.semi_sync_source
         assert problems(check_report(cluster, UNMANAGED, tmp_path)) == []
         master.options[enabled] = "OFF"
@@ -180,7 +180,11 @@ def test_persisted_values_that_override_the_option_file_are_found_and_removed(my
         assert problems(check_report(cluster, UNMANAGED, tmp_path)) == []
         for server in (replica, master):
             server.restart()
-        assert not is_writable(master) and cluster.waits(master) and not cluster.waits(replica)
+        assert (
+            not is_writable(master)
+            and cluster.is_semi_sync_source(master)
+            and not cluster.is_semi_sync_source(replica)
+        )
         assert master.variable("rpl_semi_sync_source_timeout") == "4294967295"
 
 
@@ -193,12 +197,12 @@ def test_a_mariadb_master_that_truncates_its_binary_log_is_reported_and_loses_no
         report = check_report(cluster, settings, tmp_path)
         assert problems(report) == [] and "init_rpl_role" in str(report["Notes"])
 
-        cluster.watch(**settings).write_everywhere()
+        cluster.start_node(**settings).write_everywhere()
         await_lossless(cluster, old)
         cluster.await_record(*cluster.servers)
         with without_failover(cluster, old):
             crash_and_restart(cluster, old)
         assert "truncated binlog" in old.error_log.read_text()
-        cluster.resume(40)
+        cluster.wait_for_write(40)
         cluster.writers.stop()
         assert {row for row, _, _ in cluster.writers.acknowledged} <= rows_of(cluster.master(replicas))

@@ -46,8 +46,8 @@ def test_mutual_tls_accepts_only_trusted_certificates_with_a_valid_ou(
         }
     )
     node.launch()
-    node.wait_said("serving https://127.0.0.1", 60)
-    wait_until(lambda: _https_status(node, "api/lb-check", authority.file) == 200, 20, lambda: node.said)
+    node.wait_for_log("serving https://127.0.0.1", 60)
+    wait_until(lambda: _https_status(node, "api/lb-check", authority.file) == 200, 20, lambda: node.log_text)
     assert _https_status(node, "api/clusters", authority.file) == 401
     assert _https_status(node, "api/clusters", authority.file, authority.files("dba1", "dba")) == 200
     assert _https_status(node, "api/clusters", authority.file, authority.files("app1", "app")) == 401
@@ -56,7 +56,7 @@ def test_mutual_tls_accepts_only_trusted_certificates_with_a_valid_ou(
         _https_status(node, "api/clusters", authority.file, untrusted)
     with pytest.raises(OSError, match=r"(?i)reset|remote end|disconnected|aborted|refused"):
         node.get("clusters")
-    node.wait_said("leads with term", 20)  # the events come over TLS, too
+    node.wait_for_log("leads with term", 20)  # the events come over TLS, too
 
 
 @pytest.mark.long
@@ -85,7 +85,7 @@ def test_the_health_command_passes_every_kind_of_access_control(
     command = ("health", "--config", str(node.config))
     assert orchestray(*command).returncode == 1
     node.launch()
-    node.wait_said("leads with term", 60)
-    wait_until(lambda: orchestray(*command, "--ready").stdout == "ready\n", 20, lambda: node.said)
+    node.wait_for_log("leads with term", 60)
+    wait_until(lambda: orchestray(*command, "--ready").stdout == "ready\n", 20, lambda: node.log_text)
     assert orchestray(*command).stdout == "alive\n"
     assert _https_status(node, "health/live", authority.file) == (200 if method == "basic" else 401)

@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
-from tests.support.hosts.namespaces import Namespace, why_none, wired
+from tests.support.hosts.namespaces import Namespace, namespace_pair, why_no_namespaces
 from tests.support.mysql.servers import short_directory, wait_until
-from tests.support.nodes.node import Node, ask
+from tests.support.nodes.node import Node, http_get
 
 CHANGES = [
     "discover/127.0.0.1/1", "async-discover/127.0.0.1/1", "refresh/127.0.0.1/1", "forget/127.0.0.1/1",
@@ -41,28 +41,30 @@ class NamespacedNode:
     node_namespace: Namespace
     remote_namespace: Namespace
 
-    def ask(self, path: str, *, of: str, at: Namespace, **headers: str) -> tuple[int, Any]:
+    def get_from(self, path: str, *, of: str, at: Namespace, **headers: str) -> tuple[int, Any]:
         """Send a request from the namespace ``at`` to the node's address ``of``."""
         with at.inside():
-            return ask(f"http://{of}:{self.node.port}/api/{path}", 10, headers)
+            return http_get(f"http://{of}:{self.node.port}/api/{path}", 10, headers)
 
 
 @pytest.fixture(scope="module")
 def network() -> Iterator[NamespacedNode]:
     """Start a node without servers that listens on all addresses of its namespace."""
-    reason = why_none()
+    reason = why_no_namespaces()
     if reason:
         pytest.skip(reason)
     with ExitStack() as cleanup:
-        node_namespace, remote_namespace = cleanup.enter_context(wired())
+        node_namespace, remote_namespace = cleanup.enter_context(namespace_pair())
         folder = short_directory()
         cleanup.callback(shutil.rmtree, folder, ignore_errors=True)
-        node = Node(folder, within=node_namespace.within)
+        node = Node(folder, command_prefix=node_namespace.command_prefix)
         node.configure(ListenAddress=f":{node.port}")
         cleanup.callback(node.destroy)
         node.start()
         found = NamespacedNode(node, node_namespace, remote_namespace)
-        wait_until(lambda: found.ask("leader-check", of="127.0.0.1", at=node_namespace) == (200, "OK"), 20)
+        wait_until(
+            lambda: found.get_from("leader-check", of="127.0.0.1", at=node_namespace) == (200, "OK"), 20
+        )
         yield found
 
 
@@ -70,7 +72,7 @@ def network() -> Iterator[NamespacedNode]:
 def remote_caller(network: NamespacedNode, request: pytest.FixtureRequest) -> Callable[..., tuple[int, Any]]:
     """Return a caller that does not use loopback: on another host, or here through the external address."""
     at = network.remote_namespace if request.param == "another host" else network.node_namespace
-    return lambda path, **headers: network.ask(path, of=network.node_namespace.address, at=at, **headers)
+    return lambda path, **headers: network.get_from(path, of=network.node_namespace.address, at=at, **headers)
 
 
 @pytest.mark.parametrize("path", CHANGES)
@@ -95,10 +97,10 @@ def test_a_non_loopback_caller_may_read(remote_caller: Callable[..., tuple[int, 
 
 def test_a_loopback_caller_may_make_changes_unless_it_is_a_proxy(network: NamespacedNode) -> None:
     for path, details in (("disable-global-recoveries", "disabled"), ("enable-global-recoveries", "enabled")):
-        status, reply = network.ask(path, of="127.0.0.1", at=network.node_namespace)
+        status, reply = network.get_from(path, of="127.0.0.1", at=network.node_namespace)
         assert (status, reply["Code"], reply["Details"]) == (200, "OK", details)
     proxied = {"X-Forwarded-For": network.remote_namespace.address}
-    status, reply = network.ask(
+    status, reply = network.get_from(
         "disable-global-recoveries", of="127.0.0.1", at=network.node_namespace, **proxied
     )
     assert status == 500, "a proxy on this host is not the caller"
@@ -108,11 +110,11 @@ def test_a_loopback_caller_may_make_changes_unless_it_is_a_proxy(network: Namesp
 @pytest.fixture
 def authenticated(network: NamespacedNode) -> Iterator[None]:
     network.node.configure(AuthenticationMethod="basic", HTTPAuthUser="dba", HTTPAuthPassword="s3cret")
-    assert network.ask("reload-configuration", of="127.0.0.1", at=network.node_namespace)[0] == 200
+    assert network.get_from("reload-configuration", of="127.0.0.1", at=network.node_namespace)[0] == 200
     yield
     network.node.configure(AuthenticationMethod=None, HTTPAuthUser=None, HTTPAuthPassword=None)
     network.node.signal(signal.SIGHUP)
-    wait_until(lambda: network.ask("clusters", of="127.0.0.1", at=network.node_namespace)[0] == 200, 40)
+    wait_until(lambda: network.get_from("clusters", of="127.0.0.1", at=network.node_namespace)[0] == 200, 40)
 
 
 @pytest.mark.usefixtures("authenticated")
@@ -120,6 +122,6 @@ def test_basic_authentication_lets_a_remote_caller_make_changes(network: Namespa
     """A caller without the password can then not even read."""
     credentials = {"Authorization": "Basic ZGJhOnMzY3JldA=="}
     where = {"of": network.node_namespace.address, "at": network.remote_namespace}
-    assert network.ask("clusters", **where) == (401, "Not Authorized")  # type: ignore[arg-type]
-    status, reply = network.ask("disable-global-recoveries", **where, **credentials)  # type: ignore[arg-type]
+    assert network.get_from("clusters", **where) == (401, "Not Authorized")  # type: ignore[arg-type]
+    status, reply = network.get_from("disable-global-recoveries", **where, **credentials)  # type: ignore[arg-type]
     assert (status, reply["Details"]) == (200, "disabled")

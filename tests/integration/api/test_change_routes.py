@@ -18,13 +18,21 @@ from api.cli.client.http import Api
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.recovery_world import follows
+from tests.support.changes.recovery_harness import replicates_from
 from tests.support.mysql.servers import connect, wait_until
 from tests.support.nodes.live_client import CHANGING_COMMANDS
-from tests.support.nodes.live_routes import asked, by_key, client, enveloped, filled, get, misfits_of
-from tests.support.nodes.node import Watched, key_of, watching
+from tests.support.nodes.live_routes import (
+    fill_path,
+    get,
+    get_details,
+    route_mismatches,
+    run_client,
+    run_client_in_process,
+    sorted_keys,
+)
+from tests.support.nodes.node import WatchedCluster, key_of, run_watched_cluster
 from tests.support.outside.orchestrator_routes import CHANGES, ROUTES, Route
-from tests.support.outside.orchestrator_shapes import misfits
+from tests.support.outside.orchestrator_shapes import shape_mismatches
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -38,20 +46,20 @@ _WITH_COMMAND = {route_of(command) for command in CHANGING_COMMANDS}
 
 
 @pytest.fixture(scope="module")
-def shared_cluster(mysqld: Mysqld) -> Iterator[Watched]:
+def shared_cluster(mysqld: Mysqld) -> Iterator[WatchedCluster]:
     """Start a master with two replicas, the second of which has a replica of its own."""
     spec = TopologySpec(replicas=2, below_last=1, semi_sync="lossless")
     # Do not let a busy machine get an actor replaced for being slow. That is not tested here.
-    with watching(mysqld, spec, RestartLeaderAfterSeconds=30) as watched:
+    with run_watched_cluster(mysqld, spec, RestartLeaderAfterSeconds=30) as watched:
         yield watched
 
 
 @pytest.fixture
-def live(shared_cluster: Watched) -> Watched:
+def settled_cluster(shared_cluster: WatchedCluster) -> WatchedCluster:
     """Restore the shared cluster to its initial topology."""
     topology = shared_cluster.topology
     if topology.master.query("SHOW REPLICA STATUS"):
-        enveloped(shared_cluster, "graceful-master-takeover-auto/{cluster}/{master}", "Recovery")
+        get_details(shared_cluster, "graceful-master-takeover-auto/{cluster}/{master}", "Recovery")
     for replica, source in topology.links():
         if source is None:
             replica.execute("SET GLOBAL read_only = 0")
@@ -75,7 +83,7 @@ def live(shared_cluster: Watched) -> Watched:
 def has_initial_channel(replica: MySQLServer, source: MySQLServer) -> bool:
     channels = replica.query("SHOW REPLICA STATUS")
     facts = [(row["Source_Host"], row["Auto_Position"], row["SQL_Delay"]) for row in channels]
-    return follows(replica, source) and facts == [(source.host, 1, 0)]
+    return replicates_from(replica, source) and facts == [(source.host, 1, 0)]
 
 
 def read_only_flags(server: MySQLServer) -> tuple[str, str]:
@@ -84,10 +92,10 @@ def read_only_flags(server: MySQLServer) -> tuple[str, str]:
 
 @pytest.mark.parametrize("command", CHANGING_COMMANDS)
 def test_each_command_prints_as_orchestrator_client_does(
-    live: Watched, command: str, monkeypatch: pytest.MonkeyPatch
+    settled_cluster: WatchedCluster, command: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The API reply behind the output must also have orchestrator's shape."""
-    servers = zip(("master", "one", "two", "leaf"), live.topology.servers, strict=True)
+    servers = zip(("master", "one", "two", "leaf"), settled_cluster.topology.servers, strict=True)
     names = {name: str(server.key) for name, server in servers}
     options, printed = (text.format(**names) for text in CHANGING_COMMANDS[command])
     replies, get_reply = [], Api.get
@@ -97,12 +105,12 @@ def test_each_command_prints_as_orchestrator_client_does(
         return replies[-1]
 
     monkeypatch.setattr(Api, "get", get_and_keep)
-    status, lines, stderr = asked(live, command, *options.split())
+    status, lines, stderr = run_client_in_process(settled_cluster, command, *options.split())
     assert (status, lines) == (0, [printed])
     assert "overrides the write gate" in stderr if command == "set-writeable" else not stderr
     name = route_of(command)
     kind = next(route.kind for route in ROUTES if route.path.partition("/")[0] == name)
-    assert misfits(replies[-1]["Details"], kind) == []
+    assert shape_mismatches(replies[-1]["Details"], kind) == []
 
 
 @pytest.mark.parametrize(
@@ -111,8 +119,8 @@ def test_each_command_prints_as_orchestrator_client_does(
     ids=lambda route: route.path,
 )
 @pytest.mark.long
-def test_each_other_route_replies_as_orchestrator_does(live: Watched, route: Route) -> None:
-    assert misfits_of(live, route, is_for_real=True) == []
+def test_each_other_route_replies_as_orchestrator_does(settled_cluster: WatchedCluster, route: Route) -> None:
+    assert route_mismatches(settled_cluster, route, is_for_real=True) == []
 
 
 # Percona's operator: curl with a user and a password, whether or not the API has authentication
@@ -121,41 +129,48 @@ def test_each_other_route_replies_as_orchestrator_does(live: Watched, route: Rou
 _CREDENTIALS = {"Authorization": "Basic b3JjaGVzdHJhdG9yOnNlY3JldA=="}
 
 
-def percona_get(live: Watched, path: str) -> Any:
+def percona_get(settled_cluster: WatchedCluster, path: str) -> Any:
     """Return the parsed reply. Percona's operator ignores the status and the content type."""
-    return get(live, path, **_CREDENTIALS).json
+    return get(settled_cluster, path, **_CREDENTIALS).json
 
 
-def test_percona_switches_the_primary(live: Watched) -> None:
+def test_percona_switches_the_primary(settled_cluster: WatchedCluster) -> None:
     """The operator downtimes the old primary to prevent a recovery, and asks for the primary afterwards."""
-    old, new, cluster = live.topology.master, live.topology.replicas[1], filled(live, "{cluster}")
+    old, new, cluster = (
+        settled_cluster.topology.master,
+        settled_cluster.topology.replicas[1],
+        fill_path(settled_cluster, "{cluster}"),
+    )
     downtime = "percona-server-mysql-operator/graceful-switchover/40s"
-    assert key_of(percona_get(live, f"master/{cluster}")["Key"]) == str(old.key)
-    assert percona_get(live, f"begin-downtime/{old.host}/{old.port}/{downtime}")["Code"] == "OK"
-    reply = percona_get(live, f"graceful-master-takeover-auto/{cluster}/{new.host}/{new.port}")
+    assert key_of(percona_get(settled_cluster, f"master/{cluster}")["Key"]) == str(old.key)
+    assert percona_get(settled_cluster, f"begin-downtime/{old.host}/{old.port}/{downtime}")["Code"] == "OK"
+    reply = percona_get(settled_cluster, f"graceful-master-takeover-auto/{cluster}/{new.host}/{new.port}")
     assert reply["Code"] == "OK", reply
-    assert percona_get(live, f"end-downtime/{old.host}/{old.port}")["Code"] == "OK"
-    assert key_of(percona_get(live, f"master/{new.host}:{new.port}")["Key"]) == str(new.key)
+    assert percona_get(settled_cluster, f"end-downtime/{old.host}/{old.port}")["Code"] == "OK"
+    assert key_of(percona_get(settled_cluster, f"master/{new.host}:{new.port}")["Key"]) == str(new.key)
     assert (read_only_flags(new), read_only_flags(old)) == (("0", "0"), ("1", "1"))
 
 
-def test_percona_stops_and_starts_a_replica(live: Watched) -> None:
-    replica = live.topology.replicas[0]
-    assert percona_get(live, "stop-replica/{one}")["Code"] == "OK"
-    assert not follows(replica, live.topology.master)
-    assert percona_get(live, "start-replica/{one}")["Code"] == "OK"
-    assert follows(replica, live.topology.master)
-    assert percona_get(live, "set-writeable/{master}")["Code"] == "OK"
-    reply = percona_get(live, "stop-replica/no-such-cluster/3306")
+def test_percona_stops_and_starts_a_replica(settled_cluster: WatchedCluster) -> None:
+    replica = settled_cluster.topology.replicas[0]
+    assert percona_get(settled_cluster, "stop-replica/{one}")["Code"] == "OK"
+    assert not replicates_from(replica, settled_cluster.topology.master)
+    assert percona_get(settled_cluster, "start-replica/{one}")["Code"] == "OK"
+    assert replicates_from(replica, settled_cluster.topology.master)
+    assert percona_get(settled_cluster, "set-writeable/{master}")["Code"] == "OK"
+    reply = percona_get(settled_cluster, "stop-replica/no-such-cluster/3306")
     assert reply["Code"] == "ERROR"
-    assert "Unable to determine cluster name" in percona_get(live, "master/no-such-cluster")["Message"]
+    assert (
+        "Unable to determine cluster name"
+        in percona_get(settled_cluster, "master/no-such-cluster")["Message"]
+    )
 
 
 # bitpoke's operator: expects a status below 500 and the Code OK
 
 
-def test_bitpoke_sets_the_master_read_only_and_writable(live: Watched) -> None:
-    master = live.topology.master
+def test_bitpoke_sets_the_master_read_only_and_writable(settled_cluster: WatchedCluster) -> None:
+    master = settled_cluster.topology.master
     name = f"{master.host}/{master.port}"
     for path, wanted in (
         (f"begin-maintenance/{name}/mysqloperator/set_read_only", "0"),
@@ -163,7 +178,7 @@ def test_bitpoke_sets_the_master_read_only_and_writable(live: Watched) -> None:
         (f"set-writeable/{name}", "0"),
         (f"end-maintenance/{name}", "0"),
     ):
-        reply = get(live, path)
+        reply = get(settled_cluster, path)
         assert (reply.status, reply.json["Code"]) == (200, "OK"), reply.body
         assert master.variable("read_only") == wanted
 
@@ -171,33 +186,39 @@ def test_bitpoke_sets_the_master_read_only_and_writable(live: Watched) -> None:
 # KubeBlocks: uses the client, and allows 3 s for a query and 35 s for the switchover
 
 
-def test_kubeblocks_switches_over(live: Watched) -> None:
+def test_kubeblocks_switches_over(settled_cluster: WatchedCluster) -> None:
     """While the client runs, KubeBlocks polls both servers itself until their roles have changed."""
-    old, new = live.topology.master, live.topology.replicas[0]
+    old, new = settled_cluster.topology.master, settled_cluster.topology.replicas[0]
     current = ("-i", str(old.key))
     began = time.monotonic()
-    assert client(live, "which-cluster-master", *current) == (0, [str(old.key)], "")
-    assert client(live, "which-cluster-instances", *current) == (0, by_key(live.topology.servers), "")
+    assert run_client(settled_cluster, "which-cluster-master", *current) == (0, [str(old.key)], "")
+    assert run_client(settled_cluster, "which-cluster-instances", *current) == (
+        0,
+        sorted_keys(settled_cluster.topology.servers),
+        "",
+    )
     assert time.monotonic() - began < 6
 
     done: list[tuple[int, list[str], str]] = []
     arguments = ("graceful-master-takeover-auto", *current, "-d", str(new.key))
-    switching = threading.Thread(target=lambda: done.append(client(live, *arguments)))
+    switching = threading.Thread(target=lambda: done.append(run_client(settled_cluster, *arguments)))
     switching.start()
     wait_until(lambda: (read_only_flags(new), read_only_flags(old)) == (("0", "0"), ("1", "1")), 35)
     switching.join(35)
     assert done == [(0, [str(new.key)], "")]
-    assert client(live, "which-cluster-master", *current) == (0, [str(new.key)], "")
+    assert run_client(settled_cluster, "which-cluster-master", *current) == (0, [str(new.key)], "")
 
 
-def test_kubeblocks_switches_over_without_naming_a_candidate(live: Watched) -> None:
-    status, lines, stderr = client(live, "graceful-master-takeover-auto", "-i", str(live.topology.master.key))
+def test_kubeblocks_switches_over_without_naming_a_candidate(settled_cluster: WatchedCluster) -> None:
+    status, lines, stderr = run_client(
+        settled_cluster, "graceful-master-takeover-auto", "-i", str(settled_cluster.topology.master.key)
+    )
     assert (status, stderr) == (0, "")
-    assert lines[0] in by_key(live.topology.replicas)
+    assert lines[0] in sorted_keys(settled_cluster.topology.replicas)
 
 
-def test_the_client_never_prints_an_error_on_stdout(live: Watched) -> None:
-    master, leaf = str(live.topology.master.key), str(live.topology.below[0].key)
+def test_the_client_never_prints_an_error_on_stdout(settled_cluster: WatchedCluster) -> None:
+    master, leaf = str(settled_cluster.topology.master.key), str(settled_cluster.topology.below[0].key)
     for arguments in (
         ("graceful-master-takeover-auto", "-i", master, "-d", leaf),
         ("graceful-master-takeover-auto", "-i", "no-such-server"),
@@ -206,58 +227,81 @@ def test_the_client_never_prints_an_error_on_stdout(live: Watched) -> None:
         ("stop-replica", "-i", master),
         ("relocate", "-i", master, "-d", leaf),
     ):
-        status, lines, stderr = client(live, *arguments)
+        status, lines, stderr = run_client(settled_cluster, *arguments)
         assert (status, lines, stderr.count("\n")) == (1, [], 1), arguments
 
 
-def test_every_changed_server_is_up_to_date_right_after_an_operation(live: Watched) -> None:
+def test_every_changed_server_is_up_to_date_right_after_an_operation(settled_cluster: WatchedCluster) -> None:
     """This includes a server that the request did not name."""
-    master, _, middle, leaf = map(str, (server.key for server in live.topology.servers))
-    assert asked(live, "take-master", "-i", leaf)[0] == 0
-    sources = {name: key_of(instance["MasterKey"]) for name, instance in live.node.instances().items()}
+    master, _, middle, leaf = map(str, (server.key for server in settled_cluster.topology.servers))
+    assert run_client_in_process(settled_cluster, "take-master", "-i", leaf)[0] == 0
+    sources = {
+        name: key_of(instance["MasterKey"]) for name, instance in settled_cluster.node.instances().items()
+    }
     assert (sources[leaf], sources[middle]) == (master, leaf)
-    assert asked(live, "take-siblings", "-i", leaf) == (0, [f"{leaf}<{master}"], "")
+    assert run_client_in_process(settled_cluster, "take-siblings", "-i", leaf) == (
+        0,
+        [f"{leaf}<{master}"],
+        "",
+    )
 
 
-def test_a_replica_moves_into_a_cluster_that_was_split_off(live: Watched) -> None:
-    replica, leaf = str(live.topology.replicas[0].key), str(live.topology.below[0].key)
-    assert asked(live, "reset-replica", "-i", replica) == (0, [replica], "")
-    assert asked(live, "set-writeable", "-i", replica)[:2] == (0, [replica])
-    assert asked(live, "relocate", "-i", leaf, "-d", replica) == (0, [f"{leaf}<{replica}"], "")
-    assert asked(live, "which-cluster", "-i", leaf) == (0, [replica], "")
+def test_a_replica_moves_into_a_cluster_that_was_split_off(settled_cluster: WatchedCluster) -> None:
+    replica, leaf = str(settled_cluster.topology.replicas[0].key), str(settled_cluster.topology.below[0].key)
+    assert run_client_in_process(settled_cluster, "reset-replica", "-i", replica) == (0, [replica], "")
+    assert run_client_in_process(settled_cluster, "set-writeable", "-i", replica)[:2] == (0, [replica])
+    assert run_client_in_process(settled_cluster, "relocate", "-i", leaf, "-d", replica) == (
+        0,
+        [f"{leaf}<{replica}"],
+        "",
+    )
+    assert run_client_in_process(settled_cluster, "which-cluster", "-i", leaf) == (0, [replica], "")
 
 
 # Long-running operations
 
 
-def test_a_long_operation_is_listed_locks_the_cluster_and_can_be_cancelled(live: Watched) -> None:
+def test_a_long_operation_is_listed_locks_the_cluster_and_can_be_cancelled(
+    settled_cluster: WatchedCluster,
+) -> None:
     """The leaf's SQL thread waits for a lock, so the operation outlasts its caller's timeout."""
-    master, leaf, replica = live.topology.master, live.topology.below[0], live.topology.replicas[0]
+    master, leaf, replica = (
+        settled_cluster.topology.master,
+        settled_cluster.topology.below[0],
+        settled_cluster.topology.replicas[0],
+    )
     master.execute("CREATE TABLE app.locked (id INT PRIMARY KEY)")
     wait_until(lambda: leaf.query("SHOW TABLES FROM app LIKE 'locked'"))
-    with connect(leaf, live.topology.accounts.application) as session, session.cursor() as cursor:
+    with connect(leaf, settled_cluster.topology.accounts.application) as session, session.cursor() as cursor:
         cursor.execute("LOCK TABLES app.locked READ")
         master.execute("INSERT INTO app.locked VALUES (1)")
         with pytest.raises(TimeoutError):
-            live.node.get(f"stop-replica-nice/{leaf.host}/{leaf.port}", timeout_seconds=2)
-        found = operations_of(live)[0]
-        uid, host = found["UID"], live.node.api("status")["Hostname"]
+            settled_cluster.node.get(f"stop-replica-nice/{leaf.host}/{leaf.port}", timeout_seconds=2)
+        found = operations_of(settled_cluster)[0]
+        uid, host = found["UID"], settled_cluster.node.api("status")["Hostname"]
         assert (found["State"], found["Name"], found["RequestedBy"]) == ("running", "stop-replica-nice", host)
         assert [step["State"] for step in found["Steps"]] == ["running", "waiting"]
-        status, _, stderr = asked(live, "stop-replica", "-i", str(replica.key))
+        status, _, stderr = run_client_in_process(settled_cluster, "stop-replica", "-i", str(replica.key))
         assert status == 1
         assert f"the cluster is held by stop-replica-nice of {leaf.key}, requested by {host} since" in stderr
-        assert asked(live, "cancel-operation", "--uid", uid) == (0, [uid], "")
-    wait_until(lambda: operations_of(live)[0]["State"] == "failed", 20, lambda: operations_of(live)[0])
-    assert follows(leaf, live.topology.replicas[1]), "what it had stopped is started again"
-    assert asked(live, "operations")[1][0].split()[1:3] == ["failed", "stop-replica-nice"]
+        assert run_client_in_process(settled_cluster, "cancel-operation", "--uid", uid) == (0, [uid], "")
+    wait_until(
+        lambda: operations_of(settled_cluster)[0]["State"] == "failed",
+        20,
+        lambda: operations_of(settled_cluster)[0],
+    )
+    assert replicates_from(leaf, settled_cluster.topology.replicas[1]), "what it had stopped is started again"
+    assert run_client_in_process(settled_cluster, "operations")[1][0].split()[1:3] == [
+        "failed",
+        "stop-replica-nice",
+    ]
     # The step is named if it notices the cancellation before the table's lock is released.
-    assert asked(live, "operation", "--uid", uid)[1][-1] in (
+    assert run_client_in_process(settled_cluster, "operation", "--uid", uid)[1][-1] in (
         f"  cancelled by {host}",
         f"  execute-retrieved {leaf.key}: cancelled by {host}",
     )
-    assert asked(live, "cancel-operation", "--uid", uid)[0] == 1
+    assert run_client_in_process(settled_cluster, "cancel-operation", "--uid", uid)[0] == 1
 
 
-def operations_of(live: Watched) -> Any:
-    return get(live, "operations").json
+def operations_of(settled_cluster: WatchedCluster) -> Any:
+    return get(settled_cluster, "operations").json

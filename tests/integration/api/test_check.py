@@ -85,5 +85,5 @@ def test_a_grant_takes_effect_without_a_restart_of_the_node(stage, make_node) ->
     )
     master.execute(f"REVOKE RELOAD ON *.* FROM '{account.user}'@'{host}'")
     node = make_node(settings_of(account, master)).start()
-    master.execute(node.wait_said(r"GRANT RELOAD ON \*\.\* TO `[^`]+`@`[^`]+`", 30)[0])
-    node.wait_said(f"{master.key}: the account now has all required privileges", 30)
+    master.execute(node.wait_for_log(r"GRANT RELOAD ON \*\.\* TO `[^`]+`@`[^`]+`", 30)[0])
+    node.wait_for_log(f"{master.key}: the account now has all required privileges", 30)

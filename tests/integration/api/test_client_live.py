@@ -11,12 +11,12 @@ from tests.support.mysql.servers import wait_until
 from tests.support.nodes.live_client import (
     CHANGING_COMMANDS,
     REFUSED_COMMANDS,
-    printed_by_readers,
-    wrong_of_readers,
-    wrong_of_refused,
+    expected_read_outputs,
+    read_command_mismatches,
+    refusal_mismatches,
 )  # fmt: skip
-from tests.support.nodes.live_routes import asked, bare, client
-from tests.support.nodes.node import Watched
+from tests.support.nodes.live_routes import get_bare, run_client, run_client_in_process
+from tests.support.nodes.node import WatchedCluster
 
 _RAFT_COMMANDS = ("raft-leader", "raft-health", "raft-leader-hostname", "raft-elect-leader")
 _TESTED_ELSEWHERE = {  # in test_routes_recovery_live, test_change_routes and registrations
@@ -37,36 +37,38 @@ _TESTED_ELSEWHERE = {  # in test_routes_recovery_live, test_change_routes and re
 }  # fmt: skip
 
 
-def test_every_read_only_command_prints_the_actual_state_of_the_servers(live: Watched) -> None:
-    assert wrong_of_readers(live) == []
+def test_every_read_only_command_prints_the_actual_state_of_the_servers(
+    settled_cluster: WatchedCluster,
+) -> None:
+    assert read_command_mismatches(settled_cluster) == []
 
 
-def test_unsupported_commands_are_refused_with_a_message(live: Watched) -> None:
-    assert wrong_of_refused(live) == []
+def test_unsupported_commands_are_refused_with_a_message(settled_cluster: WatchedCluster) -> None:
+    assert refusal_mismatches(settled_cluster) == []
 
 
-def test_raft_commands_fail_without_raft(live: Watched) -> None:
+def test_raft_commands_fail_without_raft(settled_cluster: WatchedCluster) -> None:
     for command in _RAFT_COMMANDS:
-        status, lines, stderr = asked(live, command, "-H", "nobody")
+        status, lines, stderr = run_client_in_process(settled_cluster, command, "-H", "nobody")
         assert (status, lines) == (1, [])
         assert "not running with raft setup" in stderr
 
 
-def test_help_lists_every_command_and_each_is_tested(live: Watched) -> None:
-    status, lines, _ = client(live, "help")
+def test_help_lists_every_command_and_each_is_tested(settled_cluster: WatchedCluster) -> None:
+    status, lines, _ = run_client(settled_cluster, "help")
     assert status == 0
     names = [name for line in lines if line.startswith('"') for name in re.findall(r'"([^"]+)"', line)]
     assert names[:3] == ["help", "which-api", "api"]
     assert sorted(names[3:]) == sorted(COMMANDS)
-    tested = {words[0] for words, _ in printed_by_readers(live)}
+    tested = {words[0] for words, _ in expected_read_outputs(settled_cluster)}
     tested |= {*CHANGING_COMMANDS, *REFUSED_COMMANDS, *_RAFT_COMMANDS, *_TESTED_ELSEWHERE}
     assert set(COMMANDS) <= tested
 
 
-def test_errant_transactions_are_located(live: Watched) -> None:
+def test_errant_transactions_are_located(settled_cluster: WatchedCluster) -> None:
     """The transactions span two of the leaf's binary logs. Empty ones on the master clean up afterwards."""
-    leaf, master = live.topology.below[0], live.topology.master
-    assert asked(live, "locate-gtid-errant", "-i", str(leaf.key))[0] == 1
+    leaf, master = settled_cluster.topology.below[0], settled_cluster.topology.master
+    assert run_client_in_process(settled_cluster, "locate-gtid-errant", "-i", str(leaf.key))[0] == 1
     uuid = leaf.variable("server_uuid")
     leaf.execute("SET GLOBAL super_read_only = 0")
     leaf.execute("CREATE DATABASE errant")
@@ -74,31 +76,44 @@ def test_errant_transactions_are_located(live: Watched) -> None:
     leaf.execute("DROP DATABASE errant")
     leaf.execute("SET GLOBAL super_read_only = 1")
     try:
-        wait_until(lambda: errant_gtids(live, leaf) == [f"{uuid}:1-2"], 30, lambda: errant_gtids(live, leaf))
+        wait_until(
+            lambda: errant_gtids(settled_cluster, leaf) == [f"{uuid}:1-2"],
+            30,
+            lambda: errant_gtids(settled_cluster, leaf),
+        )
         files = [str(row["Log_name"]) for row in leaf.query("SHOW BINARY LOGS")][-2:]
-        assert asked(live, "locate-gtid-errant", "-i", str(leaf.key)) == (0, files, "")
-        assert "GTID:errant" in "\n".join(asked(live, "topology", "-i", str(leaf.key))[1])
-        assert asked(live, "api", "-P", "problems")[1] != ["[]"]
+        assert run_client_in_process(settled_cluster, "locate-gtid-errant", "-i", str(leaf.key)) == (
+            0,
+            files,
+            "",
+        )
+        assert "GTID:errant" in "\n".join(
+            run_client_in_process(settled_cluster, "topology", "-i", str(leaf.key))[1]
+        )
+        assert run_client_in_process(settled_cluster, "api", "-P", "problems")[1] != ["[]"]
     finally:
         for number in (1, 2):
             master.execute(
                 f"SET GTID_NEXT = '{uuid}:{number}'", "BEGIN", "COMMIT", "SET GTID_NEXT = 'AUTOMATIC'"
             )
-    wait_until(lambda: errant_gtids(live, leaf) == [""], 30, lambda: errant_gtids(live, leaf))
+    wait_until(
+        lambda: errant_gtids(settled_cluster, leaf) == [""], 30, lambda: errant_gtids(settled_cluster, leaf)
+    )
 
 
-def test_a_snapshot_of_topologies_is_kept_in_the_audit(live: Watched) -> None:
-    master = live.topology.master
-    status, took, _ = asked(live, "snapshot-topologies")
+def test_a_snapshot_of_topologies_is_kept_in_the_audit(settled_cluster: WatchedCluster) -> None:
+    master = settled_cluster.topology.master
+    status, took, _ = run_client_in_process(settled_cluster, "snapshot-topologies")
     assert (status, len(took)) == (0, 1)
     assert took[0].endswith("ms")
-    (newest, *_) = bare(live, f"audit/instance/{master.host}/{master.port}", "[Audit]")
+    (newest, *_) = get_bare(settled_cluster, f"audit/instance/{master.host}/{master.port}", "[Audit]")
     assert newest["AuditType"] == "snapshot-topologies"
     lines = newest["Message"].split("\n")[1:]
     assert [line.split("[")[0].split()[-1] for line in lines] == [
-        line.split("[")[0].split()[-1] for line in asked(live, "topology", "-a", str(master.key))[1]
+        line.split("[")[0].split()[-1]
+        for line in run_client_in_process(settled_cluster, "topology", "-a", str(master.key))[1]
     ]
 
 
-def errant_gtids(watched: Watched, server: MySQLServer) -> list[str]:
-    return asked(watched, "which-gtid-errant", "-i", str(server.key))[1]
+def errant_gtids(watched_cluster: WatchedCluster, server: MySQLServer) -> list[str]:
+    return run_client_in_process(watched_cluster, "which-gtid-errant", "-i", str(server.key))[1]

@@ -24,7 +24,7 @@ from services.host.ports import free_port
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.support.mysql.servers import wait_until
-from tests.support.nodes.node import ORCHESTRAY, Node, Watched, orchestray, watching
+from tests.support.nodes.node import ORCHESTRAY, Node, WatchedCluster, orchestray, run_watched_cluster
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -36,7 +36,7 @@ LOGIN = {"Authorization": f"Basic {BASIC}"}
 
 
 @pytest.fixture(scope="module")
-def exposed(mariadbd: Mysqld) -> Iterator[Watched]:
+def exposed(mariadbd: Mysqld) -> Iterator[WatchedCluster]:
     """Start a node whose integrations are all unreachable, because secrets tend to leak in error messages."""
     nowhere = f"127.0.0.1:{free_port()}"
     settings = {
@@ -54,7 +54,7 @@ def exposed(mariadbd: Mysqld) -> Iterator[Watched]:
         "DetectClusterAliasQuery": "SELECT 'orders'",
         "PostFailoverProcesses": ["env; exit 1"],
     }
-    with watching(mariadbd, TopologySpec(replicas=2), **settings) as watched:
+    with run_watched_cluster(mariadbd, TopologySpec(replicas=2), **settings) as watched:
         yield watched
 
 
@@ -73,7 +73,7 @@ def _authentication_method(node: Node, method: str, **keys: object) -> Iterator[
     def reload(name: str, status: str) -> None:
         node.configure(AuthenticationMethod=name, **keys)
         node.signal(signal.SIGHUP)
-        wait_until(lambda: _get(node, "/api/clusters", {}).startswith(status), 30, lambda: node.said)
+        wait_until(lambda: _get(node, "/api/clusters", {}).startswith(status), 30, lambda: node.log_text)
 
     reload(method, "200")
     try:
@@ -82,7 +82,7 @@ def _authentication_method(node: Node, method: str, **keys: object) -> Iterator[
         reload("basic", "401")
 
 
-def test_cross_site_requests_with_the_browsers_credentials_are_refused(exposed: Watched) -> None:
+def test_cross_site_requests_with_the_browsers_credentials_are_refused(exposed: WatchedCluster) -> None:
     browser = {**LOGIN, "User-Agent": "Mozilla/5.0"}
     for sent in (
         {"Sec-Fetch-Site": "cross-site"},
@@ -96,7 +96,7 @@ def test_cross_site_requests_with_the_browsers_credentials_are_refused(exposed: 
     assert exposed.node.api("check-global-recoveries") == "enabled"
 
 
-def test_the_user_header_is_trusted_only_from_a_configured_proxy(exposed: Watched) -> None:
+def test_the_user_header_is_trusted_only_from_a_configured_proxy(exposed: WatchedCluster) -> None:
     node, path = exposed.node, "/api/enable-global-recoveries"
     with _authentication_method(node, "proxy", AuthProxies=["127.0.0.2"]):
         assert "Unauthorized" in _get(node, path, {"X-Forwarded-User": "eve", "X-Forwarded-For": "127.0.0.2"})
@@ -105,7 +105,7 @@ def test_the_user_header_is_trusted_only_from_a_configured_proxy(exposed: Watche
     assert f"GET {path}, by ann from 192.0.2.7" in str(node.api("audit"))
 
 
-def test_a_token_from_the_command_line_logs_in(exposed: Watched) -> None:
+def test_a_token_from_the_command_line_logs_in(exposed: WatchedCluster) -> None:
     node, path = exposed.node, "/api/enable-global-recoveries"
     with _authentication_method(node, "token"):
         assert "Unauthorized" in _get(node, path)
@@ -138,7 +138,7 @@ def _read_until_closed(connection: socket.socket) -> bytes:
     return found
 
 
-def test_oversized_and_malformed_requests_are_rejected(exposed: Watched) -> None:
+def test_oversized_and_malformed_requests_are_rejected(exposed: WatchedCluster) -> None:
     head = f" HTTP/1.1\r\nHost: x\r\nAuthorization: Basic {BASIC}\r\nX-Orchestray: 1\r\nConnection: close\r\n"
     padding = "a" * 3_000_000
     for request in (
@@ -160,7 +160,7 @@ def test_oversized_and_malformed_requests_are_rejected(exposed: Watched) -> None
 
 @pytest.mark.long
 @pytest.mark.alone
-def test_thousands_of_slow_connections_are_closed_and_do_not_delay_polling(exposed: Watched) -> None:
+def test_thousands_of_slow_connections_are_closed_and_do_not_delay_polling(exposed: WatchedCluster) -> None:
     """There are more connections than a gateway keeps open, each with a request that never ends."""
     node, gateway = exposed.node, exposed.node.actor("gateway")
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -201,7 +201,7 @@ def _read_only_replies(node: Node, values: dict[str, str]) -> dict[str, str]:
     return {path: _get(node, path) for path in (*paths, *more)}
 
 
-def test_no_secret_appears_in_replies_logs_the_store_or_the_process_list(exposed: Watched) -> None:
+def test_no_secret_appears_in_replies_logs_the_store_or_the_process_list(exposed: WatchedCluster) -> None:
     """The search follows a takeover, a failover, a rejected configuration file, and a crash."""
     node, topology = exposed.node, exposed.topology
     old, new, other = topology.servers
@@ -211,17 +211,17 @@ def test_no_secret_appears_in_replies_logs_the_store_or_the_process_list(exposed
     node.wait_settled(new, [old, other])
     new.kill()
     for pattern in ("promoted ", "Consul is unreachable", "ProxySQL .* is unreachable: ", "hook .*Slack"):
-        node.wait_said(pattern, 30)
+        node.wait_for_log(pattern, 30)
     node.config.write_text(node.config.read_text().replace('",\n "HTTPReadOnly', '\n "HTTPReadOnly'))
     places["refused reload"] = _get(node, "/api/reload-configuration")
     places["refused start"] = orchestray("serve", "--config", str(node.config)).stderr
     assert all(str(node.config) in places[f"refused {action}"] for action in ("reload", "start"))
     os.kill(node.actor("leader").pid, signal.SIGABRT)
-    node.wait_said("term 2", 60)
+    node.wait_for_log("term 2", 60)
     for recovery in node.api("audit-recovery"):
         values = {"host": old.host, "port": str(old.port), "hint": "orders", "uid": recovery["UID"]}
         places |= _read_only_replies(node, values)
-    places["process list"] = "\n".join(node.marked.processes().values())
+    places["process list"] = "\n".join(node.tracker.processes().values())
     (logs,) = set(re.findall(r"--log_dir=(\S+)", places["process list"]))
     for file in (*Path(logs).rglob("*"), *node.folder.glob("orchestray.db*"), node.output):
         if file.is_file():

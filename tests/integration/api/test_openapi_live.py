@@ -11,7 +11,7 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.support.mysql.servers import wait_until
 from tests.support.nodes.fuzzing import fuzz
-from tests.support.nodes.node import Watched, watching
+from tests.support.nodes.node import WatchedCluster, run_watched_cluster
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 
@@ -20,27 +20,31 @@ _ACTORS = ("leader", "topology", "gateway")
 
 
 @pytest.fixture(scope="module")
-def live(mysqld: Mysqld) -> Iterator[Watched]:
+def settled_cluster(mysqld: Mysqld) -> Iterator[WatchedCluster]:
     """Start a master and a replica, which is rediscovered if a request makes the node forget it."""
     # Actors are not replaced for being slow, so a new process ID at the end means that one has crashed.
     settings = {"RestartLeaderAfterSeconds": 60, "AuditToBackendDB": True}
-    with watching(mysqld, TopologySpec(replicas=1), **settings) as watched:
+    with run_watched_cluster(mysqld, TopologySpec(replicas=1), **settings) as watched:
         yield watched
 
 
-def test_fuzzed_requests_get_replies_that_match_the_openapi_document(live: Watched) -> None:
-    wait_until(lambda: live.node.leads, 60)
-    actors = {kind: live.node.actor(kind).pid for kind in _ACTORS}
-    document = live.node.api("openapi.json")
-    real = [(server.host, server.port) for server in live.topology.servers]
+def test_fuzzed_requests_get_replies_that_match_the_openapi_document(settled_cluster: WatchedCluster) -> None:
+    wait_until(lambda: settled_cluster.node.leads, 60)
+    actors = {kind: settled_cluster.node.actor(kind).pid for kind in _ACTORS}
+    document = settled_cluster.node.api("openapi.json")
+    real = [(server.host, server.port) for server in settled_cluster.topology.servers]
     began = time.monotonic()
-    counts = fuzz(live.node.url, document, real=real, examples=EXAMPLES)
+    counts = fuzz(settled_cluster.node.url, document, real=real, examples=EXAMPLES)
     print(f"{counts.total()} requests in {time.monotonic() - began:.0f} s: {dict(counts)}")
     assert counts.total() > 4 * len(document["paths"])
     assert counts["200"] > 0
-    assert {kind: live.node.actor(kind).pid for kind in _ACTORS} == actors, live.node.said
-    wait_until(lambda: live.node.leads, 60)
-    assert live.node.api("lb-check") == "OK"
-    for server in live.topology.servers:  # a request may have made the node forget it
-        live.node.api(f"discover/{server.host}/{server.port}")
-    live.node.wait_instances(live.topology.servers)  # in either role: a takeover may have been requested
+    assert {kind: settled_cluster.node.actor(kind).pid for kind in _ACTORS} == actors, (
+        settled_cluster.node.log_text
+    )
+    wait_until(lambda: settled_cluster.node.leads, 60)
+    assert settled_cluster.node.api("lb-check") == "OK"
+    for server in settled_cluster.topology.servers:  # a request may have made the node forget it
+        settled_cluster.node.api(f"discover/{server.host}/{server.port}")
+    settled_cluster.node.wait_instances(
+        settled_cluster.topology.servers
+    )  # in either role: a takeover may have been requested

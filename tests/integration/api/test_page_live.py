@@ -15,7 +15,7 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.support.mysql.servers import wait_until
 from tests.support.nodes.event_stream import EventStream
-from tests.support.nodes.node import Node, watching
+from tests.support.nodes.node import Node, run_watched_cluster
 
 
 def post(node: Node, path: str, **headers: str) -> dict[str, Any]:
@@ -39,7 +39,7 @@ def cluster_states(data: Any) -> list[str]:
 @pytest.mark.timeout(300)
 def test_the_page_api_follows_a_replica_error_a_move_a_failover_and_a_gateway_restart(mysqld: Mysqld) -> None:
     spec = TopologySpec(replicas=3, below_last=1, semi_sync="lossless")
-    with watching(mysqld, spec, DetectClusterAliasQuery="SELECT 'orders'") as watched:
+    with run_watched_cluster(mysqld, spec, DetectClusterAliasQuery="SELECT 'orders'") as watched:
         node, topology = watched.node, watched.topology
         node.wait_settled(topology.master, topology.replicas)
         stream = EventStream(node.port, "/api/v2/stream?cluster=orders")

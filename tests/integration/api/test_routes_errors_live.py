@@ -11,14 +11,14 @@ import pytest
 from tests.support.mysql.servers import wait_until
 from tests.support.nodes.live_routes import (
     Reply,
-    bare,
-    by_key,
-    client,
-    enveloped,
+    assert_refused,
     get,
-    refused,
+    get_bare,
+    get_details,
+    run_client,
+    sorted_keys,
 )  # fmt: skip
-from tests.support.nodes.node import Watched
+from tests.support.nodes.node import WatchedCluster
 
 # Invalid requests
 
@@ -99,9 +99,9 @@ _DIGITS = "9" * 6000
     ],
 )  # fmt: skip
 def test_an_invalid_request_returns_an_error_envelope_with_the_reason(
-    live: Watched, path: str, text: str
+    settled_cluster: WatchedCluster, path: str, text: str
 ) -> None:
-    refused(live, path, text)
+    assert_refused(settled_cluster, path, text)
 
 
 @pytest.mark.parametrize(
@@ -111,28 +111,30 @@ def test_an_invalid_request_returns_an_error_envelope_with_the_reason(
         "recover/a%00b/1",
     ],
 )  # fmt: skip
-def test_a_recovery_that_cannot_be_done_names_the_server(live: Watched, path: str) -> None:
+def test_a_recovery_that_cannot_be_done_names_the_server(settled_cluster: WatchedCluster, path: str) -> None:
     """The error carries the key of the server concerned, and nothing changes."""
-    enveloped(live, path, "Key", "ERROR")
-    assert sorted(live.node.instances()) == by_key(live.topology.servers)
-    assert bare(live, "audit-recovery", "[Recovery]") == []
+    get_details(settled_cluster, path, "Key", "ERROR")
+    assert sorted(settled_cluster.node.instances()) == sorted_keys(settled_cluster.topology.servers)
+    assert get_bare(settled_cluster, "audit-recovery", "[Recovery]") == []
 
 
 @pytest.mark.parametrize(
     "server", ["{nobody}", f"{_LONG}/3306", "a%00b/3306", "%20/3306", "%FF/3306", "x..y/3306"]
 )
-def test_an_unreachable_server_is_not_added_by_discovery(live: Watched, server: str) -> None:
+def test_an_unreachable_server_is_not_added_by_discovery(
+    settled_cluster: WatchedCluster, server: str
+) -> None:
     """As in orchestrator, this also holds for asynchronous discovery: no cluster appears without a server."""
-    since = max((event["Seq"] for event in live.node.api("events")), default=0)
-    enveloped(live, f"async-discover/{server}", "null")
+    since = max((event["Seq"] for event in settled_cluster.node.api("events")), default=0)
+    get_details(settled_cluster, f"async-discover/{server}", "null")
 
     def rejections() -> list[str]:
-        later = live.node.api(f"events?since={since}")
+        later = settled_cluster.node.api(f"events?since={since}")
         return [event["Message"] for event in later if event["Message"].startswith("not added: ")]
 
     wait_until(lambda: len(rejections()) == 1, 30, rejections)
-    enveloped(live, f"discover/{server}", "null", "ERROR")
-    assert sorted(live.node.instances()) == by_key(live.topology.servers)
+    get_details(settled_cluster, f"discover/{server}", "null", "ERROR")
+    assert sorted(settled_cluster.node.instances()) == sorted_keys(settled_cluster.topology.servers)
 
 
 @pytest.mark.parametrize(
@@ -143,9 +145,9 @@ def test_an_unreachable_server_is_not_added_by_discovery(live: Watched, server: 
     ],
 )  # fmt: skip
 def test_resolve_returns_an_error_for_an_invalid_or_unreachable_address(
-    live: Watched, path: str, kind: str
+    settled_cluster: WatchedCluster, path: str, kind: str
 ) -> None:
-    enveloped(live, path, kind, "ERROR")
+    get_details(settled_cluster, path, kind, "ERROR")
 
 
 @pytest.mark.parametrize(
@@ -169,23 +171,25 @@ def test_resolve_returns_an_error_for_an_invalid_or_unreachable_address(
         ("instance-replicas/{nobody}", "none"),
     ],
 )  # fmt: skip
-def test_list_routes_return_an_empty_list_if_nothing_matches(live: Watched, path: str, kind: str) -> None:
-    bare(live, path, kind)
+def test_list_routes_return_an_empty_list_if_nothing_matches(
+    settled_cluster: WatchedCluster, path: str, kind: str
+) -> None:
+    get_bare(settled_cluster, path, kind)
 
 
-def test_very_long_paths_are_refused_and_the_node_keeps_serving(live: Watched) -> None:
+def test_very_long_paths_are_refused_and_the_node_keeps_serving(settled_cluster: WatchedCluster) -> None:
     """A path within the HTTP server's limit gets a normal reply. A longer one only fails its own request."""
-    refused(live, "cluster/" + "a" * 30_000, "Unable to determine cluster name by hint")
+    assert_refused(settled_cluster, "cluster/" + "a" * 30_000, "Unable to determine cluster name by hint")
     with suppress(ConnectionError):
-        assert 400 <= Reply(live.node, "/api/cluster/" + "a" * 1_000_000).status < 500
-    assert get(live, "lb-check").body == b'"OK"'
+        assert 400 <= Reply(settled_cluster.node, "/api/cluster/" + "a" * 1_000_000).status < 500
+    assert get(settled_cluster, "lb-check").body == b'"OK"'
 
 
-def test_the_client_prints_the_reason_for_an_error(live: Watched) -> None:
+def test_the_client_prints_the_reason_for_an_error(settled_cluster: WatchedCluster) -> None:
     unknown_server = ["-i", "127.0.0.1:1"]
-    status, lines, complaint = client(live, "which-master", *unknown_server)
+    status, lines, complaint = run_client(settled_cluster, "which-master", *unknown_server)
     assert (status, lines, complaint) == (1, [], "Cannot read instance: 127.0.0.1:1\n")
-    status, lines, complaint = client(live, "recover", *unknown_server)
+    status, lines, complaint = run_client(settled_cluster, "recover", *unknown_server)
     assert (status, lines) == (1, ['{ "Hostname": "127.0.0.1", "Port": 1 }'])
     assert complaint.startswith("Recovery not attempted")
     for arguments in (
@@ -193,10 +197,10 @@ def test_the_client_prints_the_reason_for_an_error(live: Watched) -> None:
         ["discover", *unknown_server],
         ["topology", *unknown_server],
     ):
-        status, lines, complaint = client(live, *arguments)
+        status, lines, complaint = run_client(settled_cluster, *arguments)
         assert status == 1
         assert complaint.count("\n") == 1
-    status, lines, complaint = client(live, "api", "-P", "instance/127.0.0.1/0")
+    status, lines, complaint = run_client(settled_cluster, "api", "-P", "instance/127.0.0.1/0")
     assert (status, complaint) == (1, "")
     assert json.loads(lines[0]) == {"Code": "ERROR", "Message": "Invalid port: 0", "Details": None}
     for arguments, complaint in (
@@ -205,6 +209,6 @@ def test_the_client_prints_the_reason_for_an_error(live: Watched) -> None:
         (["api"], "path must be provided"),
         (["no-such"], "Unsupported command no-such"),
     ):
-        status, lines, stderr = client(live, *arguments)
+        status, lines, stderr = run_client(settled_cluster, *arguments)
         assert (status, lines) == (1, [])
         assert re.fullmatch(rf"\S+\[\d+\]: {re.escape(complaint)}\n", stderr)

@@ -8,20 +8,20 @@ from contextlib import ExitStack, suppress
 import pymysql
 import pytest
 
-from tests.support.changes.by_hand import (
-    backed_up,
+from tests.support.changes.dba_actions import (
+    back_up_servers,
     commit,
     detach,
     execute,
-    finding,
     is_writable,
     restore,
     rows_of,
-    run,
-    run_advice,
+    run_advised_command,
+    run_command,
     stays_read_only,
+    wait_for_finding,
 )
-from tests.support.changes.healing import healing
+from tests.support.changes.healing import self_healing_cluster
 from tests.support.mysql.full_disk import Writers, small_disk, why_no_disk
 from tests.support.mysql.servers import connect
 from tests.support.paths import ROOT
@@ -44,12 +44,12 @@ def runbook_row(symptom):
 def run_commands(cluster, *commands):
     for command in commands:
         words = re.sub(r"db(\d):3306", lambda name: str(cluster.servers[int(name[1]) - 1].key), command)
-        run(cluster, *shlex.split(words))
+        run_command(cluster, *shlex.split(words))
 
 
 @pytest.fixture
-def cluster(program):
-    with healing(program) as cluster:
+def cluster(server_binary):
+    with self_healing_cluster(server_binary) as cluster:
         commit(cluster.servers[0])
         cluster.synchronise()
         yield cluster
@@ -69,13 +69,13 @@ def lose_five_rows(cluster):
     holder.kill()
     master.kill()
     execute(behind, "START REPLICA IO_THREAD")
-    cluster.node.wait_said("refused \\(rule", 40)
+    cluster.node.wait_for_log("refused \\(rule", 40)
     return rows
 
 
 @runbook_row("`refused`")
 def test_a_refused_failover_continues_when_the_named_server_starts(cluster, commands):
-    cluster.watch(**SETTINGS).settled()
+    cluster.start_node(**SETTINGS).wait_settled()
     rows = lose_five_rows(cluster)
     cluster.servers[0].start()
     assert rows <= rows_of(cluster.master())
@@ -85,24 +85,24 @@ def test_a_refused_failover_continues_when_the_named_server_starts(cluster, comm
 @pytest.mark.parametrize("policy", ["lossless", "unmanaged"])
 def test_a_forced_failover_reports_its_loss_and_its_advice_restores_the_cluster(cluster, commands, policy):
     old, holder, new = cluster.servers
-    cluster.watch(**SETTINGS).settled()
+    cluster.start_node(**SETTINGS).wait_settled()
     cluster.reload(DurabilityPolicy=policy)
     lose_five_rows(cluster)
-    preview = run(cluster, "force-master-failover", "-i", old.key, "--accept-loss", "--dry-run")
+    preview = run_command(cluster, "force-master-failover", "-i", old.key, "--accept-loss", "--dry-run")
     assert "loses at least" in preview.stdout
 
     run_commands(cluster, *commands)
 
     commit(new)
-    line = cluster.node.wait_said(f"promoted {new.key} in place.*")[0]
+    line = cluster.node.wait_for_log(f"promoted {new.key} in place.*")[0]
     assert "loses at least" in line
     cluster.supervise(old, holder)
     cluster.until(
         lambda: cluster.node.api("v2/recoveries")["Recoveries"][0]["Lost"] == "5 transactions (forced)"
     )
-    finding(cluster, old, f"first rebuild its replica {holder.key}")
+    wait_for_finding(cluster, old, f"first rebuild its replica {holder.key}")
     for server in (holder, old):
-        run_advice(cluster, cluster.client("rejoin", "-i", server.key).stderr, "rebuild")
+        run_advised_command(cluster, cluster.client("rejoin", "-i", server.key).stderr, "rebuild")
         cluster.until(
             lambda: all(operation["State"] == "done" for operation in cluster.operations("rebuild")), 100
         )
@@ -116,12 +116,12 @@ def test_a_forced_failover_reports_its_loss_and_its_advice_restores_the_cluster(
 @pytest.mark.long
 def test_a_later_failover_does_not_rewrite_an_earlier_refusal(cluster):
     old, holder, _ = cluster.servers
-    cluster.watch(**SETTINGS).settled()
+    cluster.start_node(**SETTINGS).wait_settled()
     lose_five_rows(cluster)
     old.start()
     cluster.master([old])
     holder.start()
-    cluster.settled()
+    cluster.wait_settled()
     time.sleep(2)  # the history has a resolution of one second
     old.kill()
     cluster.until(lambda: cluster.node.api("audit-recovery")[0]["IsSuccessful"])
@@ -133,15 +133,15 @@ def test_a_later_failover_does_not_rewrite_an_earlier_refusal(cluster):
 def test_the_last_replica_is_promoted_manually_if_the_successor_dies_without_replicas(cluster, commands):
     old, new, left = cluster.servers
     rows = rows_of(old)
-    cluster.watch(**UNMANAGED).await_record(*cluster.servers)
+    cluster.start_node(**UNMANAGED).await_record(*cluster.servers)
     left.kill()
     old.kill()
-    cluster.node.wait_said(f"promoted {new.key}", 60)
+    cluster.node.wait_for_log(f"promoted {new.key}", 60)
     new.kill()
     left.start()
 
     for server, command in zip((new, new, left), commands, strict=True):
-        finding(cluster, server, f"-c {command.split()[0]}")
+        wait_for_finding(cluster, server, f"-c {command.split()[0]}")
         run_commands(cluster, command)
 
     assert cluster.master() is left and rows_of(left) == rows
@@ -152,13 +152,13 @@ def test_the_last_replica_is_promoted_manually_if_the_successor_dies_without_rep
 
 @runbook_row("blocked until")
 def test_a_second_failover_starts_once_the_first_is_acknowledged(cluster, commands):
-    cluster.watch(**UNMANAGED, RecoveryPeriodBlockSeconds=3600).await_record()
+    cluster.start_node(**UNMANAGED, RecoveryPeriodBlockSeconds=3600).await_record()
     cluster.servers[0].kill()
-    cluster.node.wait_said("promoted .* in place", 30)
+    cluster.node.wait_for_log("promoted .* in place", 30)
     second = cluster.master()
     cluster.until(lambda: cluster.rehearsal(second)["SuccessorKey"]["Port"])
     second.kill()
-    cluster.node.wait_said("automatic recovery is blocked until", 30)
+    cluster.node.wait_for_log("automatic recovery is blocked until", 30)
     run_commands(cluster, *commands)
     commit(cluster.master())
 
@@ -168,20 +168,20 @@ def test_a_second_failover_starts_once_the_first_is_acknowledged(cluster, comman
     "pause", ["disable-global-recoveries", "begin-downtime -i db1:3306 -r 'https://wiki/x #3'"]
 )
 def test_recover_overrides_disabled_recoveries_and_downtime(cluster, commands, pause):
-    cluster.watch(**SETTINGS).settled()
+    cluster.start_node(**SETTINGS).wait_settled()
     run_commands(cluster, pause)
     cluster.servers[0].kill()
-    cluster.node.wait_said("DeadMaster.*is not recovered", 30)
+    cluster.node.wait_for_log("DeadMaster.*is not recovered", 30)
     run_commands(cluster, *commands)
     commit(cluster.master())
 
 
 @runbook_row("under maintenance")
 def test_the_end_of_maintenance_starts_the_failover(cluster, commands):
-    cluster.watch(**SETTINGS).settled()
+    cluster.start_node(**SETTINGS).wait_settled()
     run_commands(cluster, "begin-maintenance -i db1:3306 -r 'ticket #3'")
     cluster.servers[0].kill()
-    cluster.node.wait_said("DeadMaster.*under maintenance", 30)
+    cluster.node.wait_for_log("DeadMaster.*under maintenance", 30)
     run_commands(cluster, *commands)
     commit(cluster.master())
 
@@ -189,9 +189,9 @@ def test_the_end_of_maintenance_starts_the_failover(cluster, commands):
 @runbook_row("UnreachableMaster")
 def test_an_unreachable_master_is_replaced_on_request(cluster, commands):
     old, *replicas = cluster.servers
-    cluster.watch(**SETTINGS, UnresponsiveMasterSeconds=60).settled()
+    cluster.start_node(**SETTINGS, UnresponsiveMasterSeconds=60).wait_settled()
     old.pause()
-    finding(cluster, old, "UnreachableMaster")
+    wait_for_finding(cluster, old, "UnreachableMaster")
     run_commands(cluster, *commands)
     commit(cluster.master(replicas))
 
@@ -199,13 +199,13 @@ def test_an_unreachable_master_is_replaced_on_request(cluster, commands):
 @runbook_row("will hang")
 def test_commits_continue_without_semi_sync(cluster, commands):
     master, *replicas = cluster.servers
-    cluster.watch(**SETTINGS).settled()
+    cluster.start_node(**SETTINGS).wait_settled()
     cluster.write()
     for replica in replicas:
         replica.kill()
-    cluster.node.wait_said("will hang|LockedSemiSyncMaster|for a semi-sync replica", 30)
+    cluster.node.wait_for_log("will hang|LockedSemiSyncMaster|for a semi-sync replica", 30)
     run_commands(cluster, *commands)
-    cluster.resume()
+    cluster.wait_for_write()
     assert is_writable(master)
 
 
@@ -213,22 +213,22 @@ def test_commits_continue_without_semi_sync(cluster, commands):
 def test_recover_reports_the_successor_of_a_master_with_a_full_disk(mysqld, commands):
     if reason := why_no_disk():
         pytest.skip(reason)
-    with healing(mysqld) as cluster, small_disk(cluster.servers[0]):
+    with self_healing_cluster(mysqld) as cluster, small_disk(cluster.servers[0]):
         old, *replicas = cluster.servers
         old.execute("SET GLOBAL read_only = 0", "CREATE TABLE app.big (id INT PRIMARY KEY, t LONGTEXT)")
         cluster.synchronise()
-        cluster.watch(**UNMANAGED, StuckCommitSeconds=2).await_record()
+        cluster.start_node(**UNMANAGED, StuckCommitSeconds=2).await_record()
         Writers(old, cluster.topology.accounts.application)
-        finding(cluster, old, "MasterWithStuckCommits")
+        wait_for_finding(cluster, old, "MasterWithStuckCommits")
         run_commands(cluster, *commands)
         assert any(map(is_writable, replicas))
 
 
 @runbook_row("MasterWithStuckCommits")
 def test_a_master_with_too_many_connections_is_replaced_on_request(mysqld, commands):
-    with healing(mysqld) as cluster, ExitStack() as clients:
+    with self_healing_cluster(mysqld) as cluster, ExitStack() as clients:
         old, *replicas = cluster.servers
-        cluster.watch(**UNMANAGED).await_record()
+        cluster.start_node(**UNMANAGED).await_record()
         old.execute("SET GLOBAL max_connections = 15")
 
         def is_reported():
@@ -244,9 +244,9 @@ def test_a_master_with_too_many_connections_is_replaced_on_request(mysqld, comma
 @runbook_row("NoWriteableMaster")
 def test_a_master_that_restarted_read_only_is_made_writable(cluster, commands):
     master = cluster.servers[0]
-    cluster.watch(**UNMANAGED, RecoverMasterClusterFilters=[]).await_record()
+    cluster.start_node(**UNMANAGED, RecoverMasterClusterFilters=[]).await_record()
     master.restart()
-    finding(cluster, master, "NoWriteableMasterStructureWarning")
+    wait_for_finding(cluster, master, "NoWriteableMasterStructureWarning")
     run_commands(cluster, *commands)
     commit(master)
 
@@ -255,10 +255,10 @@ def test_a_master_that_restarted_read_only_is_made_writable(cluster, commands):
 def test_a_master_that_rejects_clients_is_fixed_by_the_advised_statement(cluster, commands):
     master = cluster.servers[0]
     variable = "tx_read_only" if master.flavour.name == "mariadb" else "offline_mode"
-    cluster.watch(**UNMANAGED)
+    cluster.start_node(**UNMANAGED)
     master.execute(f"SET GLOBAL {variable} = ON")
     cluster.node.api(f"refresh/{master.host}/{master.port}")
-    text = finding(cluster, master, "MasterRejectsClientsStructureWarning")
+    text = wait_for_finding(cluster, master, "MasterRejectsClientsStructureWarning")
     master.execute(re.search(r"run (SET GLOBAL .+?) there", text)[1])
     commit(master)
     cluster.until(lambda: "MasterRejectsClients" not in cluster.findings(master))
@@ -267,11 +267,11 @@ def test_a_master_that_rejects_clients_is_fixed_by_the_advised_statement(cluster
 @runbook_row("SecondWriter")
 def test_a_second_writer_is_set_read_only_and_rebuilt(cluster, commands):
     master, rival, _ = cluster.servers
-    cluster.watch(**UNMANAGED, RecoverMasterClusterFilters=[]).await_record()
+    cluster.start_node(**UNMANAGED, RecoverMasterClusterFilters=[]).await_record()
     rival.kill()
-    cluster.node.wait_said(f"{rival.key}: connection refused", 30)
+    cluster.node.wait_for_log(f"{rival.key}: connection refused", 30)
     master.restart()
-    finding(cluster, master, "NoWriteableMasterStructureWarning")
+    wait_for_finding(cluster, master, "NoWriteableMasterStructureWarning")
     run_commands(cluster, "set-writeable -i db1:3306")
     time.sleep(3)  # the node stores the cluster record
     with cluster.node_down():
@@ -289,14 +289,14 @@ def test_a_second_writer_is_set_read_only_and_rebuilt(cluster, commands):
 @pytest.mark.parametrize("keeps_backup", [True, False])
 def test_after_a_restore_either_the_masters_or_the_replicas_data_can_be_kept(cluster, commands, keeps_backup):
     master, replica, _ = cluster.servers
-    backed_up(cluster, [master])
+    back_up_servers(cluster, [master])
     rows = commit(master)
     cluster.synchronise()
-    cluster.watch(**UNMANAGED, RecoverMasterClusterFilters=[]).await_record()
+    cluster.start_node(**UNMANAGED, RecoverMasterClusterFilters=[]).await_record()
     master.kill()
     restore(master)
     master.start()
-    finding(cluster, master, "has lost data")
+    wait_for_finding(cluster, master, "has lost data")
     cluster.supervise(replica)
 
     run_commands(cluster, *(commands[:2] if keeps_backup else commands[2:]))
@@ -310,7 +310,7 @@ def test_after_a_restore_either_the_masters_or_the_replicas_data_can_be_kept(clu
 @pytest.mark.parametrize("was_promoted", [True, False])
 def test_a_writable_former_replica_is_accepted_as_master_or_set_read_only(cluster, commands, was_promoted):
     old, suspect, other = cluster.servers
-    cluster.watch(**UNMANAGED).await_record(suspect, other)
+    cluster.start_node(**UNMANAGED).await_record(suspect, other)
     # It is split off while the master is up. A promotion after the master's death would just be followed.
     detach(suspect)
     suspect.execute("SET GLOBAL read_only = 0")
@@ -320,22 +320,22 @@ def test_a_writable_former_replica_is_accepted_as_master_or_set_read_only(cluste
         )
     )
     old.kill()
-    cluster.node.wait_said(f"{suspect.key} is writable and does not replicate from", 30)
+    cluster.node.wait_for_log(f"{suspect.key} is writable and does not replicate from", 30)
 
     run_commands(cluster, commands[not was_promoted])
 
     master = cluster.master()
     assert master is suspect or not was_promoted
     cluster.until(
-        lambda: (cluster.node.answers("master/shop", 5) or {}).get("Key", {}).get("Port") == master.port
+        lambda: (cluster.node.try_api("master/shop", 5) or {}).get("Key", {}).get("Port") == master.port
     )
 
 
 @pytest.mark.long
 def test_problems_lists_a_replica_that_a_duplicate_key_has_stopped(cluster):
     master, replica, _ = cluster.servers
-    cluster.watch(**UNMANAGED)
+    cluster.start_node(**UNMANAGED)
     insert = "INSERT INTO app.written VALUES (1, 0)"
     replica.execute("SET GLOBAL read_only = 0", "SET sql_log_bin = 0", insert, "SET GLOBAL read_only = 1")
     master.execute(insert)
-    cluster.until(lambda: f"{replica.key}: not replicating: " in run(cluster, "problems").stdout)
+    cluster.until(lambda: f"{replica.key}: not replicating: " in run_command(cluster, "problems").stdout)

@@ -13,9 +13,9 @@ from tests.chaos.hosted import HostedBackend
 from tests.chaos.network import Host
 from tests.support.backends.leader_handover import mysql_settings
 from tests.support.backends.pairs import Pair
-from tests.support.backends.synchronous import started_setup
-from tests.support.hosts.distant_hosts import distant
-from tests.support.hosts.namespaces import why_none
+from tests.support.backends.synchronous import running_setup_or_skip
+from tests.support.hosts.distant_hosts import distant_namespaces
+from tests.support.hosts.namespaces import why_no_namespaces
 from tests.support.mysql.servers import Stage, short_directory, wait_until
 from tests.support.nodes.node import Node, orchestray, settings_of
 
@@ -52,20 +52,20 @@ def test_two_leaders_of_a_split_pair_promote_one_replica_and_the_pair_converges(
     def writable():
         return [replica for replica in topology.replicas if replica.variable("read_only") == "0"]
 
-    (successor,) = wait_until(writable, 40, lambda: [node.said for node in nodes])
+    (successor,) = wait_until(writable, 40, lambda: [node.log_text for node in nodes])
     for server in pair.servers:
         server.execute("START SLAVE")
     pair.await_caught_up()
     wait_until(lambda: sum(node.leads for node in nodes) == 1, 60)
     for node in nodes:
         node.wait_settled(successor, [replica for replica in topology.replicas if replica is not successor])
-    assert pair.replicates(), pair.complaints()
+    assert pair.replicates(), pair.replication_errors()
     assert writable() == [successor]
 
 
 @pytest.mark.parametrize("name", ["group-multi-primary", "galera-multi-writer"])
 async def test_a_member_that_restarts_outside_its_group_is_not_used(name):
-    with started_setup(name) as setup:
+    with running_setup_or_skip(name) as setup:
         await (await Store.open(setup.backend(2))).close()
         server = setup.cluster.servers[2]
         server.stop()
@@ -89,9 +89,9 @@ def test_a_node_starts_and_monitors_without_its_backend_and_leads_when_it_return
     assert not node.leads
 
     backend.start() if fault == "down" else backend.resume()
-    wait_until(lambda: node.leads and node.answers("health"), 40, lambda: node.said)
+    wait_until(lambda: node.leads and node.try_api("health"), 40, lambda: node.log_text)
     topology.master.kill()
-    node.wait_said(rf"promoted {topology.replicas[0].key} in place of ", 30)
+    node.wait_for_log(rf"promoted {topology.replicas[0].key} in place of ", 30)
 
 
 def test_a_backend_in_a_monitored_cluster_is_reported_and_its_takeover_refused(stage, make_node):
@@ -118,20 +118,22 @@ def test_a_backend_in_a_monitored_cluster_is_reported_and_its_takeover_refused(s
     other.execute(f"CHANGE REPLICATION SOURCE TO SOURCE_PORT = {successor.port}", "START REPLICA")
     node.configure(MySQLOrchestratorPort=successor.port)
     node.start().wait_settled(successor, [other])
-    wait_until(lambda: node.leads, 20, lambda: node.said)
+    wait_until(lambda: node.leads, 20, lambda: node.log_text)
 
 
 @pytest.mark.alone
 def test_a_distant_backend_handles_100_parallel_registrations_and_a_failover_in_one_term(mysqld):
-    if reason := why_none():
+    if reason := why_no_namespaces():
         pytest.skip(reason)
     with ExitStack() as cleanup:
-        near, far = cleanup.enter_context(distant(2, round_trip=0.1))
+        near, far = cleanup.enter_context(distant_namespaces(2, round_trip=0.1))
         cleanup.enter_context(near.inside())
         folder, stage = short_directory(), Stage(mysqld)
         cleanup.callback(shutil.rmtree, folder, ignore_errors=True)
         cleanup.callback(stage.clear)
-        backend = HostedBackend(mysqld, folder / "db", Host("db", far.address, far.within), own_port=True)
+        backend = HostedBackend(
+            mysqld, folder / "db", Host("db", far.address, far.command_prefix), own_port=True
+        )
         cleanup.callback(backend.destroy)
         backend.set_up()
         topology = stage.topology(TopologySpec(replicas=2, semi_sync="lossless"))
@@ -148,5 +150,7 @@ def test_a_distant_backend_handles_100_parallel_registrations_and_a_failover_in_
         assert [reply for status, reply in replies if status != 200] == []
 
         master.kill()
-        node.wait_said(rf"promoted {preferred.key} in place of {master.key} ", 30)
-        assert node.said.count("leads with term") == 1 and "was interrupted" not in node.said, node.said
+        node.wait_for_log(rf"promoted {preferred.key} in place of {master.key} ", 30)
+        assert node.log_text.count("leads with term") == 1 and "was interrupted" not in node.log_text, (
+            node.log_text
+        )

@@ -60,7 +60,7 @@ class PairSetup:
         return found
 
     def logs(self) -> str:
-        return self.proxy.said + "".join(f"\n--- {node.url}\n{node.said}" for node in self.nodes)
+        return self.proxy.log_text + "".join(f"\n--- {node.url}\n{node.log_text}" for node in self.nodes)
 
 
 @pytest.fixture(scope="module")
@@ -71,7 +71,7 @@ def setup(mysqld: Mysqld, mariadbd: Mysqld) -> Iterator[PairSetup]:
         cleanup.callback(servers.clear)
         cleanup.callback(databases.clear)
         pair = Pair(databases)
-        proxy = HAProxy(folder, "orchestray-db", "bind :3306", pair.documented)
+        proxy = HAProxy(folder, "orchestray-db", "bind :3306", pair.proxy_addresses)
         cleanup.callback(proxy.stop)
         topology = servers.topology(TopologySpec(replicas=2, semi_sync="lossless"))
         nodes = []
@@ -111,7 +111,7 @@ def _check_a_change_reaches_both_databases(setup: PairSetup) -> None:
     wait_until(lambda: len(other.api("health")["AvailableNodes"]) == 2, PROPAGATION_SECONDS, setup.logs)
     for server in setup.pair.servers:
         wait_until(lambda server=server: [r["port"] for r in server.query(rules)] == [preferred.port], 10)
-    assert setup.pair.complaints() == []
+    assert setup.pair.replication_errors() == []
 
 
 def _check_losing_the_database_during_a_recovery(setup: PairSetup) -> None:
@@ -137,20 +137,20 @@ def _check_losing_the_database_during_a_recovery(setup: PairSetup) -> None:
         next(recovery for recovery in recoveries if recovery["IsSuccessful"])["SuccessorKey"]
     ) == str(preferred.key)
     assert topology.replicas[0].variable("read_only") == "1"
-    assert sum(node.said.count("promoted ") for node in setup.nodes) == 1, setup.logs()
+    assert sum(node.log_text.count("promoted ") for node in setup.nodes) == 1, setup.logs()
     assert setup.database_in_use() is pair.second
 
 
 def _check_the_restarted_database_stays_unused(setup: PairSetup) -> None:
     pair = setup.pair
     pair.first.start()
-    wait_until(pair.replicates, PROPAGATION_SECONDS, pair.complaints)
+    wait_until(pair.replicates, PROPAGATION_SECONDS, pair.replication_errors)
     leader = setup.leader()
     leader.api("disable-global-recoveries")
     pair.await_caught_up()
     assert setup.database_in_use() is pair.second
     assert leader.leads
-    assert pair.complaints() == []
+    assert pair.replication_errors() == []
     assert pair.differences() == []
     leader.api("enable-global-recoveries")
 
@@ -170,13 +170,13 @@ def _check_missing_rows_are_rewritten(setup: PairSetup) -> None:
     )
     pair.second.kill()
     message = "rewriting missing data"
-    wait_until(lambda: all(message in node.said for node in setup.nodes), FAILOVER_SECONDS, setup.logs)
+    wait_until(lambda: all(message in node.log_text for node in setup.nodes), FAILOVER_SECONDS, setup.logs)
     leader = setup.leader()
     rows = "SELECT CONCAT(host, ':', port) AS name FROM orchestray.known_instances"
     wait_until(lambda: running <= {row["name"] for row in pair.first.query(rows)}, 90, setup.logs)
     for node in setup.nodes:
         assert set(keys_of(node.api("all-instances"))) == known
-        assert "forgot" not in node.said
+        assert "forgot" not in node.log_text
     wait_until(lambda: cluster in leader.api("clusters"), PROPAGATION_SECONDS, lambda: leader.api("clusters"))
     masters = "SELECT CONCAT(master_host, ':', master_port) AS name FROM orchestray.clusters"
     wait_until(lambda: cluster in {row["name"] for row in pair.first.query(masters)}, PROPAGATION_SECONDS)

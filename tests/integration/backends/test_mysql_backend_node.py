@@ -61,12 +61,14 @@ def test_a_node_keeps_monitoring_without_its_backend_and_fails_over_when_it_retu
     # When the backend returns, the node performs the failover.
     backend.start()
     wait_until(
-        lambda: "0" in [server.variable("read_only") for server in topology.replicas], 20, lambda: node.said
+        lambda: "0" in [server.variable("read_only") for server in topology.replicas],
+        20,
+        lambda: node.log_text,
     )
     assert node.leads
-    wait_until(lambda: node.answers("health"), 10)
+    wait_until(lambda: node.try_api("health"), 10)
     assert node.api("audit-recovery")[0]["IsSuccessful"]
-    assert backend.password not in node.said
+    assert backend.password not in node.log_text
 
 
 def test_two_nodes_share_a_backend_and_the_standby_takes_over(stage: Stage, make_node: MakeNode) -> None:
@@ -89,12 +91,12 @@ def test_two_nodes_share_a_backend_and_the_standby_takes_over(stage: Stage, make
     secret = backend.query("SELECT secret FROM orchestray.shared_secrets")[0]["secret"]
     assert len(secret) == 64
 
-    leader.marked.kill_all()
+    leader.tracker.kill_all()
     promise = Promise(LEASE_SECONDS * 1.1 + 1)
-    promise.kept(lambda: standby.leads, lambda: standby.said)
+    promise.wait_for(lambda: standby.leads, lambda: standby.log_text)
     assert standby.get("disable-global-recoveries")[0] == 200
     wait_until(lambda: len(standby.api("health")["AvailableNodes"]) == 1, 10)
-    assert all(secret not in node.said + str(node.get("health")) for node in (standby,))
+    assert all(secret not in node.log_text + str(node.get("health")) for node in (standby,))
 
 
 def _make_node_on(backend: StandaloneServer, topology: MySQLTopology, make_node: MakeNode) -> Node:

@@ -2,12 +2,12 @@
 
 import pymysql
 
-from tests.support.backends.leader_handover import opened_shared
+from tests.support.backends.leader_handover import running_shared_store
 from tests.support.mysql.servers import wait_until
 
 
 def test_new_connections_stay_with_the_second_server_when_the_first_returns(mariadbd):
-    with opened_shared("mariadb-pair") as shared:
+    with running_shared_store("mariadb-pair") as shared:
         pair = shared.pair
 
         def port_in_use():
@@ -33,5 +33,5 @@ def test_new_connections_stay_with_the_second_server_when_the_first_returns(mari
             wait_until(lambda: port_in_use() == pair.second.port, 30)
         finally:
             pair.first.resume()
-        wait_until(lambda: "orchestray-db/db-1 is UP" in shared.proxy.said, 30)
+        wait_until(lambda: "orchestray-db/db-1 is UP" in shared.proxy.log_text, 30)
         assert [port_in_use() for _ in range(3)] == [pair.second.port] * 3

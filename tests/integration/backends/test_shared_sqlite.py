@@ -12,7 +12,7 @@ import pytest
 
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.integration.api.registrations import known_to_all
+from tests.integration.api.registrations import check_registrations_reach_all_nodes
 from tests.support.hosts.promises import Promise
 from tests.support.mysql.servers import Stage, short_directory, wait_until
 from tests.support.nodes.node import Node, key_of, orchestray, settings_of
@@ -81,7 +81,7 @@ def _check_registrations_reach_the_standby(pair: NodePair) -> None:
     pair.leader.api(f"register-candidate/127.0.0.1/{replica.port}/prefer")
     name = str(replica.key)
     wait_until(lambda: pair.standby.instances()[name]["PromotionRule"] == "prefer", PROPAGATION_SECONDS)
-    known_to_all(pair.leader, (pair.leader, pair.standby), replica)
+    check_registrations_reach_all_nodes(pair.leader, (pair.leader, pair.standby), replica)
     pair.leader.api("disable-global-recoveries")
     wait_until(lambda: pair.standby.api("check-global-recoveries") == "disabled", PROPAGATION_SECONDS)
     pair.leader.api("enable-global-recoveries")
@@ -168,7 +168,7 @@ def _check_grab_election(pair: NodePair) -> None:
 def _newest_term(node: Node, *, than: Node) -> int | None:
     """Return the newest term that ``node`` has logged, or None unless it is newer than that of ``than``."""
     own, others = (
-        max(map(int, re.findall(r"leads with term (\d+)", each_node.said)), default=0)
+        max(map(int, re.findall(r"leads with term (\d+)", each_node.log_text)), default=0)
         for each_node in (node, than)
     )
     return own if own > others else None
@@ -183,12 +183,12 @@ def test_the_standby_takes_over_and_recovers_a_dead_master(pair: NodePair) -> No
     wait_until(
         lambda: standby.instances()[str(preferred.key)]["PromotionRule"] == "prefer", PROPAGATION_SECONDS
     )
-    leader.marked.kill_all()
+    leader.tracker.kill_all()
     promise = Promise(TAKEOVER_SECONDS)
     topology.master.kill()
-    promise.kept(lambda: standby.leads, lambda: standby.said)
-    standby.wait_said(rf"leads with term {term + 1}\n")
-    standby.wait_said(rf"promoted {preferred.key} in place of {topology.master.key} ", 30)
+    promise.wait_for(lambda: standby.leads, lambda: standby.log_text)
+    standby.wait_for_log(rf"leads with term {term + 1}\n")
+    standby.wait_for_log(rf"promoted {preferred.key} in place of {topology.master.key} ", 30)
     (recovery,) = standby.api("audit-recovery")
     assert recovery["IsSuccessful"]
     assert key_of(recovery["SuccessorKey"]) == str(preferred.key)

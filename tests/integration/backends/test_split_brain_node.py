@@ -24,7 +24,7 @@ def test_a_leader_that_finds_a_newer_term_steps_down_and_reports_why(
     node = make_node(settings_of(topology.accounts.orchestray, topology.master)).start()
     node.wait_settled(topology.master, topology.replicas)
     wait_until(lambda: node.leads, 10)
-    term = int(re.findall(r"leads with term (\d+)", node.said)[-1])
+    term = int(re.findall(r"leads with term (\d+)", node.log_text)[-1])
     for replica in topology.replicas:
         start_general_log(replica)
     with ExitStack() as other:
@@ -42,13 +42,15 @@ def test_a_leader_that_finds_a_newer_term_steps_down_and_reports_why(
             status, reply = node.get("health")
             return str(reply["Message"]) if status == 500 else None
 
-        error = wait_until(health_error, 20, lambda: node.said)
+        error = wait_until(health_error, 20, lambda: node.log_text)
         assert f"a newer term than {term} acts on 127.0.0.1:" in error
         assert "another node uses a different store" in error
         assert not node.leads
         status, reply = node.get("disable-global-recoveries")
         assert (status, reply["Message"].startswith("Unauthorized")) == (500, True), reply
-        wait_until(lambda: "is no longer the leader: a newer term" in node.said, 10, lambda: node.said)
+        wait_until(
+            lambda: "is no longer the leader: a newer term" in node.log_text, 10, lambda: node.log_text
+        )
         for replica in topology.replicas:
             assert replica.variable("read_only") == "1"
             statements = [entry.text for entry in general_log(replica, "orchestray term=")]
@@ -57,7 +59,7 @@ def test_a_leader_that_finds_a_newer_term_steps_down_and_reports_why(
     wait_until(
         lambda: "0" in [replica.variable("read_only") for replica in topology.replicas],
         ASIDE_SECONDS + 30,
-        lambda: node.said,
+        lambda: node.log_text,
     )
     assert node.leads
     wait_until(lambda: node.get("health")[0] == 200, 10, lambda: node.get("health"))

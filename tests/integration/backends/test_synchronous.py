@@ -33,9 +33,9 @@ from services.store.store import Store
 from tests.election.seat_process import Act
 from tests.store.samples import entry, recovery
 from tests.support.backends.clusters import SIZE
+from tests.support.backends.election_processes import ElectionProcesses
 from tests.support.backends.galera import Galera
-from tests.support.backends.seats import Seats
-from tests.support.backends.synchronous import SETUPS, Setup, absent, started_setup
+from tests.support.backends.synchronous import SETUPS, SynchronousSetup, running_setup_or_skip, skip_or_fail
 from tests.support.mysql.servers import StandaloneServer, wait_until, wait_until_async
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
@@ -46,15 +46,15 @@ _numbers = count(1)
 
 
 @pytest.fixture(scope="module", params=SETUPS)
-def started(request: pytest.FixtureRequest) -> Iterator[Setup]:
-    with started_setup(request.param) as setup:
+def started(request: pytest.FixtureRequest) -> Iterator[SynchronousSetup]:
+    with running_setup_or_skip(request.param) as setup:
         yield setup
 
 
 @pytest.fixture
-def setup(started: Setup) -> Setup:
+def setup(started: SynchronousSetup) -> SynchronousSetup:
     """Return the setup with all members up and the lease free."""
-    started.make_whole()
+    started.restore_servers()
     writer = started.cluster.servers[started.writer_of(0)]
     if _find_lease_table(writer):
         writer.execute("DELETE FROM orchestray.lease")
@@ -69,7 +69,7 @@ def _find_lease_table(server: StandaloneServer) -> Rows:
 
 
 @pytest.fixture
-async def stores(setup: Setup) -> AsyncIterator[list[Store]]:
+async def stores(setup: SynchronousSetup) -> AsyncIterator[list[Store]]:
     """Yield one store for each server, or for each node behind the proxy."""
     opened = [await Store.open(setup.backend(number)) for number in range(SIZE)]
     yield opened
@@ -78,25 +78,25 @@ async def stores(setup: Setup) -> AsyncIterator[list[Store]]:
 
 
 @pytest.fixture
-def seats(setup: Setup, tmp_path: Path) -> Iterator[Seats]:
-    seats = Seats(setup.backend(0), tmp_path, length=LENGTH, renew=RENEW)
+def seats(setup: SynchronousSetup, tmp_path: Path) -> Iterator[ElectionProcesses]:
+    seats = ElectionProcesses(setup.backend(0), tmp_path, length=LENGTH, renew=RENEW)
     proxy = setup.proxy
-    seats.describe = lambda: "\n".join((setup.cluster.error_logs(), proxy.said() if proxy else ""))
+    seats.describe = lambda: "\n".join((setup.cluster.error_logs(), proxy.log_text() if proxy else ""))
     yield seats
     seats.kill_all()
 
 
-def start_seats(setup: Setup, seats: Seats) -> list[int]:
+def start_seats(setup: SynchronousSetup, seats: ElectionProcesses) -> list[int]:
     """Start seat n on server n, for each server, and return the PIDs."""
     return [seats.start(str(number), backend=setup.backend(number)).pid for number in range(SIZE)]
 
 
-def wait_for_leader(seats: Seats) -> Act:
+def wait_for_leader(seats: ElectionProcesses) -> Act:
     asked_at = boottime()
     return seats.await_act(lambda act: act.at > asked_at, SETTLED_SECONDS)
 
 
-def wait_for_next_term(seats: Seats, act: Act) -> Act:
+def wait_for_next_term(seats: ElectionProcesses, act: Act) -> Act:
     """Wait for the first action in a later term than that of ``act``, and return it."""
     return seats.await_act(lambda other: other.term > act.term, SETTLED_SECONDS)
 
@@ -104,7 +104,7 @@ def wait_for_next_term(seats: Seats, act: Act) -> Act:
 # the store
 
 
-async def test_several_nodes_can_create_the_store_concurrently(setup: Setup) -> None:
+async def test_several_nodes_can_create_the_store_concurrently(setup: SynchronousSetup) -> None:
     """The migrations run on several servers at once."""
     name = f"at_once_{next(_numbers)}"
     opened = await asyncio.gather(
@@ -203,19 +203,21 @@ async def test_concurrent_election_attempts_give_one_leader_and_no_error(stores:
         await wait_until_async(is_free, 10)
 
 
-def test_another_node_takes_over_when_the_leader_is_killed(setup: Setup, seats: Seats) -> None:
+def test_another_node_takes_over_when_the_leader_is_killed(
+    setup: SynchronousSetup, seats: ElectionProcesses
+) -> None:
     pids = start_seats(setup, seats)
     for _ in range(2):
         holder = wait_for_leader(seats)
         os.kill(holder.pid, signal.SIGKILL)
         taken = wait_for_next_term(seats, holder)
         assert taken.node != holder.node
-        assert taken.at > seats.lasts_until(holder.term), "not before the deadline of the killed one"
+        assert taken.at > seats.last_deadline(holder.term), "not before the deadline of the killed one"
     assert len({act.pid for act in seats.assert_one_at_a_time()} & set(pids)) == SIZE
 
 
 def test_another_node_takes_over_when_the_leader_is_killed_with_its_database(
-    setup: Setup, seats: Seats
+    setup: SynchronousSetup, seats: ElectionProcesses
 ) -> None:
     start_seats(setup, seats)
     holder = wait_for_leader(seats)
@@ -224,13 +226,15 @@ def test_another_node_takes_over_when_the_leader_is_killed_with_its_database(
     lost.kill()
     taken = wait_for_next_term(seats, holder)
     assert taken.node != holder.node
-    assert taken.at > seats.lasts_until(holder.term)
+    assert taken.at > seats.last_deadline(holder.term)
     setup.cluster.rejoin(lost)
     wait_for_leader(seats)
     seats.assert_one_at_a_time()
 
 
-def test_no_node_leads_while_a_majority_of_the_databases_is_paused(setup: Setup, seats: Seats) -> None:
+def test_no_node_leads_while_a_majority_of_the_databases_is_paused(
+    setup: SynchronousSetup, seats: ElectionProcesses
+) -> None:
     """The remaining server accepts no writes, so the lease cannot be renewed."""
     start_seats(setup, seats)
     holder = wait_for_leader(seats)
@@ -246,7 +250,7 @@ def test_no_node_leads_while_a_majority_of_the_databases_is_paused(setup: Setup,
 
 
 def test_leadership_resumes_without_overlap_when_the_leaders_database_hangs(
-    setup: Setup, seats: Seats
+    setup: SynchronousSetup, seats: ElectionProcesses
 ) -> None:
     """When the hung server resumes, the others have expelled it, and it may not know that yet.
 
@@ -260,7 +264,7 @@ def test_leadership_resumes_without_overlap_when_the_leaders_database_hangs(
         if setup.proxy is None:
             taken = wait_for_next_term(seats, holder)
             assert taken.node != holder.node
-            assert taken.at > seats.lasts_until(holder.term)
+            assert taken.at > seats.last_deadline(holder.term)
         else:
             ended_at = boottime() + LENGTH
             seats.await_act(lambda act: act.at > ended_at, SETTLED_SECONDS)
@@ -269,7 +273,9 @@ def test_leadership_resumes_without_overlap_when_the_leaders_database_hangs(
     seats.assert_one_at_a_time()
 
 
-def test_a_database_that_is_cut_off_makes_its_node_step_down(setup: Setup, seats: Seats) -> None:
+def test_a_database_that_is_cut_off_makes_its_node_step_down(
+    setup: SynchronousSetup, seats: ElectionProcesses
+) -> None:
     """The database is reachable, and reports that it is not part of a majority."""
     cluster = setup.cluster
     if not isinstance(cluster, Galera) or setup.proxy is not None:
@@ -281,7 +287,7 @@ def test_a_database_that_is_cut_off_makes_its_node_step_down(setup: Setup, seats
     try:
         taken = wait_for_next_term(seats, holder)
         assert taken.node != holder.node
-        assert taken.at > seats.lasts_until(holder.term)
+        assert taken.at > seats.last_deadline(holder.term)
 
         async def read_lease() -> str:
             store = await Store.open(setup.backend(number), read_only=True)
@@ -298,7 +304,7 @@ def test_a_database_that_is_cut_off_makes_its_node_step_down(setup: Setup, seats
         assert cluster.members_seen_by(cluster.servers[int(taken.node)]) == SIZE - 1
     finally:
         cluster.isolate(number, cut_off=False)
-    cluster.wait_whole()
+    cluster.wait_all_members()
     back_at = boottime()
     seats.await_act(lambda act: act.at > back_at + LENGTH, SETTLED_SECONDS)
     seats.assert_one_at_a_time()
@@ -308,11 +314,13 @@ DAY = 86_400
 JUMPS = {"+2d": 2 * DAY, "-30d": -30 * DAY, "+0": 0}
 
 
-def test_jumping_and_differing_server_clocks_do_not_affect_the_election(setup: Setup, seats: Seats) -> None:
+def test_jumping_and_differing_server_clocks_do_not_affect_the_election(
+    setup: SynchronousSetup, seats: ElectionProcesses
+) -> None:
     cluster = setup.cluster
     if not cluster.clocks_can_jump:
         if isinstance(cluster, Galera):
-            absent("no libfaketime (on Debian: apt-get install libfaketime)")
+            skip_or_fail("no libfaketime (on Debian: apt-get install libfaketime)")
         pytest.skip("MySQL does not start under libfaketime; the next test is about it")
     start_seats(setup, seats)
     holder = wait_for_leader(seats)
@@ -323,7 +331,7 @@ def test_jumping_and_differing_server_clocks_do_not_affect_the_election(setup: S
         _assert_still_leader(seats, holder)
         os.kill(holder.pid, signal.SIGKILL)
         taken = wait_for_next_term(seats, holder)
-        assert taken.at > seats.lasts_until(holder.term)
+        assert taken.at > seats.last_deadline(holder.term)
         for number in range(SIZE):
             cluster.set_clock(number, "+0")
             wait_until(lambda n=number: _has_clock_offset(cluster.servers[n], 0), 20)  # type: ignore[misc]
@@ -339,14 +347,16 @@ def _has_clock_offset(server: StandaloneServer, seconds: float) -> bool:
     return abs(float(row["now"]) - time.time() - seconds) < 600
 
 
-def _assert_still_leader(seats: Seats, holder: Act) -> None:
+def _assert_still_leader(seats: ElectionProcesses, holder: Act) -> None:
     """Assert that the same process leads in the same term two lease periods later."""
     since = boottime()
     later = seats.await_act(lambda act: act.at > since + 2 * LENGTH, SETTLED_SECONDS)
     assert (later.term, later.pid) == (holder.term, holder.pid), "the leader must not change"
 
 
-def test_session_timestamps_and_time_zones_do_not_affect_the_election(setup: Setup, seats: Seats) -> None:
+def test_session_timestamps_and_time_zones_do_not_affect_the_election(
+    setup: SynchronousSetup, seats: ElectionProcesses
+) -> None:
     """NOW() is frozen in every session of the nodes, at a different time and in a different zone on each
     server.
     """
@@ -377,7 +387,7 @@ def test_session_timestamps_and_time_zones_do_not_affect_the_election(setup: Set
         _assert_still_leader(seats, holder)
         os.kill(holder.pid, signal.SIGKILL)
         taken = wait_for_next_term(seats, holder)
-        assert taken.at > seats.lasts_until(holder.term)
+        assert taken.at > seats.last_deadline(holder.term)
         seats.assert_one_at_a_time()
     finally:
         for server in cluster.servers:

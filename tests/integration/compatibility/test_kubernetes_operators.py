@@ -27,7 +27,7 @@ from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.hosts.promises import Promise
 from tests.support.mysql.servers import Stage, short_directory, wait_until
-from tests.support.nodes.node import ORCHESTRAY, Node, ask
+from tests.support.nodes.node import ORCHESTRAY, Node, http_get
 from tests.support.paths import ROOT
 
 FILES = ROOT / "tests" / "data" / "orchestrator"
@@ -47,7 +47,7 @@ class OperatedNode(Node):
 
     def get(self, path: str, timeout_seconds: float = 20) -> tuple[int, Any]:
         login = base64.b64encode(f"{self.settings.get('HTTPAuthUser')}:{_PASSWORD}".encode()).decode()
-        return ask(f"{self.url}/api/{path}", timeout_seconds, {"Authorization": f"Basic {login}"})
+        return http_get(f"{self.url}/api/{path}", timeout_seconds, {"Authorization": f"Basic {login}"})
 
 
 @contextmanager
@@ -88,14 +88,14 @@ def test_the_calls_of_the_percona_operator_work(mysqld: Mysqld) -> None:
         master, replicas = topology.master, topology.replicas
         promise = Promise(20)  # after that, its liveness probe kills the pod
         node.launch()
-        promise.kept(lambda: node.answers("lb-check"))
-        wait_until(lambda: node.answers("leader-check"), 20, lambda: node.said)
+        promise.wait_for(lambda: node.try_api("lb-check"))
+        wait_until(lambda: node.try_api("leader-check"), 20, lambda: node.log_text)
 
         status, reply = node.get("master/c1")
         assert (status, "Unable to determine cluster name" in reply["Message"]) == (500, True)
         node.api(f"discover/{_url_path(master)}")
         node.wait_settled(master, replicas)
-        wait_until(lambda: node.answers("master/c1"), 20, lambda: node.said)
+        wait_until(lambda: node.try_api("master/c1"), 20, lambda: node.log_text)
         found = node.api("cluster/c1")
         assert len(found) == 3
         assert {"Key", "MasterKey", "ReadOnly", "Problems", "Replicas", "InstanceAlias"} <= set(found[0])
@@ -117,11 +117,11 @@ def test_the_calls_of_the_percona_operator_work(mysqld: Mysqld) -> None:
         recoveries = wait_until(
             lambda: [
                 entry
-                for entry in node.answers("audit-recovery/alias/c1?unacknowledged=true") or []
+                for entry in node.try_api("audit-recovery/alias/c1?unacknowledged=true") or []
                 if entry["IsSuccessful"] and entry["RecoveryEndTimestamp"]
             ],
             30,
-            lambda: node.said,
+            lambda: node.log_text,
         )
         uid = recoveries[0]["UID"]
         assert re.match(r"\d{19}:", uid), "the operator parses nanoseconds from the UID"
@@ -147,7 +147,7 @@ def test_the_calls_of_the_bitpoke_and_kubeblocks_operators_work(mysqld: Mysqld) 
 
         node.api(f"discover/{_url_path(master)}")
         node.wait_settled(master, replicas)
-        wait_until(lambda: node.answers("master/c1"), 20, lambda: node.said)
+        wait_until(lambda: node.try_api("master/c1"), 20, lambda: node.log_text)
         node.api(f"begin-maintenance/{_url_path(replicas[0])}/operator/backup")
         assert [entry["Owner"] for entry in node.api("maintenance")] == ["operator"]
         node.api(f"end-maintenance/{_url_path(replicas[0])}")

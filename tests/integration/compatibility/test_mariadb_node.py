@@ -13,21 +13,21 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.integration.api.registrations import what_is_registered
+from tests.integration.api.registrations import check_all_registrations
 from tests.support.mysql.servers import connect, wait_until
-from tests.support.nodes.live_client import wrong_of_readers, wrong_of_refused
-from tests.support.nodes.live_routes import misfits_of_group
-from tests.support.nodes.node import Watched, key_of, orchestray, watching
+from tests.support.nodes.live_client import read_command_mismatches, refusal_mismatches
+from tests.support.nodes.live_routes import group_mismatches
+from tests.support.nodes.node import WatchedCluster, key_of, orchestray, run_watched_cluster
 from tests.support.outside.orchestrator_routes import ROUTES
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 
 
 @pytest.fixture(scope="module")
-def watched(mariadbd: Mysqld) -> Iterator[Watched]:
+def watched_cluster(mariadbd: Mysqld) -> Iterator[WatchedCluster]:
     spec = TopologySpec(semi_sync="lossless")
-    with watching(mariadbd, spec, seed=lambda topology: topology.replicas[0]) as watched:
-        yield watched
+    with run_watched_cluster(mariadbd, spec, seed=lambda topology: topology.replicas[0]) as watched_cluster:
+        yield watched_cluster
 
 
 class Writer(threading.Thread):
@@ -54,11 +54,11 @@ def _writable(servers: tuple[MySQLServer, ...]) -> list[MySQLServer]:
 
 
 def test_all_servers_are_discovered_from_a_replica_and_shown_as_orchestrator_does(
-    watched: Watched, tmp_path: Path
+    watched_cluster: WatchedCluster, tmp_path: Path
 ) -> None:
-    topology = watched.topology
-    watched.node.wait_settled(topology.master, topology.replicas)
-    instances = watched.node.instances()
+    topology = watched_cluster.topology
+    watched_cluster.node.wait_settled(topology.master, topology.replicas)
+    instances = watched_cluster.node.instances()
     assert set(instances) == {str(server.key) for server in topology.servers}
     for server in topology.replicas:
         instance = instances[str(server.key)]
@@ -82,7 +82,7 @@ def test_all_servers_are_discovered_from_a_replica_and_shown_as_orchestrator_doe
     assert (master["SemiSyncMasterEnabled"], master["SemiSyncMasterWaitForReplicaCount"]) == (True, 0)
 
     file = tmp_path / "instances.json"
-    status, body = watched.node.get("all-instances")
+    status, body = watched_cluster.node.get("all-instances")
     assert status == 200
     dead = [
         {**instance, "IsLastCheckValid": False, "LastCheckOutcome": "refused"}
@@ -100,28 +100,30 @@ def test_all_servers_are_discovered_from_a_replica_and_shown_as_orchestrator_doe
 
 
 @pytest.mark.parametrize("group", dict.fromkeys(route.group for route in ROUTES))
-def test_every_orchestrator_route_responds_as_expected_on_mariadb(watched: Watched, group: str) -> None:
-    wait_until(lambda: watched.node.leads, 60)
-    assert misfits_of_group(watched, group) == []
+def test_every_orchestrator_route_responds_as_expected_on_mariadb(
+    watched_cluster: WatchedCluster, group: str
+) -> None:
+    wait_until(lambda: watched_cluster.node.leads, 60)
+    assert group_mismatches(watched_cluster, group) == []
 
 
-def test_every_read_only_client_command_works_on_mariadb(watched: Watched) -> None:
-    watched.node.wait_settled(watched.topology.master, watched.topology.replicas)
-    assert wrong_of_readers(watched) == []
-    assert wrong_of_refused(watched) == []
+def test_every_read_only_client_command_works_on_mariadb(watched_cluster: WatchedCluster) -> None:
+    watched_cluster.node.wait_settled(watched_cluster.topology.master, watched_cluster.topology.replicas)
+    assert read_command_mismatches(watched_cluster) == []
+    assert refusal_mismatches(watched_cluster) == []
 
 
-def test_registrations_work_on_mariadb(watched: Watched) -> None:
-    what_is_registered(watched)
+def test_registrations_work_on_mariadb(watched_cluster: WatchedCluster) -> None:
+    check_all_registrations(watched_cluster)
 
 
 @pytest.fixture
-def expendable(mariadbd: Mysqld) -> Iterator[Watched]:
-    with watching(mariadbd, TopologySpec(semi_sync="lossless")) as watched:
-        yield watched
+def expendable(mariadbd: Mysqld) -> Iterator[WatchedCluster]:
+    with run_watched_cluster(mariadbd, TopologySpec(semi_sync="lossless")) as watched_cluster:
+        yield watched_cluster
 
 
-def test_a_killed_master_is_replaced_without_losing_acknowledged_writes(expendable: Watched) -> None:
+def test_a_killed_master_is_replaced_without_losing_acknowledged_writes(expendable: WatchedCluster) -> None:
     node, topology = expendable.node, expendable.topology
     topology.master.execute("CREATE TABLE app.t (id INT PRIMARY KEY)")
     node.wait_settled(topology.master, topology.replicas)
@@ -131,7 +133,7 @@ def test_a_killed_master_is_replaced_without_losing_acknowledged_writes(expendab
     topology.master.kill()
     writer.join(20)
     acknowledged = set(writer.acknowledged)
-    (promoted,) = wait_until(lambda: _writable(topology.replicas), 60, lambda: node.said)
+    (promoted,) = wait_until(lambda: _writable(topology.replicas), 60, lambda: node.log_text)
     others = [server for server in topology.replicas if server is not promoted]
     node.wait_settled(promoted, others)
     promoted.execute("INSERT INTO app.t VALUES (0)")  # waits for an acknowledgement
@@ -146,6 +148,6 @@ def test_a_killed_master_is_replaced_without_losing_acknowledged_writes(expendab
     assert key_of(recovery["SuccessorKey"]) == str(promoted.key)
 
     topology.master.start()  # it is configured to start writable
-    wait_until(lambda: topology.master.variable("read_only") == "1", 30, lambda: node.said)
-    node.wait_said(rf"{topology.master.key} is deposed and reachable again: it is now read-only")
+    wait_until(lambda: topology.master.variable("read_only") == "1", 30, lambda: node.log_text)
+    node.wait_for_log(rf"{topology.master.key} is deposed and reachable again: it is now read-only")
     assert _writable(topology.servers) == [promoted]

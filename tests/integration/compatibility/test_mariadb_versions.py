@@ -22,16 +22,16 @@ from services.mysql.poll import PartialPollError, PolledServer
 from services.mysql.poll_queries import Topic
 from services.sandbox.binaries import Mysqld, cache_directory, find_mariadbd
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.recovery_world import World
+from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.mysql.servers import Stage, StandaloneServer, remove_folders_of_killed_runs
-from tests.unit.mysql.recorded import answers_of
+from tests.unit.mysql.recorded import recorded_results
 
 VERSIONS = ("10.5", "11.8")
 _MASTER = "CHANGE MASTER TO MASTER_HOST='127.0.0.2', MASTER_PORT=3307, MASTER_USER='repl', MASTER_USE_GTID="
 _UNKNOWN_VALUE = 1231
 
 
-def program(version: str) -> Mysqld:
+def server_binary(version: str) -> Mysqld:
     path = cache_directory() / f"mariadb-{version}" / "bin" / "mariadbd"
     if not path.exists():
         pytest.skip(f"there is no MariaDB {version}: scripts/install-mariadb {version}")
@@ -41,7 +41,7 @@ def program(version: str) -> Mysqld:
 
 @pytest.fixture(scope="module", params=VERSIONS)
 def server(request: pytest.FixtureRequest) -> Iterator[StandaloneServer]:
-    stage = Stage(program(request.param))
+    stage = Stage(server_binary(request.param))
     try:
         yield stage.server({"log-bin": "binlog"})
     finally:
@@ -74,7 +74,7 @@ async def test_the_recorded_columns_exist_on_real_servers(server: StandaloneServ
     try:
         async with polled(server) as found:
             await found.poll(timeout=5)
-            for topic, rows in answers_of(recorded).items():
+            for topic, rows in recorded_results(recorded).items():
                 real = found._answers.get(topic)
                 if real and topic is not Topic.GRANTS:
                     assert set(rows[0]) <= set(real[0]), topic
@@ -174,18 +174,18 @@ def test_the_read_only_statements_of_mariadb_12_work_on_an_enum_variable(server:
 
 @pytest.mark.parametrize("version", VERSIONS)
 async def test_a_master_that_dies_is_replaced(version: str) -> None:
-    stage = Stage(program(version))
+    stage = Stage(server_binary(version))
     try:
-        world = World(stage.topology(TopologySpec(replicas=2, semi_sync="lossless")))
-        world.create_table()
-        world.write(1)
-        await world.look()
+        harness = RecoveryHarness(stage.topology(TopologySpec(replicas=2, semi_sync="lossless")))
+        harness.create_table()
+        harness.write(1)
+        await harness.poll_all()
         assert all(
             isinstance(instance, Instance) and not instance.lacking_privileges
-            for instance in world.seen.values()
+            for instance in harness.seen.values()
         )
-        world.master.kill()
-        world.assert_sound(await world.recover(), rows=(1,))
+        harness.master.kill()
+        harness.assert_sound(await harness.recover(), rows=(1,))
     except BaseException:
         print(stage.error_logs())
         raise

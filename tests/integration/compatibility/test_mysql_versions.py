@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from services.sandbox.binaries import find_mariadbd, find_mysqld
-from tests.support.changes.healing import healing
+from tests.support.changes.healing import self_healing_cluster
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.timeout(600)  # with the download
@@ -23,7 +23,7 @@ def documented_statements(page, after):
 
 def run_successfully(cluster, command, *arguments):
     done = cluster.client(command, *arguments)
-    assert done.returncode == 0, done.stderr + cluster.story()
+    assert done.returncode == 0, done.stderr + cluster.diagnostics()
     return done
 
 
@@ -43,13 +43,13 @@ def follow_semi_sync_advice(cluster, master):
 @long
 @pytest.mark.parametrize("version", ["5.7", "8.0.19", "8.0", "8.4"])
 def test_relocation_takeover_failover_and_rejoin_work_with_the_documented_grants(version):
-    with healing(find_mysqld(version)) as cluster:
+    with self_healing_cluster(find_mysqld(version)) as cluster:
         old, new, other = cluster.servers
         _, *grants = documented_statements("servers.md", "Create it on the master")
         grants = documented_statements("servers.md", "On MySQL 5.7") if version == "5.7" else grants
         old.execute("REVOKE ALL, GRANT OPTION FROM orchestray", *grants)
         cluster.synchronise()
-        cluster.watch(
+        cluster.start_node(
             DurabilityPolicy="unmanaged",
             RejoinPolicy="auto",
             ReplicationCredentialsQuery="",
@@ -61,8 +61,8 @@ def test_relocation_takeover_failover_and_rejoin_work_with_the_documented_grants
             run_successfully(cluster, "relocate", "-i", other.key, "-d", source.key)
             assert cluster.source_of(other) == source.port
         run_successfully(cluster, "graceful-master-takeover-auto", "-i", old.key, "-d", new.key)
-        cluster.resume()
-        cluster.check_data()
+        cluster.wait_for_write()
+        cluster.assert_no_data_loss()
         cluster.until(
             lambda: (
                 cluster.rehearsal(new)["Loss"]["IsLossless"]
@@ -74,29 +74,29 @@ def test_relocation_takeover_failover_and_rejoin_work_with_the_documented_grants
         new.start()
         cluster.until(lambda: cluster.source_of(new) == third.port)
         third.execute("INSERT INTO app.written VALUES (-1, 0)")
-        cluster.check_data()
-        assert "account lacks" not in cluster.node.said
+        cluster.assert_no_data_loss()
+        assert "account lacks" not in cluster.node.log_text
 
 
 @long
 @pytest.mark.parametrize("version", ["8.0.19", "8.0", "8.4"])
 def test_a_crashed_master_is_rebuilt_by_cloning(version):
-    with healing(find_mysqld(version)) as cluster:
-        old = cluster.watch().settled()
+    with self_healing_cluster(find_mysqld(version)) as cluster:
+        old = cluster.start_node().wait_settled()
         cluster.write()
-        cluster.crash_with_extra(old)
-        cluster.resume()
+        cluster.crash_with_unreplicated_commit(old)
+        cluster.wait_for_write()
         cluster.supervise()
-        cluster.settled(seconds=90)
+        cluster.wait_settled(seconds=90)
         assert cluster.operations("rebuild")
-        cluster.check_data()
+        cluster.assert_no_data_loss()
 
 
-def upgrade(server, program):
+def upgrade(server, server_binary):
     server.execute("SET GLOBAL innodb_fast_shutdown = 0")
     server.stop()
-    server.use(program)
-    server.options |= program.flavour.healing_settings
+    server.use(server_binary)
+    server.options |= server_binary.flavour.healing_settings
     server.start(120)
 
 
@@ -117,7 +117,7 @@ def switch_to_caching_sha2_passwords(cluster, master):
             for account in (accounts.orchestray, accounts.replication, accounts.application)
         ),
     )
-    cluster.settled()
+    cluster.wait_settled()
 
 
 @long
@@ -127,47 +127,47 @@ def switch_to_caching_sha2_passwords(cluster, master):
     ids=["mysql", "mariadb"],
 )
 def test_a_rolling_upgrade_in_place_under_load_loses_no_data(find, versions):
-    with healing(find(versions[0])) as cluster:
-        master = cluster.watch(RejoinPolicy="auto").settled()
+    with self_healing_cluster(find(versions[0])) as cluster:
+        master = cluster.start_node(RejoinPolicy="auto").wait_settled()
         cluster.write()
         for version in versions[1:]:
             for replica in set(cluster.servers) - {master}:
                 upgrade(replica, find(version))
-                cluster.settled()
+                cluster.wait_settled()
             stderr = run_successfully(cluster, "graceful-master-takeover-auto", "-i", master.key).stderr
             assert str(master.key) in stderr and "LowerReplicaVersionAllowed" in stderr
-            cluster.resume()
+            cluster.wait_for_write()
             assert master.variable("read_only") == "1" and not cluster.source_of(master)
             cluster.until(lambda old=master: "DeposedMaster" in cluster.findings(old))
             upgrade(master, find(version))
-            master = cluster.settled(seconds=90)
+            master = cluster.wait_settled(seconds=90)
             if version == "8.0":
                 switch_to_caching_sha2_passwords(cluster, master)
         assert all(server.variable("version").startswith(versions[-1]) for server in cluster.servers)
-        cluster.check_data()
+        cluster.assert_no_data_loss()
 
 
 @long
 @pytest.mark.parametrize("is_allowed", [False, True])
 def test_a_newer_replica_is_not_preferred_in_a_failover(is_allowed):
-    with healing(find_mysqld("5.7"), 3) as cluster:
+    with self_healing_cluster(find_mysqld("5.7"), 3) as cluster:
         master, newer, *older = cluster.servers
         upgrade(newer, find_mysqld("8.0"))
-        cluster.watch(LowerReplicaVersionAllowed=is_allowed).settled()
+        cluster.start_node(LowerReplicaVersionAllowed=is_allowed).wait_settled()
         dry_run = cluster.client("relocate", "-i", older[0].key, "-d", newer.key, "--dry-run")
         assert ("LowerReplicaVersionAllowed" in dry_run.stderr) != is_allowed
         cluster.write()
         master.kill()
-        cluster.resume()
-        new = cluster.settled(set(cluster.running) - {cluster.master()})
+        cluster.wait_for_write()
+        new = cluster.wait_settled(set(cluster.running) - {cluster.master()})
         assert new in older or is_allowed
-        cluster.check_data()
+        cluster.assert_no_data_loss()
 
 
 @long
 @pytest.mark.parametrize("version", ["5.7", "8.0", ""])
 def test_the_documented_migration_from_pseudo_gtid_to_gtid_works(version):
-    with healing(find_mysqld(version)) as cluster:
+    with self_healing_cluster(find_mysqld(version)) as cluster:
         master, *replicas = cluster.servers
         cluster.synchronise()
         for replica in replicas:
@@ -183,7 +183,9 @@ def test_the_documented_migration_from_pseudo_gtid_to_gtid_works(version):
         for mode in ("ON_PERMISSIVE", "OFF_PERMISSIVE", "OFF"):
             for server in cluster.servers:
                 server.execute(f"SET GLOBAL gtid_mode = {mode}")
-        cluster.watch(DurabilityPolicy="unmanaged", DetectPseudoGTIDQuery="SELECT 1", InstancePollSeconds=1)
+        cluster.start_node(
+            DurabilityPolicy="unmanaged", DetectPseudoGTIDQuery="SELECT 1", InstancePollSeconds=1
+        )
         cluster.until(lambda: "does not use Pseudo-GTID" in cluster.findings(master))
         for statement in documented_statements("versions.md", "MySQL can switch"):
             for server in cluster.servers:
@@ -196,18 +198,18 @@ def test_the_documented_migration_from_pseudo_gtid_to_gtid_works(version):
 @long
 def test_a_binlog_reader_is_not_listed_as_a_replica(tmp_path):
     """It connects from a different address than the replica, so discovery would have to guess its port."""
-    program = find_mysqld("8.0")
-    with healing(program, 1) as cluster:
+    server_binary = find_mysqld("8.0")
+    with self_healing_cluster(server_binary, 1) as cluster:
         master, account = cluster.topology.master, cluster.topology.accounts.replication
         command = [
-            program.path.with_name("mysqlbinlog"), "--no-defaults", "-R", "--stop-never", "--raw",
+            server_binary.path.with_name("mysqlbinlog"), "--no-defaults", "-R", "--stop-never", "--raw",
             "--bind-address=127.0.0.9", f"-h{master.host}", f"-P{master.port}", f"-u{account.user}",
             f"-p{account.password}", "--connection-server-id=9", "binlog.000001",
         ]  # fmt: skip
         with subprocess.Popen(command, cwd=tmp_path) as reader:
             try:
                 cluster.until(lambda: "127.0.0.9" in str(master.query("SHOW PROCESSLIST")))
-                cluster.watch().settled()
-                assert "127.0.0.9" not in str(cluster.node.instances()) + cluster.node.said
+                cluster.start_node().wait_settled()
+                assert "127.0.0.9" not in str(cluster.node.instances()) + cluster.node.log_text
             finally:
                 reader.kill()

@@ -50,7 +50,7 @@ def test_commands_of_the_orchestrator_binary_work_through_a_unix_socket(stage, m
         return out.getvalue().splitlines()
 
     all_keys = {master, first, second}
-    wait_until(lambda: set(run("bulk-instances")) == all_keys, 30, lambda: node.said)
+    wait_until(lambda: set(run("bulk-instances")) == all_keys, 30, lambda: node.log_text)
     wait_until(lambda: set(run("which-cluster-gh-ost-replicas", "-i", master)) == {first, second}, 30)
     assert orchestray("health", "--config", str(node.config)).returncode == 0
     assert subprocess.run([ORCHESTRAY, "-U", node.url, "-c", "clusters"], check=False).returncode == 1
@@ -95,11 +95,11 @@ def test_commands_of_the_orchestrator_binary_work_through_a_unix_socket(stage, m
     wait_until(lambda: "relocate" in audit.read_text(), 20)
 
     topology.master.kill()
-    wait_until(lambda: "DeadMaster" in "".join(run("replication-analysis")), 30, lambda: node.said)
+    wait_until(lambda: "DeadMaster" in "".join(run("replication-analysis")), 30, lambda: node.log_text)
     assert run("recover-lite", "-i", master) == [second]
     assert not (node.folder / "hooked").exists()
     wait_until(lambda: run("which-lost-in-recovery") == run("which-downtimed-instances") == [master], 20)
     assert run("ack-instance-recoveries", "-i", master, "-reason", "seen") == ["1 recoveries acknowledged"]
     assert run("end-deposal", "-i", master) == [master]
-    node.wait_said(r"debug .*step \d+ ")
+    node.wait_for_log(r"debug .*step \d+ ")
     assert {command.names[0] for command in COMPOSED} <= tried

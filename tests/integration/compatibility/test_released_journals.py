@@ -8,8 +8,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.support.changes.operated import operating
-from tests.support.changes.recovery_world import follows
+from tests.support.changes.operation_runner import operation_runner
+from tests.support.changes.recovery_harness import replicates_from
 from tests.support.mysql.replica_setup import dialect
 from tests.support.mysql.servers import wait_until
 from tests.support.nodes.releases import ROOT, check_out
@@ -53,25 +53,27 @@ def interrupt(release, topology, folder, *arguments):
 async def test_a_change_interrupted_in_an_older_release_is_completed_or_rolled_back(
     make_cluster, release, tmp_path, *, change, fatal_entry, is_completed
 ):
-    world = make_cluster(semi_sync="lossless", replica_net_timeout=2)  # stale dump threads end soon
-    world.write(1)
-    interrupt(release, world.topology, tmp_path, change, fatal_entry)
+    harness = make_cluster(semi_sync="lossless", replica_net_timeout=2)  # stale dump threads end soon
+    harness.write(1)
+    interrupt(release, harness.topology, tmp_path, change, fatal_entry)
     if fatal_entry == "switch":
-        world.master.execute(dialect(world.master).set_read_only)  # the first statement of that step
+        harness.master.execute(dialect(harness.master).set_read_only)  # the first statement of that step
 
-    async with operating(world.topology, tmp_path) as operate:
+    async with operation_runner(harness.topology, tmp_path) as operate:
         node = operate.node
 
         async def has_ended():
-            return world.writable() and not await node.store.journal.open_recoveries()
+            return harness.writable() and not await node.store.journal.open_recoveries()
 
         await node.until(has_ended)
         assert (await node.recoveries())[-1].is_successful is is_completed
 
-    (master,) = world.writable()
-    assert (master is world.master) is (fatal_entry == "switch")
+    (master,) = harness.writable()
+    assert (master is harness.master) is (fatal_entry == "switch")
     master.execute("INSERT INTO app.t VALUES (2)")
     assert not master.query("SHOW REPLICA STATUS")
-    for server in world.topology.servers:
+    for server in harness.topology.servers:
         if server.is_running and server is not master:
-            wait_until(lambda server=server: follows(server, master) and world.rows(server) == {1, 2})
+            wait_until(
+                lambda server=server: replicates_from(server, master) and harness.rows(server) == {1, 2}
+            )

@@ -2,33 +2,33 @@
 
 import pytest
 
-from tests.support.changes.by_hand import commit, is_writable, rows_of
-from tests.support.changes.healing import healing
+from tests.support.changes.dba_actions import commit, is_writable, rows_of
+from tests.support.changes.healing import self_healing_cluster
 from tests.support.nodes.releases import RELEASES, check_out
 
 pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_a_master_that_dies_during_the_upgrade_is_replaced(program, release, tmp_path):
+def test_a_master_that_dies_during_the_upgrade_is_replaced(server_binary, release, tmp_path):
     older = {"PYTHONPATH": str(check_out(release, tmp_path))}
-    with healing(program, 3) as cluster:
+    with self_healing_cluster(server_binary, 3) as cluster:
         first = cluster.servers[0]
-        node = cluster.watch(environment=older, InstancePollSeconds=1, RejoinPolicy="none").node
+        node = cluster.start_node(environment=older, InstancePollSeconds=1, RejoinPolicy="none").node
         assert "follow-promotion" not in str(node.get("openapi.json", 10)), "this is not the release"
         has_policy = release == "baea723"
         if has_policy:
-            cluster.settled()
+            cluster.wait_settled()
         first.kill()
         second = cluster.master()
         cluster.until(lambda: any(entry["IsSuccessful"] for entry in node.api("audit-recovery")))
         if has_policy:
-            cluster.settled(set(cluster.running) - {second})
+            cluster.wait_settled(set(cluster.running) - {second})
         rows = commit(second)
         cluster.synchronise()
         node.stop()
         second.kill()
-        cluster.watch(folder=node.folder, InstancePollSeconds=1, RejoinPolicy="none")
+        cluster.start_node(folder=node.folder, InstancePollSeconds=1, RejoinPolicy="none")
         assert rows <= rows_of(cluster.master())
         first.start()
         first.execute("SET GLOBAL read_only = 0")

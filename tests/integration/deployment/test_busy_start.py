@@ -33,10 +33,12 @@ def test_three_nodes_started_at_once_on_a_busy_machine_all_come_up(make_node: Ma
         for node in nodes:
             node.launch()
         wait_until(
-            lambda: any(node.exited for node in nodes) or all("serving http" in node.said for node in nodes),
+            lambda: (
+                any(node.exited for node in nodes) or all("serving http" in node.log_text for node in nodes)
+            ),
             600,
-            lambda: [node.said for node in nodes],
+            lambda: [node.log_text for node in nodes],
         )
-        assert not any(node.exited for node in nodes), [node.said for node in nodes]
+        assert not any(node.exited for node in nodes), [node.log_text for node in nodes]
         wait_until(lambda: all(node.leads for node in nodes), 60)
-    assert "was killed; Ray restarts it" not in "".join(node.said for node in nodes)
+    assert "was killed; Ray restarts it" not in "".join(node.log_text for node in nodes)

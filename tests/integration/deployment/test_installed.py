@@ -15,7 +15,7 @@ import pytest
 
 from tests.integration.conftest import MakeNode
 from tests.support.mysql.servers import short_directory, wait_until
-from tests.support.nodes.node import ask
+from tests.support.nodes.node import http_get
 from tests.support.paths import ROOT
 
 NAMES = ("actors", "api", "services")
@@ -73,13 +73,13 @@ def test_a_node_runs_beside_another_program(with_other_program: Path, make_node:
     node = make_node(program=(str(with_other_program / "bin" / "orchestray"),)).start()
     wait_until(lambda: node.leads, 20)
     assert node.api("health")["Hostname"]
-    assert ask(f"{node.url}/web/main.js")[0] == 200
+    assert http_get(f"{node.url}/web/main.js")[0] == 200
 
     # An actor that Ray restarts also imports orchestray's packages.
     topology = node.actor("topology")
     assert topology.signal(signal.SIGKILL)
     wait_until(lambda: [actor for actor in node.actors("topology") if actor.pid != topology.pid], 30)
-    wait_until(lambda: node.answers("clusters") == [] and node.leads, 30, lambda: node.said)
+    wait_until(lambda: node.try_api("clusters") == [] and node.leads, 30, lambda: node.log_text)
     assert node.stop() == 0
 
 

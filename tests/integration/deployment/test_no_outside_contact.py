@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.hosts.namespaces import why_none, wired
+from tests.support.hosts.namespaces import namespace_pair, why_no_namespaces
 from tests.support.mysql.servers import wait_until
 from tests.support.nodes import oldest_ray
 from tests.support.nodes.node import Node
@@ -26,7 +26,7 @@ def _wait_for_dashboard(node: Node) -> None:
     """Wait until the dashboard serves HTTP. By then its modules are running, including the usage reporter."""
 
     def serves() -> bool:
-        folders = re.findall(r"dashboard\.py .*--log-dir=(\S+)", "\n".join(node.marked.processes().values()))
+        folders = re.findall(r"dashboard\.py .*--log-dir=(\S+)", "\n".join(node.tracker.processes().values()))
         logs = [Path(folder, "dashboard.log") for folder in folders]
         return any(log.exists() and "http server initialized" in log.read_text() for log in logs)
 
@@ -38,7 +38,9 @@ def _run_node(start: str, folder: Path) -> None:
         with ray_cluster({}) as cluster:
             cluster.start().add_worker("127.0.0.12")
             _wait_for_dashboard(cluster)
-            wait_until(lambda: "runtime started" in cluster.workers["127.0.0.12"].said, 60, "a worker joins")
+            wait_until(
+                lambda: "runtime started" in cluster.workers["127.0.0.12"].log_text, 60, "a worker joins"
+            )
         return
     node = Node(folder, {}, "--dashboard")
     try:
@@ -50,13 +52,13 @@ def _run_node(start: str, folder: Path) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("start", ["serve", "systemd", "oldest-ray"])
 def test_a_node_with_a_dashboard_contacts_only_loopback(start: str, tmp_path: Path) -> None:
-    if reason := why_none() or ("" if shutil.which("strace") else "strace is not installed"):
+    if reason := why_no_namespaces() or ("" if shutil.which("strace") else "strace is not installed"):
         pytest.skip(reason)
     trace = tmp_path / "trace"
     strace = ["strace", "-f", "--seccomp-bpf", "-yy", "-e", "trace=connect,sendto", "-s0", "-o", str(trace)]
     environment = oldest_ray.environment() if start == "oldest-ray" else None
-    with wired() as (host, _):
-        command = [*host.within, *strace, sys.executable, "-m", __name__, start, str(tmp_path)]
+    with namespace_pair() as (host, _):
+        command = [*host.command_prefix, *strace, sys.executable, "-m", __name__, start, str(tmp_path)]
         subprocess.run(command, check=True, timeout=170, cwd=ROOT, env=environment)
 
     contacted = set(_DESTINATION.findall(trace.read_text()))

@@ -6,31 +6,31 @@ import sys
 import pytest
 
 from services.sandbox.binaries import find_mariadbd
-from tests.support.changes.healing import healing
-from tests.support.hosts.namespaces import why_none, wired
+from tests.support.changes.healing import self_healing_cluster
+from tests.support.hosts.namespaces import namespace_pair, why_no_namespaces
 from tests.support.nodes import oldest_ray
 from tests.support.paths import ROOT
 
 
 def _fail_over():
-    with healing(find_mariadbd()) as cluster:
-        old = cluster.watch().settled()
-        assert any(f"ray-{oldest_ray.VERSION}/" in line for line in cluster.node.marked.processes().values())
+    with self_healing_cluster(find_mariadbd()) as cluster:
+        old = cluster.start_node().wait_settled()
+        assert any(f"ray-{oldest_ray.VERSION}/" in line for line in cluster.node.tracker.processes().values())
         cluster.write()
         old.kill()
-        cluster.resume()
+        cluster.wait_for_write()
         old.start()
-        assert cluster.settled() is not old
-        cluster.check_data()
+        assert cluster.wait_settled() is not old
+        cluster.assert_no_data_loss()
 
 
 @pytest.mark.long
 @pytest.mark.timeout(240)
 def test_a_master_is_replaced_and_rejoins():
-    if reason := why_none():
+    if reason := why_no_namespaces():
         pytest.skip(reason)
-    with wired() as (host, _):
-        command = [*host.within, sys.executable, "-m", __name__]
+    with namespace_pair() as (host, _):
+        command = [*host.command_prefix, sys.executable, "-m", __name__]
         subprocess.run(command, check=True, timeout=220, cwd=ROOT, env=oldest_ray.environment())
 
 

@@ -23,7 +23,7 @@ from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.hosts.certificates import Authority
 from tests.support.hosts.promises import Promise
 from tests.support.mysql.servers import Stage, wait_until
-from tests.support.nodes.node import ask, settings_of
+from tests.support.nodes.node import http_get, settings_of
 from tests.support.nodes.ray_cluster import RayCluster, ray_cluster
 
 pytestmark = [pytest.mark.alone, pytest.mark.timeout(400)]
@@ -79,7 +79,7 @@ def deployment(mysqld: Mysqld) -> Iterator[Deployment]:
 
 def probe_counts(deployment: Deployment) -> tuple[int, int]:
     """Return the number of probes on the head and on the worker."""
-    worker = deployment.cluster.workers[WORKER].marked
+    worker = deployment.cluster.workers[WORKER].tracker
     titles = list(worker.processes().values())
     return len(deployment.cluster.actors("probe")), sum("Probe(" in title for title in titles)
 
@@ -100,21 +100,21 @@ def wait_spread(deployment: Deployment) -> None:
     wait_until(
         lambda: is_spread(deployment) and all_fresh(deployment),
         90,
-        lambda: f"{probe_counts(deployment)} {deployment.cluster.story()}",
+        lambda: f"{probe_counts(deployment)} {deployment.cluster.diagnostics()}",
     )
 
 
 def worker_get(deployment: Deployment, path: str) -> tuple[int, object]:
     try:
-        return ask(f"{deployment.cluster.worker_url(WORKER)}/api/{path}", 5)
+        return http_get(f"{deployment.cluster.worker_url(WORKER)}/api/{path}", 5)
     except OSError as error:
         return 0, str(error)
 
 
 def probe_names(deployment: Deployment) -> list[str]:
-    titles = list(deployment.cluster.marked.processes().values())
+    titles = list(deployment.cluster.tracker.processes().values())
     if WORKER in deployment.cluster.workers:
-        titles += deployment.cluster.workers[WORKER].marked.processes().values()
+        titles += deployment.cluster.workers[WORKER].tracker.processes().values()
     return sorted(found[1] for title in titles if (found := re.match(r"ray::Probe\(([\w.:]+)\)", title)))
 
 
@@ -127,7 +127,7 @@ def test_adding_a_worker_gives_each_server_its_own_probe_without_a_gap_in_polls(
     cluster = head.cluster
 
     def story() -> str:
-        return f"{probe_names(head)} {cluster.story()}"
+        return f"{probe_names(head)} {cluster.diagnostics()}"
 
     shared = (["0", "1"], ["0", "2"], ["1", "2"], ["0", "1", "2"])
     wait_until(lambda: probe_names(head) in shared, 40, story)
@@ -176,7 +176,7 @@ def test_the_workers_leader_check_fails_soon_after_the_leader_is_paused(deployme
     leader = deployment.cluster.actor("leader")
     assert leader.signal(signal.SIGSTOP)
     promise = Promise(4)  # a lease of 3 s
-    promise.kept(lambda: worker_get(deployment, "leader-check")[0] == 404)
+    promise.wait_for(lambda: worker_get(deployment, "leader-check")[0] == 404)
     wait_until(lambda: not leader.is_alive, 20)
     wait_until(lambda: worker_get(deployment, "leader-check")[0] == 200, 20)
 
@@ -185,12 +185,12 @@ def test_the_workers_leader_check_fails_soon_after_the_leader_is_paused(deployme
 def test_a_killed_gateway_on_a_worker_is_restarted(deployment: Deployment) -> None:
     pids = [
         pid
-        for pid, title in deployment.cluster.workers[WORKER].marked.processes().items()
+        for pid, title in deployment.cluster.workers[WORKER].tracker.processes().items()
         if title.startswith("ray::Gateway")
     ]
     assert len(pids) == 1
     assert Process.of(pids[0]).signal(signal.SIGKILL)
-    Promise(5).kept(lambda: worker_get(deployment, "all-instances")[0] == 200)
+    Promise(5).wait_for(lambda: worker_get(deployment, "all-instances")[0] == 200)
 
 
 @pytest.mark.long
@@ -199,7 +199,7 @@ def test_the_death_of_a_worker_moves_its_probes(deployment: Deployment) -> None:
     wait_spread(deployment)
     promise = Promise(MOVED_SECONDS)
     deployment.cluster.workers[WORKER].die()
-    promise.kept(
+    promise.wait_for(
         lambda: probe_counts(deployment) == (4, 0) and all_fresh(deployment), lambda: probe_counts(deployment)
     )
     print(f"probes moved after {promise.elapsed:.1f} s")
@@ -216,7 +216,7 @@ def test_a_killed_head_restarts_with_its_actors(deployment: Deployment, victim: 
     wait_spread(deployment)
     before = cluster.head.restarts
     on_worker = {
-        pid for pid, title in cluster.workers[WORKER].marked.processes().items() if "Probe(" in title
+        pid for pid, title in cluster.workers[WORKER].tracker.processes().items() if "Probe(" in title
     }
     former = [cluster.actor(kind) for kind in ("topology", "leader", "gateway")]
     process = cluster.head_process() if victim == "ray start" else cluster.ray_process(victim)
@@ -226,12 +226,12 @@ def test_a_killed_head_restarts_with_its_actors(deployment: Deployment, victim: 
     # The old actors may keep replying for a moment.
     wait_until(lambda: not cluster.head.is_active and not any(actor.is_alive for actor in former), 20)
     print(f"gone after {promise.elapsed:.1f} s")
-    assert on_worker <= set(cluster.workers[WORKER].marked.processes())
-    promise.kept(lambda: cluster.leads, cluster.story)
+    assert on_worker <= set(cluster.workers[WORKER].tracker.processes())
+    promise.wait_for(lambda: cluster.leads, cluster.diagnostics)
     print(f"{victim} killed: leads after {promise.elapsed:.1f} s")
-    wait_until(lambda: all_fresh(deployment), PROBES_SECONDS, cluster.story)
+    wait_until(lambda: all_fresh(deployment), PROBES_SECONDS, cluster.diagnostics)
     print(f"and has looked at all servers after {promise.elapsed:.1f} s")
-    wait_until(lambda: cluster.head.is_active, 30, cluster.story)
+    wait_until(lambda: cluster.head.is_active, 30, cluster.diagnostics)
     assert cluster.head.restarts == before + 1
     wait_until(lambda: worker_get(deployment, "leader-check") == (200, "OK"), 30)
     wait_spread(deployment)
@@ -262,7 +262,7 @@ def test_a_worker_needs_no_tls_files(mariadbd: Mysqld, tmp_path, request) -> Non
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     with ray_cluster(settings) as cluster:
         worker = cluster.start().add_worker(WORKER, without_files)
-        wait_until(lambda: "Probe(" in str(worker.marked.processes()), 120, cluster.story)
+        wait_until(lambda: "Probe(" in str(worker.tracker.processes()), 120, cluster.diagnostics)
         time.sleep(8)  # failed polls would be reported by now
         with urllib.request.urlopen(
             f"https://{WORKER}:{cluster.port}/api/health", timeout=10, context=context

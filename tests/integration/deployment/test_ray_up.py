@@ -25,9 +25,17 @@ from services.host.ports import free_port
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.hosts.ssh_hosts import HOME, Launcher, SshHost, host, launched, make_key, why_none
+from tests.support.hosts.ssh_hosts import (
+    HOME,
+    Launcher,
+    SshHost,
+    host,
+    make_key,
+    ssh_launcher,
+    why_no_ssh_hosts,
+)
 from tests.support.mysql.servers import Stage, short_directory, wait_until
-from tests.support.nodes.node import ask, key_of, settings_of
+from tests.support.nodes.node import http_get, key_of, settings_of
 from tests.support.paths import ROOT
 
 FILE = ROOT / "cluster.yaml"
@@ -91,7 +99,7 @@ class LaunchSetup:
 
     def get(self, address: str, path: str) -> tuple[int, object]:
         try:
-            return ask(f"http://{address}:{self.port}/api/{path}", 5)
+            return http_get(f"http://{address}:{self.port}/api/{path}", 5)
         except OSError as error:
             return 0, str(error)
 
@@ -129,7 +137,7 @@ def _copy_project(folder: Path) -> Path:
 
 @pytest.fixture(scope="module")
 def setup(mysqld: Mysqld) -> Iterator[LaunchSetup]:
-    if why := why_none():
+    if why := why_no_ssh_hosts():
         pytest.skip(why)
     folder, ssh_port, port = short_directory(), free_port(), free_port()
     with ExitStack() as cleanup:
@@ -140,7 +148,7 @@ def setup(mysqld: Mysqld) -> Iterator[LaunchSetup]:
         key = make_key(folder)
         head = cleanup.enter_context(host(folder / "h", HEAD, ssh_port, key))
         worker = cleanup.enter_context(host(folder / "w", WORKER, ssh_port, key))
-        launcher = cleanup.enter_context(launched(folder / "l", ssh_port, key))
+        launcher = cleanup.enter_context(ssh_launcher(folder / "l", ssh_port, key))
         for ssh_host in (head, worker):
             _create_virtualenv(ssh_host.home)
         project = _copy_project(folder)
@@ -201,8 +209,10 @@ def test_ray_up_starts_a_cluster_that_fails_over_and_ray_down_stops_it(setup: La
     assert (setup.worker.home / "orchestray-src" / "ray-version.txt").read_text().startswith("ray==2.")
 
     # The dashboard is served at its port, and requires the token.
-    assert ask(f"{setup.dashboard}/api/v0/nodes")[0] == 401
-    status, reply = ask(f"{setup.dashboard}/api/v0/nodes", headers={"Authorization": f"Bearer {setup.token}"})
+    assert http_get(f"{setup.dashboard}/api/v0/nodes")[0] == 401
+    status, reply = http_get(
+        f"{setup.dashboard}/api/v0/nodes", headers={"Authorization": f"Bearer {setup.token}"}
+    )
     assert status == 200
     assert isinstance(reply, dict)
     nodes = reply["data"]["result"]["result"]

@@ -25,7 +25,7 @@ RAY_DEATH_SECONDS = 5
 
 
 def assert_nothing_left(node: Node, seconds: float = GONE_SECONDS) -> None:
-    wait_until(lambda: not node.marked.processes(), seconds, node.marked.processes)
+    wait_until(lambda: not node.tracker.processes(), seconds, node.tracker.processes)
     # A dying process loses its environment before its last thread has closed the sockets.
     wait_until(lambda: is_free(node.port), 2, "the port is free again")
 
@@ -48,19 +48,19 @@ class TestShutdown:
         node = make_node().start()
         wait_until(lambda: node.leads, 10)
         os.killpg(os.getpgid(node.pid), signal.SIGINT)
-        assert node.wait_exit(GONE_SECONDS) == 0, node.said
+        assert node.wait_exit(GONE_SECONDS) == 0, node.log_text
         assert_nothing_left(node)
-        assert "Traceback" not in node.said
+        assert "Traceback" not in node.log_text
         assert lease_of(node) == ("", 1)
 
     @pytest.mark.long
     def test_sigterm_during_startup_shuts_down_cleanly(self, make_node: MakeNode) -> None:
         node = make_node().launch()
-        wait_until(lambda: any("gcs_server" in title for title in node.marked.processes().values()), 30)
+        wait_until(lambda: any("gcs_server" in title for title in node.tracker.processes().values()), 30)
         node.signal(signal.SIGTERM)
-        assert node.wait_exit(GONE_SECONDS) == 0, node.said
+        assert node.wait_exit(GONE_SECONDS) == 0, node.log_text
         assert_nothing_left(node)
-        assert "Traceback" not in node.said
+        assert "Traceback" not in node.log_text
 
     @pytest.mark.parametrize(
         "victim",
@@ -77,7 +77,7 @@ class TestShutdown:
         assert process.signal(signal.SIGKILL)
         assert node.wait_exit(RAY_DEATH_SECONDS) == 1
         assert_nothing_left(node, RAY_DEATH_SECONDS - (time.monotonic() - began))
-        assert "orchestray: Ray exited unexpectedly" in node.said
+        assert "orchestray: Ray exited unexpectedly" in node.log_text
 
     @pytest.mark.long
     def test_a_node_killed_with_sigkill_leaves_no_process_and_can_restart(self, make_node: MakeNode) -> None:
@@ -103,8 +103,8 @@ def failed_start_output(node: Node, seconds: float) -> str:
     node.launch()
     assert node.wait_exit(seconds) == 1
     assert_nothing_left(node, 2)
-    assert "Traceback" not in node.said
-    return node.said
+    assert "Traceback" not in node.log_text
+    return node.log_text
 
 
 class TestStartupErrors:
@@ -136,7 +136,9 @@ class TestStartupErrors:
         with socket.create_server(("127.0.0.1", node.port)):
             node.launch()
             assert node.wait_exit(10) == 1
-        assert f"ListenAddress: cannot listen on 127.0.0.1:{node.port}: Address already in use" in node.said
+        assert (
+            f"ListenAddress: cannot listen on 127.0.0.1:{node.port}: Address already in use" in node.log_text
+        )
 
     def test_a_store_directory_that_cannot_be_created_is_reported(self, make_node: MakeNode) -> None:
         node = make_node()
@@ -200,11 +202,11 @@ def read_only_node() -> Iterator[Node]:
 
 
 def _check_startup_output(read_only_node: Node) -> None:
-    read_only_node.wait_said(r"check +127.0.0.1:1: connection refused")
-    read_only_node.wait_said(
+    read_only_node.wait_for_log(r"check +127.0.0.1:1: connection refused")
+    read_only_node.wait_for_log(
         r"check +no-such-host.invalid:3306: the name 'no-such-host.invalid' does not resolve"
     )
-    lines = read_only_node.said.splitlines()
+    lines = read_only_node.log_text.splitlines()
     assert lines[
         0
     ] == f"configuration: {read_only_node.config}: MyOwnKey: is not a known key and is ignored; " + (
@@ -218,12 +220,12 @@ def _check_startup_output(read_only_node: Node) -> None:
 
 def _check_no_password_is_leaked(read_only_node: Node) -> None:
     """Check command lines, output and logs, and that other users cannot read any file that has a password."""
-    titles = read_only_node.marked.processes().values()
+    titles = read_only_node.tracker.processes().values()
     runs = {run.parent for run in work_folders() if any(f"{run.parent}/" in title for title in titles)}
     logs = [path for run in runs for path in run.rglob("*") if path.is_file()]
     assert len([path for path in logs if path.name.startswith("worker-")]) >= 10  # of the actors
     texts = {str(path): path.read_text(errors="replace") for path in logs}
-    texts |= {"output": read_only_node.said, "command lines": "\n".join(titles)}
+    texts |= {"output": read_only_node.log_text, "command lines": "\n".join(titles)}
     for name, text in texts.items():
         assert not [secret for secret in SECRETS if secret in text], name
     holders = [path for path in read_only_node.folder.rglob("*") if path.is_file() and _contains_secret(path)]
@@ -252,7 +254,7 @@ def _check_reload_on_sighup(read_only_node: Node) -> None:
     """Check that a reload is all or nothing, logs its result, and works although the API requires a login."""
 
     def filters() -> list[str]:
-        found = read_only_node.answers("automated-recovery-filters", 5) or {}
+        found = read_only_node.try_api("automated-recovery-filters", 5) or {}
         return found.get("RecoverMasterClusterFilters", [])
 
     assert filters() == ["alpha"]
@@ -260,15 +262,15 @@ def _check_reload_on_sighup(read_only_node: Node) -> None:
     read_only_node.configure(RecoverMasterClusterFilters=["beta"], ListenAddress="127.0.0.1:1")
     read_only_node.signal(signal.SIGHUP)
     late = r"ListenAddress, HTTPAuthPassword \(\$\{ORC_HTTP\} is read from the environment at start only"
-    read_only_node.wait_said(f"configuration reloaded; restart required for: {late}", 30)
+    read_only_node.wait_for_log(f"configuration reloaded; restart required for: {late}", 30)
     assert filters() == ["beta"]
-    read_only_node.wait_said(
+    read_only_node.wait_for_log(
         r"reload .*changed: RecoverMasterClusterFilters; restart required for: ListenAddress"
     )
 
     read_only_node.configure(RecoverMasterClusterFilters=["gamma"], InstancePollSeconds="often")
     read_only_node.signal(signal.SIGHUP)
-    read_only_node.wait_said(
+    read_only_node.wait_for_log(
         r'not reloaded, nothing has changed: .*InstancePollSeconds: "often" is a string', 30
     )
     assert filters() == ["beta"]
@@ -277,23 +279,23 @@ def _check_reload_on_sighup(read_only_node: Node) -> None:
     for kind in ("gateway", "topology", "leader"):
         read_only_node.actor(kind).signal(signal.SIGKILL)
     wait_until(
-        lambda: read_only_node.leads and read_only_node.answers("health") and filters() == ["beta"], 30
+        lambda: read_only_node.leads and read_only_node.try_api("health") and filters() == ["beta"], 30
     )
 
     read_only_node.configure(RecoverMasterClusterFilters=["gamma"], InstancePollSeconds=1)
     read_only_node.signal(signal.SIGHUP)
-    wait_until(lambda: filters() == ["gamma"], 30, lambda: read_only_node.said)
+    wait_until(lambda: filters() == ["gamma"], 30, lambda: read_only_node.log_text)
 
 
 def _check_shutdown_on_sigterm(read_only_node: Node) -> None:
     folders = work_folders()
     began = time.monotonic()
     read_only_node.signal(signal.SIGTERM)
-    assert read_only_node.wait_exit(GONE_SECONDS) == 0, read_only_node.said
+    assert read_only_node.wait_exit(GONE_SECONDS) == 0, read_only_node.log_text
     assert_nothing_left(read_only_node, GONE_SECONDS - (time.monotonic() - began))
     assert len(folders - work_folders()) >= 1
-    assert "stopping" in read_only_node.said.splitlines()
-    assert "Traceback" not in read_only_node.said
+    assert "stopping" in read_only_node.log_text.splitlines()
+    assert "Traceback" not in read_only_node.log_text
     # The lease was released, so another node need not wait for it to expire.
     assert lease_of(read_only_node)[0] == ""
 
@@ -313,10 +315,10 @@ def test_a_node_starts_reloads_on_sighup_and_stops_on_sigterm(
 def test_the_sandbox_fails_over(make_node: MakeNode) -> None:
     """The test kills the PID that the sandbox prints for the master, and finds the failover in its output."""
     node = make_node(None, "--sandbox").start()
-    pid = int(node.wait_said(r"kill the master:  kill -9 (\d+)\n")[1])
-    master = re.search(rf"(127\.0\.0\.1:\d+) +pid {pid} +master", node.said)
-    assert master is not None, node.said
-    servers = re.findall(r"(127\.0\.0\.1:\d+) +pid \d+ ", node.said)
+    pid = int(node.wait_for_log(r"kill the master:  kill -9 (\d+)\n")[1])
+    master = re.search(rf"(127\.0\.0\.1:\d+) +pid {pid} +master", node.log_text)
+    assert master is not None, node.log_text
+    servers = re.findall(r"(127\.0\.0\.1:\d+) +pid \d+ ", node.log_text)
     assert len(servers) == 4
     wait_until(
         lambda: (
@@ -324,14 +326,14 @@ def test_the_sandbox_fails_over(make_node: MakeNode) -> None:
             and all(instance["IsLastCheckValid"] for instance in seen.values())
         ),
         40,
-        lambda: node.said,
+        lambda: node.log_text,
     )
     os.kill(pid, signal.SIGKILL)
     key = re.escape(master[1])
-    promoted = node.wait_said(rf"recovery +promoted (127\.0\.0\.1:\d+) in place of {key}")[1]
-    assert f"DeadMaster: {master[1]}" in node.said
+    promoted = node.wait_for_log(rf"recovery +promoted (127\.0\.0\.1:\d+) in place of {key}")[1]
+    assert f"DeadMaster: {master[1]}" in node.log_text
     assert promoted in set(servers) - {master[1]}
-    lines = node.said.splitlines()
+    lines = node.log_text.splitlines()
     assert len(lines) < 60, "few lines: it is read by a person"
     assert all(len(line) < 400 for line in lines)
     began = time.monotonic()
@@ -354,11 +356,11 @@ def test_failover_works_without_pidfd_or_a_private_module_of_ray(
     (tmp_path / "sitecustomize.py").write_text(f"import os, signal, sys\n{lack}\n")
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
     node = make_node(None, "--sandbox", "--replicas", "2").start()
-    assert ("using a plain `ray start`" in node.said) == is_plain
-    pid = int(node.wait_said(r"kill the master:  kill -9 (\d+)\n")[1])
+    assert ("using a plain `ray start`" in node.log_text) == is_plain
+    pid = int(node.wait_for_log(r"kill the master:  kill -9 (\d+)\n")[1])
     wait_until(lambda: sum(instance["IsLastCheckValid"] for instance in node.instances().values()) == 3, 60)
     os.kill(pid, signal.SIGKILL)
-    node.wait_said("promoted .* in place of", 30)
+    node.wait_for_log("promoted .* in place of", 30)
     assert node.stop() == 0
     assert_nothing_left(node)
 
@@ -367,12 +369,12 @@ def test_failover_works_without_pidfd_or_a_private_module_of_ray(
 @pytest.mark.parametrize("kind", ["mysql", "mariadb"])
 def test_the_self_healing_sandbox_brings_a_killed_master_back(make_node: MakeNode, kind: str) -> None:
     node = make_node(None, "--sandbox", kind, "--self-healing", "--replicas", "2").start()
-    pid = int(node.wait_said(r"kill the master:  kill -9 (\d+)\n")[1])
-    master = node.wait_said(rf"(127\.0\.0\.1:\d+) +pid {pid} +master")[1]
-    node.wait_said("enable-protection .* done", 40)
+    pid = int(node.wait_for_log(r"kill the master:  kill -9 (\d+)\n")[1])
+    master = node.wait_for_log(rf"(127\.0\.0\.1:\d+) +pid {pid} +master")[1]
+    node.wait_for_log("enable-protection .* done", 40)
     os.kill(pid, signal.SIGKILL)
-    node.wait_said(f"promoted .* in place of {master}")
-    node.wait_said(f"add-semi-sync-replica of {master} done", 40)
+    node.wait_for_log(f"promoted .* in place of {master}")
+    node.wait_for_log(f"add-semi-sync-replica of {master} done", 40)
     assert node.stop() == 0
     assert_nothing_left(node)
 
@@ -383,8 +385,8 @@ def test_a_mariadb_sandbox_with_an_intermediate_master_is_discovered(
 ) -> None:
     options = ("--sandbox", "mariadb", "--replicas", "1", "--intermediate", "--no-semi-sync")
     node = make_node(None, *options).start()
-    node.wait_said(r"sandbox: 3 MariaDB servers, asynchronous replication with GTID\n")
-    servers = re.findall(r"(127\.0\.0\.1:\d+) +pid \d+ +(?:master|replica of (\S+))", node.said)
+    node.wait_for_log(r"sandbox: 3 MariaDB servers, asynchronous replication with GTID\n")
+    servers = re.findall(r"(127\.0\.0\.1:\d+) +pid \d+ +(?:master|replica of (\S+))", node.log_text)
     master, middle, leaf = (server for server, _ in servers)
     assert [source for _, source in servers] == ["", master, middle]
     wait_until(
@@ -393,10 +395,10 @@ def test_a_mariadb_sandbox_with_an_intermediate_master_is_discovered(
             and all(instance["IsLastCheckValid"] for instance in seen.values())
         ),
         40,
-        lambda: node.said,
+        lambda: node.log_text,
     )
     assert node.instances()[leaf]["MasterKey"]["Port"] == int(middle.partition(":")[2])
-    assert "the account lacks" not in node.said
+    assert "the account lacks" not in node.log_text
     assert node.stop() == 0
     assert_nothing_left(node)
 
@@ -404,17 +406,17 @@ def test_a_mariadb_sandbox_with_an_intermediate_master_is_discovered(
 @pytest.mark.long
 def test_sigterm_while_the_sandbox_starts_leaves_no_process(make_node: MakeNode) -> None:
     node = make_node(None, "--sandbox").launch()
-    wait_until(lambda: any("mysqld" in title for title in node.marked.processes().values()), 30)
+    wait_until(lambda: any("mysqld" in title for title in node.tracker.processes().values()), 30)
     node.signal(signal.SIGTERM)
-    assert node.wait_exit(GONE_SECONDS) == 0, node.said
+    assert node.wait_exit(GONE_SECONDS) == 0, node.log_text
     assert_nothing_left(node)
 
 
 @pytest.mark.long
 def test_the_sandbox_dies_with_a_killed_service(make_node: MakeNode) -> None:
     node = make_node(None, "--sandbox").launch()
-    wait_until(lambda: any("gcs_server" in title for title in node.marked.processes().values()), 60)
-    assert any("mysqld" in title for title in node.marked.processes().values())
+    wait_until(lambda: any("gcs_server" in title for title in node.tracker.processes().values()), 60)
+    assert any("mysqld" in title for title in node.tracker.processes().values())
     node.signal(signal.SIGKILL)
     node.wait_exit(5)
     assert_nothing_left(node)

@@ -22,12 +22,12 @@ def test_a_hung_replica_of_an_idle_master_stops_blocking_failover_even_after_a_n
     node.wait_settled(topology.master, topology.replicas, 90)
     hung, *others = topology.replicas
     hung.pause()
-    node.wait_said("killed its dump thread", 30)
-    node.wait_said(f"{hung.key} .* no longer blocks failover", 30)
+    node.wait_for_log("killed its dump thread", 30)
+    node.wait_for_log(f"{hung.key} .* no longer blocks failover", 30)
     node.stop()
     topology.master.kill()
     node.start()
-    node.wait_said(f"promoted .* lost: {hung.key}", 60)
+    node.wait_for_log(f"promoted .* lost: {hung.key}", 60)
     (promoted,) = (replica for replica in others if replica.variable("read_only") == "0")
     promoted.execute("CREATE DATABASE committed")
 
@@ -45,8 +45,8 @@ def test_hooks_and_the_api_do_not_wait_for_a_replica_that_cannot_connect(
     node.wait_settled(topology.master, topology.replicas, 90)
     node.api(f"register-candidate/{slow.host}/{slow.port}/must_not")
     topology.master.kill()
-    wait_until(ran.exists, 30, lambda: node.said)
+    wait_until(ran.exists, 30, lambda: node.log_text)
     wait_until(lambda: key_of(node.api(f"master/{slow.key}")["Key"]) == str(chosen.key))
     assert not node.api("audit-recovery")[0]["RecoveryEndTimestamp"]
-    node.wait_said(f"promoted .* lost: {slow.key}", 30)
+    node.wait_for_log(f"promoted .* lost: {slow.key}", 30)
     assert ran.read_text().split() == [str(chosen.port)]

@@ -11,8 +11,8 @@ import pytest
 from services.changes.steps.applier_progress import Progress
 from services.mysql.session import FencedSession
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.changes.moving import Moves, ready_servers
-from tests.support.changes.recovery_world import FakeMandate, World, login_of
+from tests.support.changes.recovery_harness import FakeMandate, RecoveryHarness, login_of
+from tests.support.changes.replica_moves import Moves, running_topology
 from tests.support.mysql.servers import wait_until
 
 pytestmark = pytest.mark.long
@@ -30,14 +30,14 @@ SERVERS = [
 def servers(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
     program, option, value = request.param
     spec = TopologySpec(replicas=1, options={option: value})
-    with ready_servers(request.getfixturevalue(program), spec) as topology:
+    with running_topology(request.getfixturevalue(program), spec) as topology:
         yield topology
 
 
 @pytest.fixture
 def topology(servers: MySQLTopology) -> MySQLTopology:
-    Moves.fresh(servers).world.write(*range(1, 41))
-    wait_until(lambda: len(World.rows(servers.replicas[0])) == 40)
+    Moves.fresh(servers).harness.write(*range(1, 41))
+    wait_until(lambda: len(RecoveryHarness.rows(servers.replicas[0])) == 40)
     return servers
 
 
@@ -87,7 +87,7 @@ async def test_a_long_transaction_counts_as_progress(topology: MySQLTopology) ->
 async def test_a_long_alter_table_counts_as_progress(topology: MySQLTopology) -> None:
     (replica,) = topology.replicas
     topology.master.execute("DELETE FROM app.t")
-    wait_until(lambda: not World.rows(replica))
+    wait_until(lambda: not RecoveryHarness.rows(replica))
     rows = ", ".join(f"({row})" for row in range(1500))  # only on the replica, so that the master is quick
     replica.execute("SET GLOBAL read_only = 0", "SET sql_log_bin = 0", f"INSERT INTO app.t VALUES {rows}")
     topology.master.execute(

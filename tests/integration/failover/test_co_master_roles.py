@@ -8,7 +8,7 @@ import pytest
 
 from tests.conftest import MakeTopology
 from tests.integration.repairs.test_intermediate import source_names, wait_for_recoveries
-from tests.support.changes.moving import Moves
+from tests.support.changes.replica_moves import Moves
 from tests.support.nodes.live_node import live_node
 
 pytestmark = pytest.mark.long
@@ -27,10 +27,10 @@ async def test_failover_follows_co_master_roles_that_were_swapped_manually(
         passive.execute("SET GLOBAL read_only = 1")
         active.execute("SET GLOBAL read_only = 0")
         if dies == "at once":
-            node.look(active.key)
+            node.request_poll(active.key)
             await node.until(lambda: not node.seen(active.key).read_only)
         else:
-            node.look(active.key, passive.key)
+            node.request_poll(active.key, passive.key)
             await node.until(lambda: node.views()[0].cluster.master_key == active.key)
         if dies != "while the node is down":
             active.kill()
@@ -41,6 +41,6 @@ async def test_failover_follows_co_master_roles_that_were_swapped_manually(
         active.kill()
         async with live_node(topology, tmp_path) as node:
             await wait_for_recoveries(node)
-    assert node.promoted_to == [passive.key], node.said
-    assert moves.world.writable() == [passive]
+    assert node.promoted_to == [passive.key], node.messages
+    assert moves.harness.writable() == [passive]
     assert source_names(moves, "b") == ["m"]

@@ -33,15 +33,29 @@ from services.sandbox.topology import TopologySpec
 from services.store.clusters import ClusterRecord
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
-from tests.support.changes.leader_process import CLUSTER, Events, Order, actionable_view, settings_of, view_of
-from tests.support.changes.recovery_world import FakeMandate, Shared, World, follows, login_of, state_of
+from tests.support.changes.leader_process import (
+    CLUSTER,
+    FakeObserver,
+    LeaderOptions,
+    actionable_view,
+    settings_of,
+    view_of,
+)
+from tests.support.changes.recovery_harness import (
+    FakeMandate,
+    RecoveryHarness,
+    ReusableTopology,
+    login_of,
+    replicates_from,
+    state_of,
+)
 from tests.support.mysql.servers import connect, wait_until, wait_until_async
 from tests.support.paths import ROOT
 
 
 @pytest.fixture(scope="module")
-def shared(mysqld: Mysqld) -> Iterator[Shared]:
-    shared = Shared(mysqld, TopologySpec(semi_sync="lossless", replicas=2))
+def shared(mysqld: Mysqld) -> Iterator[ReusableTopology]:
+    shared = ReusableTopology(mysqld, TopologySpec(semi_sync="lossless", replicas=2))
     yield shared
     shared.stop()
 
@@ -49,12 +63,14 @@ def shared(mysqld: Mysqld) -> Iterator[Shared]:
 class CoordinatorNode:
     """A coordinator with its own connection to a shared store, and the views that Topology would give it."""
 
-    def __init__(self, world: World, order: Order, store: Store, mandate: FakeMandate) -> None:
-        self.world = world
+    def __init__(
+        self, harness: RecoveryHarness, order: LeaderOptions, store: Store, mandate: FakeMandate
+    ) -> None:
+        self.harness = harness
         self.order = order
         self.store = store
         self.mandate = mandate
-        self.events = Events(order, store)
+        self.events = FakeObserver(order, store)
         settings = settings_of(order)
         self.coordinator = Coordinator(
             store, lambda: settings, lambda: self.mandate, self.events, ("host", "token")
@@ -97,27 +113,27 @@ class CoordinatorNode:
 
 
 @pytest.fixture
-async def world(shared: Shared) -> World:
-    world = World(shared.topology())
-    world.create_table()
-    world.write(1)
-    await world.look()
-    return world
+async def harness(shared: ReusableTopology) -> RecoveryHarness:
+    harness = RecoveryHarness(shared.topology())
+    harness.create_table()
+    harness.write(1)
+    await harness.poll_all()
+    return harness
 
 
 @pytest.fixture
-async def nodes(world: World, tmp_path: Path) -> AsyncIterator[list[CoordinatorNode]]:
+async def nodes(harness: RecoveryHarness, tmp_path: Path) -> AsyncIterator[list[CoordinatorNode]]:
     """Yield two nodes of one setup that share a store file, in which the cluster is already recorded."""
-    order = Order(
+    order = LeaderOptions(
         database=tmp_path / "orchestray.db",
-        login=login_of(world.topology),
-        failed=world.master.key,
-        seen=tuple(world.seen.values()),
+        login=login_of(harness.topology),
+        failed=harness.master.key,
+        seen=tuple(harness.seen.values()),
     )
     created = []
     for _ in range(2):
         store = await Store.open(order.database)
-        created.append(CoordinatorNode(world, order, store, FakeMandate(term=1)))
+        created.append(CoordinatorNode(harness, order, store, FakeMandate(term=1)))
     await created[0].store.clusters.create(ClusterRecord(id=CLUSTER, master_key=order.failed))
     for node in created:
         await node.coordinator.synchronise()
@@ -128,10 +144,10 @@ async def nodes(world: World, tmp_path: Path) -> AsyncIterator[list[CoordinatorN
 
 
 async def test_a_recovery_is_recorded_with_the_reasons_for_its_choice(
-    world: World, nodes: list[CoordinatorNode]
+    harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
     node = nodes[0]
-    world.master.kill()
+    harness.master.kill()
     resolve, steps_before = node.store.recoveries.resolve, list[str]()
 
     async def record_steps_and_resolve(*given: Any, **named: Any) -> Recovery:
@@ -141,74 +157,74 @@ async def test_a_recovery_is_recorded_with_the_reasons_for_its_choice(
     node.store.recoveries.resolve = record_steps_and_resolve  # type: ignore[method-assign]
     promoted = await node.recover()
     assert steps_before == await node.step_messages(), "all steps are stored before the end is"
-    assert world.writable() == [world.server(promoted)]
+    assert harness.writable() == [harness.server(promoted)]
     (recovery,) = await node.recoveries()
     assert recovery.is_successful
     assert recovery.successor_key == promoted
-    assert set(recovery.participating_instance_keys) == {server.key for server in world.replicas}
+    assert set(recovery.participating_instance_keys) == {server.key for server in harness.replicas}
     assert recovery.blocked_until
     said = await node.step_messages()
-    for server in world.replicas:
+    for server in harness.replicas:
         assert any(f"candidate {server.key} may be promoted: " in line for line in said)
     assert any(line.startswith(f"promoted {promoted} in place of") for line in said)
     (record,) = await node.store.clusters.load()
     assert record.master_key == promoted
     (deposed,) = await node.store.clusters.deposed_masters()
-    assert deposed.key == world.master.key
-    assert deposed.executed_gtid_set == world.seen[world.master.key].executed_gtid_set
-    assert node.events.said[0].startswith("recovery: DeadMaster of")
+    assert deposed.key == harness.master.key
+    assert deposed.executed_gtid_set == harness.seen[harness.master.key].executed_gtid_set
+    assert node.events.messages[0].startswith("recovery: DeadMaster of")
 
 
 # Connections that are opened while the master is only suspected to be dead
 
 
-def lock_holders(world: World) -> list[int | None]:
+def lock_holders(harness: RecoveryHarness) -> list[int | None]:
     """Return the ID of the connection that holds the setup's lock on each replica."""
     asked = "SELECT IS_USED_LOCK('orchestray:test') AS holder"
-    return [server.query(asked)[0]["holder"] for server in world.replicas]
+    return [server.query(asked)[0]["holder"] for server in harness.replicas]
 
 
 @pytest.mark.long
 async def test_a_recovery_reuses_connections_opened_while_the_master_was_suspect(
-    world: World, nodes: list[CoordinatorNode]
+    harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
     node = nodes[0]
-    world.master.kill()
+    harness.master.kill()
     view = await node.view()
     node.coordinator.consider(replace(view, findings=()))
-    opened = await wait_until_async(lambda: all(lock_holders(world)) and lock_holders(world))
+    opened = await wait_until_async(lambda: all(lock_holders(harness)) and lock_holders(harness))
     reached, proceed = node.hold_before(StepKind.STOP_RECEIVER, JournalPhase.INTENT)
     recovering = asyncio.ensure_future(node.recover(view))
     await asyncio.wait_for(reached.wait(), 30)
-    assert lock_holders(world) == opened
+    assert lock_holders(harness) == opened
     proceed.set()
     promoted = await recovering
-    assert world.writable() == [world.server(promoted)]
+    assert harness.writable() == [harness.server(promoted)]
 
 
 @pytest.mark.long
 async def test_prepared_connections_are_closed_if_no_recovery_follows(
-    world: World, nodes: list[CoordinatorNode]
+    harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
     node = nodes[0]
-    world.master.kill()
+    harness.master.kill()
     in_doubt = replace(await node.view(), findings=())
     node.coordinator.consider(in_doubt)
-    await wait_until_async(lambda: all(lock_holders(world)))
-    await wait_until_async(lambda: not any(lock_holders(world)))
+    await wait_until_async(lambda: all(lock_holders(harness)))
+    await wait_until_async(lambda: not any(lock_holders(harness)))
     assert await node.recoveries() == ()
-    assert world.writable() == []
+    assert harness.writable() == []
 
 
 # Reporting failures that are not actionable
 
 
 async def test_a_non_actionable_failure_is_reported_once_after_it_has_lasted_a_second(
-    world: World, nodes: list[CoordinatorNode]
+    harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
     """It is not reported at once, because the analysis code changes quickly in the first moments."""
     node = nodes[0]
-    world.master.kill()
+    harness.master.kill()
     view = await node.view()
     finding = replace(view.findings[0], analysis=AnalysisCode.UNREACHABLE_MASTER, actionable=False)
     unreachable = replace(view, findings=(finding,))
@@ -230,21 +246,21 @@ async def test_a_non_actionable_failure_is_reported_once_after_it_has_lasted_a_s
 
 
 async def test_a_second_node_cannot_begin_a_recovery_while_one_is_running(
-    world: World, nodes: list[CoordinatorNode]
+    harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
-    world.master.kill()
+    harness.master.kill()
     view = await nodes[0].view()
     reached, proceed = nodes[0].hold_before(StepKind.OPEN, JournalPhase.INTENT)
     first = asyncio.ensure_future(nodes[0].recover(view))
     await asyncio.wait_for(reached.wait(), 20)
-    before = world.state()
-    with pytest.raises(ChangeRefusedError, match=f"cluster {world.master.key} has a running recovery"):
+    before = harness.state()
+    with pytest.raises(ChangeRefusedError, match=f"cluster {harness.master.key} has a running recovery"):
         await nodes[1].recover(view)
-    assert world.state() == before
+    assert harness.state() == before
     assert await asyncio.to_thread(_begin_recovery_in_another_process, nodes[0].order) == "ClusterBusyError"
     proceed.set()
     promoted = await first
-    assert world.writable() == [world.server(promoted)]
+    assert harness.writable() == [harness.server(promoted)]
     assert [recovery.is_successful for recovery in await nodes[0].recoveries()] == [True]
 
 
@@ -253,7 +269,7 @@ async def _resume_and_check_all_resolved(node: CoordinatorNode) -> bool:
     return not await node.store.journal.open_recoveries()
 
 
-def _begin_recovery_in_another_process(order: Order) -> str:
+def _begin_recovery_in_another_process(order: LeaderOptions) -> str:
     program = f"""
 import asyncio
 from services.store.store import Store
@@ -292,9 +308,9 @@ asyncio.run(main())
 
 
 async def test_a_request_during_a_running_recovery_gets_the_result_of_that_recovery(
-    world: World, nodes: list[CoordinatorNode]
+    harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
-    world.master.kill()
+    harness.master.kill()
     view = await nodes[0].view()
     first, second = await asyncio.gather(nodes[0].recover(view), nodes[0].recover(view))
     assert first == second
@@ -302,41 +318,41 @@ async def test_a_request_during_a_running_recovery_gets_the_result_of_that_recov
 
 
 async def test_a_promotion_blocks_the_next_automatic_recovery(
-    world: World, nodes: list[CoordinatorNode]
+    harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
-    world.master.kill()
+    harness.master.kill()
     view = await nodes[0].view()
     await nodes[0].recover(view)
-    before = world.state()
+    before = harness.state()
     nodes[1].coordinator.consider(view)
     await wait_until_async(lambda: not nodes[1].coordinator.busy_clusters, 20)
-    assert any("blocked" in line for line in nodes[1].events.said)
+    assert any("blocked" in line for line in nodes[1].events.messages)
     assert len(await nodes[0].recoveries()) == 1
-    assert world.state() == before
+    assert harness.state() == before
 
 
 @pytest.mark.long
 async def test_a_finished_recovery_is_not_undone_from_a_stale_list_of_open_recoveries(
-    world: World, nodes: list[CoordinatorNode]
+    harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
     """The list of open recoveries is read while one runs, and is acted upon after it has succeeded.
 
     Undoing it then would make the old master writable again, although it came back and was fenced.
     """
     node = nodes[0]
-    world.master.kill()
+    harness.master.kill()
     at_recheck, resume_recheck = node.hold_before(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT)
     at_promotion, resume_promotion = node.hold_before(StepKind.OPEN, JournalPhase.INTENT)
     recovering = asyncio.ensure_future(node.recover())
     await asyncio.wait_for(at_recheck.wait(), 20)
-    await asyncio.to_thread(world.master.start)
+    await asyncio.to_thread(harness.master.start)
     resume_recheck.set()
     await asyncio.wait_for(at_promotion.wait(), 20)
     stale = await node.store.journal.open_recoveries()
     assert stale
     resume_promotion.set()
-    promoted = world.server(await recovering)
-    assert world.writable() == [promoted]
+    promoted = harness.server(await recovering)
+    assert harness.writable() == [promoted]
     read, answers = node.store.unfinished, [stale]
 
     async def stale_unfinished(now: str) -> Any:
@@ -345,12 +361,12 @@ async def test_a_finished_recovery_is_not_undone_from_a_stale_list_of_open_recov
 
     node.store.unfinished = stale_unfinished  # type: ignore[method-assign]
     (recovery,) = await node.recoveries()
-    before = world.state()
+    before = harness.state()
     await node.coordinator.resume_open()
     await wait_until_async(lambda: not node.coordinator.busy_clusters, 20)
     assert not answers
-    assert world.state() == before
-    assert world.writable() == [promoted]
+    assert harness.state() == before
+    assert harness.writable() == [promoted]
     assert await node.recoveries() == (recovery,)
 
 
@@ -358,11 +374,11 @@ async def test_a_finished_recovery_is_not_undone_from_a_stale_list_of_open_recov
 
 
 async def test_a_newer_term_in_the_store_cancels_the_recovery(
-    world: World, nodes: list[CoordinatorNode]
+    harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
     """Another node is elected just before the candidate is made writable. The old leader has not noticed."""
     node, other = nodes
-    world.master.kill()
+    harness.master.kill()
     first = LeaseElection(node.store.database, "this", holds_node_lock=True)
     await first.step()
     reached, proceed = node.hold_before(StepKind.OPEN, JournalPhase.INTENT)
@@ -376,37 +392,37 @@ async def test_a_newer_term_in_the_store_cancels_the_recovery(
     proceed.set()
     with pytest.raises(ChangeRefusedError, match="term 1 is over"):
         await recovering
-    assert world.writable() == []
+    assert harness.writable() == []
     other.mandate.term = 2
     other.coordinator.elected()
     await wait_until_async(lambda: _resume_and_check_all_resolved(other), 30)
-    assert world.writable() == []
+    assert harness.writable() == []
     promoted = await other.recover()
-    assert world.writable() == [world.server(promoted)]
+    assert harness.writable() == [harness.server(promoted)]
 
 
 @pytest.mark.long
 async def test_a_recovery_completes_if_the_recorded_master_changed_after_the_promotion(
-    world: World, nodes: list[CoordinatorNode]
+    harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
     """The record changes before the old master is deposed. The server that is already writable wins."""
     node = nodes[0]
-    world.master.kill()
+    harness.master.kill()
     reached, proceed = node.hold_before(StepKind.DEPOSE, JournalPhase.INTENT)
     recovering = asyncio.ensure_future(node.recover())
     await asyncio.wait_for(reached.wait(), 20)
     other = InstanceKey("elsewhere", 3306)
     assert await node.store.clusters.change_master(
-        CLUSTER, expected=world.master.key, master=other, at=utc_now()
+        CLUSTER, expected=harness.master.key, master=other, at=utc_now()
     )
     proceed.set()
     promoted = await recovering
-    assert world.writable() == [world.server(promoted)]
+    assert harness.writable() == [harness.server(promoted)]
     assert await node.store.journal.open_recoveries() == ()
     (record,) = await node.store.clusters.load()
     assert record.master_key == promoted
     assert any(
-        f"has master {other}, not {world.master.key} as expected" in line
+        f"has master {other}, not {harness.master.key} as expected" in line
         for line in await node.step_messages()
     )
 
@@ -417,7 +433,7 @@ async def test_a_recovery_completes_if_the_recorded_master_changed_after_the_pro
 @pytest.mark.parametrize("outcome", CheckOutcome)
 @pytest.mark.long
 async def test_a_new_term_delays_promotion_if_a_server_neither_responds_nor_refuses(
-    world: World, nodes: list[CoordinatorNode], outcome: CheckOutcome
+    harness: RecoveryHarness, nodes: list[CoordinatorNode], outcome: CheckOutcome
 ) -> None:
     """A statement from an earlier, paused leader may still be on its way to that server."""
     coordinator, view = nodes[0].coordinator, await nodes[0].view_with_master_up()
@@ -452,11 +468,11 @@ async def test_a_new_term_waits_longer_if_the_previous_term_has_not_expired(
 
 
 async def test_a_refused_failover_is_recorded_and_does_not_block_the_next_attempt(
-    world: World, nodes: list[CoordinatorNode]
+    harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
     node = nodes[0]
-    gone, other = world.replicas
-    world.master.kill()
+    gone, other = harness.replicas
+    harness.master.kill()
     gone.kill()
     before = state_of(other)
     with pytest.raises(ChangeRefusedError, match=r"refused \(rule 3\)"):
@@ -471,16 +487,16 @@ async def test_a_refused_failover_is_recorded_and_does_not_block_the_next_attemp
     gone.start()
     wait_until(lambda: state_of(gone)["receives"])
     promoted = await node.recover()
-    assert world.writable() == [world.server(promoted)]
+    assert harness.writable() == [harness.server(promoted)]
 
 
 @pytest.mark.long
 async def test_a_refused_failover_is_not_retried_until_the_cluster_changes(
-    world: World, nodes: list[CoordinatorNode]
+    harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
     node = nodes[0]
-    gone, _ = world.replicas
-    world.master.kill()
+    gone, _ = harness.replicas
+    harness.master.kill()
     gone.kill()
     view = await node.view()
     node.coordinator.consider(view)
@@ -495,31 +511,31 @@ async def test_a_refused_failover_is_not_retried_until_the_cluster_changes(
     node.coordinator.consider(await node.view())
     assert node.coordinator.busy_clusters
     await wait_until_async(lambda: not node.coordinator.busy_clusters, 20)
-    assert len(world.writable()) == 1
+    assert len(harness.writable()) == 1
 
 
 @pytest.mark.long
 async def test_without_lossless_semi_sync_a_hung_replica_is_tried_only_once_before_promotion(
-    world: World, nodes: list[CoordinatorNode], monkeypatch: pytest.MonkeyPatch
+    harness: RecoveryHarness, nodes: list[CoordinatorNode], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = nodes[0]
-    hangs, _ = world.replicas
-    seen = replace(world.seen[world.master.key], semi_sync_master_timeout_ms=10_000)
+    hangs, _ = harness.replicas
+    seen = replace(harness.seen[harness.master.key], semi_sync_master_timeout_ms=10_000)
     node.order = replace(node.order, seen=(seen, *node.order.seen[1:]))
-    world.master.kill()
+    harness.master.kill()
     view = await node.view()
     hangs.pause()
     attempts: list[tuple[InstanceKey, bool]] = []
     connect_to = Connection.open
 
     async def record_and_connect(key: InstanceKey, login: Any, *, timeout: float) -> Connection:
-        attempts.append((key, world.replicas[1].variable("read_only") == "0"))
+        attempts.append((key, harness.replicas[1].variable("read_only") == "0"))
         return await connect_to(key, login, timeout=timeout)
 
     monkeypatch.setattr(Connection, "open", record_and_connect)
     promoted = await node.recover(view)
     hangs.resume()
-    assert promoted == world.replicas[1].key
+    assert promoted == harness.replicas[1].key
     assert [key for key, opened in attempts if not opened].count(hangs.key) == 1
     (recovery,) = await node.recoveries()
     assert recovery.lost_replicas == (hangs.key,)
@@ -529,22 +545,24 @@ async def test_without_lossless_semi_sync_a_hung_replica_is_tried_only_once_befo
 
 
 async def test_no_automatic_recovery_begins_while_recoveries_are_disabled(
-    world: World, nodes: list[CoordinatorNode]
+    harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
     node = nodes[0]
     await node.store.registrations.disable_recoveries()
     await node.coordinator.synchronise()
-    world.master.kill()
+    harness.master.kill()
     node.coordinator.consider(await node.view())
     assert not node.coordinator.busy_clusters
     await node.store.registrations.enable_recoveries()
     await node.coordinator.synchronise()
     node.coordinator.consider(await node.view())
     await wait_until_async(lambda: not node.coordinator.busy_clusters, 20)
-    assert len(world.writable()) == 1
+    assert len(harness.writable()) == 1
 
 
-async def test_a_master_that_is_up_is_not_recovered(world: World, nodes: list[CoordinatorNode]) -> None:
+async def test_a_master_that_is_up_is_not_recovered(
+    harness: RecoveryHarness, nodes: list[CoordinatorNode]
+) -> None:
     """The view says that the master refuses connections, but its replicas still receive from it."""
     node = nodes[0]
     view = await view_of(node.order.seen, node.order.failed, node.order.login)
@@ -552,14 +570,14 @@ async def test_a_master_that_is_up_is_not_recovered(world: World, nodes: list[Co
     assert not finding.actionable
     with pytest.raises(ChangeRefusedError, match="is not actionable"):
         await node.coordinator.recover_now(view, finding)
-    assert world.writable() == [world.master]
+    assert harness.writable() == [harness.master]
 
 
 async def test_a_node_that_is_not_the_leader_recovers_nothing(
-    world: World, nodes: list[CoordinatorNode]
+    harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
     node = nodes[0]
-    world.master.kill()
+    harness.master.kill()
     view = await node.view()
     node.mandate = None  # type: ignore[assignment]
     with pytest.raises(ChangeRefusedError, match="is not the leader"):
@@ -573,55 +591,57 @@ async def test_a_node_that_is_not_the_leader_recovers_nothing(
 
 
 async def test_a_deposed_master_is_fenced_at_first_contact_and_the_loss_is_reported(
-    world: World, nodes: list[CoordinatorNode]
+    harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
     """The old master comes back with a transaction that no other server has."""
     node = nodes[0]
-    login = login_of(world.topology)
-    world.master.kill()
-    promoted = world.server(await node.recover())
-    world.master.start()
-    world.master.execute("SET GLOBAL rpl_semi_sync_source_enabled = 0", "INSERT INTO app.t VALUES (99)")
-    client = connect(world.master, world.topology.accounts.application)
-    said = await fence_deposed(await world.poll(world.master), login, node.mandate, node.store)
+    login = login_of(harness.topology)
+    harness.master.kill()
+    promoted = harness.server(await node.recover())
+    harness.master.start()
+    harness.master.execute("SET GLOBAL rpl_semi_sync_source_enabled = 0", "INSERT INTO app.t VALUES (99)")
+    client = connect(harness.master, harness.topology.accounts.application)
+    said = await fence_deposed(await harness.poll(harness.master), login, node.mandate, node.store)
     assert "it is now read-only" in said
     assert f"it has 1 transaction that {promoted.key} lacks" in said
-    assert world.writable() == [promoted]
-    assert world.master.variable("super_read_only") == "1"
+    assert harness.writable() == [promoted]
+    assert harness.master.variable("super_read_only") == "1"
     with pytest.raises(Exception, match=r"Lost connection|gone away|closed"), client.cursor() as cursor:
         cursor.execute("SELECT 1")
     client.close()
     assert said in await node.step_messages(), "it is in the recovery's audit"
-    again = await fence_deposed(await world.poll(world.master), login, node.mandate, node.store)
+    again = await fence_deposed(await harness.poll(harness.master), login, node.mandate, node.store)
     assert again == "", "it is reported only once"
-    world.master.execute("SET GLOBAL read_only = 0")
-    third = await fence_deposed(await world.poll(world.master), login, node.mandate, node.store)
+    harness.master.execute("SET GLOBAL read_only = 0")
+    third = await fence_deposed(await harness.poll(harness.master), login, node.mandate, node.store)
     assert "was writable: made read-only again" in third
-    assert world.writable() == [promoted]
+    assert harness.writable() == [promoted]
 
 
-async def test_a_server_that_is_not_deposed_is_not_fenced(world: World, nodes: list[CoordinatorNode]) -> None:
-    seen = await world.poll(world.master)
-    assert await fence_deposed(seen, login_of(world.topology), nodes[0].mandate, nodes[0].store) == ""
-    assert world.writable() == [world.master]
+async def test_a_server_that_is_not_deposed_is_not_fenced(
+    harness: RecoveryHarness, nodes: list[CoordinatorNode]
+) -> None:
+    seen = await harness.poll(harness.master)
+    assert await fence_deposed(seen, login_of(harness.topology), nodes[0].mandate, nodes[0].store) == ""
+    assert harness.writable() == [harness.master]
 
 
 async def test_a_promoted_server_that_dies_next_is_recovered_too(
-    world: World, nodes: list[CoordinatorNode]
+    harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
     """The second of two consecutive failovers is as well protected as the first."""
     node = nodes[0]
-    world.master.kill()
-    promoted = world.server(await node.recover())
-    (third,) = (server for server in world.replicas if server is not promoted)
-    wait_until(lambda: follows(third, promoted))
+    harness.master.kill()
+    promoted = harness.server(await node.recover())
+    (third,) = (server for server in harness.replicas if server is not promoted)
+    wait_until(lambda: replicates_from(third, promoted))
     wait_until(lambda: promoted.status("Rpl_semi_sync_source_clients") == "1")
     promoted.execute("INSERT INTO app.t VALUES (2)")
-    world.seen = {}
-    await world.look()
+    harness.seen = {}
+    await harness.poll_all()
     await node.store.recoveries.acknowledge(RecoveryFilter(), owner="t", comment="t", at=utc_now())
-    node.order = replace(node.order, failed=promoted.key, seen=tuple(world.seen.values()))
+    node.order = replace(node.order, failed=promoted.key, seen=tuple(harness.seen.values()))
     promoted.kill()
     assert await node.recover() == third.key
-    assert world.rows(third) == {1, 2}
-    assert world.writable() == [third]
+    assert harness.rows(third) == {1, 2}
+    assert harness.writable() == [third]

@@ -20,17 +20,23 @@ from services.store.clusters import ClusterRecord
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from tests.conftest import MakeTopology
-from tests.support.changes.leader_process import CLUSTER, Events, Order, actionable_view, settings_of
-from tests.support.changes.recovery_world import FakeMandate, World, login_of
+from tests.support.changes.leader_process import (
+    CLUSTER,
+    FakeObserver,
+    LeaderOptions,
+    actionable_view,
+    settings_of,
+)
+from tests.support.changes.recovery_harness import FakeMandate, RecoveryHarness, login_of
 from tests.support.mysql.servers import connect, wait_until
 
 
 class Writer(threading.Thread):
     """A client that inserts rows until it fails. ``acknowledged`` lists the rows whose commit returned."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, harness: RecoveryHarness) -> None:
         super().__init__(daemon=True)
-        self._world = world
+        self._world = harness
         self.acknowledged: list[int] = []
 
     def run(self) -> None:
@@ -49,11 +55,11 @@ class Writer(threading.Thread):
 
 @dataclass
 class CoordinatorNode:
-    world: World
+    harness: RecoveryHarness
     store: Store
     coordinator: Coordinator
     mandate: FakeMandate
-    order: Order
+    order: LeaderOptions
 
     async def recover(self) -> InstanceKey:
         view = await actionable_view(self.order)
@@ -63,43 +69,43 @@ class CoordinatorNode:
 
 @pytest.fixture
 async def node(make_mariadb_topology: MakeTopology, tmp_path: Path) -> AsyncIterator[CoordinatorNode]:
-    world = World(make_mariadb_topology())
-    world.create_table()
-    await world.look()
-    order = Order(
+    harness = RecoveryHarness(make_mariadb_topology())
+    harness.create_table()
+    await harness.poll_all()
+    order = LeaderOptions(
         database=tmp_path / "orchestray.db",
-        login=login_of(world.topology),
-        failed=world.master.key,
-        seen=tuple(world.seen.values()),
+        login=login_of(harness.topology),
+        failed=harness.master.key,
+        seen=tuple(harness.seen.values()),
     )
     store, mandate, settings = await Store.open(order.database), FakeMandate(term=1), settings_of(order)
     coordinator = Coordinator(
-        store, lambda: settings, lambda: mandate, Events(order, store), ("host", "token")
+        store, lambda: settings, lambda: mandate, FakeObserver(order, store), ("host", "token")
     )
     await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=order.failed))
     await coordinator.synchronise()
-    yield CoordinatorNode(world, store, coordinator, mandate, order)
+    yield CoordinatorNode(harness, store, coordinator, mandate, order)
     await coordinator.stop()
     await store.close()
 
 
 async def test_a_killed_master_is_replaced_without_losing_acknowledged_writes(node: CoordinatorNode) -> None:
-    world = node.world
-    writer = Writer(world)
+    harness = node.harness
+    writer = Writer(harness)
     writer.start()
     await asyncio.to_thread(wait_until, lambda: len(writer.acknowledged) > 200, 30)
-    world.master.kill()
+    harness.master.kill()
     await asyncio.to_thread(writer.join, 20)
     acknowledged = set(writer.acknowledged)
 
-    promoted = world.server(await node.recover())
-    assert world.writable() == [promoted]
+    promoted = harness.server(await node.recover())
+    assert harness.writable() == [promoted]
     promoted.execute("INSERT INTO app.t VALUES (0)")  # waits for an acknowledgement
-    for server in world.replicas:
+    for server in harness.replicas:
         wait_until(
-            lambda server=server: 0 in world.rows(server), describe=lambda server=server: server.log_tail()
+            lambda server=server: 0 in harness.rows(server), describe=lambda server=server: server.log_tail()
         )
-        assert acknowledged <= world.rows(server)
+        assert acknowledged <= harness.rows(server)
     assert promoted.variable("rpl_semi_sync_master_enabled") == "1"
     (recovery,) = await node.store.recoveries.page(RecoveryFilter(), now=utc_now())
     assert (recovery.is_successful, recovery.successor_key) == (True, promoted.key)
@@ -109,24 +115,24 @@ async def test_a_killed_master_is_replaced_without_losing_acknowledged_writes(no
 async def test_a_deposed_master_is_fenced_at_first_contact_and_the_loss_is_reported(
     node: CoordinatorNode,
 ) -> None:
-    world, login = node.world, login_of(node.world.topology)
-    world.master.kill()
-    promoted = world.server(await node.recover())
+    harness, login = node.harness, login_of(node.harness.topology)
+    harness.master.kill()
+    promoted = harness.server(await node.recover())
     (deposed,) = await node.store.clusters.deposed_masters()
     assert MariadbGtidSet.parse(deposed.executed_gtid_set), "needed to report the loss"
-    world.master.start()
-    world.master.execute("SET GLOBAL rpl_semi_sync_master_enabled = 0", "INSERT INTO app.t VALUES (99)")
-    client = connect(world.master, world.topology.accounts.application)
-    said = await fence_deposed(await world.poll(world.master), login, node.mandate, node.store)
+    harness.master.start()
+    harness.master.execute("SET GLOBAL rpl_semi_sync_master_enabled = 0", "INSERT INTO app.t VALUES (99)")
+    client = connect(harness.master, harness.topology.accounts.application)
+    said = await fence_deposed(await harness.poll(harness.master), login, node.mandate, node.store)
     assert "it is now read-only" in said
     assert f"it has 1 transaction that {promoted.key} lacks" in said
-    assert world.writable() == [promoted]
+    assert harness.writable() == [promoted]
     with pytest.raises(pymysql.MySQLError), client.cursor() as cursor:
         cursor.execute("SELECT 1")
     client.close()
-    again = await fence_deposed(await world.poll(world.master), login, node.mandate, node.store)
+    again = await fence_deposed(await harness.poll(harness.master), login, node.mandate, node.store)
     assert again == "", "it is reported only once"
-    world.master.execute("SET GLOBAL read_only = 0")
-    third = await fence_deposed(await world.poll(world.master), login, node.mandate, node.store)
+    harness.master.execute("SET GLOBAL read_only = 0")
+    third = await fence_deposed(await harness.poll(harness.master), login, node.mandate, node.store)
     assert "was writable: made read-only again" in third
-    assert world.writable() == [promoted]
+    assert harness.writable() == [promoted]

@@ -23,8 +23,14 @@ from services.sandbox.topology import TopologySpec
 from services.store.clusters import ClusterRecord
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
-from tests.support.changes.leader_process import CLUSTER, Events, Order, actionable_view, settings_of
-from tests.support.changes.recovery_world import FakeMandate, World, follows, login_of
+from tests.support.changes.leader_process import (
+    CLUSTER,
+    FakeObserver,
+    LeaderOptions,
+    actionable_view,
+    settings_of,
+)
+from tests.support.changes.recovery_harness import FakeMandate, RecoveryHarness, login_of, replicates_from
 from tests.support.hosts import ssh_hosts
 from tests.support.mysql.client_programs import client_programs
 from tests.support.mysql.servers import Stage, remove_folders_of_killed_runs, wait_until
@@ -51,7 +57,7 @@ def _mariadb(_request: pytest.FixtureRequest) -> Mysqld:
 class BinlogScenario:
     """A dead master with rows that its replicas lack, and the programs that read its binary logs."""
 
-    world: World
+    harness: RecoveryHarness
     folder: Path
     programs: dict[str, str]
 
@@ -64,18 +70,18 @@ class BinlogScenario:
 
     @asynccontextmanager
     async def coordinator(self, *pre_failover: str) -> AsyncIterator[Coordinator]:
-        order = Order(
+        order = LeaderOptions(
             database=self.folder / "orchestray.db",
-            login=login_of(self.world.topology),
-            failed=self.world.master.key,
-            seen=tuple(self.world.seen.values()),
+            login=login_of(self.harness.topology),
+            failed=self.harness.master.key,
+            seen=tuple(self.harness.seen.values()),
             settings=(("PreFailoverProcesses", list(pre_failover)),),
         )
         store, mandate, settings = await Store.open(order.database), FakeMandate(term=1), settings_of(order)
         if not await store.clusters.load():
             await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=order.failed))
         coordinator = Coordinator(
-            store, lambda: settings, lambda: mandate, Events(order, store), ("host", "token")
+            store, lambda: settings, lambda: mandate, FakeObserver(order, store), ("host", "token")
         )
         await coordinator.synchronise()
         self.order, self.store = order, store
@@ -102,7 +108,7 @@ class BinlogScenario:
                     for step in await self.store.journal.steps(recovery.uid)
                 ]
                 print("\n".join(steps))
-        return self.world.server(promoted)
+        return self.harness.server(promoted)
 
 
 @pytest.fixture(params=[_mysql, _mariadb], ids=["mysql", "mariadb"])
@@ -112,31 +118,31 @@ def scenario(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[BinlogS
     programs = client_programs(program, tmp_path)
     stage = Stage(program)
     try:
-        world = World(stage.topology(TopologySpec(replicas=2)))
-        world.create_table()
-        world.master.execute(
+        harness = RecoveryHarness(stage.topology(TopologySpec(replicas=2)))
+        harness.create_table()
+        harness.master.execute(
             "CREATE USER applier@'%' IDENTIFIED BY 'secret'", "GRANT ALL ON *.* TO applier@'%'"
         )
-        world.write(1, 2, 3)
-        first, second = world.replicas
-        wait_until(lambda: all(world.rows(replica) == {1, 2, 3} for replica in world.replicas))
+        harness.write(1, 2, 3)
+        first, second = harness.replicas
+        wait_until(lambda: all(harness.rows(replica) == {1, 2, 3} for replica in harness.replicas))
         first.execute("STOP REPLICA IO_THREAD")
-        world.write(4, 5)
-        wait_until(lambda: world.rows(second) == {1, 2, 3, 4, 5})
+        harness.write(4, 5)
+        wait_until(lambda: harness.rows(second) == {1, 2, 3, 4, 5})
         second.execute("STOP REPLICA IO_THREAD")
-        world.write(6)
-        world.master.execute("FLUSH BINARY LOGS")
-        world.master.execute(
+        harness.write(6)
+        harness.master.execute("FLUSH BINARY LOGS")
+        harness.master.execute(
             "INSERT INTO app.t VALUES (7), (8)",
             "CREATE TABLE app.u (x VARCHAR(9))",
             "INSERT INTO app.u VALUES ('ü\\n''')",
         )
-        world.write(9)
-        asyncio.run(world.look())
-        world.master.kill()
-        for replica in world.replicas:
+        harness.write(9)
+        asyncio.run(harness.poll_all())
+        harness.master.kill()
+        for replica in harness.replicas:
             replica.execute("START REPLICA IO_THREAD")
-        yield BinlogScenario(world, tmp_path, programs)
+        yield BinlogScenario(harness, tmp_path, programs)
     finally:
         stage.clear()
 
@@ -145,41 +151,41 @@ def scenario(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[BinlogS
 async def test_transactions_only_in_the_dead_masters_binlogs_reach_the_new_master(
     scenario: BinlogScenario,
 ) -> None:
-    world = scenario.world
-    promoted = await scenario.recover(scenario.hook(str(world.master.data_directory)))
-    assert world.rows(promoted) == set(range(1, 10))
+    harness = scenario.harness
+    promoted = await scenario.recover(scenario.hook(str(harness.master.data_directory)))
+    assert harness.rows(promoted) == set(range(1, 10))
     assert promoted.query("SELECT x FROM app.u") == [{"x": "ü\n'"}]
-    assert world.writable() == [promoted]
-    (other,) = set(world.replicas) - {promoted}
+    assert harness.writable() == [promoted]
+    (other,) = set(harness.replicas) - {promoted}
     promoted.execute("INSERT INTO app.t VALUES (10)")
-    wait_until(lambda: world.rows(other) == set(range(1, 11)), 20, other.log_tail)
-    assert follows(other, promoted)
+    wait_until(lambda: harness.rows(other) == set(range(1, 11)), 20, other.log_tail)
+    assert replicates_from(other, promoted)
 
 
 @pytest.mark.long
 async def test_a_truncated_last_transaction_is_skipped(scenario: BinlogScenario) -> None:
-    world = scenario.world
-    newest = max(world.master.data_directory.glob("binlog.0*"))
+    harness = scenario.harness
+    newest = max(harness.master.data_directory.glob("binlog.0*"))
     with newest.open("r+b") as file:
         file.truncate(newest.stat().st_size - 5)
-    promoted = await scenario.recover(scenario.hook(str(world.master.data_directory)))
-    assert world.rows(promoted) == set(range(1, 9))
+    promoted = await scenario.recover(scenario.hook(str(harness.master.data_directory)))
+    assert harness.rows(promoted) == set(range(1, 9))
 
 
 @pytest.mark.long
 async def test_unreadable_binlogs_abort_the_recovery_unless_the_hook_may_skip_them(
     scenario: BinlogScenario,
 ) -> None:
-    world, nowhere = scenario.world, "/no/such/directory"
-    before = world.state()
+    harness, nowhere = scenario.harness, "/no/such/directory"
+    before = harness.state()
     with pytest.raises(ChangeRefusedError, match="PreFailoverProcesses 1 of 1: exit code 1"):
         await scenario.recover(scenario.hook(nowhere))
-    assert world.state() == before
+    assert harness.state() == before
     promoted = await scenario.recover(scenario.hook(nowhere, "--if-readable"))
-    assert world.rows(promoted) == {1, 2, 3, 4, 5}
+    assert harness.rows(promoted) == {1, 2, 3, 4, 5}
 
 
-@pytest.mark.skipif(bool(ssh_hosts.why_none()), reason=ssh_hosts.why_none())
+@pytest.mark.skipif(bool(ssh_hosts.why_no_ssh_hosts()), reason=ssh_hosts.why_no_ssh_hosts())
 @pytest.mark.long
 async def test_binlogs_are_fetched_from_another_host_over_ssh(scenario: BinlogScenario) -> None:
     folder, port, address = scenario.folder, free_port(), "127.0.0.5"
@@ -193,6 +199,6 @@ async def test_binlogs_are_fetched_from_another_host_over_ssh(scenario: BinlogSc
     scenario.programs["SSH"] = str(ssh)
     with ssh_hosts.host(folder / "host", address, port, key):
         promoted = await scenario.recover(
-            scenario.hook(f"root@{address}:{scenario.world.master.data_directory}")
+            scenario.hook(f"root@{address}:{scenario.harness.master.data_directory}")
         )
-    assert scenario.world.rows(promoted) == set(range(1, 10))
+    assert scenario.harness.rows(promoted) == set(range(1, 10))

@@ -30,34 +30,41 @@ from services.store.errors import ClusterBusyError
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from tests.integration.failover.test_coordinator import CoordinatorNode
-from tests.support.changes.leader_process import CLUSTER, Order, _observed
-from tests.support.changes.recovery_world import FakeMandate, Shared, World, follows, login_of, state_of
+from tests.support.changes.leader_process import CLUSTER, LeaderOptions, _observed
+from tests.support.changes.recovery_harness import (
+    FakeMandate,
+    RecoveryHarness,
+    ReusableTopology,
+    login_of,
+    replicates_from,
+    state_of,
+)
 from tests.support.mysql.servers import wait_until, wait_until_async
 
 pytestmark = pytest.mark.long
 
 
 @pytest.fixture(scope="module")
-def shared(mysqld: Mysqld) -> Iterator[Shared]:
-    shared = Shared(mysqld, TopologySpec(replicas=2))
+def shared(mysqld: Mysqld) -> Iterator[ReusableTopology]:
+    shared = ReusableTopology(mysqld, TopologySpec(replicas=2))
     yield shared
     shared.stop()
 
 
 @pytest.fixture
-async def world(shared: Shared) -> World:
-    world = World(shared.topology())
-    world.create_table()
-    world.write(1)
-    await world.look()
-    return world
+async def harness(shared: ReusableTopology) -> RecoveryHarness:
+    harness = RecoveryHarness(shared.topology())
+    harness.create_table()
+    harness.write(1)
+    await harness.poll_all()
+    return harness
 
 
 class ConfigurableNode(CoordinatorNode):
     """A coordinator whose settings can be changed, and which gets a fresh view when it asks for a poll."""
 
-    def __init__(self, world: World, order: Order, store: Store) -> None:
-        super().__init__(world, order, store, FakeMandate(term=1))
+    def __init__(self, harness: RecoveryHarness, order: LeaderOptions, store: Store) -> None:
+        super().__init__(harness, order, store, FakeMandate(term=1))
         self.configure()
         node = ("host", "token")
         self.coordinator = Coordinator(store, lambda: self.settings, lambda: self.mandate, self.events, node)
@@ -77,7 +84,7 @@ class ConfigurableNode(CoordinatorNode):
         self.settings = settings_for_demo(self.order.database, overrides={**account, **settings}).settings
 
     def _event(self, kind: str, message: str, instance: InstanceKey, cluster: str) -> None:
-        self.events.said.append(f"{kind}: {message}")
+        self.events.messages.append(f"{kind}: {message}")
         if message.endswith(": recovering"):
             self.began = time.monotonic()
 
@@ -110,16 +117,16 @@ class ConfigurableNode(CoordinatorNode):
 
 
 @pytest.fixture
-async def node(world: World, tmp_path: Path) -> AsyncIterator[ConfigurableNode]:
-    order = Order(
+async def node(harness: RecoveryHarness, tmp_path: Path) -> AsyncIterator[ConfigurableNode]:
+    order = LeaderOptions(
         database=tmp_path / "orchestray.db",
-        login=login_of(world.topology),
-        failed=world.master.key,
-        seen=tuple(world.seen.values()),
+        login=login_of(harness.topology),
+        failed=harness.master.key,
+        seen=tuple(harness.seen.values()),
     )
     store = await Store.open(order.database)
     await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=order.failed))
-    node = ConfigurableNode(world, order, store)
+    node = ConfigurableNode(harness, order, store)
     await node.coordinator.synchronise()
     yield node
     await node.coordinator.stop()
@@ -129,21 +136,23 @@ async def node(world: World, tmp_path: Path) -> AsyncIterator[ConfigurableNode]:
 # Hold-down
 
 
-async def test_without_a_hold_down_the_recovery_begins_at_once(world: World, node: ConfigurableNode) -> None:
-    world.master.kill()
+async def test_without_a_hold_down_the_recovery_begins_at_once(
+    harness: RecoveryHarness, node: ConfigurableNode
+) -> None:
+    harness.master.kill()
     node.coordinator.consider(await node.view())
     assert node.coordinator.busy_clusters
     await node.wait_until_idle()
-    assert len(world.writable()) == 1
+    assert len(harness.writable()) == 1
     assert not node.poll_times
 
 
 async def test_a_lasting_failure_is_recovered_as_soon_as_the_hold_down_ends(
-    world: World, node: ConfigurableNode
+    harness: RecoveryHarness, node: ConfigurableNode
 ) -> None:
     """Nothing prompts the leader: it requests a poll itself, and acts on the result."""
     node.configure(FailureHoldDownMilliseconds=1500)
-    world.master.kill()
+    harness.master.kill()
     view = await node.view()
     seen = time.monotonic()
     node.coordinator.consider(view)
@@ -153,40 +162,40 @@ async def test_a_lasting_failure_is_recovered_as_soon_as_the_hold_down_ends(
     last_poll = max(polled_at for polled_at in node.poll_times if polled_at - seen >= 1.5)
     assert last_poll - seen < 2.3, "it does not wait for the once-a-second check"
     await node.wait_until_idle()
-    assert len(world.writable()) == 1
+    assert len(harness.writable()) == 1
 
 
 async def test_a_master_that_is_back_within_the_hold_down_is_not_failed_over(
-    world: World, node: ConfigurableNode
+    harness: RecoveryHarness, node: ConfigurableNode
 ) -> None:
     node.configure(FailureHoldDownMilliseconds=5000)
-    before = world.state()
-    world.master.kill()
+    before = harness.state()
+    harness.master.kill()
     seen = time.monotonic()
     node.coordinator.consider(await node.view())
-    await asyncio.to_thread(world.master.start)
+    await asyncio.to_thread(harness.master.start)
     assert time.monotonic() - seen < 4, "the master must be back within the hold-down"
-    wait_until(lambda: all(follows(server, world.master) for server in world.replicas), 70)
+    wait_until(lambda: all(replicates_from(server, harness.master) for server in harness.replicas), 70)
     await wait_until_async(lambda: time.monotonic() - seen > 5.5, 20)
     # The earlier outage does not shorten the hold-down of a second failure.
-    world.master.kill()
+    harness.master.kill()
     again = time.monotonic()
     node.coordinator.consider(await node.view())
     assert not node.coordinator.busy_clusters
     assert node.began is None
-    await asyncio.to_thread(world.master.start)
+    await asyncio.to_thread(harness.master.start)
     assert again - seen > 5
     assert await node.recoveries() == ()
-    wait_until(lambda: all(follows(server, world.master) for server in world.replicas), 70)
-    assert world.state() == before
+    wait_until(lambda: all(replicates_from(server, harness.master) for server in harness.replicas), 70)
+    assert harness.state() == before
 
 
 async def test_the_hold_down_restarts_if_the_failure_was_in_doubt_in_between(
-    world: World, node: ConfigurableNode
+    harness: RecoveryHarness, node: ConfigurableNode
 ) -> None:
     """The analysis goes from DeadMaster to UnreachableMaster (a replica still replicates) and back."""
     node.configure(FailureHoldDownMilliseconds=1500)
-    world.master.kill()
+    harness.master.kill()
     dead = await node.view()
     (finding,) = (entry for entry in dead.findings if entry.analyzed_instance_key == node.order.failed)
     doubted = replace(dead, findings=(replace(finding, analysis="UnreachableMaster", actionable=False),))
@@ -202,11 +211,11 @@ async def test_the_hold_down_restarts_if_the_failure_was_in_doubt_in_between(
 
 
 async def test_evidence_from_before_the_end_of_the_hold_down_is_not_acted_upon(
-    world: World, node: ConfigurableNode
+    harness: RecoveryHarness, node: ConfigurableNode
 ) -> None:
     node.configure(FailureHoldDownMilliseconds=300)
     node.events.poll_again = lambda key: None  # type: ignore[method-assign]
-    world.master.kill()
+    harness.master.kill()
     old = await node.view()
     node.coordinator.consider(old)
     until = time.monotonic() + 0.5
@@ -222,42 +231,42 @@ async def test_evidence_from_before_the_end_of_the_hold_down_is_not_acted_upon(
 
 
 async def test_a_block_is_listed_and_ends_when_it_is_acknowledged(
-    world: World, node: ConfigurableNode
+    harness: RecoveryHarness, node: ConfigurableNode
 ) -> None:
     """As in orchestrator, the block applies: the cluster was just recovered, and its new master fails."""
-    world.master.kill()
+    harness.master.kill()
     node.coordinator.consider(await node.view())
     await node.wait_until_idle()
-    (promoted,) = world.writable()
-    (third,) = (server for server in world.replicas if server is not promoted)
-    wait_until(lambda: follows(third, promoted))
-    world.seen = {}
-    await world.look()
-    node.order = replace(node.order, failed=promoted.key, seen=tuple(world.seen.values()))
+    (promoted,) = harness.writable()
+    (third,) = (server for server in harness.replicas if server is not promoted)
+    wait_until(lambda: replicates_from(third, promoted))
+    harness.seen = {}
+    await harness.poll_all()
+    node.order = replace(node.order, failed=promoted.key, seen=tuple(harness.seen.values()))
     promoted.kill()
     view = await node.view()
     node.coordinator.consider(view)
     await node.wait_until_idle()
-    assert world.writable() == []
+    assert harness.writable() == []
     (first,) = await node.recoveries()
     (blocked,) = await node.store.recoveries.blocked(utc_now())
     assert (blocked.failed_instance_key, blocked.blocking_recovery_id) == (promoted.key, first.id)
-    blocked_said = next(said for said in node.events.said if said.startswith("blocked: "))
-    assert f"failed over from {world.master.key} to {promoted.key}" in blocked_said
+    blocked_said = next(said for said in node.events.messages if said.startswith("blocked: "))
+    assert f"failed over from {harness.master.key} to {promoted.key}" in blocked_said
     await node.store.recoveries.acknowledge(RecoveryFilter(), owner="t", comment="t", at=utc_now())
     node.coordinator.acknowledged()
     assert await node.store.recoveries.blocked(utc_now()) == ()
     node.coordinator.consider(view)
     assert node.coordinator.busy_clusters, "at once, whatever the pause after the blocked attempt"
     await node.wait_until_idle()
-    assert world.writable() == [third]
+    assert harness.writable() == [third]
 
 
 async def test_a_recovery_is_retried_when_its_block_ends_despite_the_backoff(
-    world: World, node: ConfigurableNode
+    harness: RecoveryHarness, node: ConfigurableNode
 ) -> None:
     node.configure(RecoveryPeriodBlockSeconds=4)
-    world.master.kill()
+    harness.master.kill()
     view = await node.view()
     node.coordinator.consider(view)
     await node.wait_until_idle()
@@ -279,9 +288,9 @@ async def test_a_recovery_is_retried_when_its_block_ends_despite_the_backoff(
 
 
 async def test_acknowledging_does_not_unlock_a_cluster_with_a_running_recovery(
-    world: World, node: ConfigurableNode
+    harness: RecoveryHarness, node: ConfigurableNode
 ) -> None:
-    world.master.kill()
+    harness.master.kill()
     view = await node.view()
     reached, proceed = node.hold_before(StepKind.OPEN, JournalPhase.INTENT)
     node.coordinator.consider(view)
@@ -296,18 +305,20 @@ async def test_acknowledging_does_not_unlock_a_cluster_with_a_running_recovery(
             await node.store.recoveries.begin(another, automatic=automatic)
     proceed.set()
     await node.wait_until_idle()
-    assert len(world.writable()) == 1
+    assert len(harness.writable()) == 1
     assert [recovery.is_successful for recovery in await node.recoveries()] == [True]
 
 
 # Refusals, and configuration changes that end them
 
 
-async def test_a_changed_promotion_filter_takes_effect_at_once(world: World, node: ConfigurableNode) -> None:
+async def test_a_changed_promotion_filter_takes_effect_at_once(
+    harness: RecoveryHarness, node: ConfigurableNode
+) -> None:
     """The filter matches both replicas, then only one. The retry does not wait for the backoff."""
-    first, second = world.replicas
+    first, second = harness.replicas
     node.configure(PromotionIgnoreHostnameFilters=[f":{first.port}$", f":{second.port}$"])
-    world.master.kill()
+    harness.master.kill()
     view = await node.view()
     node.coordinator.consider(view)
     await node.wait_until_idle()
@@ -319,21 +330,21 @@ async def test_a_changed_promotion_filter_takes_effect_at_once(world: World, nod
     node.coordinator.consider(view)
     assert node.coordinator.busy_clusters
     await node.wait_until_idle()
-    assert world.writable() == [second]
+    assert harness.writable() == [second]
 
 
 async def test_a_cross_data_center_promotion_is_refused_and_the_setting_is_named(
-    world: World, node: ConfigurableNode
+    harness: RecoveryHarness, node: ConfigurableNode
 ) -> None:
-    near, far = world.replicas
-    places = {world.master.key: "east", near.key: "east", far.key: "west"}
+    near, far = harness.replicas
+    places = {harness.master.key: "east", near.key: "east", far.key: "west"}
     seen = tuple(replace(instance, data_center=places[instance.key]) for instance in node.order.seen)
     node.order = replace(node.order, seen=seen)
     node.configure(
         PreventCrossDataCenterMasterFailover=True, PromotionIgnoreHostnameFilters=[f":{near.port}$"]
     )
     before = state_of(far)
-    world.master.kill()
+    harness.master.kill()
     with pytest.raises(ChangeRefusedError, match="PreventCrossDataCenterMasterFailover"):
         await node.recover()
     assert state_of(far) == before
@@ -345,26 +356,26 @@ async def test_a_cross_data_center_promotion_is_refused_and_the_setting_is_named
 
 
 async def test_lost_servers_are_downtimed_and_the_promoted_servers_downtime_ends(
-    world: World, node: ConfigurableNode
+    harness: RecoveryHarness, node: ConfigurableNode
 ) -> None:
-    promoted, lost = world.replicas
+    promoted, lost = harness.replicas
     await _begin_downtime(node, promoted.key)
-    world.master.kill()
+    harness.master.kill()
     lost.kill()
     view = await node.view()
     assert await node.recover(view) == promoted.key
     downtimes = await _downtimes(node)
-    assert set(downtimes) == {world.master.key, lost.key}
+    assert set(downtimes) == {harness.master.key, lost.key}
     for downtime in downtimes.values():
         assert (downtime.reason, downtime.owner) == ("lost-in-recovery", "host")
         assert downtime.ends_at == add_seconds(downtime.begins_at, 365 * 86400)
 
 
 async def test_lost_servers_are_downtimed_for_the_configured_time(
-    world: World, node: ConfigurableNode
+    harness: RecoveryHarness, node: ConfigurableNode
 ) -> None:
     node.configure(MasterFailoverLostInstancesDowntimeMinutes=10)
-    world.master.kill()
+    harness.master.kill()
     await node.recover()
     (downtime,) = (await _downtimes(node)).values()
     assert downtime.ends_at == add_seconds(downtime.begins_at, 600)
@@ -382,17 +393,17 @@ async def _downtimes(node: ConfigurableNode) -> dict[InstanceKey, Downtime]:
 
 
 async def test_an_unapplied_promotion_records_the_new_master_and_reports_it_as_read_only(
-    world: World, node: ConfigurableNode
+    harness: RecoveryHarness, node: ConfigurableNode
 ) -> None:
     node.configure(ApplyMySQLPromotionAfterMasterFailover=False)
-    world.master.kill()
+    harness.master.kill()
     promoted = await node.recover()
     assert promoted != NO_KEY
-    assert world.writable() == []
+    assert harness.writable() == []
     (record,) = await node.store.clusters.load()
     assert record.master_key == promoted
     (deposed,) = await node.store.clusters.deposed_masters()
-    assert deposed.key == world.master.key
+    assert deposed.key == harness.master.key
     (recovery,) = await node.recoveries()
     assert recovery.is_successful
     assert recovery.blocked_until

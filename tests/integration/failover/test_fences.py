@@ -25,7 +25,7 @@ from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from tests.conftest import MakeTopology
 from tests.support.changes.paused_leader import STATEMENT
-from tests.support.changes.recovery_world import FakeMandate, World
+from tests.support.changes.recovery_harness import FakeMandate, RecoveryHarness
 from tests.support.mysql.faulty_ports import Proxy
 from tests.support.mysql.servers import (
     Stage,
@@ -201,7 +201,7 @@ async def test_a_statement_that_arrives_after_the_deadline_is_not_executed(
         proxy.hold()
         acting = asyncio.ensure_future(session.act("SET GLOBAL max_connections = 76", step="2", timeout=5))
         await wait_until_async(lambda: session._mandate.remaining_seconds() < -0.1)
-        proxy.let_go()
+        proxy.release()
         with pytest.raises(MandateOverError, match="guard stopped step 2"):
             await acting
     assert server.variable("max_connections") == "75"
@@ -216,7 +216,7 @@ async def test_set_writable_has_no_effect_if_it_arrives_after_the_deadline(
         _before_set_writable(session, proxy.hold)
         making_writable = asyncio.ensure_future(session.set_writable(step="3", timeout=5))
         await wait_until_async(lambda: session._mandate.remaining_seconds() < -0.1)
-        proxy.let_go()
+        proxy.release()
         with pytest.raises(MandateOverError):
             await making_writable
     assert _is_read_only(server)
@@ -381,18 +381,18 @@ _HARMLESS = re.compile(
 async def test_every_changing_statement_is_guarded_and_tagged_with_its_term_and_step(
     make_topology: MakeTopology,
 ) -> None:
-    world = World(make_topology(replicas=2))
-    world.create_table()
-    world.write(1)
-    await world.look()
-    world.master.kill()
-    for server in world.replicas:
+    harness = RecoveryHarness(make_topology(replicas=2))
+    harness.create_table()
+    harness.write(1)
+    await harness.poll_all()
+    harness.master.kill()
+    for server in harness.replicas:
         start_general_log(server)
-    outcome = await world.recover()
-    world.assert_sound(outcome)
+    outcome = await harness.recover()
+    harness.assert_sound(outcome)
     changed: list[str] = []
-    for server in world.replicas:
-        user = world.topology.accounts.orchestray.user
+    for server in harness.replicas:
+        user = harness.topology.accounts.orchestray.user
         logins = {
             entry.connection_id for entry in general_log(server, f"{user}@") if entry.command == "Connect"
         }
@@ -415,48 +415,48 @@ async def test_every_changing_statement_is_guarded_and_tagged_with_its_term_and_
 async def test_a_candidate_that_hangs_before_it_is_made_writable_is_skipped(
     make_topology: MakeTopology,
 ) -> None:
-    world = World(make_topology(replicas=2))
-    world.create_table()
-    world.write(1)
-    await world.look()
-    chosen, other = world.replicas
-    world.register(chosen, promotion_rule="prefer")
-    world.master.kill()
+    harness = RecoveryHarness(make_topology(replicas=2))
+    harness.create_table()
+    harness.write(1)
+    await harness.poll_all()
+    chosen, other = harness.replicas
+    harness.register(chosen, promotion_rule="prefer")
+    harness.master.kill()
 
     async def hang() -> None:
         chosen.pause()
         await asyncio.sleep(0.05)
 
-    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, hang)
+    harness.journal.at(StepKind.OPEN, JournalPhase.INTENT, hang)
     try:
-        outcome = await world.recover()
+        outcome = await harness.recover()
     finally:
         chosen.resume()
-    assert outcome.successor == other.key and world.writable() == [other]
+    assert outcome.successor == other.key and harness.writable() == [other]
 
 
 async def test_a_leader_pause_before_the_promotion_does_not_interrupt_the_failover(
     make_each_topology: MakeTopology,
 ) -> None:
-    world = World(make_each_topology(replicas=1, semi_sync=None))
-    await world.look()
-    (replica,) = world.replicas
-    world.master.kill()
+    harness = RecoveryHarness(make_each_topology(replicas=1, semi_sync=None))
+    await harness.poll_all()
+    (replica,) = harness.replicas
+    harness.master.kill()
 
     async def pause() -> None:  # it blocks the event loop, so no ping keeps the session alive
         wait_until(lambda: replica.query("SELECT IS_USED_LOCK('orchestray:test') AS id") == [{"id": None}])
 
-    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, pause)
-    assert (await world.recover()).has_successor
-    assert world.writable() == [replica]
+    harness.journal.at(StepKind.OPEN, JournalPhase.INTENT, pause)
+    assert (await harness.recover()).has_successor
+    assert harness.writable() == [replica]
 
 
 async def test_sessions_release_their_locks_even_if_closing_them_is_cancelled(
     make_mariadb_topology: MakeTopology,
 ) -> None:
-    world = World(make_mariadb_topology(replicas=1))
-    sessions = world.environment().sessions
-    session = await sessions.on(world.master.key)
+    harness = RecoveryHarness(make_mariadb_topology(replicas=1))
+    sessions = harness.environment().sessions
+    session = await sessions.on(harness.master.key)
     closing = asyncio.ensure_future(sessions.close())
     await asyncio.sleep(0)
     closing.cancel()
@@ -468,11 +468,11 @@ async def test_a_candidate_that_dies_while_it_is_made_writable_is_not_the_succes
     make_topology: MakeTopology, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(interrupted_promotion, "_RESUME_PATIENCE_SECONDS", 0.3)
-    world = World(make_topology(replicas=2))
-    await world.look()
-    chosen = world.replicas[0]
-    world.register(chosen, promotion_rule="must")
-    world.master.kill()
+    harness = RecoveryHarness(make_topology(replicas=2))
+    await harness.poll_all()
+    chosen = harness.replicas[0]
+    harness.register(chosen, promotion_rule="must")
+    harness.master.kill()
 
     prepare = FencedSession.prepare_set_writable
 
@@ -482,11 +482,11 @@ async def test_a_candidate_that_dies_while_it_is_made_writable_is_not_the_succes
 
     monkeypatch.setattr(FencedSession, "prepare_set_writable", die_after_the_last_check)
     with pytest.raises(RecoveryInterruptedError):
-        await world.recover()
-    outcome = await world.resume(FakeMandate(term=8))
+        await harness.recover()
+    outcome = await harness.resume(FakeMandate(term=8))
     assert not outcome.has_successor
-    assert any("now refuses connections" in line for line in world.journal.said)
-    assert world.writable() == []
+    assert any("now refuses connections" in line for line in harness.journal.messages)
+    assert harness.writable() == []
 
 
 @pytest.mark.parametrize("name", ["a'b", "a b", "", "a;b", "a\nb", "x" * 256])

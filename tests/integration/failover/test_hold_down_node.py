@@ -11,18 +11,18 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.recovery_world import follows
+from tests.support.changes.recovery_harness import replicates_from
 from tests.support.mysql.servers import wait_until
-from tests.support.nodes.node import Watched, key_of, watching
+from tests.support.nodes.node import WatchedCluster, key_of, run_watched_cluster
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(300)]  # the node's start counts
 HOLD_SECONDS = 5
 
 
 @pytest.fixture
-def watched(mysqld: Mysqld) -> Iterator[Watched]:
+def watched_cluster(mysqld: Mysqld) -> Iterator[WatchedCluster]:
     """The master and the last replica are in data center ``b1``, the first replica in ``b0``."""
-    with watching(
+    with run_watched_cluster(
         mysqld,
         TopologySpec(replicas=2),
         RecoverMasterClusterFilters=["no-such-cluster"],
@@ -32,78 +32,84 @@ def watched(mysqld: Mysqld) -> Iterator[Watched]:
         RegionPattern=r"^(\d+)",
         ReplicationLagQuery="SELECT 7.9",
         RestartLeaderAfterSeconds=60,
-    ) as watched:
-        watched.node.configure(
-            DetectDataCenterQuery=f"SELECT IF(@@port = {_remote_replica(watched).port}, 'b0', 'b1')"
+    ) as watched_cluster:
+        watched_cluster.node.configure(
+            DetectDataCenterQuery=f"SELECT IF(@@port = {_remote_replica(watched_cluster).port}, 'b0', 'b1')"
         )
-        watched.node.api("reload-configuration")
-        watched.node.wait_settled(watched.topology.master, watched.topology.replicas)
-        yield watched
+        watched_cluster.node.api("reload-configuration")
+        watched_cluster.node.wait_settled(watched_cluster.topology.master, watched_cluster.topology.replicas)
+        yield watched_cluster
 
 
-def _remote_replica(watched: Watched) -> MySQLServer:
-    return watched.topology.replicas[0]
+def _remote_replica(watched_cluster: WatchedCluster) -> MySQLServer:
+    return watched_cluster.topology.replicas[0]
 
 
-def _location(watched: Watched, server: Any) -> dict[str, Any]:
-    instance = watched.node.instances().get(str(server.key), {})
+def _location(watched_cluster: WatchedCluster, server: Any) -> dict[str, Any]:
+    instance = watched_cluster.node.instances().get(str(server.key), {})
     return {name: instance.get(name) for name in ("DataCenter", "Region", "PhysicalEnvironment")}
 
 
-def test_queries_and_patterns_determine_server_location_and_lag(watched: Watched) -> None:
-    for server in watched.topology.servers:
+def test_queries_and_patterns_determine_server_location_and_lag(watched_cluster: WatchedCluster) -> None:
+    for server in watched_cluster.topology.servers:
         wanted = {
-            "DataCenter": "b0" if server is _remote_replica(watched) else "b1",
+            "DataCenter": "b0" if server is _remote_replica(watched_cluster) else "b1",
             "Region": "127",  # the query fails, so the pattern's value is used
             "PhysicalEnvironment": "",
         }
-        wait_until(lambda server=server, wanted=wanted: _location(watched, server) == wanted, 20, str(wanted))
-    replica = watched.topology.replicas[0]
+        wait_until(
+            lambda server=server, wanted=wanted: _location(watched_cluster, server) == wanted, 20, str(wanted)
+        )
+    replica = watched_cluster.topology.replicas[0]
 
     def lag() -> object:
-        return watched.node.instances()[str(replica.key)]["ReplicationLagSeconds"]
+        return watched_cluster.node.instances()[str(replica.key)]["ReplicationLagSeconds"]
 
     wait_until(lambda: lag() == {"Int64": 7, "Valid": True}, 20, lag)
 
 
-def test_a_master_that_restarts_within_the_hold_down_stays_the_master(watched: Watched) -> None:
-    node, topology = watched.node, watched.topology
+def test_a_master_that_restarts_within_the_hold_down_stays_the_master(
+    watched_cluster: WatchedCluster,
+) -> None:
+    node, topology = watched_cluster.node, watched_cluster.topology
     node.configure(RecoverMasterClusterFilters=["*"])
     node.api("reload-configuration")
     topology.master.kill()
     killed = time.monotonic()
     found = "DeadMaster: " + str(topology.master.key)
-    wait_until(lambda: found in node.said, 10, lambda: node.said)
+    wait_until(lambda: found in node.log_text, 10, lambda: node.log_text)
     topology.master.start()
     assert time.monotonic() - killed < HOLD_SECONDS, "the master must be back within the hold-down"
     for server in topology.replicas:  # they retry only once a minute
         server.execute("STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD")
     node.wait_settled(topology.master, topology.replicas, 60)
     wait_until(lambda: time.monotonic() - killed > HOLD_SECONDS + 2, 20)
-    assert ": recovering" not in node.said
+    assert ": recovering" not in node.log_text
     assert node.api("audit-recovery") == []
     assert topology.master.variable("read_only") == "0"
 
 
-def test_a_master_that_stays_dead_is_failed_over_when_the_hold_down_is_over(watched: Watched) -> None:
+def test_a_master_that_stays_dead_is_failed_over_when_the_hold_down_is_over(
+    watched_cluster: WatchedCluster,
+) -> None:
     """The replica in the master's data center is promoted, although the remote one is preferred."""
-    node, topology = watched.node, watched.topology
+    node, topology = watched_cluster.node, watched_cluster.topology
     node.configure(RecoverMasterClusterFilters=["*"])
     node.api("reload-configuration")
-    far = _remote_replica(watched)
+    far = _remote_replica(watched_cluster)
     (near,) = (replica for replica in topology.replicas if replica is not far)
     node.api(f"register-candidate/{far.host}/{far.port}/prefer")
     topology.master.kill()
     killed = time.monotonic()
-    wait_until(lambda: near.variable("read_only") == "0", 60, lambda: node.said)
+    wait_until(lambda: near.variable("read_only") == "0", 60, lambda: node.log_text)
     took = time.monotonic() - killed
-    assert HOLD_SECONDS <= took < 2 * HOLD_SECONDS, node.said
+    assert HOLD_SECONDS <= took < 2 * HOLD_SECONDS, node.log_text
     (recovery,) = wait_until(
         lambda: [entry for entry in node.api("audit-recovery") if entry["IsSuccessful"]], 20
     )
     assert key_of(recovery["SuccessorKey"]) == str(near.key)
     said = " ".join(step["Message"] for step in node.api(f"audit-recovery-steps/{recovery['UID']}"))
     assert f"candidate {far.key} may not be promoted: PreventCrossDataCenterMasterFailover" in said
-    wait_until(lambda: follows(far, near), 20)
+    wait_until(lambda: replicates_from(far, near), 20)
     assert far.variable("read_only") == "1"
-    wait_until(lambda: str(topology.master.key) in str(node.answers("downtimed")), 20)
+    wait_until(lambda: str(topology.master.key) in str(node.try_api("downtimed")), 20)

@@ -25,8 +25,14 @@ from services.store.clusters import ClusterRecord
 from services.store.store import Store
 from tests.integration.failover.test_coordinator import CoordinatorNode
 from tests.integration.failover.test_resumption import LeaderScenario
-from tests.support.changes.leader_process import CLUSTER, Order
-from tests.support.changes.recovery_world import FakeMandate, Shared, World, login_of, state_of
+from tests.support.changes.leader_process import CLUSTER, LeaderOptions
+from tests.support.changes.recovery_harness import (
+    FakeMandate,
+    RecoveryHarness,
+    ReusableTopology,
+    login_of,
+    state_of,
+)
 from tests.support.mysql.servers import wait_until, wait_until_async
 
 _PROBE_SCRIPT = """
@@ -48,19 +54,19 @@ with open(out, "a") as file:
 
 
 @pytest.fixture(scope="module")
-def shared(mysqld: Mysqld) -> Iterator[Shared]:
-    shared = Shared(mysqld, TopologySpec(semi_sync="lossless", replicas=2))
+def shared(mysqld: Mysqld) -> Iterator[ReusableTopology]:
+    shared = ReusableTopology(mysqld, TopologySpec(semi_sync="lossless", replicas=2))
     yield shared
     shared.stop()
 
 
 @pytest.fixture
-async def world(shared: Shared) -> World:
-    world = World(shared.topology())
-    world.create_table()
-    world.write(1)
-    await world.look()
-    return world
+async def harness(shared: ReusableTopology) -> RecoveryHarness:
+    harness = RecoveryHarness(shared.topology())
+    harness.create_table()
+    harness.write(1)
+    await harness.poll_all()
+    return harness
 
 
 class HookedNode:
@@ -85,7 +91,7 @@ class HookedNode:
         """Return a hook command that logs a server's state, to show whether it has been changed yet."""
         script = self.folder / "look.py"
         script.write_text(_PROBE_SCRIPT)
-        account = self.node.world.topology.accounts.orchestray
+        account = self.node.harness.topology.accounts.orchestray
         return f"{sys.executable} {script} {server} {account.user} '{account.password}' {self.noted} {event}"
 
     async def step_messages(self) -> list[str]:
@@ -96,13 +102,13 @@ MakeHookedNode = Callable[..., HookedNode]
 
 
 @pytest.fixture
-async def hooked(world: World, tmp_path: Path) -> AsyncIterator[MakeHookedNode]:
+async def hooked(harness: RecoveryHarness, tmp_path: Path) -> AsyncIterator[MakeHookedNode]:
     """Yield a factory that is called as ``hooked(lambda h: {"PreFailoverProcesses": […]})``."""
-    order = Order(
+    order = LeaderOptions(
         database=tmp_path / "orchestray.db",
-        login=login_of(world.topology),
-        failed=world.master.key,
-        seen=tuple(world.seen.values()),
+        login=login_of(harness.topology),
+        failed=harness.master.key,
+        seen=tuple(harness.seen.values()),
     )
     store = await Store.open(order.database)
     await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=order.failed))
@@ -110,9 +116,9 @@ async def hooked(world: World, tmp_path: Path) -> AsyncIterator[MakeHookedNode]:
 
     def make(hooks: Callable[[HookedNode], dict[str, Any]]) -> HookedNode:
         hooked = HookedNode(None, tmp_path)  # type: ignore[arg-type]
-        hooked.node = CoordinatorNode(world, order, store, FakeMandate(term=1))
+        hooked.node = CoordinatorNode(harness, order, store, FakeMandate(term=1))
         settings = tuple(hooks(hooked).items())
-        hooked.node = CoordinatorNode(world, replace(order, settings=settings), store, FakeMandate(term=1))
+        hooked.node = CoordinatorNode(harness, replace(order, settings=settings), store, FakeMandate(term=1))
         hooked.node.coordinator._preconditions.recoveries_enabled = True
         created.append(hooked.node)
         return hooked
@@ -130,7 +136,7 @@ def all_hooks(h: HookedNode) -> dict[str, Any]:
         ],
         "PreFailoverProcesses": [
             h.note("pre {isSuccessful} {successorHost} {failureClusterAlias} {autoMasterRecovery}"),
-            h.probe(f"127.0.0.1 {h.node.world.replicas[0].port}", "pre"),
+            h.probe(f"127.0.0.1 {h.node.harness.replicas[0].port}", "pre"),
         ],
         "FenceProcesses": [
             h.note("fence {failedHost}:{failedPort} {successorHost}:{successorPort}"),
@@ -145,16 +151,16 @@ def all_hooks(h: HookedNode) -> dict[str, Any]:
 
 
 async def test_failover_hooks_run_in_order_and_receive_their_placeholders(
-    world: World, hooked: MakeHookedNode
+    harness: RecoveryHarness, hooked: MakeHookedNode
 ) -> None:
     h = hooked(all_hooks)
-    world.master.kill()
+    harness.master.kill()
     view = await h.node.view()
     named = tuple(replace(instance, instance_alias=f"db{instance.key.port}") for instance in view.instances)
     h.node.coordinator.consider(replace(view, instances=named))
     await wait_until_async(lambda: sum(line.startswith("post") for line in h.lines()) == 2, 30)
     (recovery,) = await h.node.recoveries()
-    failed, promoted = world.master.key, recovery.successor_key
+    failed, promoted = harness.master.key, recovery.successor_key
     assert recovery.successor_alias == f"db{promoted.port}"
     lines = h.lines()
     assert f"detection DeadMaster {failed} 2" in lines
@@ -182,7 +188,7 @@ async def _has_step_message(h: HookedNode, what: str) -> bool:
 
 
 async def test_detection_hooks_run_once_even_if_the_recovery_is_retried(
-    world: World, hooked: MakeHookedNode
+    harness: RecoveryHarness, hooked: MakeHookedNode
 ) -> None:
     """A detection hook that hangs does not delay the recovery."""
     h = hooked(
@@ -192,13 +198,13 @@ async def test_detection_hooks_run_once_even_if_the_recovery_is_retried(
             "PostFailoverProcesses": [h.note("post")],
         }
     )
-    world.master.kill()
+    harness.master.kill()
     view = await h.node.view()
     h.node.coordinator.consider(view)
     await h.wait_for_line("pre")
     await wait_until_async(lambda: not h.node.coordinator.busy_clusters, 20)
     (h.folder / "go").touch()
-    other = CoordinatorNode(world, h.node.order, h.node.store, FakeMandate(term=1))  # as after a restart
+    other = CoordinatorNode(harness, h.node.order, h.node.store, FakeMandate(term=1))  # as after a restart
     other.coordinator._preconditions.recoveries_enabled = True
     other.coordinator.consider(view)
     await h.wait_for_line("post")
@@ -207,7 +213,7 @@ async def test_detection_hooks_run_once_even_if_the_recovery_is_retried(
 
 
 async def test_a_failing_pre_failover_hook_aborts_the_recovery_without_changes(
-    world: World, hooked: MakeHookedNode
+    harness: RecoveryHarness, hooked: MakeHookedNode
 ) -> None:
     """Unlike in orchestrator, the cluster is not blocked, and the recovery is soon retried."""
     h = hooked(
@@ -218,12 +224,12 @@ async def test_a_failing_pre_failover_hook_aborts_the_recovery_without_changes(
             "PostUnsuccessfulFailoverProcesses": [h.note("unsuccessful")],
         }
     )
-    world.master.kill()
+    harness.master.kill()
     view = await h.node.view()
-    before = world.state()
+    before = harness.state()
     with pytest.raises(ChangeRefusedError, match="PreFailoverProcesses 1 of 2: exit code 1"):
         await h.node.recover(view)
-    assert world.state() == before
+    assert harness.state() == before
     assert h.lines() == []
     (recovery,) = await h.node.recoveries()
     assert not recovery.is_running
@@ -242,11 +248,11 @@ async def test_a_failing_pre_failover_hook_aborts_the_recovery_without_changes(
     h.node.coordinator.consider(await h.node.view())
     await h.wait_for_line("post")
     assert h.lines() == ["pre", "fence", "post"]
-    assert len(world.writable()) == 1
+    assert len(harness.writable()) == 1
 
 
 async def test_a_hanging_pre_failover_hook_is_killed_and_aborts_the_recovery(
-    world: World, hooked: MakeHookedNode
+    harness: RecoveryHarness, hooked: MakeHookedNode
 ) -> None:
     h = hooked(
         lambda h: {
@@ -254,18 +260,18 @@ async def test_a_hanging_pre_failover_hook_is_killed_and_aborts_the_recovery(
             "HookTimeoutSeconds": 1,
         }
     )
-    world.master.kill()
+    harness.master.kill()
     view = await h.node.view()
-    before = world.state()
+    before = harness.state()
     with pytest.raises(ChangeRefusedError, match="took longer than 1 s"):
         await h.node.recover(view)
-    assert world.state() == before
+    assert harness.state() == before
     child = Path(f"/proc/{(h.folder / 'pid').read_text().strip()}/stat")
     wait_until(lambda: not child.exists() or child.read_text().rpartition(")")[2].split()[0] in "ZX", 5)
 
 
 async def test_a_master_that_is_back_after_a_long_hook_is_not_replaced(
-    world: World, hooked: MakeHookedNode
+    harness: RecoveryHarness, hooked: MakeHookedNode
 ) -> None:
     h = hooked(
         lambda h: {
@@ -275,14 +281,14 @@ async def test_a_master_that_is_back_after_a_long_hook_is_not_replaced(
             ]
         }
     )
-    world.master.kill()
+    harness.master.kill()
     recovering = asyncio.ensure_future(h.node.recover())
     await h.wait_for_line("pre")
-    await asyncio.to_thread(world.master.start)
+    await asyncio.to_thread(harness.master.start)
     (h.folder / "go").touch()
     with pytest.raises(ChangeRefusedError, match="is reachable again"):
         await recovering
-    assert world.writable() == [world.master]
+    assert harness.writable() == [harness.master]
 
 
 def waiting_hooks(h: HookedNode) -> dict[str, Any]:
@@ -296,64 +302,66 @@ def waiting_hooks(h: HookedNode) -> dict[str, Any]:
 
 @pytest.mark.parametrize("preferred", [0, 1])
 async def test_a_candidate_registered_during_a_long_hook_is_promoted(
-    preferred: int, world: World, hooked: MakeHookedNode
+    preferred: int, harness: RecoveryHarness, hooked: MakeHookedNode
 ) -> None:
     h = hooked(waiting_hooks)
-    world.master.kill()
+    harness.master.kill()
     recovering = asyncio.ensure_future(h.node.recover())
     await h.wait_for_line("pre")
-    h.node.events.registered[world.replicas[preferred].key] = "prefer"
+    h.node.events.registered[harness.replicas[preferred].key] = "prefer"
     (h.folder / "go").touch()
-    assert await recovering == world.replicas[preferred].key
+    assert await recovering == harness.replicas[preferred].key
 
 
-async def test_a_recovery_can_be_cancelled_while_its_hook_runs(world: World, hooked: MakeHookedNode) -> None:
+async def test_a_recovery_can_be_cancelled_while_its_hook_runs(
+    harness: RecoveryHarness, hooked: MakeHookedNode
+) -> None:
     """It does not restart automatically, but it can still be requested."""
     h = hooked(waiting_hooks)
     coordinator = h.node.coordinator
-    world.master.kill()
+    harness.master.kill()
     view = await h.node.view()
-    before = world.state()
+    before = harness.state()
     coordinator.consider(view)
     await h.wait_for_line("pre")
     (recovery,) = await h.node.recoveries()
     assert not await coordinator.cancel("1:another", "ann")
     assert await coordinator.cancel(recovery.uid, "ann")
     await wait_until_async(lambda: not coordinator.busy_clusters, 20)
-    assert world.state() == before
+    assert harness.state() == before
     (recovery,) = await h.node.recoveries()
     assert not recovery.is_running
     assert "cancelled by ann" in recovery.all_errors[0]
     ((_, why),) = coordinator.consider(view)
-    assert f"are disabled by ann (the recovery of {world.master.key} was cancelled) until" in why
+    assert f"are disabled by ann (the recovery of {harness.master.key} was cancelled) until" in why
     assert not coordinator.busy_clusters
     assert not await coordinator.cancel(recovery.uid, "ann")
     (h.folder / "go").touch()
     promoted = await h.node.recover(view)
-    assert world.writable() == [world.server(promoted)]
+    assert harness.writable() == [harness.server(promoted)]
     assert "unsuccessful" not in h.lines()
 
 
 async def test_disabling_recoveries_during_a_long_hook_aborts_the_recovery(
-    world: World, hooked: MakeHookedNode
+    harness: RecoveryHarness, hooked: MakeHookedNode
 ) -> None:
     h = hooked(waiting_hooks)
-    world.master.kill()
+    harness.master.kill()
     view = await h.node.view()
-    before = world.state()
+    before = harness.state()
     h.node.coordinator.consider(view)
     await h.wait_for_line("pre")
     await h.node.store.registrations.disable_recoveries()
     await h.node.coordinator.synchronise()
     (h.folder / "go").touch()
     await wait_until_async(lambda: not h.node.coordinator.busy_clusters, 20)
-    assert world.state() == before
+    assert harness.state() == before
     (recovery,) = await h.node.recoveries()
     assert "recoveries are globally disabled" in recovery.all_errors[0]
 
 
 async def test_a_failing_required_fence_hook_rolls_the_recovery_back(
-    world: World, hooked: MakeHookedNode
+    harness: RecoveryHarness, hooked: MakeHookedNode
 ) -> None:
     h = hooked(
         lambda h: {
@@ -366,22 +374,22 @@ async def test_a_failing_required_fence_hook_rolls_the_recovery_back(
             "PostUnsuccessfulFailoverProcesses": [h.note("unsuccessful {isSuccessful} {successorHost}")],
         }
     )
-    world.master.kill()
+    harness.master.kill()
     view = await h.node.view()
-    before = world.state()
+    before = harness.state()
     with pytest.raises(ChangeRefusedError, match="FenceProcesses 2 of 3: exit code 7"):
         await h.node.recover(view)
     await h.wait_for_line("unsuccessful false {successorHost}")
     assert h.lines() == ["fence 127.0.0.1", "unsuccessful false {successorHost}"]
-    assert world.state() == before
-    assert world.writable() == []
+    assert harness.state() == before
+    assert harness.writable() == []
     (recovery,) = await h.node.recoveries()
     assert recovery.blocked_until == ""
     assert any("exit code 7; output: no power" in line for line in await h.step_messages())
 
 
 async def test_a_failing_optional_fence_hook_is_recorded_and_the_failover_continues(
-    world: World, hooked: MakeHookedNode
+    harness: RecoveryHarness, hooked: MakeHookedNode
 ) -> None:
     h = hooked(
         lambda h: {
@@ -390,35 +398,37 @@ async def test_a_failing_optional_fence_hook_is_recorded_and_the_failover_contin
             "PostFailoverProcesses": [h.note("post")],
         }
     )
-    world.master.kill()
+    harness.master.kill()
     promoted = await h.node.recover()
     await h.wait_for_line("post")
     assert h.lines() == ["second", "post"]
-    assert world.writable() == [world.server(promoted)]
+    assert harness.writable() == [harness.server(promoted)]
     (recovery,) = await h.node.recoveries()
     assert recovery.is_successful
-    assert recovery.all_errors == (f"{world.master.key} was not fenced: FenceProcesses 1 of 2: exit code 7",)
+    assert recovery.all_errors == (
+        f"{harness.master.key} was not fenced: FenceProcesses 1 of 2: exit code 7",
+    )
 
 
 async def test_a_master_that_returns_during_the_fence_hook_is_set_read_only(
-    world: World, hooked: MakeHookedNode
+    harness: RecoveryHarness, hooked: MakeHookedNode
 ) -> None:
     """The fence hook reports success, but the old master is running."""
     h = hooked(
         lambda h: {"FenceProcesses": [h.note("fence"), f"until test -e {h.folder}/go; do sleep 0.02; done"]}
     )
-    world.master.kill()
+    harness.master.kill()
     recovering = asyncio.ensure_future(h.node.recover())
     await h.wait_for_line("fence")
-    await asyncio.to_thread(world.master.start)
+    await asyncio.to_thread(harness.master.start)
     (h.folder / "go").touch()
     promoted = await recovering
-    assert world.writable() == [world.server(promoted)]
-    assert world.master.variable("super_read_only") == "1"
+    assert harness.writable() == [harness.server(promoted)]
+    assert harness.master.variable("super_read_only") == "1"
 
 
 async def test_unsuccessful_failover_hooks_run_after_a_refusal_but_not_after_a_block(
-    world: World, hooked: MakeHookedNode
+    harness: RecoveryHarness, hooked: MakeHookedNode
 ) -> None:
     h = hooked(
         lambda h: {
@@ -426,8 +436,8 @@ async def test_unsuccessful_failover_hooks_run_after_a_refusal_but_not_after_a_b
             "PreFailoverProcesses": [h.note("pre")],
         }
     )
-    gone, _ = world.replicas
-    world.master.kill()
+    gone, _ = harness.replicas
+    harness.master.kill()
     gone.kill()
     with pytest.raises(ChangeRefusedError, match="rule 3"):
         await h.node.recover()
@@ -437,10 +447,10 @@ async def test_unsuccessful_failover_hooks_run_after_a_refusal_but_not_after_a_b
     view = await h.node.view()
     await h.node.recover(view)
     before = h.lines()
-    other = CoordinatorNode(world, h.node.order, h.node.store, FakeMandate(term=1))
+    other = CoordinatorNode(harness, h.node.order, h.node.store, FakeMandate(term=1))
     other.coordinator._preconditions.recoveries_enabled = True
     other.coordinator.consider(view)
-    await wait_until_async(lambda: any("blocked" in line for line in other.events.said), 20)
+    await wait_until_async(lambda: any("blocked" in line for line in other.events.messages), 20)
     await wait_until_async(lambda: not other.coordinator.busy_clusters, 20)
     await other.coordinator.stop()
     assert h.lines() == before
@@ -448,14 +458,14 @@ async def test_unsuccessful_failover_hooks_run_after_a_refusal_but_not_after_a_b
 
 @pytest.mark.parametrize("required", [True, False])
 async def test_recover_lite_skips_all_hooks_except_required_fence_hooks(
-    required: bool, world: World, hooked: MakeHookedNode
+    required: bool, harness: RecoveryHarness, hooked: MakeHookedNode
 ) -> None:
     h = hooked(lambda h: {**all_hooks(h), "FenceProcessesRequired": required})
-    world.master.kill()
+    harness.master.kill()
     view = await h.node.view()
-    finding = next(entry for entry in view.findings if entry.analyzed_instance_key == world.master.key)
+    finding = next(entry for entry in view.findings if entry.analyzed_instance_key == harness.master.key)
     promoted = await h.node.coordinator.recover_now(view, finding, skip_hooks=True)
-    assert world.writable() == [world.server(promoted)]
+    assert harness.writable() == [harness.server(promoted)]
     await wait_until_async(lambda: _has_detection(h), 10)
     assert [line.split()[0] for line in h.lines()] == (["fence", "fence"] if required else [])
 
@@ -465,7 +475,7 @@ async def _has_detection(h: HookedNode) -> bool:
 
 
 async def test_a_recovery_does_not_wait_for_its_post_failover_hooks(
-    world: World, hooked: MakeHookedNode
+    harness: RecoveryHarness, hooked: MakeHookedNode
 ) -> None:
     """The cluster is unlocked and the caller gets its reply while the hooks still run."""
     h = hooked(
@@ -474,7 +484,7 @@ async def test_a_recovery_does_not_wait_for_its_post_failover_hooks(
             "PostFailoverProcesses": [h.note("post {successorPort}")],
         }
     )
-    world.master.kill()
+    harness.master.kill()
     promoted = await h.node.recover()
     assert not h.node.coordinator.busy_clusters
     (recovery,) = await h.node.recoveries()
@@ -488,17 +498,17 @@ async def test_a_recovery_does_not_wait_for_its_post_failover_hooks(
 
 
 @pytest.fixture
-def scenario(shared: Shared, tmp_path: Path) -> LeaderScenario:
-    world = World(shared.topology())
-    world.create_table()
-    world.write(*range(1, 11))
-    asyncio.run(world.look())
-    world.master.kill()
-    order = Order(
+def scenario(shared: ReusableTopology, tmp_path: Path) -> LeaderScenario:
+    harness = RecoveryHarness(shared.topology())
+    harness.create_table()
+    harness.write(*range(1, 11))
+    asyncio.run(harness.poll_all())
+    harness.master.kill()
+    order = LeaderOptions(
         database=tmp_path / "orchestray.db",
-        login=login_of(world.topology),
-        failed=world.master.key,
-        seen=tuple(world.seen.values()),
+        login=login_of(harness.topology),
+        failed=harness.master.key,
+        seen=tuple(harness.seen.values()),
     )
 
     async def record_cluster() -> None:
@@ -507,7 +517,7 @@ def scenario(shared: Shared, tmp_path: Path) -> LeaderScenario:
         await store.close()
 
     asyncio.run(record_cluster())
-    return LeaderScenario(world, order, tmp_path)
+    return LeaderScenario(harness, order, tmp_path)
 
 
 def logging_hooks(folder: Path) -> tuple[tuple[str, object], ...]:
@@ -548,7 +558,7 @@ def test_the_next_term_runs_the_remaining_hooks_after_the_leader_dies(
     settings = logging_hooks(scenario.folder)
     code, _ = scenario.run(ends_at=ends_at, when=when, settings=settings)
     assert code == -signal.SIGKILL
-    _, report = scenario.run(settings=settings, lives_until=scenario.folder / "done")
+    _, report = scenario.run(settings=settings, exit_after_file=scenario.folder / "done")
     assert report["error"] == ""
     promoted = scenario.assert_sound()
     lines = (scenario.folder / "noted").read_text().splitlines()
@@ -580,11 +590,11 @@ def test_a_leader_that_dies_during_a_long_hook_leaves_nothing_changed(scenario: 
         *logging_hooks(scenario.folder),
         ("PreFailoverProcesses", [dying, f"echo pre >>{scenario.folder}/noted"]),
     )
-    before = scenario.world.state()
+    before = scenario.harness.state()
     code, _ = scenario.run(settings=hooks)
     assert code == -signal.SIGKILL
-    assert scenario.world.state() == before
-    _, report = scenario.run(settings=hooks, lives_until=scenario.folder / "done")
+    assert scenario.harness.state() == before
+    _, report = scenario.run(settings=hooks, exit_after_file=scenario.folder / "done")
     assert report["error"] == ""
     scenario.assert_sound()
     recoveries, _, said = scenario.store()

@@ -40,8 +40,8 @@ def test_hooks_of_a_real_node_are_logged_and_inherit_no_secrets_files_or_signal_
     settings = {**settings_of(account, topology.master), **hooks}
     node = make_node(settings, environment={"ORCHESTRAY_PASSWORD": account.password, "WEBHOOK": "http://x"})
     node.start()
-    assert "PreFailoverProcesses: entry 2" in node.said
-    assert "{notAPlaceholder} is not a placeholder" in node.said
+    assert "PreFailoverProcesses: entry 2" in node.log_text
+    assert "{notAPlaceholder} is not a placeholder" in node.log_text
     node.wait_settled(topology.master, topology.replicas, 90)
     topology.master.kill()
 
@@ -49,7 +49,7 @@ def test_hooks_of_a_real_node_are_logged_and_inherit_no_secrets_files_or_signal_
         lines = noted.read_text().splitlines() if noted.exists() else []
         return next((line for line in lines if line.startswith("now ")), None)
 
-    promoted = wait_until(promotion_line, 60, lambda: node.said).removeprefix("now ")
+    promoted = wait_until(promotion_line, 60, lambda: node.log_text).removeprefix("now ")
     assert promoted in {str(server.key) for server in topology.replicas}
     detected = f"Detected DeadMaster on {topology.master.key}"
     assert noted.read_text().splitlines() in (
@@ -77,6 +77,6 @@ def test_hooks_of_a_real_node_are_logged_and_inherit_no_secrets_files_or_signal_
 
     wait_until(lambda: any("PostFailoverProcesses 2 of 2 ended" in step for step in steps()), 20, steps)
     assert any("took longer than 2 s" in step for step in steps() if "PostMaster" in step)
-    node.wait_said(r"hook +.*PostFailoverProcesses 2 of 2: exit code 9")
-    node.wait_said(r"hook +.*OnFailureDetectionProcesses 1 of 1 ended in .*exit code 0")
-    assert account.password not in node.said
+    node.wait_for_log(r"hook +.*PostFailoverProcesses 2 of 2: exit code 9")
+    node.wait_for_log(r"hook +.*OnFailureDetectionProcesses 1 of 1 ended in .*exit code 0")
+    assert account.password not in node.log_text

@@ -18,35 +18,40 @@ from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.recovery_world import FakeMandate, Shared, World, follows
+from tests.support.changes.recovery_harness import (
+    FakeMandate,
+    RecoveryHarness,
+    ReusableTopology,
+    replicates_from,
+)
 from tests.support.mysql.servers import connect, wait_until
 
 _KILLING = "SELECT 1 FROM information_schema.processlist WHERE STATE LIKE 'Killing %'"
 
 
 @pytest.fixture(scope="module", params=[60, 2], ids=lambda seconds: f"replica_net_timeout={seconds}")
-def shared(mysqld: Mysqld, request: pytest.FixtureRequest) -> Iterator[Shared]:
+def shared(mysqld: Mysqld, request: pytest.FixtureRequest) -> Iterator[ReusableTopology]:
     spec = TopologySpec(semi_sync="lossless", replica_net_timeout=request.param)
-    shared = Shared(mysqld, spec)
+    shared = ReusableTopology(mysqld, spec)
     yield shared
     shared.stop()
 
 
 @pytest.fixture
-async def world(shared: Shared) -> World:
+async def harness(shared: ReusableTopology) -> RecoveryHarness:
     """Return a master and three replicas with lossless semi-sync, and one row on all of them."""
-    world = World(shared.topology())
-    world.create_table()
-    world.write(1)
-    wait_until(lambda: all(world.rows(server) == {1} for server in world.replicas))
-    await world.look()
-    return world
+    harness = RecoveryHarness(shared.topology())
+    harness.create_table()
+    harness.write(1)
+    wait_until(lambda: all(harness.rows(server) == {1} for server in harness.replicas))
+    await harness.poll_all()
+    return harness
 
 
-def hang_master(world: World) -> None:
+def hang_master(harness: RecoveryHarness) -> None:
     """Pause the master with SIGSTOP, and record it as silent."""
-    world.master.pause()
-    world.register(world.master, last_check_outcome=CheckOutcome.SILENT)
+    harness.master.pause()
+    harness.register(harness.master, last_check_outcome=CheckOutcome.SILENT)
 
 
 def hang_in_connect(*servers: MySQLServer) -> None:
@@ -63,15 +68,15 @@ def _io_thread_state(server: MySQLServer) -> str:
 class Client:
     """A client that inserts one row in a thread and records the result."""
 
-    def __init__(self, world: World, row: int) -> None:
+    def __init__(self, harness: RecoveryHarness, row: int) -> None:
         self.result = ""
-        self._thread = threading.Thread(target=self._write, args=(world, row), daemon=True)
+        self._thread = threading.Thread(target=self._write, args=(harness, row), daemon=True)
         self._thread.start()
 
-    def _write(self, world: World, row: int) -> None:
-        account = world.topology.accounts.application
+    def _write(self, harness: RecoveryHarness, row: int) -> None:
+        account = harness.topology.accounts.application
         try:
-            with connect(world.master, account, timeout_seconds=30) as session, session.cursor() as cursor:
+            with connect(harness.master, account, timeout_seconds=30) as session, session.cursor() as cursor:
                 cursor.execute(f"INSERT INTO app.t VALUES ({row})")
         except Exception as error:
             self.result = repr(error)
@@ -95,75 +100,79 @@ def waiting_for_acknowledgement(server: MySQLServer) -> int:
     return int(rows[0]["n"])
 
 
-async def test_a_hung_master_is_replaced_while_all_io_threads_still_appear_connected(world: World) -> None:
-    hang_master(world)
-    outcome = await world.recover()
-    world.master.kill()
-    world.assert_sound(outcome, rows=(1,))
+async def test_a_hung_master_is_replaced_while_all_io_threads_still_appear_connected(
+    harness: RecoveryHarness,
+) -> None:
+    hang_master(harness)
+    outcome = await harness.recover()
+    harness.master.kill()
+    harness.assert_sound(outcome, rows=(1,))
 
 
-async def test_io_threads_that_hang_while_connecting_are_stopped_and_repointed(world: World) -> None:
+async def test_io_threads_that_hang_while_connecting_are_stopped_and_repointed(
+    harness: RecoveryHarness,
+) -> None:
     """No replica can acknowledge after its STOP is issued, and no replica is lost."""
-    hang_master(world)
-    hang_in_connect(*world.replicas)
-    outcome = await world.recover()
-    world.master.kill()
-    world.assert_sound(outcome, rows=(1,))
-    promotion = world.journal.order(StepKind.OPEN, JournalPhase.INTENT)
+    hang_master(harness)
+    hang_in_connect(*harness.replicas)
+    outcome = await harness.recover()
+    harness.master.kill()
+    harness.assert_sound(outcome, rows=(1,))
+    promotion = harness.journal.order(StepKind.OPEN, JournalPhase.INTENT)
     assert all(
-        world.journal.order(StepKind.STOP_RECEIVER, phase) < promotion
+        harness.journal.order(StepKind.STOP_RECEIVER, phase) < promotion
         for phase in (JournalPhase.INTENT, JournalPhase.DONE)
     )
 
 
 @pytest.mark.long
-async def test_an_aborted_recovery_restarts_all_io_threads(world: World) -> None:
+async def test_an_aborted_recovery_restarts_all_io_threads(harness: RecoveryHarness) -> None:
     """This includes IO threads whose STOP has not returned yet."""
-    hang_master(world)
-    hang_in_connect(*world.replicas[:2])
-    before = world.state(*world.replicas)
+    hang_master(harness)
+    hang_in_connect(*harness.replicas[:2])
+    before = harness.state(*harness.replicas)
 
     async def resume_with_extra_transaction() -> None:
-        world.master.resume()
+        harness.master.resume()
         await asyncio.to_thread(
-            world.master.execute,
+            harness.master.execute,
             "SET GLOBAL rpl_semi_sync_source_enabled = 0",
             "INSERT INTO app.t VALUES (2)",
             "SET GLOBAL rpl_semi_sync_source_enabled = 1",
         )
 
-    world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, resume_with_extra_transaction)
-    outcome = await world.recover()
+    harness.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, resume_with_extra_transaction)
+    outcome = await harness.recover()
     assert not outcome.has_successor
     assert "it is reachable again and has 1 extra transaction" in outcome.errors[0]
-    assert world.state(*world.replicas) == before
-    assert world.writable() == [world.master]
-    for server in world.replicas:
-        wait_until(lambda server=server: world.rows(server) == {1, 2})
+    assert harness.state(*harness.replicas) == before
+    assert harness.writable() == [harness.master]
+    for server in harness.replicas:
+        wait_until(lambda server=server: harness.rows(server) == {1, 2})
 
 
 async def test_a_stopping_io_thread_acknowledges_nothing_when_its_master_resumes(
-    world: World,
+    harness: RecoveryHarness,
 ) -> None:
     """This is what makes it safe to promote before the STOP has returned."""
-    first, *others = world.replicas
-    for server in world.replicas:
+    first, *others = harness.replicas
+    for server in harness.replicas:
         server.execute("STOP REPLICA IO_THREAD")
-    client = Client(world, 2)
-    wait_until(lambda: waiting_for_acknowledgement(world.master) == 1)
-    hang_master(world)
+    client = Client(harness, 2)
+    wait_until(lambda: waiting_for_acknowledgement(harness.master) == 1)
+    hang_master(harness)
     first.execute("START REPLICA IO_THREAD")
     wait_until(lambda: _io_thread_state(first) == "Connecting")
     had = first.query("SHOW REPLICA STATUS")[0]["Retrieved_Gtid_Set"]
     stop = threading.Thread(target=first.execute, args=("STOP REPLICA IO_THREAD",), daemon=True)
     stop.start()
     wait_until(lambda: first.query(_KILLING))
-    world.master.resume()
+    harness.master.resume()
     stop.join(10)
     assert not stop.is_alive()
     channel = first.query("SHOW REPLICA STATUS")[0]
     assert (channel["Replica_IO_Running"], channel["Retrieved_Gtid_Set"]) == ("No", had)
-    wait_until(lambda: world.master.status("Rpl_semi_sync_source_clients") == "0")
+    wait_until(lambda: harness.master.status("Rpl_semi_sync_source_clients") == "0")
     assert client.is_waiting, "no replica acknowledged it"
     others[0].execute("START REPLICA IO_THREAD")
     assert client.wait_for_result() == "acknowledged"
@@ -172,74 +181,80 @@ async def test_a_stopping_io_thread_acknowledges_nothing_when_its_master_resumes
 # The master resumes during the failover
 
 
-async def test_a_master_that_resumes_before_the_promotion_is_fenced_first(world: World) -> None:
-    hang_master(world)
+async def test_a_master_that_resumes_before_the_promotion_is_fenced_first(harness: RecoveryHarness) -> None:
+    hang_master(harness)
 
     async def wake_up() -> None:
-        world.master.resume()
+        harness.master.resume()
 
-    world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, wake_up)
-    outcome = await world.recover()
-    promoted = world.assert_sound(outcome, rows=(1,))
-    assert any("it is now read-only and has no extra transactions" in line for line in world.journal.said)
-    assert world.writable() == [promoted]
+    harness.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, wake_up)
+    outcome = await harness.recover()
+    promoted = harness.assert_sound(outcome, rows=(1,))
+    assert any(
+        "it is now read-only and has no extra transactions" in line for line in harness.journal.messages
+    )
+    assert harness.writable() == [promoted]
 
 
 async def test_a_pending_commit_on_a_resumed_master_is_killed_and_the_recovery_is_undone(
-    world: World,
+    harness: RecoveryHarness,
 ) -> None:
     """The write reached no replica, so the client must not get an OK, and the master must keep the write."""
-    for server in world.replicas:
+    for server in harness.replicas:
         server.execute("STOP REPLICA IO_THREAD")
-    client = Client(world, 2)
-    wait_until(lambda: waiting_for_acknowledgement(world.master) == 1)
-    hang_master(world)
-    for server in world.replicas:
+    client = Client(harness, 2)
+    wait_until(lambda: waiting_for_acknowledgement(harness.master) == 1)
+    hang_master(harness)
+    for server in harness.replicas:
         server.execute("START REPLICA IO_THREAD")
 
     async def wake_up() -> None:
-        world.master.resume()
+        harness.master.resume()
 
-    world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, wake_up)
-    outcome = await world.recover()
+    harness.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, wake_up)
+    outcome = await harness.recover()
     assert not outcome.has_successor
     assert "Lost connection" in client.wait_for_result()
-    assert world.writable() == [world.master]
-    assert world.master.variable("rpl_semi_sync_source_enabled") == "1"
-    for server in world.replicas:
-        wait_until(lambda server=server: follows(server, world.master))
-        wait_until(lambda server=server: world.rows(server) == {1, 2})
+    assert harness.writable() == [harness.master]
+    assert harness.master.variable("rpl_semi_sync_source_enabled") == "1"
+    for server in harness.replicas:
+        wait_until(lambda server=server: replicates_from(server, harness.master))
+        wait_until(lambda server=server: harness.rows(server) == {1, 2})
 
 
-async def test_a_master_that_resumes_after_the_promotion_acknowledges_no_writes(world: World) -> None:
+async def test_a_master_that_resumes_after_the_promotion_acknowledges_no_writes(
+    harness: RecoveryHarness,
+) -> None:
     """Its replicas' IO threads are stopped, so new writes wait until the master is fenced."""
-    hang_master(world)
+    hang_master(harness)
     clients: list[Client] = []
 
     async def wake_up() -> None:
-        world.master.resume()
-        clients.append(Client(world, 99))
-        await asyncio.to_thread(wait_until, lambda: waiting_for_acknowledgement(world.master) == 1)
+        harness.master.resume()
+        clients.append(Client(harness, 99))
+        await asyncio.to_thread(wait_until, lambda: waiting_for_acknowledgement(harness.master) == 1)
 
-    world.journal.at(StepKind.DEPOSE, JournalPhase.INTENT, wake_up)
-    outcome = await world.recover()
+    harness.journal.at(StepKind.DEPOSE, JournalPhase.INTENT, wake_up)
+    outcome = await harness.recover()
     assert outcome.has_successor
-    promoted = world.server(outcome.successor)
+    promoted = harness.server(outcome.successor)
     assert clients[0].is_waiting
-    for server in world.replicas:
+    for server in harness.replicas:
         if server is not promoted:
-            wait_until(lambda server=server: follows(server, promoted))
-    assert 99 not in world.rows(promoted)
-    world.master.kill()
+            wait_until(lambda server=server: replicates_from(server, promoted))
+    assert 99 not in harness.rows(promoted)
+    harness.master.kill()
     assert clients[0].wait_for_result() != "acknowledged"
 
 
 @pytest.mark.long
-async def test_the_next_term_rolls_back_io_thread_stops_that_a_dead_leader_left_pending(world: World) -> None:
+async def test_the_next_term_rolls_back_io_thread_stops_that_a_dead_leader_left_pending(
+    harness: RecoveryHarness,
+) -> None:
     """The later term kills the earlier term's connections and waits for their statements to finish."""
-    hang_master(world)
-    hang_in_connect(*world.replicas)
-    before = world.state(*world.replicas)
+    hang_master(harness)
+    hang_in_connect(*harness.replicas)
+    before = harness.state(*harness.replicas)
 
     class DiedError(Exception):
         pass
@@ -247,10 +262,10 @@ async def test_the_next_term_rolls_back_io_thread_stops_that_a_dead_leader_left_
     async def die() -> None:
         raise DiedError
 
-    world.journal.at(StepKind.STOP_RECEIVER, JournalPhase.DONE, die)
+    harness.journal.at(StepKind.STOP_RECEIVER, JournalPhase.DONE, die)
     with pytest.raises(DiedError):
-        await world.recover()
-    outcome = await world.resume(FakeMandate(term=8))
+        await harness.recover()
+    outcome = await harness.resume(FakeMandate(term=8))
     assert not outcome.has_successor
-    assert world.state(*world.replicas) == before
+    assert harness.state(*harness.replicas) == before
     assert outcome.errors == ("it was interrupted before a server was promoted",)

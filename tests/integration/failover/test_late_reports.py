@@ -7,15 +7,15 @@ from dataclasses import replace
 import pytest
 
 from services.changes.errors import TryAgainError
-from tests.support.changes.healing import healing
+from tests.support.changes.healing import self_healing_cluster
 from tests.support.nodes.live_node import live_node
 
 NO_BLOCK = {"RecoveryPeriodBlockSeconds": 0, "RecoveryPeriodBlockMinutes": 0}
 
 
 async def test_stale_views_and_polls_start_no_second_recovery(make_cluster, tmp_path):
-    world = make_cluster()
-    async with live_node(world.topology, tmp_path, **NO_BLOCK) as node:
+    harness = make_cluster()
+    async with live_node(harness.topology, tmp_path, **NO_BLOCK) as node:
         views, polls, consider, observe = [], [], node.coordinator.consider, node.inventory.observe
 
         def keep_polls(observations, **times):
@@ -24,8 +24,8 @@ async def test_stale_views_and_polls_start_no_second_recovery(make_cluster, tmp_
 
         node.coordinator.consider = lambda view: views.append(view) or consider(view)
         node.inventory.observe = keep_polls
-        world.master.kill()
-        await node.until(lambda: node.heard("promoted") and not node.coordinator.busy_clusters)
+        harness.master.kill()
+        await node.until(lambda: node.messages_containing("promoted") and not node.coordinator.busy_clusters)
         view, finding = next((view, entry) for view in views for entry in view.findings if entry.actionable)
         (successor,) = node.promoted_to
 
@@ -36,18 +36,18 @@ async def test_stale_views_and_polls_start_no_second_recovery(make_cluster, tmp_
         assert not node.coordinator.busy_clusters
         with pytest.raises(TryAgainError):
             await node.coordinator.recover_now(view, finding)
-        assert len(await node.recoveries()) == len(node.heard(": recovering")) == 1
+        assert len(await node.recoveries()) == len(node.messages_containing(": recovering")) == 1
 
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
-def test_a_failover_during_which_the_topology_actor_stalls_is_not_repeated(program, tmp_path):
-    with healing(program) as cluster:
+def test_a_failover_during_which_the_topology_actor_stalls_is_not_repeated(server_binary, tmp_path):
+    with self_healing_cluster(server_binary) as cluster:
         master, *replicas = cluster.servers
         started, resume = tmp_path / "started", tmp_path / "resume"
         hook = f"touch {started}; while [ ! -e {resume} ]; do sleep 0.05; done"
-        node = cluster.watch(FenceProcesses=[hook], RestartLeaderAfterSeconds=30).node
-        cluster.settled()
+        node = cluster.start_node(FenceProcesses=[hook], RestartLeaderAfterSeconds=30).node
+        cluster.wait_settled()
         topology = node.actor("topology")
         master.kill()
         cluster.until(started.exists)
@@ -61,6 +61,8 @@ def test_a_failover_during_which_the_topology_actor_stalls_is_not_repeated(progr
             time.sleep(1.5)  # long enough for its periodic analysis to be due before the waiting reports
         finally:
             topology.signal(signal.SIGCONT)
-        cluster.settled({other})
-        assert len(node.api("audit-recovery")) == node.said.count(": recovering") == 1, node.said
-        assert "is not recovered" not in node.said and "NotReplicating" not in node.said, node.said
+        cluster.wait_settled({other})
+        assert len(node.api("audit-recovery")) == node.messages.count(": recovering") == 1, node.messages
+        assert "is not recovered" not in node.messages and "NotReplicating" not in node.messages, (
+            node.messages
+        )

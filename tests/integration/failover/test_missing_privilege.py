@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from services.sandbox.topology import MySQLTopology
 from tests.conftest import MakeTopology
-from tests.support.changes.recovery_world import World
+from tests.support.changes.recovery_harness import RecoveryHarness
 
 
 def _revoke(topology: MySQLTopology, privilege: str) -> None:
@@ -22,18 +22,20 @@ async def test_the_audit_names_the_missing_privilege_and_the_grant_that_fixes_it
 ) -> None:
     topology = make_topology(replicas=1)
     _revoke(topology, "SYSTEM_VARIABLES_ADMIN")
-    world = World(topology)
-    await world.look()
+    harness = RecoveryHarness(topology)
+    await harness.poll_all()
     replica = topology.replicas[0]
-    lacks = world.seen[replica.key].lacking_privileges
+    lacks = harness.seen[replica.key].lacking_privileges
     assert lacks.startswith("SYSTEM_VARIABLES_ADMIN: GRANT SYSTEM_VARIABLES_ADMIN ON *.* TO ")
     topology.master.kill()
-    outcome = await world.recover()
+    outcome = await harness.recover()
     assert not outcome.has_successor
-    audit = "\n".join([*world.journal.said, *(entry.detail for entry in world.journal.entries), str(outcome)])
+    audit = "\n".join(
+        [*harness.journal.messages, *(entry.detail for entry in harness.journal.entries), str(outcome)]
+    )
     assert f"{replica.key}" in audit
     assert "GRANT SYSTEM_VARIABLES_ADMIN ON *.* TO the account of MySQLTopologyUser" in audit
-    assert world.writable() == []
+    assert harness.writable() == []
 
 
 async def test_with_managed_service_privileges_replicas_are_monitored_but_not_changed(
@@ -42,15 +44,15 @@ async def test_with_managed_service_privileges_replicas_are_monitored_but_not_ch
     topology = make_topology(replicas=2)
     withheld = "REPLICATION_SLAVE_ADMIN, SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN, SYSTEM_USER"
     _revoke(topology, withheld)
-    world = World(topology)
-    await world.look()
+    harness = RecoveryHarness(topology)
+    await harness.poll_all()
     for replica in topology.replicas:
-        seen = world.seen[replica.key]
+        seen = harness.seen[replica.key]
         assert (seen.master_key, seen.replication_running) == (topology.master.key, True)
         assert seen.lacking_privileges.startswith(f"{withheld}: GRANT ")
-    before = world.state(*topology.replicas)
+    before = harness.state(*topology.replicas)
     topology.master.kill()
-    outcome = await world.recover()
+    outcome = await harness.recover()
     assert not outcome.has_successor
-    assert "REPLICATION_SLAVE_ADMIN" in "\n".join([*world.journal.said, str(outcome)])
-    assert world.state(*topology.replicas) == before
+    assert "REPLICATION_SLAVE_ADMIN" in "\n".join([*harness.journal.messages, str(outcome)])
+    assert harness.state(*topology.replicas) == before

@@ -27,11 +27,11 @@ def test_an_unmatched_filter_and_a_block_are_reported_until_they_are_removed(
     node = make_node(settings)
     node.start()
     node.wait_settled(topology.master, topology.replicas, 90)
-    node.wait_said(rf"RecoverMasterClusterFilters does not match: {topology.master.key}", 30)
+    node.wait_for_log(rf"RecoverMasterClusterFilters does not match: {topology.master.key}", 30)
 
     topology.master.kill()
     unmatched = "RecoverMasterClusterFilters does not match cluster"
-    wait_until(lambda: unmatched in reasons(node), 30, lambda: node.said)
+    wait_until(lambda: unmatched in reasons(node), 30, lambda: node.log_text)
     assert not any(server.variable("read_only") == "0" for server in topology.replicas)
     node.configure(RecoverMasterClusterFilters=["*"])
     node.api("reload-configuration")
@@ -40,17 +40,17 @@ def test_an_unmatched_filter_and_a_block_are_reported_until_they_are_removed(
         running = (server for server in topology.replicas if server.is_running)
         return next((str(server.key) for server in running if server.variable("read_only") == "0"), "")
 
-    first = wait_until(writable, 30, lambda: node.said)
-    assert node.said.count("is not recovered: " + unmatched) == 1, "once, however long it lasted"
+    first = wait_until(writable, 30, lambda: node.log_text)
+    assert node.log_text.count("is not recovered: " + unmatched) == 1, "once, however long it lasted"
 
     (third,) = (str(server.key) for server in topology.replicas if str(server.key) != first)
-    wait_until(lambda: key_of(node.instances()[third]["MasterKey"]) == first, 20, lambda: node.said)
+    wait_until(lambda: key_of(node.instances()[third]["MasterKey"]) == first, 20, lambda: node.log_text)
     next(server for server in topology.replicas if str(server.key) == first).kill()
     blocked = f"failed over from {topology.master.key} to {first}"
-    wait_until(lambda: blocked in reasons(node), 30, lambda: node.said)
-    command = node.wait_said(
+    wait_until(lambda: blocked in reasons(node), 30, lambda: node.log_text)
+    command = node.wait_for_log(
         r"unblock it now with `orchestray (-c ack-cluster-recoveries -a \S+) -r REASON`"
     )[1]
     done = orchestray("-U", f"http://127.0.0.1:{node.port}/api", *command.split(), "-r", "test")
     assert done.returncode == 0, done.stderr
-    assert wait_until(writable, 30, lambda: node.said) == third
+    assert wait_until(writable, 30, lambda: node.log_text) == third

@@ -14,7 +14,7 @@ from services.host.times import add_seconds, utc_now
 from services.sandbox.topology import TopologySpec
 from tests.support.mysql.replica_setup import replicate, stop_acknowledging
 from tests.support.mysql.servers import Stage, wait_until
-from tests.support.nodes.node import ask, key_of, orchestray, settings_of
+from tests.support.nodes.node import http_get, key_of, orchestray, settings_of
 from tests.support.outside.key_value_servers import consul
 from tests.support.outside.orchestrator_store import make_tables
 from tests.support.outside.proxysql import ADMIN, WRITERS, ProxySQLStandIn
@@ -82,32 +82,32 @@ def test_an_observer_changes_nothing_and_follows_a_manual_failover(any_stage, ma
             assert "ObserveOnly is set" in node.get(path)[1]["Message"], path
 
         master.execute("SET GLOBAL read_only = 1")
-        node.wait_said(f"NoWriteableMaster.* of {master.key} .*would now", 30)
+        node.wait_for_log(f"NoWriteableMaster.* of {master.key} .*would now", 30)
         master.execute("SET GLOBAL read_only = 0")
         node.configure(EnforceExactSemiSyncReplicas=True)
         node.api("reload-configuration")
-        node.wait_said("MasterWithTooManySemiSyncReplicas", 30)
+        node.wait_for_log("MasterWithTooManySemiSyncReplicas", 30)
         node.configure(DurabilityPolicy="lossless")
         node.api("reload-configuration")
-        node.wait_said("DurabilityPolicy: .*would now", 30)
+        node.wait_for_log("DurabilityPolicy: .*would now", 30)
         stop_acknowledging(middle)
         sent = logged_statements(middle, account.user)
         middle.kill()
-        node.wait_said(f"DeadIntermediateMaster.* of {middle.key} .*would now", 30)
+        node.wait_for_log(f"DeadIntermediateMaster.* of {middle.key} .*would now", 30)
         middle.start()
         node.wait_settled(master, [new, middle])
         sent |= logged_statements(master, account.user)
         master.kill()
-        node.wait_said(f"DeadMaster of {master.key} .*would now promote", 30)
+        node.wait_for_log(f"DeadMaster of {master.key} .*would now promote", 30)
 
         promote_by_hand(topology, new, middle)
-        node.wait_said(f"{new.key} was promoted manually or by another tool", 30)
+        node.wait_for_log(f"{new.key} was promoted manually or by another tool", 30)
         assert key_of(node.api("master/orders")["Key"]) == str(new.key)
         master.start()
-        node.wait_said(f"the deposed master {master.key} is back", 30)
+        node.wait_for_log(f"the deposed master {master.key} is back", 30)
         assert key_of(node.api("master/orders")["Key"]) == str(new.key)
 
-        assert ask(f"http://{address}/v1/kv/mysql?recurse")[0] == 404
+        assert http_get(f"http://{address}/v1/kv/mysql?recurse")[0] == 404
         assert [statement for statement in proxy.statements if not statement.startswith("SELECT")] == []
     sent = sent.union(*(logged_statements(server, account.user) for server in topology.servers))
     statements = {statement for text in sent for statement in text.split(";") if statement.strip()}
@@ -132,20 +132,20 @@ def test_a_master_that_another_tool_replaced_is_fenced_and_never_published(
             node.start().wait_settled(old, [new, other])
             alias = f"set-cluster-alias/{old.key}?alias=shop"  # refused until the cluster has an ID
             wait_until(
-                lambda: node.answers(alias, 5) or node.answers("master/shop", 5), 20, lambda: node.said
+                lambda: node.try_api(alias, 5) or node.try_api("master/shop", 5), 20, lambda: node.log_text
             )
         old.kill()
         promote_by_hand(topology, new, other)
         if learns_by == "import":
             _store_failover(node.database, old, new, other)
             node.start()
-        node.wait_said(f"the old master {old.key} is deposed", 30)
+        node.wait_for_log(f"the old master {old.key} is deposed", 30)
         old.start()
-        wait_until(lambda: old.variable("read_only") in ("1", "ON"), 30, lambda: node.said)
+        wait_until(lambda: old.variable("read_only") in ("1", "ON"), 30, lambda: node.log_text)
         published = f"http://{address}/v1/kv/mysql/master/shop?raw"
-        wait_until(lambda: ask(published)[1] == str(new.key), 30, lambda: node.said)
+        wait_until(lambda: http_get(published)[1] == str(new.key), 30, lambda: node.log_text)
         assert orchestray("-U", node.url, "-c", "which-cluster-master", "-a", "shop").stdout == f"{new.key}\n"
-        assert "SAWarning" not in node.said
+        assert "SAWarning" not in node.log_text
 
 
 def _store_failover(database, old, new, other) -> None:

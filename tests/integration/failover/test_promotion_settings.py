@@ -21,7 +21,14 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
 from tests.support.changes.memory_cluster import MemoryCluster
-from tests.support.changes.recovery_world import FakeMandate, Shared, World, follows, side_by_side, state_of
+from tests.support.changes.recovery_harness import (
+    FakeMandate,
+    RecoveryHarness,
+    ReusableTopology,
+    in_parallel,
+    replicates_from,
+    state_of,
+)
 from tests.support.mysql.servers import connect, wait_until
 
 pytestmark = pytest.mark.long
@@ -30,24 +37,26 @@ NOT_APPLIED = PromotionPolicy(apply_promotion=False)
 
 
 @pytest.fixture(scope="module")
-def shared(mysqld: Mysqld) -> Iterator[Shared]:
-    shared = Shared(mysqld, TopologySpec(semi_sync="lossless", replicas=2))
+def shared(mysqld: Mysqld) -> Iterator[ReusableTopology]:
+    shared = ReusableTopology(mysqld, TopologySpec(semi_sync="lossless", replicas=2))
     yield shared
     shared.stop()
 
 
 @pytest.fixture
-def world(shared: Shared) -> World:
-    world = World(shared.topology())
-    world.create_table()
-    return world
+def harness(shared: ReusableTopology) -> RecoveryHarness:
+    harness = RecoveryHarness(shared.topology())
+    harness.create_table()
+    return harness
 
 
-async def recover(world: World, policy: PromotionPolicy | None = None, **changes: Any) -> ChangeResult:
-    """Run a recovery like ``World.recover``, with these fields of the environment replaced."""
-    env = replace(world.environment(), **changes)
-    failed = world.seen[world.master.key]
-    replicas = [instance for instance in world.seen.values() if instance.master_key == failed.key]
+async def recover(
+    harness: RecoveryHarness, policy: PromotionPolicy | None = None, **changes: Any
+) -> ChangeResult:
+    """Run a recovery like ``RecoveryHarness.recover``, with these fields of the environment replaced."""
+    env = replace(harness.environment(), **changes)
+    failed = harness.seen[harness.master.key]
+    replicas = [instance for instance in harness.seen.values() if instance.master_key == failed.key]
     try:
         work = DeadMasterRecovery(env, "c", failed.key)
         return await asyncio.wait_for(work.run(failed, replicas, policy or PromotionPolicy()), 60)
@@ -63,10 +72,10 @@ def channel(server: MySQLServer) -> dict[str, Any]:
 # A long transaction is not a stuck applier
 
 
-def _write_long_transaction(world: World, rows: int) -> None:
+def _write_long_transaction(harness: RecoveryHarness, rows: int) -> None:
     """Write a transaction that takes 10 ms per row to apply, and moves no position until it ends."""
-    world.stop_appliers()
-    world.master.execute(
+    harness.stop_appliers()
+    harness.master.execute(
         "SET SESSION binlog_format = STATEMENT",
         f"SET SESSION cte_max_recursion_depth = {rows}",
         "INSERT INTO app.t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n "
@@ -74,82 +83,82 @@ def _write_long_transaction(world: World, rows: int) -> None:
     )
 
 
-async def test_a_long_transaction_counts_as_applier_progress(world: World) -> None:
-    _write_long_transaction(world, rows=250)
-    world.timing = replace(world.timing, no_progress=1.0)
-    await world.look()
-    world.master.kill()
-    outcome = await world.recover()
-    assert not any("next candidate" in line for line in world.journal.said)
-    world.assert_sound(outcome, rows=range(1, 251), stopped=world.replicas)
+async def test_a_long_transaction_counts_as_applier_progress(harness: RecoveryHarness) -> None:
+    _write_long_transaction(harness, rows=250)
+    harness.timing = replace(harness.timing, no_progress=1.0)
+    await harness.poll_all()
+    harness.master.kill()
+    outcome = await harness.recover()
+    assert not any("next candidate" in line for line in harness.journal.messages)
+    harness.assert_sound(outcome, rows=range(1, 251), stopped=harness.replicas)
 
 
-async def test_failover_is_refused_if_all_appliers_wait_for_a_lock(world: World) -> None:
-    world.write(1)
-    wait_until(lambda: all(world.rows(server) == {1} for server in world.replicas))
+async def test_failover_is_refused_if_all_appliers_wait_for_a_lock(harness: RecoveryHarness) -> None:
+    harness.write(1)
+    wait_until(lambda: all(harness.rows(server) == {1} for server in harness.replicas))
     held = []
-    for server in world.replicas:
-        session = connect(server, world.topology.accounts.application)
+    for server in harness.replicas:
+        session = connect(server, harness.topology.accounts.application)
         held.append(session)
         with session.cursor() as cursor:
             cursor.execute("BEGIN")
             cursor.execute("SELECT * FROM app.t WHERE id = 1 FOR SHARE")
-    world.master.execute("UPDATE app.t SET id = 2 WHERE id = 1")
-    world.timing = replace(world.timing, no_progress=0.5)
-    await world.look()
-    world.master.kill()
-    before = world.state()
+    harness.master.execute("UPDATE app.t SET id = 2 WHERE id = 1")
+    harness.timing = replace(harness.timing, no_progress=0.5)
+    await harness.poll_all()
+    harness.master.kill()
+    before = harness.state()
     try:
-        outcome = await world.recover()
+        outcome = await harness.recover()
     finally:
         for session in held:
             session.close()
     assert outcome.refusal is not None
-    assert any("its SQL thread made no progress for 0.5 s" in line for line in world.journal.said)
-    assert world.state() == before
+    assert any("its SQL thread made no progress for 0.5 s" in line for line in harness.journal.messages)
+    assert harness.state() == before
 
 
 # FailMasterPromotionIfSQLThreadNotUpToDate
 
 
-async def test_the_promotion_fails_if_the_applier_does_not_catch_up_in_time(world: World) -> None:
+async def test_the_promotion_fails_if_the_applier_does_not_catch_up_in_time(harness: RecoveryHarness) -> None:
     """The applier makes steady progress, so without the setting the recovery would wait for it."""
-    _write_long_transaction(world, rows=250)
-    world.timing = replace(world.timing, drain_within=0.5)
-    await world.look()
-    world.master.kill()
-    before = world.state()
-    outcome = await world.recover()
+    _write_long_transaction(harness, rows=250)
+    harness.timing = replace(harness.timing, drain_within=0.5)
+    await harness.poll_all()
+    harness.master.kill()
+    before = harness.state()
+    outcome = await harness.recover()
     assert outcome.refusal is not None
     assert "FailMasterPromotionIfSQLThreadNotUpToDate" in outcome.refusal.reason
-    wait_until(lambda: world.state() == before, describe="everything is rolled back")
+    wait_until(lambda: harness.state() == before, describe="everything is rolled back")
 
 
 # ApplyMySQLPromotionAfterMasterFailover
 
 
-async def test_an_unapplied_promotion_leaves_the_successor_read_only(world: World) -> None:
-    world.stop_appliers()
-    world.write(1, 2)
-    await world.look()
-    world.master.kill()
-    outcome = await recover(world, NOT_APPLIED)
+async def test_an_unapplied_promotion_leaves_the_successor_read_only(harness: RecoveryHarness) -> None:
+    harness.stop_appliers()
+    harness.write(1, 2)
+    await harness.poll_all()
+    harness.master.kill()
+    outcome = await recover(harness, NOT_APPLIED)
     assert outcome.has_successor
     assert (outcome.opened, outcome.verified) == (False, True)
-    promoted = world.server(outcome.successor)
-    assert world.writable() == []
+    promoted = harness.server(outcome.successor)
+    assert harness.writable() == []
     assert promoted.variable("super_read_only") == "1"
-    assert channel(promoted)["Source_Port"] == world.master.port, "it keeps its channel"
+    assert channel(promoted)["Source_Port"] == harness.master.port, "it keeps its channel"
     assert channel(promoted)["Replica_IO_Running"] == "No"
-    assert world.rows(promoted) == {1, 2}, "the relay log was applied"
-    (other,) = (server for server in world.replicas if server is not promoted)
+    assert harness.rows(promoted) == {1, 2}, "the relay log was applied"
+    (other,) = (server for server in harness.replicas if server is not promoted)
     other.execute("START REPLICA SQL_THREAD")
-    assert follows(other, promoted)
-    assert world.deposed == [(world.master.key, promoted.key)], "the old master is deposed"
-    assert any("ApplyMySQLPromotionAfterMasterFailover is false" in line for line in world.journal.said)
+    assert replicates_from(other, promoted)
+    assert harness.deposed == [(harness.master.key, promoted.key)], "the old master is deposed"
+    assert any("ApplyMySQLPromotionAfterMasterFailover is false" in line for line in harness.journal.messages)
     promoted.execute("STOP REPLICA", "RESET REPLICA ALL", "SET GLOBAL read_only = 0")
     promoted.execute("INSERT INTO app.t VALUES (3)")
-    wait_until(lambda: world.rows(other) == {1, 2, 3}, describe="a hook can finish the promotion")
+    wait_until(lambda: harness.rows(other) == {1, 2, 3}, describe="a hook can finish the promotion")
 
 
 class _LeaderDiedError(Exception):
@@ -158,76 +167,80 @@ class _LeaderDiedError(Exception):
 
 @pytest.mark.parametrize("deposed", [False, True])
 async def test_an_interrupted_unapplied_promotion_completes_only_if_the_master_was_deposed(
-    world: World, deposed: bool
+    harness: RecoveryHarness, deposed: bool
 ) -> None:
     """The leader dies while it deposes the master, and the journal has only the intent.
 
     If the master was not deposed, everything is rolled back. Otherwise the other replicas are re-pointed.
     """
-    await world.look()
-    world.master.kill()
-    before = world.state()
+    await harness.poll_all()
+    harness.master.kill()
+    before = harness.state()
 
     async def die(failed: InstanceKey, promoted: InstanceKey) -> None:
         if deposed:
-            world.deposed.append((failed, promoted))
+            harness.deposed.append((failed, promoted))
         raise _LeaderDiedError
 
     with pytest.raises(_LeaderDiedError):
-        await recover(world, NOT_APPLIED, cluster=SimpleNamespace(depose=die))
-    outcome = await _resume_in_later_term(world)
+        await recover(harness, NOT_APPLIED, cluster=SimpleNamespace(depose=die))
+    outcome = await _resume_in_later_term(harness)
     assert outcome.has_successor is deposed
     if deposed:
         assert not outcome.opened
-        promoted = world.server(outcome.successor)
-        assert [follows(server, promoted) for server in world.replicas if server is not promoted] == [True]
+        promoted = harness.server(outcome.successor)
+        assert [
+            replicates_from(server, promoted) for server in harness.replicas if server is not promoted
+        ] == [True]
     else:
-        assert world.state() == before
-    assert world.writable() == []
+        assert harness.state() == before
+    assert harness.writable() == []
 
 
-async def _resume_in_later_term(world: World) -> ChangeResult:
+async def _resume_in_later_term(harness: RecoveryHarness) -> ChangeResult:
     env = replace(
-        world.environment(FakeMandate(term=8)), cluster=MemoryCluster(world.deposed, knows_master=True)
+        harness.environment(FakeMandate(term=8)), cluster=MemoryCluster(harness.deposed, knows_master=True)
     )
     try:
-        work = DeadMasterRecovery(env, "c", world.master.key)
-        return await asyncio.wait_for(work.resume(list(world.journal.entries)), 60)
+        work = DeadMasterRecovery(env, "c", harness.master.key)
+        return await asyncio.wait_for(work.resume(list(harness.journal.entries)), 60)
     finally:
         await env.sessions.close()
 
 
-async def test_a_promoted_server_that_keeps_its_source_is_detached_if_configured(world: World) -> None:
-    await world.look()
-    world.master.kill()
-    outcome = await recover(world, replace(NOT_APPLIED, detach_promoted=True))
-    promoted = world.server(outcome.successor)
-    assert channel(promoted)["Source_Host"] == f"//{world.master.host}"
-    assert channel(promoted)["Source_Port"] == world.master.port
+async def test_a_promoted_server_that_keeps_its_source_is_detached_if_configured(
+    harness: RecoveryHarness,
+) -> None:
+    await harness.poll_all()
+    harness.master.kill()
+    outcome = await recover(harness, replace(NOT_APPLIED, detach_promoted=True))
+    promoted = harness.server(outcome.successor)
+    assert channel(promoted)["Source_Host"] == f"//{harness.master.host}"
+    assert channel(promoted)["Source_Port"] == harness.master.port
     assert channel(promoted)["Replica_SQL_Running"] == "Yes"
 
 
 # DetachLostReplicasAfterMasterFailover
 
 
-async def test_a_reachable_lost_replica_is_detached(world: World) -> None:
+async def test_a_reachable_lost_replica_is_detached(harness: RecoveryHarness) -> None:
     """The replica is lost because its semi-sync plugin is gone when it is to be re-pointed."""
-    promoted, lost = world.replicas
-    await world.look()
-    world.register(promoted, promotion_rule="prefer")
-    world.master.kill()
+    promoted, lost = harness.replicas
+    await harness.poll_all()
+    harness.register(promoted, promotion_rule="prefer")
+    harness.master.kill()
 
-    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, partial(_uninstall_semi_sync, lost))
-    outcome = await recover(world, detach_lost=True)
+    harness.journal.at(StepKind.OPEN, JournalPhase.INTENT, partial(_uninstall_semi_sync, lost))
+    outcome = await recover(harness, detach_lost=True)
     assert outcome.successor == promoted.key
     assert set(outcome.failures) == {lost.key}
     detached = channel(lost)
-    assert (detached["Source_Host"], detached["Auto_Position"]) == (f"//{world.master.host}", 1)
+    assert (detached["Source_Host"], detached["Auto_Position"]) == (f"//{harness.master.host}", 1)
     assert detached["Replica_SQL_Running"] == "Yes"
-    assert f"{lost.key} is lost and is detached" in world.journal.said
-    world.master.start()
+    assert f"{lost.key} is lost and is detached" in harness.journal.messages
+    harness.master.start()
     wait_until(lambda: int(channel(lost)["Last_IO_Errno"]) == 2005, describe="it looks for a host //…")
-    assert state_of(lost)["source"] == (f"//{world.master.host}", world.master.port, 1)
+    assert state_of(lost)["source"] == (f"//{harness.master.host}", harness.master.port, 1)
 
 
 async def _uninstall_semi_sync(server: MySQLServer) -> None:
@@ -240,23 +253,23 @@ async def _uninstall_semi_sync(server: MySQLServer) -> None:
 
 
 async def test_a_lost_replica_that_uses_a_master_alias_is_detached_also_by_a_later_term(
-    world: World,
+    harness: RecoveryHarness,
 ) -> None:
-    chosen, lost = world.replicas
+    chosen, lost = harness.replicas
     _set_source_host(lost, "localhost")
-    wait_until(lambda: follows(lost, world.master))
-    await world.look()
-    world.register(world.master, also_known_as=(InstanceKey("localhost", world.master.port),))
-    world.register(lost, master_key=world.master.key)  # as the inventory resolves it
-    world.register(chosen, promotion_rule="prefer")
-    world.master.kill()
-    world.journal.at(StepKind.OPEN, JournalPhase.INTENT, partial(_uninstall_semi_sync, lost))
+    wait_until(lambda: replicates_from(lost, harness.master))
+    await harness.poll_all()
+    harness.register(harness.master, also_known_as=(InstanceKey("localhost", harness.master.port),))
+    harness.register(lost, master_key=harness.master.key)  # as the inventory resolves it
+    harness.register(chosen, promotion_rule="prefer")
+    harness.master.kill()
+    harness.journal.at(StepKind.OPEN, JournalPhase.INTENT, partial(_uninstall_semi_sync, lost))
 
     async def run(mandate: FakeMandate, *, resumed: bool) -> None:
-        env = replace(world.environment(mandate), detach_lost=True)
-        work = DeadMasterRecovery(env, "c", world.master.key)
-        failed, *replicas = (world.seen[server.key] for server in world.topology.servers)
-        entries = list(world.journal.entries)
+        env = replace(harness.environment(mandate), detach_lost=True)
+        work = DeadMasterRecovery(env, "c", harness.master.key)
+        failed, *replicas = (harness.seen[server.key] for server in harness.topology.servers)
+        entries = list(harness.journal.entries)
         running = work.resume(entries) if resumed else work.run(failed, replicas, PromotionPolicy())
         try:
             outcome = await asyncio.wait_for(running, 60)
@@ -275,16 +288,18 @@ def _set_source_host(server: MySQLServer, host: str) -> None:
     server.execute("STOP REPLICA", f"CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{host}'", "START REPLICA")
 
 
-async def test_an_unreachable_lost_replica_is_reported_as_not_detached(world: World) -> None:
-    promoted, lost = world.replicas
-    await world.look()
-    world.register(promoted, promotion_rule="prefer")
-    world.seen[world.master.key] = replace(world.seen[world.master.key], semi_sync_master_timeout_ms=10_000)
-    world.master.kill()
+async def test_an_unreachable_lost_replica_is_reported_as_not_detached(harness: RecoveryHarness) -> None:
+    promoted, lost = harness.replicas
+    await harness.poll_all()
+    harness.register(promoted, promotion_rule="prefer")
+    harness.seen[harness.master.key] = replace(
+        harness.seen[harness.master.key], semi_sync_master_timeout_ms=10_000
+    )
+    harness.master.kill()
     lost.kill()
-    outcome = await recover(world, detach_lost=True)
+    outcome = await recover(harness, detach_lost=True)
     assert set(outcome.failures) == {lost.key}
-    assert any(f"{lost.key} is lost and could not be detached: " in line for line in world.journal.said)
-    assert not any("is detached" in line for line in world.journal.said)
-    side_by_side(lambda server: server.start(), [lost])
-    assert channel(lost)["Source_Host"] == world.master.host
+    assert any(f"{lost.key} is lost and could not be detached: " in line for line in harness.journal.messages)
+    assert not any("is detached" in line for line in harness.journal.messages)
+    in_parallel(lambda server: server.start(), [lost])
+    assert channel(lost)["Source_Host"] == harness.master.host

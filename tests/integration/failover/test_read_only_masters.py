@@ -3,58 +3,58 @@
 import pytest
 
 from services.planning.cluster_record_updates import SETTLED_SECONDS
-from tests.support.changes.by_hand import commit, execute, is_writable, run, stays_read_only
-from tests.support.changes.healing import healing
+from tests.support.changes.dba_actions import commit, execute, is_writable, run_command, stays_read_only
+from tests.support.changes.healing import self_healing_cluster
 
 pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
 
 
-def test_a_forced_failover_makes_a_long_read_only_cluster_writable(program):
-    with healing(program) as cluster:
+def test_a_forced_failover_makes_a_long_read_only_cluster_writable(server_binary):
+    with self_healing_cluster(server_binary) as cluster:
         master, *replicas = cluster.servers
-        cluster.watch().settled()
-        run(cluster, "disable-global-recoveries", "-r", "disk")
+        cluster.start_node().wait_settled()
+        run_command(cluster, "disable-global-recoveries", "-r", "disk")
         master.execute("SET GLOBAL read_only = 1")
         cluster.until(lambda: "stays read-only" in str(cluster.rehearsal(master)), SETTLED_SECONDS + 40)
         master.stop()
         cluster.until(lambda: "DeadMaster" in cluster.findings(master))
         command = "force-master-failover", "-i", master.key
-        assert "had been set read-only" in run(cluster, *command, "--dry-run").stdout
-        assert "had been set read-only" in run(cluster, *command).stderr
+        assert "had been set read-only" in run_command(cluster, *command, "--dry-run").stdout
+        assert "had been set read-only" in run_command(cluster, *command).stderr
         commit(cluster.master(replicas))
 
 
 @pytest.mark.parametrize("command", ["force-master-failover", "recover"])
-def test_the_reply_says_that_a_never_writable_cluster_stays_read_only(program, command):
-    with healing(program, 1) as cluster:
+def test_the_reply_says_that_a_never_writable_cluster_stays_read_only(server_binary, command):
+    with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
         cluster.synchronise()
         master.execute("SET GLOBAL read_only = 1")
-        cluster.watch(DurabilityPolicy="unmanaged", RecoverMasterClusterFilters=[])
+        cluster.start_node(DurabilityPolicy="unmanaged", RecoverMasterClusterFilters=[])
         master.kill()
         cluster.until(lambda: "network error (" in cluster.findings(master))
-        assert f"set-writeable -i {replica.key}" in run(cluster, command, "-i", master.key).stderr
+        assert f"set-writeable -i {replica.key}" in run_command(cluster, command, "-i", master.key).stderr
         assert not is_writable(replica)
 
 
-def test_set_read_only_keeps_the_policy_from_making_a_restarted_master_writable(program):
-    with healing(program) as cluster:
-        master = cluster.watch().settled()
-        run(cluster, "disable-global-recoveries", "-r", "works")
+def test_set_read_only_keeps_the_policy_from_making_a_restarted_master_writable(server_binary):
+    with self_healing_cluster(server_binary) as cluster:
+        master = cluster.start_node().wait_settled()
+        run_command(cluster, "disable-global-recoveries", "-r", "works")
         master.restart()
-        run(cluster, "set-read-only", "-i", master.key)
-        run(cluster, "enable-global-recoveries")
-        cluster.until(lambda: len(cluster.acknowledging()) == 2)
+        run_command(cluster, "set-read-only", "-i", master.key)
+        run_command(cluster, "enable-global-recoveries")
+        cluster.until(lambda: len(cluster.semi_sync_replicas()) == 2)
         assert stays_read_only(master)
 
 
-def test_a_restarted_master_is_made_writable_before_its_replicas_would_retry(program):
-    with healing(program) as cluster:
+def test_a_restarted_master_is_made_writable_before_its_replicas_would_retry(server_binary):
+    with self_healing_cluster(server_binary) as cluster:
         master, *replicas = cluster.servers
         retry = "CHANGE REPLICATION SOURCE TO SOURCE_CONNECT_RETRY = 600"
         for replica in replicas:
             execute(replica, "STOP REPLICA", retry, "START REPLICA")
-        cluster.watch(
+        cluster.start_node(
             DurabilityPolicy="unmanaged", RecoverNonWriteableMaster=True, RecoverMasterClusterFilters=[]
         )
         cluster.await_record()

@@ -29,12 +29,12 @@ def start_node(make_node, topology):
 
 
 def advice(node, after):
-    return node.wait_said(rf"{re.escape(after)}[^`\n]*`orchestray ([^`]+)`", 40)[1].split()
+    return node.wait_for_log(rf"{re.escape(after)}[^`\n]*`orchestray ([^`]+)`", 40)[1].split()
 
 
 def run(node, words):
     done = orchestray(*words, environment={**os.environ, "ORCHESTRATOR_API": f"{node.url}/api"})
-    assert done.returncode == 0, done.stderr + node.said
+    assert done.returncode == 0, done.stderr + node.log_text
 
 
 def assert_single_writable_server_commits(servers):
@@ -67,7 +67,7 @@ def test_a_candidate_that_hangs_before_it_is_made_writable_needs_no_command(topo
     node = start_node(FenceProcesses=[f"kill -STOP {hung.pid}"])
     node.api(f"register-candidate/{hung.host}/{hung.port}/prefer")
     topology.master.kill()
-    node.wait_said(f"promoted {other.key} in place of", 40)
+    node.wait_for_log(f"promoted {other.key} in place of", 40)
     assert_single_writable_server_commits([other])
 
 
@@ -77,7 +77,7 @@ def test_the_advice_ends_the_outage_if_the_master_returns_with_purged_transactio
     master, waiting = topology.master, tmp_path / "waiting"
     node = start_node(FenceProcesses=[f"touch {waiting}; while [ -e {waiting} ]; do sleep 0.1; done"])
     master.kill()
-    wait_until(waiting.exists, 30, lambda: node.said)
+    wait_until(waiting.exists, 30, lambda: node.log_text)
     master.start()
     master.execute(
         "SET GLOBAL read_only = 0", "CREATE DATABASE purged", "FLUSH BINARY LOGS", "SET GLOBAL read_only = 1"

@@ -83,7 +83,7 @@ async def test_the_recovery_runs_the_rehearsed_steps(
             "the master was rechecked"
         )
 
-        await node.until(lambda: node.knows(outlook.successor))
+        await node.until(lambda: node.has_polled(outlook.successor))
         held = await node.store.recoveries.holding(utc_now())
         assert [holding.uid for holding in held] == [recovery.uid], (
             "the next one is blocked, and the overview says so"
@@ -105,7 +105,7 @@ async def test_a_cluster_is_not_recovered_while_disabled_and_then_runs_its_own_h
         await node.store.registrations.disable_recoveries(off)
         await node.coordinator.synchronise()
         topology.master.kill()
-        await node.until(lambda: node.heard("are disabled by ann (disks)"))
+        await node.until(lambda: node.messages_containing("are disabled by ann (disks)"))
         await asyncio.sleep(2)  # a recovery would take less
         assert node.promoted_to == []
         assert await node.store.registrations.enable_recoveries(CLUSTER)

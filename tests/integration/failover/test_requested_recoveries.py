@@ -27,37 +27,37 @@ from services.store.clusters import ClusterRecord
 from services.store.errors import StoreFullError
 from services.store.store import Store
 from tests.integration.failover.test_coordinator import CoordinatorNode
-from tests.support.changes.leader_process import CLUSTER, Order
-from tests.support.changes.recovery_world import FakeMandate, Shared, World, login_of
+from tests.support.changes.leader_process import CLUSTER, LeaderOptions
+from tests.support.changes.recovery_harness import FakeMandate, RecoveryHarness, ReusableTopology, login_of
 from tests.support.mysql.servers import wait_until_async
 
 
 @pytest.fixture(scope="module")
-def shared(mysqld: Mysqld) -> Iterator[Shared]:
-    shared = Shared(mysqld, TopologySpec(semi_sync="lossless", replicas=2))
+def shared(mysqld: Mysqld) -> Iterator[ReusableTopology]:
+    shared = ReusableTopology(mysqld, TopologySpec(semi_sync="lossless", replicas=2))
     yield shared
     shared.stop()
 
 
 @pytest.fixture
-async def world(shared: Shared) -> World:
-    world = World(shared.topology())
-    world.create_table()
-    world.write(1)
-    await world.look()
-    return world
+async def harness(shared: ReusableTopology) -> RecoveryHarness:
+    harness = RecoveryHarness(shared.topology())
+    harness.create_table()
+    harness.write(1)
+    await harness.poll_all()
+    return harness
 
 
 @pytest.fixture
-async def node(world: World, tmp_path: Path) -> AsyncIterator[CoordinatorNode]:
-    order = Order(
+async def node(harness: RecoveryHarness, tmp_path: Path) -> AsyncIterator[CoordinatorNode]:
+    order = LeaderOptions(
         database=tmp_path / "orchestray.db",
-        login=login_of(world.topology),
-        failed=world.master.key,
-        seen=tuple(world.seen.values()),
+        login=login_of(harness.topology),
+        failed=harness.master.key,
+        seen=tuple(harness.seen.values()),
         settings=(("InstancePollSeconds", 1),),
     )
-    node = CoordinatorNode(world, order, await Store.open(order.database), FakeMandate(term=1))
+    node = CoordinatorNode(harness, order, await Store.open(order.database), FakeMandate(term=1))
     await node.coordinator.synchronise()
     yield node
     await node.coordinator.stop()
@@ -72,11 +72,11 @@ async def record_cluster(node: CoordinatorNode) -> None:
 
 
 async def test_a_request_that_joins_a_recovery_fails_if_another_candidate_is_promoted(
-    world: World, node: CoordinatorNode
+    harness: RecoveryHarness, node: CoordinatorNode
 ) -> None:
     await record_cluster(node)
-    first, other = (server.key for server in world.replicas)
-    world.master.kill()
+    first, other = (server.key for server in harness.replicas)
+    harness.master.kill()
     view = await node.view()
     reached, proceed = node.hold_before(StepKind.OPEN, JournalPhase.INTENT)
     node.coordinator.consider(view)
@@ -91,7 +91,7 @@ async def test_a_request_that_joins_a_recovery_fails_if_another_candidate_is_pro
     ended = await asyncio.gather(*asked, return_exceptions=True)
     (promoted,) = (result for result in ended if isinstance(result, InstanceKey))
     (refused,) = (result for result in ended if isinstance(result, ChangeRefusedError))
-    assert world.writable() == [world.server(promoted)]
+    assert harness.writable() == [harness.server(promoted)]
     assert str(refused).startswith(f"{promoted} was promoted, not ")
 
 
@@ -102,14 +102,14 @@ async def force(node: CoordinatorNode, view: ClusterView) -> InstanceKey:
 
 
 async def test_force_does_not_queue_behind_a_recovery_that_waits_for_an_applier(
-    world: World, node: CoordinatorNode
+    harness: RecoveryHarness, node: CoordinatorNode
 ) -> None:
     await record_cluster(node)
-    locked, other = world.replicas
-    with world.block_applier(locked):
-        world.only_receives(locked)
-        world.write(2)
-        world.master.kill()
+    locked, other = harness.replicas
+    with harness.block_applier(locked):
+        harness.replicate_only_to(locked)
+        harness.write(2)
+        harness.master.kill()
         view = await node.view()
         reached, proceed = node.hold_before(StepKind.DRAIN, JournalPhase.INTENT)
         node.coordinator.consider(view)
@@ -122,11 +122,11 @@ async def test_force_does_not_queue_behind_a_recovery_that_waits_for_an_applier(
 
 @pytest.mark.long
 async def test_force_replaces_a_candidate_that_hung_while_it_was_made_writable(
-    world: World, node: CoordinatorNode, monkeypatch: pytest.MonkeyPatch
+    harness: RecoveryHarness, node: CoordinatorNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await record_cluster(node)
-    hung, other = world.replicas
-    world.master.kill()
+    hung, other = harness.replicas
+    harness.master.kill()
     view = await node.view()
     finding = next(entry for entry in view.findings if entry.analyzed_instance_key == node.order.failed)
     set_writable = FencedSession.set_writable
@@ -141,24 +141,26 @@ async def test_force_replaces_a_candidate_that_hung_while_it_was_made_writable(
         await node.coordinator.recover_now(view, finding, hung.key)
     assert await force(node, view) == other.key
     assert {deposed.key for deposed in await node.store.clusters.deposed_masters()} == {
-        world.master.key,
+        harness.master.key,
         hung.key,
     }
 
 
-async def test_force_replaces_a_master_that_is_read_only(world: World, node: CoordinatorNode) -> None:
+async def test_force_replaces_a_master_that_is_read_only(
+    harness: RecoveryHarness, node: CoordinatorNode
+) -> None:
     await record_cluster(node)
-    world.master.execute("SET GLOBAL super_read_only = 1")
-    promoted = world.server(await force(node, await node.view_with_master_up()))
-    assert (world.writable(), world.rows(promoted)) == ([promoted], {1})
+    harness.master.execute("SET GLOBAL super_read_only = 1")
+    promoted = harness.server(await force(node, await node.view_with_master_up()))
+    assert (harness.writable(), harness.rows(promoted)) == ([promoted], {1})
 
 
 async def test_a_request_that_joins_a_rollback_is_told_to_try_again(
-    world: World, node: CoordinatorNode
+    harness: RecoveryHarness, node: CoordinatorNode
 ) -> None:
     """An earlier term left an open recovery in which it had not changed anything yet."""
     await record_cluster(node)
-    world.master.kill()
+    harness.master.kill()
     view = await node.view()
     entry = AnalysisEntry(
         analyzed_instance_key=node.order.failed, analysis="DeadMaster", cluster_name="c", cluster_id=CLUSTER
@@ -176,14 +178,14 @@ async def test_a_request_that_joins_a_rollback_is_told_to_try_again(
     with pytest.raises(TryAgainError, match="did not promote a server"):
         await node.recover(view)
     promoted = await node.recover(await node.view())
-    assert world.writable() == [world.server(promoted)]
+    assert harness.writable() == [harness.server(promoted)]
 
 
 async def test_a_recovery_that_cannot_be_stored_is_reported_as_not_started(
-    world: World, node: CoordinatorNode, monkeypatch: pytest.MonkeyPatch
+    harness: RecoveryHarness, node: CoordinatorNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await record_cluster(node)
-    world.master.kill()
+    harness.master.kill()
     view = await node.view()
 
     async def full(*_: Any, **__: Any) -> None:
@@ -192,24 +194,26 @@ async def test_a_recovery_that_cannot_be_stored_is_reported_as_not_started(
     monkeypatch.setattr(node.store.recoveries, "begin", full)
     with pytest.raises(ChangeRefusedError, match=r"^the recovery was not started: no room$"):
         await node.recover(view)
-    assert world.writable() == []
+    assert harness.writable() == []
 
 
-async def test_the_promotion_message_warns_if_writes_will_hang(world: World, node: CoordinatorNode) -> None:
+async def test_the_promotion_message_warns_if_writes_will_hang(
+    harness: RecoveryHarness, node: CoordinatorNode
+) -> None:
     """Semi-sync is enabled on the new master, and no replica is left to acknowledge."""
     await record_cluster(node)
-    gone, left = world.replicas
+    gone, left = harness.replicas
     released = Departure(key=gone.key, bound=Position(), is_overdue=True, is_released=True)
-    seen = replace(world.seen[world.master.key], departures=(released,))
+    seen = replace(harness.seen[harness.master.key], departures=(released,))
     node.order = replace(node.order, seen=(seen, *node.order.seen[1:]))
     gone.kill()
-    world.master.kill()
+    harness.master.kill()
     assert await node.recover() == left.key
     (recovery,) = await node.recoveries()
     assert (recovery.is_successful, recovery.successor_key) == (False, left.key)
     assert f"`orchestray -c disable-semi-sync-master -i {left.key}`" in recovery.all_errors[-1]
     said = f"writes on {left.key} will hang"
-    assert any(line.startswith("recovery: promoted") and said in line for line in node.events.said)
+    assert any(line.startswith("recovery: promoted") and said in line for line in node.events.messages)
 
 
 # A master that was already dead when the node started
@@ -231,34 +235,35 @@ async def view_without_master_history(
 
 @pytest.mark.long
 async def test_a_never_seen_master_is_recovered_after_a_wait_to_discover_its_replicas(
-    world: World, node: CoordinatorNode
+    harness: RecoveryHarness, node: CoordinatorNode
 ) -> None:
-    world.master.kill()
+    harness.master.kill()
     view = await view_without_master_history(node)
 
     async def is_identified() -> bool:
         node.coordinator.consider(view)
-        return any(line.startswith("identified: ") for line in node.events.said)
+        return any(line.startswith("identified: ") for line in node.events.messages)
 
     await wait_until_async(is_identified, 20)
     assert (
-        "was already down at the first poll; waiting 2 s to discover all its replicas" in node.events.said[0]
+        "was already down at the first poll; waiting 2 s to discover all its replicas"
+        in node.events.messages[0]
     )
     (record,) = await node.store.clusters.load()
     assert record.master_key == node.order.failed
     known = replace(view, cluster=replace(view.cluster, id=record.id))
     node.coordinator.consider(known)
     await wait_until_async(lambda: not node.coordinator.busy_clusters, 20)
-    (promoted,) = world.writable()
-    assert promoted in world.replicas
+    (promoted,) = harness.writable()
+    assert promoted in harness.replicas
     (recovery,) = await node.recoveries()
     assert recovery.lost_replicas == ()
 
 
 async def test_a_master_that_may_already_have_been_replaced_is_recovered_only_on_request(
-    world: World, node: CoordinatorNode
+    harness: RecoveryHarness, node: CoordinatorNode
 ) -> None:
-    world.master.kill()
+    harness.master.kill()
     elsewhere = InstanceKey("elsewhere", 3306)
     view = await view_without_master_history(node, lambda view: replace(view, relatives=(elsewhere,)))
     ((key, why),) = (entry for entry in node.coordinator.consider(view) if entry[0] == node.order.failed)
@@ -266,4 +271,4 @@ async def test_a_master_that_may_already_have_been_replaced_is_recovered_only_on
     assert f"`orchestray -c recover -i {key}`" in why
     assert await node.store.clusters.load() == ()
     promoted = await node.recover(view)
-    assert world.writable() == [world.server(promoted)]
+    assert harness.writable() == [harness.server(promoted)]

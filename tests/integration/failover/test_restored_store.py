@@ -7,8 +7,8 @@ import pytest
 
 from services.model.records.cluster_record import Membership
 from services.store.schema import SETTINGS
-from tests.support.changes.by_hand import commit, rows_of, run, stays_writable
-from tests.support.changes.healing import healing
+from tests.support.changes.dba_actions import commit, rows_of, run_command, stays_writable
+from tests.support.changes.healing import self_healing_cluster
 from tests.support.nodes.routine import empty_disk, offline_command
 
 pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
@@ -24,11 +24,11 @@ def is_recorded_with_semi_sync(node, master=None):
     )
 
 
-def test_a_master_that_died_during_a_store_restore_gets_a_successor_with_semi_sync(program, tmp_path):
-    with healing(program, 3) as cluster:
+def test_a_master_that_died_during_a_store_restore_gets_a_successor_with_semi_sync(server_binary, tmp_path):
+    with self_healing_cluster(server_binary, 3) as cluster:
         first = cluster.servers[0]
-        node = cluster.watch(InstancePollSeconds=1, RejoinPolicy="none").node
-        cluster.settled()
+        node = cluster.start_node(InstancePollSeconds=1, RejoinPolicy="none").node
+        cluster.wait_settled()
         cluster.until(lambda: is_recorded_with_semi_sync(node))
         rows = commit(first)
         node.stop()
@@ -37,12 +37,12 @@ def test_a_master_that_died_during_a_store_restore_gets_a_successor_with_semi_sy
         offline_command(node, "restore", tmp_path / "backup")
         first.kill()
 
-        cluster.watch(
+        cluster.start_node(
             folder=node.folder, InstancePollSeconds=1, RejoinPolicy="none", DurabilityPolicy="unmanaged"
         )
         second = cluster.master()
         assert second.variable(second.flavour.semi_sync_source.replace("-", "_")) in ("1", "ON"), (
-            cluster.node.said
+            cluster.node.log_text
         )
         assert rows <= rows_of(second)
         cluster.until(
@@ -59,45 +59,45 @@ def restore_store(cluster, backup):
     offline_command(cluster.node, "restore", backup)
 
 
-def test_a_stale_deposed_record_does_not_fence_the_current_master(program, tmp_path):
-    with healing(program) as cluster:
+def test_a_stale_deposed_record_does_not_fence_the_current_master(server_binary, tmp_path):
+    with self_healing_cluster(server_binary) as cluster:
         first, *replicas = cluster.servers
-        node = cluster.watch(InstancePollSeconds=1, RejoinPolicy="auto").node
-        cluster.settled()
+        node = cluster.start_node(InstancePollSeconds=1, RejoinPolicy="auto").node
+        cluster.wait_settled()
         first.kill()
         second = cluster.master(replicas)
         (third,) = set(replicas) - {second}
-        cluster.settled({third})
+        cluster.wait_settled({third})
         cluster.until(lambda: is_recorded_with_semi_sync(node, second))
         offline_command(node, "backup", tmp_path / "backup")
         first.start()
-        cluster.settled()
-        run(cluster, "register-candidate", "-i", first.key, "-R", "prefer")
+        cluster.wait_settled()
+        run_command(cluster, "register-candidate", "-i", first.key, "-R", "prefer")
         second.kill()
         assert cluster.master([first, third]) is first
-        cluster.settled({third})
+        cluster.wait_settled({third})
 
         restore_store(cluster, tmp_path / "backup")
-        cluster.watch(folder=node.folder, InstancePollSeconds=1, RejoinPolicy="auto")
-        cluster.until(lambda: "no longer deposed" in cluster.node.said)
-        assert stays_writable(first), cluster.story()
+        cluster.start_node(folder=node.folder, InstancePollSeconds=1, RejoinPolicy="auto")
+        cluster.until(lambda: "no longer deposed" in cluster.node.log_text)
+        assert stays_writable(first), cluster.diagnostics()
         second.start()
-        assert cluster.settled() is first
+        assert cluster.wait_settled() is first
 
 
-def test_a_master_that_an_old_store_knows_as_a_replica_is_failed_over(program, tmp_path):
-    with healing(program) as cluster:
+def test_a_master_that_an_old_store_knows_as_a_replica_is_failed_over(server_binary, tmp_path):
+    with self_healing_cluster(server_binary) as cluster:
         first, second, third = cluster.servers
-        node = cluster.watch(InstancePollSeconds=1, RejoinPolicy="none").node
-        cluster.settled()
+        node = cluster.start_node(InstancePollSeconds=1, RejoinPolicy="none").node
+        cluster.wait_settled()
         cluster.until(lambda: is_recorded_with_semi_sync(node))
         offline_command(node, "backup", tmp_path / "backup")
-        run(cluster, "graceful-master-takeover-auto", "-i", first.key, "-d", second.key)
-        cluster.settled()
+        run_command(cluster, "graceful-master-takeover-auto", "-i", first.key, "-d", second.key)
+        cluster.wait_settled()
         rows = commit(second)
         restore_store(cluster, tmp_path / "backup")
         second.kill()
 
-        cluster.watch(folder=node.folder, InstancePollSeconds=1, RejoinPolicy="none")
+        cluster.start_node(folder=node.folder, InstancePollSeconds=1, RejoinPolicy="none")
         successor = cluster.master([first, third])
         assert rows | commit(successor) <= rows_of(successor)

@@ -28,8 +28,13 @@ from services.sandbox.topology import TopologySpec
 from services.store.clusters import ClusterRecord
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
-from tests.support.changes.leader_process import CLUSTER, Order
-from tests.support.changes.recovery_world import Shared, World, follows, login_of
+from tests.support.changes.leader_process import CLUSTER, LeaderOptions
+from tests.support.changes.recovery_harness import (
+    RecoveryHarness,
+    ReusableTopology,
+    login_of,
+    replicates_from,
+)
 from tests.support.mysql.servers import wait_until
 from tests.support.paths import ROOT
 
@@ -41,8 +46,8 @@ cluster identity, the removed channel, the last outcomes, the explanation and th
 
 
 @pytest.fixture(scope="module")
-def shared(mysqld: Mysqld) -> Iterator[Shared]:
-    shared = Shared(mysqld, TopologySpec(semi_sync="lossless", replicas=2))
+def shared(mysqld: Mysqld) -> Iterator[ReusableTopology]:
+    shared = ReusableTopology(mysqld, TopologySpec(semi_sync="lossless", replicas=2))
     yield shared
     shared.stop()
 
@@ -51,8 +56,8 @@ def shared(mysqld: Mysqld) -> Iterator[Shared]:
 class LeaderScenario:
     """A dead master whose last rows exist only in relay logs, and a store for the leader processes."""
 
-    world: World
-    order: Order
+    harness: RecoveryHarness
+    order: LeaderOptions
     folder: Path
 
     def start(self, **changes: Any) -> subprocess.Popen[str]:
@@ -101,34 +106,36 @@ class LeaderScenario:
         assert len(promotions) == 1, "one recovery promoted, the others were rolled back"
         assert promotions[0].lost_replicas == ()
         assert all(recovery.successor_key == NO_KEY for recovery in recoveries if not recovery.is_successful)
-        promoted = self.world.server(promotions[0].successor_key)
-        assert self.world.writable() == [promoted]
+        promoted = self.harness.server(promotions[0].successor_key)
+        assert self.harness.writable() == [promoted]
         promoted.execute("INSERT INTO app.t VALUES (4711)")  # acknowledged by a replica: semi-sync is on
         rows = {*ROWS, 4711}
-        for server in self.world.replicas:
+        for server in self.harness.replicas:
             if server is not promoted:
                 server.execute("START REPLICA SQL_THREAD")  # the fixture stopped it
-                wait_until(lambda server=server: follows(server, promoted), describe=f"{server} follows")
-            wait_until(lambda server=server: self.world.rows(server) == rows, 10, f"rows of {server}")
+                wait_until(
+                    lambda server=server: replicates_from(server, promoted), describe=f"{server} follows"
+                )
+            wait_until(lambda server=server: self.harness.rows(server) == rows, 10, f"rows of {server}")
         (old,) = deposed
         assert (old.key, old.recovery_uid) == (self.order.failed, promotions[0].uid)
-        assert old.executed_gtid_set == self.world.seen[self.order.failed].executed_gtid_set
+        assert old.executed_gtid_set == self.harness.seen[self.order.failed].executed_gtid_set
         return promoted
 
 
 @pytest.fixture
-def scenario(shared: Shared, tmp_path: Path) -> LeaderScenario:
-    world = World(shared.topology())
-    world.create_table()
-    world.stop_appliers()
-    world.write(*ROWS)
-    asyncio.run(world.look())
-    world.master.kill()
-    order = Order(
+def scenario(shared: ReusableTopology, tmp_path: Path) -> LeaderScenario:
+    harness = RecoveryHarness(shared.topology())
+    harness.create_table()
+    harness.stop_appliers()
+    harness.write(*ROWS)
+    asyncio.run(harness.poll_all())
+    harness.master.kill()
+    order = LeaderOptions(
         database=tmp_path / "orchestray.db",
-        login=login_of(world.topology),
-        failed=world.master.key,
-        seen=tuple(world.seen.values()),
+        login=login_of(harness.topology),
+        failed=harness.master.key,
+        seen=tuple(harness.seen.values()),
     )
 
     async def record_cluster() -> None:
@@ -137,7 +144,7 @@ def scenario(shared: Shared, tmp_path: Path) -> LeaderScenario:
         await store.close()
 
     asyncio.run(record_cluster())
-    return LeaderScenario(world, order, tmp_path)
+    return LeaderScenario(harness, order, tmp_path)
 
 
 def _kill_leader_and_resume(scenario: LeaderScenario, ends_at: str, when: str) -> dict[str, Any]:
@@ -161,7 +168,7 @@ def test_an_uninterrupted_recovery_makes_no_more_writes_than_these_tests_cover(
     scenario.assert_sound()
     _, idle = scenario.run()  # a second leader finds nothing to do
     assert idle["master"] == report["master"]
-    assert idle["said"] == []
+    assert idle["messages"] == []
 
 
 @pytest.mark.parametrize(
@@ -237,9 +244,9 @@ def test_a_recovery_survives_two_leader_deaths(scenario: LeaderScenario) -> None
 @pytest.mark.long
 def test_a_lost_replica_is_still_reported_after_the_recovery_is_resumed(scenario: LeaderScenario) -> None:
     """The leader dies just after it has made the candidate writable."""
-    world = scenario.world
-    gone = world.replicas[-1]
-    master = world.seen[scenario.order.failed]  # without lossless semi-sync, a dead replica is skipped
+    harness = scenario.harness
+    gone = harness.replicas[-1]
+    master = harness.seen[scenario.order.failed]  # without lossless semi-sync, a dead replica is skipped
     others = [instance for instance in scenario.order.seen if instance is not master]
     seen = (replace(master, semi_sync_master_timeout_ms=10_000), *others)
     gone.kill()
@@ -273,7 +280,7 @@ def test_a_paused_leader_changes_nothing_after_another_has_completed_the_recover
     assert paused.returncode in (0, 1), err
     if out:
         assert json.loads(out.splitlines()[-1])["master"] == str(promoted.key)
-    assert scenario.world.writable() == [promoted]
+    assert scenario.harness.writable() == [promoted]
     recoveries, _, _ = scenario.store()
     assert len([recovery for recovery in recoveries if recovery.is_successful]) == 1
     _assert_journal_terms_never_decrease(scenario)

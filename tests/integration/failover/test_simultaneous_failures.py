@@ -45,10 +45,10 @@ def test_masters_that_die_together_are_all_replaced(
                 left.pop()
             return not left
 
-        promise.kept(replaced, lambda: many.node.said)
+        promise.wait_for(replaced, lambda: many.node.log_text)
         print(f"{number} masters replaced in {promise.elapsed:.2f} s")
         masters = [topology.master.port for topology in dying]
-        wait_until(lambda: many.ended() == Counter(masters), 30, lambda: many.node.said)
+        wait_until(lambda: many.ended() == Counter(masters), 30, lambda: many.node.log_text)
         assert all(len(writable) == 1 for writable in many.writable(dying))
 
 
@@ -77,7 +77,7 @@ def test_after_a_data_center_loss_each_cluster_is_recovered_or_reported_once(
                 alone.master,
             ]
         )
-        wait_until(lambda: many.writable([elsewhere])[0], 30, lambda: many.node.said)
+        wait_until(lambda: many.writable([elsewhere])[0], 30, lambda: many.node.log_text)
         time.sleep(_QUIET_SECONDS)  # attempts are repeated after 1, 2, 4 s, if anything has changed
         before = _reported_lines(many, noted)
         assert set(before.values()) == {1}
@@ -96,6 +96,6 @@ def test_after_a_data_center_loss_each_cluster_is_recovered_or_reported_once(
 
 def _reported_lines(many: ManyClusters, noted: Path) -> Counter[str]:
     """Count the node's log lines about servers and recoveries, and the lines that hooks wrote."""
-    lines = (line[9:] for line in many.node.said.splitlines())
+    lines = (line[9:] for line in many.node.log_text.splitlines())
     kinds = ("check ", "analysis ", "recovery ", "blocked ", "deposed ")
     return Counter(line for line in lines if line.startswith(kinds)) + Counter(noted.read_text().splitlines())

@@ -8,7 +8,7 @@ from services.changes.sessions import Sessions
 from services.mysql.connection import Login
 from services.mysql.standby import StandbyConnections
 from services.planning.timing import Timing
-from tests.support.changes.recovery_world import World, follows
+from tests.support.changes.recovery_harness import RecoveryHarness, replicates_from
 from tests.support.mysql.servers import general_log, start_general_log, wait_until_async
 
 
@@ -64,20 +64,20 @@ async def test_standby_connections_are_closed_when_the_login_changes(standing_by
 
 
 async def test_a_replica_status_is_read_once_even_if_its_applier_checkpoint_is_behind(make_topology):
-    world = World(make_topology(replicas=2))
-    for replica in world.replicas:
+    harness = RecoveryHarness(make_topology(replicas=2))
+    for replica in harness.replicas:
         replica.execute("SET GLOBAL replica_checkpoint_period = 600000", "STOP REPLICA", "START REPLICA")
-    world.create_table()
-    world.write(1, 2, 3)
-    await wait_until_async(lambda: all(len(world.rows(replica)) == 3 for replica in world.replicas))
-    await world.look()
-    for replica in world.replicas:
+    harness.create_table()
+    harness.write(1, 2, 3)
+    await wait_until_async(lambda: all(len(harness.rows(replica)) == 3 for replica in harness.replicas))
+    await harness.poll_all()
+    for replica in harness.replicas:
         (status,) = replica.query("SHOW REPLICA STATUS")
         assert status["Exec_Source_Log_Pos"] != status["Read_Source_Log_Pos"]
         start_general_log(replica)
-    world.master.kill()
-    successor = world.server((await world.recover()).successor)
-    (follower,) = (replica for replica in world.replicas if replica is not successor)
-    assert follows(follower, successor)
+    harness.master.kill()
+    successor = harness.server((await harness.recover()).successor)
+    (follower,) = (replica for replica in harness.replicas if replica is not successor)
+    assert replicates_from(follower, successor)
     assert len(general_log(follower, "replication_connection_configuration")) == 1
     assert not general_log(follower, "SET GLOBAL rpl_semi_sync_replica_enabled")

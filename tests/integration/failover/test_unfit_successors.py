@@ -9,30 +9,30 @@ from services.changes.errors import ChangeRefusedError
 from services.model.master_settings import MASTER_SETTINGS, VARIABLE_NAMES, Effect
 from services.mysql.poll import PolledServer
 from services.planning.fitness import drawbacks, is_closed, mismatches
-from tests.support.changes.by_hand import run
-from tests.support.changes.healing import healing
-from tests.support.changes.operated import operating
+from tests.support.changes.dba_actions import run_command
+from tests.support.changes.healing import self_healing_cluster
+from tests.support.changes.operation_runner import operation_runner
+from tests.support.changes.recovery_harness import RecoveryHarness, login_of, replicates_from
 from tests.support.changes.recovery_rules import await_received
-from tests.support.changes.recovery_world import World, follows, login_of
 from tests.support.mysql.servers import connect, wait_until
-from tests.support.nodes.node import ask
+from tests.support.nodes.node import http_get
 
 
 def write_blocking_variable(server):
     return "tx_read_only" if server.flavour.name == "mariadb" else "offline_mode"
 
 
-def application_can_write(world, server, row=4711):
+def application_can_write(harness, server, row=4711):
     try:
-        with connect(server, world.topology.accounts.application) as connection:
+        with connect(server, harness.topology.accounts.application) as connection:
             connection.query(f"INSERT INTO app.t VALUES ({row})")
     except pymysql.OperationalError:
         return False
     return True
 
 
-def sorted_replicas(world):
-    return sorted(world.replicas, key=lambda server: server.key)
+def sorted_replicas(harness):
+    return sorted(harness.replicas, key=lambda server: server.key)
 
 
 def test_every_compared_master_setting_exists_on_mysql_or_mariadb(mysql_server, mariadb_server):
@@ -41,90 +41,92 @@ def test_every_compared_master_setting_exists_on_mysql_or_mariadb(mysql_server, 
 
 
 async def test_settings_that_changed_after_the_last_poll_decide_the_ranking(make_cluster):
-    world = make_cluster(replicas=3, options={"sync-binlog": "1", "innodb-flush-log-at-trx-commit": "1"})
-    closed, weaker, fit = sorted_replicas(world)
-    await world.look()
-    seen = world.seen[world.master.key]
-    assert not mismatches(Effect.CLOSED, seen, seen) and not list(drawbacks(world.seen[fit.key], seen))
+    harness = make_cluster(replicas=3, options={"sync-binlog": "1", "innodb-flush-log-at-trx-commit": "1"})
+    closed, weaker, fit = sorted_replicas(harness)
+    await harness.poll_all()
+    seen = harness.seen[harness.master.key]
+    assert not mismatches(Effect.CLOSED, seen, seen) and not list(drawbacks(harness.seen[fit.key], seen))
     assert len(seen.master_settings) < len(MASTER_SETTINGS) / 3
     closed.execute(f"SET GLOBAL {write_blocking_variable(closed)} = ON")
     weaker.execute("SET GLOBAL innodb_flush_log_at_trx_commit = 2")
-    world.master.kill()
-    outcome = await world.recover()
+    harness.master.kill()
+    outcome = await harness.recover()
     assert (outcome.successor, outcome.warning, outcome.failures) == (fit.key, "", {})
-    assert application_can_write(world, fit)
+    assert application_can_write(harness, fit)
 
 
 async def test_a_sole_candidate_that_rejects_clients_is_promoted_with_the_fix_in_a_warning(make_cluster):
-    world = make_cluster(replicas=1, semi_sync=None)
-    (replica,) = world.replicas
+    harness = make_cluster(replicas=1, semi_sync=None)
+    (replica,) = harness.replicas
     replica.execute(f"SET GLOBAL {write_blocking_variable(replica)} = ON", "SET GLOBAL sql_mode = 'ANSI'")
-    await world.look()
-    world.master.kill()
-    outcome = await world.recover()
+    await harness.poll_all()
+    harness.master.kill()
+    outcome = await harness.recover()
     statement = f"SET GLOBAL {write_blocking_variable(replica)} = OFF"
     assert outcome.successor == replica.key and statement in outcome.warning
     assert "sql_mode" in outcome.consequences[0]
-    assert not application_can_write(world, replica)
+    assert not application_can_write(harness, replica)
     replica.execute(statement)
-    assert application_can_write(world, replica)
+    assert application_can_write(harness, replica)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("is_locked_out", [True, False], ids=["ordinary account", "administrator"])
 async def test_the_commits_that_only_an_offline_replica_has_are_kept(make_topology, is_locked_out):
-    world = World(make_topology(replicas=2))
-    world.create_table()
-    offline, other = sorted_replicas(world)
+    harness = RecoveryHarness(make_topology(replicas=2))
+    harness.create_table()
+    offline, other = sorted_replicas(harness)
     if not is_locked_out:
-        world.master.execute(f"GRANT CONNECTION_ADMIN ON *.* TO {world.topology.accounts.replication.user}")
-    world.only_receives(offline)
-    world.write(1, 2, 3)
-    await_received(world, offline)
+        harness.master.execute(
+            f"GRANT CONNECTION_ADMIN ON *.* TO {harness.topology.accounts.replication.user}"
+        )
+    harness.replicate_only_to(offline)
+    harness.write(1, 2, 3)
+    await_received(harness, offline)
     offline.execute("SET GLOBAL offline_mode = ON")
-    await world.look()
-    world.master.kill()
-    outcome = await world.recover(patience_seconds=20)
+    await harness.poll_all()
+    harness.master.kill()
+    outcome = await harness.recover(patience_seconds=20)
     successor, follower = (offline, other) if is_locked_out else (other, offline)
     assert (outcome.successor, outcome.failures) == (successor.key, {})
     assert ("SET GLOBAL offline_mode = OFF" in outcome.warning) is is_locked_out
     offline.execute("SET GLOBAL offline_mode = OFF")
-    wait_until(lambda: follows(follower, successor))
-    assert application_can_write(world, successor) and world.rows(successor) == {1, 2, 3, 4711}
+    wait_until(lambda: replicates_from(follower, successor))
+    assert application_can_write(harness, successor) and harness.rows(successor) == {1, 2, 3, 4711}
 
 
 @pytest.mark.long
 async def test_a_takeover_avoids_a_replica_that_has_just_begun_to_reject_clients(make_cluster, tmp_path):
-    world = make_cluster()
-    closed, other = sorted_replicas(world)
-    async with operating(world.topology, tmp_path) as operate:
+    harness = make_cluster()
+    closed, other = sorted_replicas(harness)
+    async with operation_runner(harness.topology, tmp_path) as operate:
         closed.execute(f"SET GLOBAL {write_blocking_variable(closed)} = ON")
-        before = world.state()
+        before = harness.state()
         with pytest.raises(ChangeRefusedError, match=f"SET GLOBAL {write_blocking_variable(closed)} = OFF"):
-            await operate("graceful-master-takeover", world.master, closed.key)
-        assert world.state() == before
-        assert (await operate("graceful-master-takeover-auto", world.master)).plan.successor == other.key
-        assert application_can_write(world, other)
+            await operate("graceful-master-takeover", harness.master, closed.key)
+        assert harness.state() == before
+        assert (await operate("graceful-master-takeover-auto", harness.master)).plan.successor == other.key
+        assert application_can_write(harness, other)
 
 
 @pytest.mark.long
 async def test_relocating_to_a_source_in_offline_mode_is_refused_until_it_is_online(make_topology, tmp_path):
     topology = make_topology(replicas=2, semi_sync=None)
     offline, other = topology.replicas
-    async with operating(topology, tmp_path) as operate:
+    async with operation_runner(topology, tmp_path) as operate:
         offline.execute("SET GLOBAL offline_mode = ON")
         with pytest.raises(ChangeRefusedError, match="SET GLOBAL offline_mode = OFF"):
             await operate("relocate", other, offline.key)
-        assert follows(other, topology.master)
+        assert replicates_from(other, topology.master)
         offline.execute("SET GLOBAL offline_mode = OFF")
         await operate("relocate", other, offline.key)
-        wait_until(lambda: follows(other, offline))
+        wait_until(lambda: replicates_from(other, offline))
 
 
 async def test_the_settings_of_a_server_are_read_when_it_becomes_writable(make_cluster):
-    world = make_cluster(replicas=1, semi_sync=None)
-    (replica,) = world.replicas
-    polled = await PolledServer.connect(replica.key, login_of(world.topology), timeout=5)
+    harness = make_cluster(replicas=1, semi_sync=None)
+    (replica,) = harness.replicas
+    polled = await PolledServer.connect(replica.key, login_of(harness.topology), timeout=5)
     try:
         assert not is_closed(await polled.poll(timeout=5))
         replica.execute(f"SET GLOBAL {write_blocking_variable(replica)} = ON", "SET GLOBAL read_only = OFF")
@@ -135,15 +137,15 @@ async def test_the_settings_of_a_server_are_read_when_it_becomes_writable(make_c
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
-def test_a_successor_that_rejects_clients_fails_the_recovery_and_is_reported_until_fixed(program):
-    with healing(program) as cluster:
+def test_a_successor_that_rejects_clients_fails_the_recovery_and_is_reported_until_fixed(server_binary):
+    with self_healing_cluster(server_binary) as cluster:
         master, *replicas = cluster.servers
         variable = write_blocking_variable(master)
         for replica in replicas:
             replica.execute(f"SET GLOBAL {variable} = ON")
-        cluster.watch()
+        cluster.start_node()
         cluster.until(lambda: cluster.rehearsal(master).get("Loss", {}).get("IsLossless"))
-        assert f"SET GLOBAL {variable} = OFF" in run(cluster, "outlook").stdout
+        assert f"SET GLOBAL {variable} = OFF" in run_command(cluster, "outlook").stdout
         master.kill()
         (recovery,) = cluster.until(
             lambda: [entry for entry in cluster.node.api("audit-recovery") if entry["RecoveryEndTimestamp"]]
@@ -152,7 +154,7 @@ def test_a_successor_that_rejects_clients_fails_the_recovery_and_is_reported_unt
         assert f"SET GLOBAL {variable} = OFF" in recovery["AllErrors"][0]
         successor = cluster.master()
         cluster.until(lambda: "MasterRejectsClientsStructureWarning" in cluster.findings(successor))
-        metrics = str(ask(f"{cluster.node.url}/metrics")[1])
+        metrics = str(http_get(f"{cluster.node.url}/metrics")[1])
         assert re.search(r"orchestray_cluster_writable\{[^}]*\} 0", metrics)
         successor.execute(f"SET GLOBAL {variable} = OFF")
         cluster.write()

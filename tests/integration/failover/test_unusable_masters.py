@@ -26,8 +26,8 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.conftest import MakeTopology
-from tests.support.changes.recovery_world import FakeMandate, World, follows
-from tests.support.hosts.namespaces import cut, switched, why_none
+from tests.support.changes.recovery_harness import FakeMandate, RecoveryHarness, replicates_from
+from tests.support.hosts.namespaces import cut, switched_namespaces, why_no_namespaces
 from tests.support.mysql.full_disk import Writers, small_disk, why_no_disk
 from tests.support.mysql.hosted_servers import HostedTopology
 from tests.support.mysql.servers import connect, wait_until
@@ -52,8 +52,8 @@ def finding(node: LiveNode, code: str) -> str:
 
 def assert_only_reported(node: LiveNode) -> None:
     assert node.promoted_to == []
-    assert World(node.topology).writable() == [node.topology.master]
-    assert node.heard("the master is up, and by default this failure is only reported")
+    assert RecoveryHarness(node.topology).writable() == [node.topology.master]
+    assert node.messages_containing("the master is up, and by default this failure is only reported")
 
 
 # A full disk
@@ -85,7 +85,7 @@ async def test_a_full_disk_is_detected_and_only_reported(topology: MySQLTopology
             Writers(topology.master, topology.accounts.application)
             await node.until(lambda: finding(node, "MasterWithStuckCommits"))
             assert "the disk is full" in finding(node, "MasterWithStuckCommits")
-            await node.until(lambda: node.heard("only reported"))
+            await node.until(lambda: node.messages_containing("only reported"))
             await asyncio.sleep(2)
             assert_only_reported(node)
 
@@ -108,7 +108,7 @@ async def test_a_master_with_a_full_disk_is_replaced_if_configured(
             assert not topology.master.is_running
             assert writers.written
             assert has_rows(topology.server(promoted), writers.written)
-            assert [server.key for server in World(topology).writable()] == [promoted]
+            assert [server.key for server in RecoveryHarness(topology).writable()] == [promoted]
 
 
 @pytest.mark.long
@@ -124,35 +124,35 @@ async def test_mariadb_with_a_full_disk_stays_the_master_if_no_replica_can_catch
     with full_disk(topology):
         async with live_node(topology, tmp_path, **REPLACE_STUCK) as node:
             Writers(topology.master, topology.accounts.application)
-            await node.until(lambda: node.heard("no replica has caught up with it: 0-"), 40)
+            await node.until(lambda: node.messages_containing("no replica has caught up with it: 0-"), 40)
             await node.until(lambda: not node.coordinator.busy_clusters)
             assert node.promoted_to == []
-            assert World(topology).writable() == [topology.master]
-            assert all(follows(server, topology.master) for server in topology.replicas)
+            assert RecoveryHarness(topology).writable() == [topology.master]
+            assert all(replicates_from(server, topology.master) for server in topology.replicas)
 
 
 # Setting the master read-only
 
 
-async def _replace_running_master(world: World) -> ChangeResult:
+async def _replace_running_master(harness: RecoveryHarness) -> ChangeResult:
     """Replace the healthy master, as if it were up but unusable."""
-    env, key = world.environment(), world.master.key
-    replicas = [instance for instance in world.seen.values() if instance.master_key == key]
+    env, key = harness.environment(), harness.master.key
+    replicas = [instance for instance in harness.seen.values() if instance.master_key == key]
     try:
         work = DeadMasterRecovery(env, "c", key)
-        return await work.run(world.seen[key], replicas, PromotionPolicy(), is_alive=True)
+        return await work.run(harness.seen[key], replicas, PromotionPolicy(), is_alive=True)
     finally:
         await env.sessions.close()
 
 
 async def test_replacing_a_busy_master_loses_no_acknowledged_write(topology: MySQLTopology) -> None:
-    world = World(topology)
-    world.create_table()
-    await world.look()
+    harness = RecoveryHarness(topology)
+    harness.create_table()
+    await harness.poll_all()
     written: set[int] = set()
 
     def write() -> None:
-        with suppress(pymysql.MySQLError), connect(world.master, topology.accounts.application) as session:
+        with suppress(pymysql.MySQLError), connect(harness.master, topology.accounts.application) as session:
             for row in range(1, 100_000):
                 session.cursor().execute(f"INSERT INTO app.t VALUES ({row})")
                 written.add(row)
@@ -160,21 +160,21 @@ async def test_replacing_a_busy_master_loses_no_acknowledged_write(topology: MyS
     client = threading.Thread(target=write, daemon=True)
     client.start()
     await asyncio.to_thread(wait_until, lambda: len(written) > 50)
-    outcome = await _replace_running_master(world)
+    outcome = await _replace_running_master(harness)
     client.join(10)
     assert not client.is_alive()
     assert outcome.has_successor, outcome
-    promoted = world.server(outcome.successor)
-    assert world.writable() == [promoted]
-    assert written <= world.rows(promoted)
+    promoted = harness.server(outcome.successor)
+    assert harness.writable() == [promoted]
+    assert written <= harness.rows(promoted)
 
 
 @pytest.mark.long
 async def test_the_next_term_makes_the_master_writable_if_the_leader_dies_after_fencing_it(
     topology: MySQLTopology,
 ) -> None:
-    world = World(topology)
-    await world.look()
+    harness = RecoveryHarness(topology)
+    await harness.poll_all()
 
     class DiedError(Exception):
         pass
@@ -182,14 +182,14 @@ async def test_the_next_term_makes_the_master_writable_if_the_leader_dies_after_
     async def die() -> None:
         raise DiedError
 
-    world.journal.at(StepKind.STOP_RECEIVER, JournalPhase.INTENT, die)
+    harness.journal.at(StepKind.STOP_RECEIVER, JournalPhase.INTENT, die)
     with pytest.raises(DiedError):
-        await _replace_running_master(world)
-    assert world.writable() == []
-    outcome = await world.resume(FakeMandate(term=8))
+        await _replace_running_master(harness)
+    assert harness.writable() == []
+    outcome = await harness.resume(FakeMandate(term=8))
     assert not outcome.has_successor
-    assert world.writable() == [world.master]
-    assert all(follows(server, world.master) for server in world.replicas)
+    assert harness.writable() == [harness.master]
+    assert all(replicates_from(server, harness.master) for server in harness.replicas)
 
 
 # Conditions that resemble a full disk
@@ -320,7 +320,7 @@ async def test_a_master_without_free_connections_is_set_read_only_and_replaced(
                 return bool(node.promoted_to)
 
             await node.until(is_replaced, 30)
-            assert [server.key for server in World(topology).writable()] == node.promoted_to
+            assert [server.key for server in RecoveryHarness(topology).writable()] == node.promoted_to
             assert master.variable("super_read_only") == "1"
 
 
@@ -331,12 +331,12 @@ async def test_a_master_without_free_connections_is_set_read_only_and_replaced(
 async def test_a_master_cut_off_from_its_replicas_is_set_read_only_before_it_is_replaced(
     mysqld: Mysqld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    if reason := why_none():
+    if reason := why_no_namespaces():
         pytest.skip(reason)
     monkeypatch.setattr(facts, "_JUST_STARTED_SECONDS", 0)
     settings = {**QUICK, "ReplaceLivingMasterAfterSeconds": {"MasterCutOffFromReplicas": 3}}
     spec = TopologySpec(replicas=2, replica_net_timeout=2)
-    with switched(3) as (ours, first, second), ExitStack() as endings:
+    with switched_namespaces(3) as (ours, first, second), ExitStack() as endings:
         topology = HostedTopology(mysqld, spec, endings, master=first, replicas=second).start()
         with ours.inside():
             async with live_node(topology, tmp_path, **settings) as node:
@@ -346,9 +346,9 @@ async def test_a_master_cut_off_from_its_replicas_is_set_read_only_before_it_is_
                 assert node.promoted_to == []
                 await node.until(lambda: node.promoted_to)
                 (promoted,) = node.promoted_to
-                assert [server.key for server in World(topology).writable()] == [promoted]
+                assert [server.key for server in RecoveryHarness(topology).writable()] == [promoted]
                 other = next(replica for replica in topology.replicas if replica.key != promoted)
-                wait_until(lambda: follows(other, topology.server(promoted)))
+                wait_until(lambda: replicates_from(other, topology.server(promoted)))
                 await node.until(lambda: not node.coordinator.busy_clusters)
                 (recovery,) = await node.recoveries()
                 steps = "; ".join(step.message for step in await node.store.journal.steps(recovery.uid))

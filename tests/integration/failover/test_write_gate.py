@@ -4,30 +4,30 @@ import time
 
 import pytest
 
-from tests.support.changes.by_hand import (
+from tests.support.changes.dba_actions import (
     WATCH_SECONDS,
-    backed_up,
+    back_up_servers,
     commit,
     detach,
-    finding,
     follow,
     is_writable,
     restore,
     rows_of,
-    run,
-    run_advice,
+    run_advised_command,
+    run_command,
     stays_read_only,
+    wait_for_finding,
 )
-from tests.support.changes.healing import healing
+from tests.support.changes.healing import self_healing_cluster
 
 pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
 
 
-def test_an_intermediate_master_whose_channel_is_reset_stays_read_only(program):
-    with healing(program, 3) as cluster:
+def test_an_intermediate_master_whose_channel_is_reset_stays_read_only(server_binary):
+    with self_healing_cluster(server_binary, 3) as cluster:
         master, first, middle, leaf = cluster.servers
         follow(cluster, leaf, middle)
-        cluster.watch(RecoverNonWriteableMaster=True).settled({first, middle})
+        cluster.start_node(RecoverNonWriteableMaster=True).wait_settled({first, middle})
         detach(middle)
         cluster.until(lambda: "was a replica" in cluster.findings(middle))
         cluster.node.stop()
@@ -36,26 +36,26 @@ def test_an_intermediate_master_whose_channel_is_reset_stays_read_only(program):
         assert stays_read_only(middle) and is_writable(master)
 
 
-def test_the_suggested_command_rejoins_the_detached_replica_of_a_pair(program):
-    with healing(program, 1) as cluster:
+def test_the_suggested_command_rejoins_the_detached_replica_of_a_pair(server_binary):
+    with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         cluster.write()
         replica.execute(replica.flavour.to_dialect("STOP REPLICA IO_THREAD"))
         detach(replica)
         cluster.until(lambda: f"rejoin -i {replica.key}" in cluster.findings(master))
-        run(cluster, "rejoin", "-i", replica.key)
-        cluster.resume(40)
-        cluster.settled()
-        cluster.check_data()
+        run_command(cluster, "rejoin", "-i", replica.key)
+        cluster.wait_for_write(40)
+        cluster.wait_settled()
+        cluster.assert_no_data_loss()
 
 
-def test_a_standby_stays_read_only_through_a_failover_until_it_is_made_writable(program):
-    with healing(program) as cluster:
+def test_a_standby_stays_read_only_through_a_failover_until_it_is_made_writable(server_binary):
+    with self_healing_cluster(server_binary) as cluster:
         master, *replicas = cluster.servers
         cluster.synchronise()
         master.restart()
-        cluster.watch()
+        cluster.start_node()
         assert stays_read_only(master)
         master.kill()
         (recovery,) = cluster.until(
@@ -63,28 +63,28 @@ def test_a_standby_stays_read_only_through_a_failover_until_it_is_made_writable(
         )
         (successor,) = (replica for replica in replicas if replica.port == recovery["SuccessorKey"]["Port"])
         assert stays_read_only(successor)
-        assert "overrides" not in run(cluster, "set-writeable", "-i", successor.key).stderr
-        assert cluster.settled(set(replicas) - {successor}) is successor
+        assert "overrides" not in run_command(cluster, "set-writeable", "-i", successor.key).stderr
+        assert cluster.wait_settled(set(replicas) - {successor}) is successor
 
 
-def test_a_successor_that_was_left_writable_in_a_standby_is_set_read_only(program):
-    with healing(program, 1) as cluster:
+def test_a_successor_that_was_left_writable_in_a_standby_is_set_read_only(server_binary):
+    with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
         cluster.synchronise()
         master.restart()
         replica.execute("SET GLOBAL read_only = 0")
-        cluster.watch(DurabilityPolicy="unmanaged")
+        cluster.start_node(DurabilityPolicy="unmanaged")
         master.kill()
         cluster.until(lambda: any(entry["IsSuccessful"] for entry in cluster.node.api("audit-recovery")))
         assert stays_read_only(replica)
-        run_advice(cluster, finding(cluster, replica, "set-writeable"), "set-writeable")
+        run_advised_command(cluster, wait_for_finding(cluster, replica, "set-writeable"), "set-writeable")
         assert is_writable(replica)
 
 
-def test_the_old_master_stays_read_only_after_a_manual_promotion(program):
-    with healing(program) as cluster:
+def test_the_old_master_stays_read_only_after_a_manual_promotion(server_binary):
+    with self_healing_cluster(server_binary) as cluster:
         master, promoted, other = cluster.servers
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         cluster.node.stop()
         master.kill()
         other.kill()
@@ -99,35 +99,37 @@ def test_the_old_master_stays_read_only_after_a_manual_promotion(program):
             lambda: f"follow-promotion -i {master.key} -d {promoted.key}" in cluster.findings(master)
         )
         assert stays_read_only(master)
-        run(cluster, "follow-promotion", "-i", master.key, "-d", promoted.key)
-        assert cluster.settled(seconds=90) is promoted
+        run_command(cluster, "follow-promotion", "-i", master.key, "-d", promoted.key)
+        assert cluster.wait_settled(seconds=90) is promoted
         cluster.until(lambda: rows <= rows_of(master))
 
 
 @pytest.mark.parametrize("keeps_uuid", [True, False], ids=["snapshot", "backup"])
-def test_a_master_that_returns_from_a_backup_is_replaced(program, keeps_uuid):
-    with healing(program) as cluster:
+def test_a_master_that_returns_from_a_backup_is_replaced(server_binary, keeps_uuid):
+    with self_healing_cluster(server_binary) as cluster:
         master, *replicas = cluster.servers
         for replica in replicas:
             replica.options["sync-relay-log"] = "1"
-        backed_up(cluster, [master])
-        cluster.watch(RecoverNonWriteableMaster=True, RejoinPolicy="none").settled()
+        back_up_servers(cluster, [master])
+        cluster.start_node(RecoverNonWriteableMaster=True, RejoinPolicy="none").wait_settled()
         rows = commit(master)
-        run(cluster, "begin-downtime", "-i", master.key, "-r", "disk")
+        run_command(cluster, "begin-downtime", "-i", master.key, "-r", "disk")
         master.stop()
         restore(master, keeps_uuid=keeps_uuid)
         master.start()
         cluster.until(lambda: "has lost data" in cluster.findings(master))
-        run(cluster, "end-downtime", "-i", master.key)
+        run_command(cluster, "end-downtime", "-i", master.key)
         successor = cluster.master(replicas)
-        assert rows <= rows_of(successor) and cluster.waits(successor) and not is_writable(master)
+        assert (
+            rows <= rows_of(successor) and cluster.is_semi_sync_source(successor) and not is_writable(master)
+        )
 
 
-def test_a_master_that_was_restored_while_no_node_ran_is_replaced(program):
-    with healing(program, semi_sync=False) as cluster:
+def test_a_master_that_was_restored_while_no_node_ran_is_replaced(server_binary):
+    with self_healing_cluster(server_binary, semi_sync=False) as cluster:
         master, *replicas = cluster.servers
-        backed_up(cluster, [master])
-        cluster.watch(DurabilityPolicy="unmanaged", RejoinPolicy="none", RecoverNonWriteableMaster=True)
+        back_up_servers(cluster, [master])
+        cluster.start_node(DurabilityPolicy="unmanaged", RejoinPolicy="none", RecoverNonWriteableMaster=True)
         cluster.await_record()
         cluster.node.stop()
         rows = commit(master)
@@ -139,35 +141,35 @@ def test_a_master_that_was_restored_while_no_node_ran_is_replaced(program):
         assert rows <= rows_of(cluster.master(replicas)) and not is_writable(master)
 
 
-def test_a_master_is_replaced_as_usual_after_a_restore_of_all_servers(program):
-    with healing(program) as cluster:
+def test_a_master_is_replaced_as_usual_after_a_restore_of_all_servers(server_binary):
+    with self_healing_cluster(server_binary) as cluster:
         master, *replicas = cluster.servers
-        backed_up(cluster, cluster.servers)
-        cluster.watch().settled()
+        back_up_servers(cluster, cluster.servers)
+        cluster.start_node().wait_settled()
         commit(master)
         cluster.node.api(f"refresh/{master.host}/{master.port}")  # the record holds what a poll has seen
-        run(cluster, "begin-downtime", "-i", master.key, "-r", "restore")
+        run_command(cluster, "begin-downtime", "-i", master.key, "-r", "restore")
         for server in cluster.servers:
             server.stop()
         for server in cluster.servers:
             restore(server, keeps_uuid=False)
             server.start()
-        run(cluster, "end-downtime", "-i", master.key)
+        run_command(cluster, "end-downtime", "-i", master.key)
         cluster.until(lambda: f"set-writeable -i {master.key}" in cluster.findings(master))
         assert stays_read_only(master) and not any(map(is_writable, replicas))
-        assert "identity and data" in run(cluster, "set-writeable", "-i", master.key).stderr
+        assert "identity and data" in run_command(cluster, "set-writeable", "-i", master.key).stderr
         cluster.write()
-        cluster.settled()
+        cluster.wait_settled()
         cluster.until(lambda: cluster.rehearsal(master).get("SuccessorKey"))
         master.kill()
-        cluster.resume()
-        cluster.check_data()
+        cluster.wait_for_write()
+        cluster.assert_no_data_loss()
 
 
-def test_a_master_is_replaced_as_usual_after_a_manual_switchover(program):
-    with healing(program) as cluster:
+def test_a_master_is_replaced_as_usual_after_a_manual_switchover(server_binary):
+    with self_healing_cluster(server_binary) as cluster:
         old, new, other = cluster.servers
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         cluster.node.api(f"set-cluster-alias/{old.key}?alias=shop")
         detach(new)  # first, so that the node sees it as a separate cluster
         cluster.until(lambda: len(cluster.node.api("clusters")) == 2)
@@ -176,18 +178,18 @@ def test_a_master_is_replaced_as_usual_after_a_manual_switchover(program):
         new.execute("SET GLOBAL read_only = 0")
         for server in (old, other):
             follow(cluster, server, new)
-        assert cluster.settled() is new
-        assert cluster.until(lambda: cluster.node.answers("master/shop", 5))["Key"]["Port"] == new.port
+        assert cluster.wait_settled() is new
+        assert cluster.until(lambda: cluster.node.try_api("master/shop", 5))["Key"]["Port"] == new.port
         cluster.write()
         new.kill()
-        cluster.resume()
-        cluster.check_data()
+        cluster.wait_for_write()
+        cluster.assert_no_data_loss()
 
 
-def test_a_replica_that_was_split_off_blocks_a_failover_for_a_minute(program):
-    with healing(program, 3) as cluster:
+def test_a_replica_that_was_split_off_blocks_a_failover_for_a_minute(server_binary):
+    with self_healing_cluster(server_binary, 3) as cluster:
         master, split, *others = cluster.servers
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         detach(split)
         split.execute("SET GLOBAL read_only = 0")
         cluster.until(lambda: "does not replicate from" in cluster.rehearsal(master)["Summary"])
@@ -196,10 +198,10 @@ def test_a_replica_that_was_split_off_blocks_a_failover_for_a_minute(program):
         commit(cluster.master(others))
 
 
-def test_after_a_power_cut_failover_waits_for_the_master_that_has_the_unsynced_writes(program):
-    with healing(program) as cluster:
+def test_after_a_power_cut_failover_waits_for_the_master_that_has_the_unsynced_writes(server_binary):
+    with self_healing_cluster(server_binary) as cluster:
         master, *replicas = cluster.servers
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         cluster.node.stop()
         logs = [max(replica.data_directory.glob("relay.0*")) for replica in replicas]
         synced = [file.stat().st_size for file in logs]
@@ -213,7 +215,7 @@ def test_after_a_power_cut_failover_waits_for_the_master_that_has_the_unsynced_w
                 log.truncate(size)
             replica.start()
         cluster.node.start()
-        cluster.node.wait_said("relay log", 60)
+        cluster.node.wait_for_log("relay log", 60)
         assert not any(map(is_writable, replicas))
         master.start()
         cluster.until(lambda: any(map(is_writable, cluster.servers)), 60)
@@ -221,23 +223,23 @@ def test_after_a_power_cut_failover_waits_for_the_master_that_has_the_unsynced_w
 
 
 @pytest.mark.parametrize("pause", ["switch", "downtime"])
-def test_a_rolling_restart_with_recoveries_paused_keeps_writes_and_semi_sync(program, pause):
-    with healing(program) as cluster:
+def test_a_rolling_restart_with_recoveries_paused_keeps_writes_and_semi_sync(server_binary, pause):
+    with self_healing_cluster(server_binary) as cluster:
         master, *replicas = cluster.servers
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         cluster.write()
         if pause == "switch":
-            run(cluster, "disable-recoveries", "-i", master.key, "-r", "upgrade")
+            run_command(cluster, "disable-recoveries", "-i", master.key, "-r", "upgrade")
         for server in cluster.servers if pause == "downtime" else ():
-            run(cluster, "begin-downtime", "-i", server.key, "-r", "upgrade")
+            run_command(cluster, "begin-downtime", "-i", server.key, "-r", "upgrade")
         for replica in replicas:
             replica.restart()
-            cluster.until(lambda replica=replica: replica in cluster.acknowledging())
-        cluster.resume()
+            cluster.until(lambda replica=replica: replica in cluster.semi_sync_replicas())
+        cluster.wait_for_write()
         master.restart()
-        cluster.until(lambda: cluster.waits(master), 90)
+        cluster.until(lambda: cluster.is_semi_sync_source(master), 90)
         assert stays_read_only(master)
-        run(cluster, "set-writeable", "-i", master.key)
-        cluster.resume()
+        run_command(cluster, "set-writeable", "-i", master.key)
+        cluster.wait_for_write()
         assert master.status(f"Rpl_semi_sync_{cluster.source}_no_tx") == "0"
-        cluster.check_data()
+        cluster.assert_no_data_loss()

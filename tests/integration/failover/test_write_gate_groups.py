@@ -10,7 +10,7 @@ from services.changes.errors import ChangeRefusedError
 from services.sandbox.flavours import MARIADB, MYSQL
 from tests.support.backends.group_replication import GroupReplication
 from tests.support.backends.replicated_groups import LoggingGalera, with_replica
-from tests.support.changes.operated import Operated
+from tests.support.changes.operation_runner import OperationRunner
 from tests.support.nodes.live_node import live_node
 
 pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
@@ -33,9 +33,14 @@ async def test_neither_takeover_nor_failover_promotes_an_async_replica_of_a_grou
         source = topology.master
         async with live_node(topology, tmp_path, ReplicationCredentialsQuery=ACCOUNT_QUERY) as node:
             with pytest.raises(ChangeRefusedError, match="within the group"):
-                await Operated(node)("graceful-master-takeover", source, replica.key)
+                await OperationRunner(node)("graceful-master-takeover", source, replica.key)
             source.kill()
-            await node.until(lambda: node.heard("is a member of a") or node.heard("GroupMember"), 40)
+            await node.until(
+                lambda: (
+                    node.messages_containing("is a member of a") or node.messages_containing("GroupMember")
+                ),
+                40,
+            )
             assert replica.variable("read_only") == "1"
 
 
@@ -83,7 +88,7 @@ async def test_a_galera_cluster_that_replicates_from_the_master_does_not_block_f
                 lambda: len(node.views()) == 1 and len(node.seen(node.master).membership.members) == 5
             )
             topology.master.kill()
-            await node.until(lambda: node.heard(f"promoted {replica.key}"))
+            await node.until(lambda: node.messages_containing(f"promoted {replica.key}"))
             replica.execute("CREATE DATABASE arrives")
             await node.until(
                 lambda: all(member.query("SHOW DATABASES LIKE 'arrives'") for member in group.servers)

@@ -13,7 +13,7 @@ from services.model.instance import Instance
 from services.mysql.binlog_clients import ClientTracker
 from services.mysql.connection import Login
 from services.sandbox.binaries import find_mariadbd, find_mysqld
-from tests.support.changes.healing import healing
+from tests.support.changes.healing import self_healing_cluster
 from tests.support.mysql.servers import Stage, wait_until
 
 BINLOG_OPTIONS = {"log-bin": "binlog", "binlog-format": "ROW", "server-id": "1"}
@@ -129,11 +129,11 @@ def test_an_unreadable_transaction_makes_the_connections_unknown(kind, body):
 @pytest.mark.long
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("is_confirmed", [False, True], ids=["waiting", "confirmed"])
-def test_a_master_with_compression_is_rebuilt_only_if_its_commits_were_waiting(program, is_confirmed):
-    is_mariadb = program.flavour.name == "mariadb"
+def test_a_master_with_compression_is_rebuilt_only_if_its_commits_were_waiting(server_binary, is_confirmed):
+    is_mariadb = server_binary.flavour.name == "mariadb"
     options = {"log-bin-compress" if is_mariadb else "binlog-transaction-compression": "ON"}
-    with healing(program, options=options) as cluster:
-        old = cluster.watch().settled()
+    with self_healing_cluster(server_binary, options=options) as cluster:
+        old = cluster.start_node().wait_settled()
         replicas = cluster.servers[1:]
         inserts = [f"INSERT INTO app.written VALUES ({row}, 0)" for row in range(12)]
         cluster.node.api("disable-global-recoveries")
@@ -158,7 +158,7 @@ def test_a_master_with_compression_is_rebuilt_only_if_its_commits_were_waiting(p
         cluster.supervise(old)
         if is_confirmed:
             why = "12 group commits" if is_mariadb else "one connection committed several"
-            cluster.node.wait_said(f"{old.key} cannot rejoin automatically.*{why}", 60)
+            cluster.node.wait_for_log(f"{old.key} cannot rejoin automatically.*{why}", 60)
             assert not cluster.operations("rebuild")
         else:
-            cluster.node.wait_said(f"rebuild of {old.key}, requested by RejoinPolicy", 60)
+            cluster.node.wait_for_log(f"rebuild of {old.key}, requested by RejoinPolicy", 60)

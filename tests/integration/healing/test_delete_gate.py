@@ -10,8 +10,8 @@ import pymysql
 import pytest
 
 from services.sandbox.binaries import find_mysqld
-from tests.support.changes.by_hand import purge_logs
-from tests.support.changes.healing import healing
+from tests.support.changes.dba_actions import purge_logs
+from tests.support.changes.healing import self_healing_cluster
 from tests.support.nodes.node import orchestray
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
@@ -21,12 +21,14 @@ WITH_PERFORMANCE_SCHEMA = {"performance-schema": "ON"}
 def fail_over(cluster):
     """Crash the master with an extra transaction. Return the old master (still down) and the new one."""
     old = cluster.master()
-    cluster.crash_with_extra(old)
+    cluster.crash_with_unreplicated_commit(old)
     return old, cluster.master()
 
 
 def assert_rebuild_refused(cluster, server, why):
-    cluster.node.wait_said(f"{server.key} cannot rejoin automatically.*{why}.*-c rebuild -i {server.key}", 60)
+    cluster.node.wait_for_log(
+        f"{server.key} cannot rejoin automatically.*{why}.*-c rebuild -i {server.key}", 60
+    )
     assert not cluster.operations("rebuild")
 
 
@@ -34,12 +36,12 @@ def execute_without_binlog(server, *statements):
     server.execute("SET sql_log_bin = 0", *statements)
 
 
-def test_writes_after_the_failover_are_saved_and_shown_but_not_deleted(program, tmp_path):
-    with healing(program) as cluster:
-        old = cluster.watch(SavedTransactionsDirectory=str(tmp_path)).settled()
+def test_writes_after_the_failover_are_saved_and_shown_but_not_deleted(server_binary, tmp_path):
+    with self_healing_cluster(server_binary) as cluster:
+        old = cluster.start_node(SavedTransactionsDirectory=str(tmp_path)).wait_settled()
         old.pause()
         cluster.master(cluster.servers[1:])
-        cluster.node.wait_said("promoted .* in place of")
+        cluster.node.wait_for_log("promoted .* in place of")
         with cluster.node_down():  # so that the node does not see semi-sync being disabled
             old.resume()
             old.execute(old.flavour.to_dialect("SET GLOBAL rpl_semi_sync_source_enabled = OFF"))
@@ -58,43 +60,43 @@ def test_writes_after_the_failover_are_saved_and_shown_but_not_deleted(program, 
 
 
 @pytest.mark.timeout(600)
-def test_each_master_in_turn_is_rebuilt_without_show_view(program, tmp_path):
+def test_each_master_in_turn_is_rebuilt_without_show_view(server_binary, tmp_path):
     """In the last round, every server is a rebuilt copy, and the old master has been the master before."""
-    with healing(
-        program, options={} if program.flavour.name == "mariadb" else WITH_PERFORMANCE_SCHEMA
+    with self_healing_cluster(
+        server_binary, options={} if server_binary.flavour.name == "mariadb" else WITH_PERFORMANCE_SCHEMA
     ) as cluster:
         cluster.topology.master.execute("REVOKE SHOW VIEW ON *.* FROM orchestray")
-        cluster.watch(SavedTransactionsDirectory=str(tmp_path)).settled()
+        cluster.start_node(SavedTransactionsDirectory=str(tmp_path)).wait_settled()
         cluster.write()
         for number in range(1, 5):
             old, new = fail_over(cluster)
             supervisor = cluster.supervise(old)
-            assert cluster.settled(seconds=120) is new
+            assert cluster.wait_settled(seconds=120) is new
             supervisor.stop()
             assert len(list(tmp_path.glob("*.binlog"))) >= number
-        cluster.check_data()
+        cluster.assert_no_data_loss()
 
 
-def test_the_old_master_is_rebuilt_after_a_failover_that_was_interrupted(program):
-    with healing(program) as cluster:
-        old = cluster.watch().settled()
+def test_the_old_master_is_rebuilt_after_a_failover_that_was_interrupted(server_binary):
+    with self_healing_cluster(server_binary) as cluster:
+        old = cluster.start_node().wait_settled()
         cluster.write()
         with cluster.journal_fails_at("repoint", "done"):
             _, new = fail_over(cluster)
-            cluster.node.wait_said(f"the recovery of {old.key} was interrupted, and will be resumed")
+            cluster.node.wait_for_log(f"the recovery of {old.key} was interrupted, and will be resumed")
         cluster.supervise(old)
-        assert cluster.settled(seconds=60) is new
+        assert cluster.wait_settled(seconds=60) is new
         assert cluster.operations("rebuild")
-        cluster.check_data()
+        cluster.assert_no_data_loss()
 
 
 def test_a_replica_that_applied_unacknowledged_commits_of_two_clients_is_rebuilt(mysqld):
     """The replica's binary log shows only the applier's connection, as if the first commit had been
     confirmed.
     """
-    with healing(mysqld, 3, options={"replica-parallel-workers": "1"}) as cluster:
+    with self_healing_cluster(mysqld, 3, options={"replica-parallel-workers": "1"}) as cluster:
         old, near, *far = cluster.servers
-        cluster.watch(DurabilityPolicy="cross-zone", **cluster.in_zones("aabc")).settled(far)
+        cluster.start_node(DurabilityPolicy="cross-zone", **cluster.assign_zones("aabc")).wait_settled(far)
         for replica in far:
             replica.execute("STOP REPLICA IO_THREAD")
         with ThreadPoolExecutor() as clients:
@@ -107,13 +109,13 @@ def test_a_replica_that_applied_unacknowledged_commits_of_two_clients_is_rebuilt
             replica.execute("START REPLICA IO_THREAD")
         cluster.master(far)
         cluster.supervise(old, near)
-        cluster.node.wait_said(f"rebuild of {near.key}, requested by RejoinPolicy", 60)
+        cluster.node.wait_for_log(f"rebuild of {near.key}, requested by RejoinPolicy", 60)
 
 
 def test_the_old_master_is_not_rebuilt_after_a_power_cut_and_a_forced_failover(mysqld):
-    with healing(mysqld, options={"relay-log-recovery": "ON"}) as cluster:
+    with self_healing_cluster(mysqld, options={"relay-log-recovery": "ON"}) as cluster:
         old, *replicas = cluster.servers
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         with cluster.node_down():
             for replica in replicas:
                 replica.execute("STOP REPLICA SQL_THREAD")
@@ -132,13 +134,13 @@ def test_the_old_master_is_not_rebuilt_after_a_power_cut_and_a_forced_failover(m
 
 @pytest.mark.parametrize("sees_tables", [True, False])
 def test_clone_does_not_empty_a_myisam_table_without_accept_loss(mysqld, sees_tables):
-    with healing(mysqld, options=WITH_PERFORMANCE_SCHEMA) as cluster:
+    with self_healing_cluster(mysqld, options=WITH_PERFORMANCE_SCHEMA) as cluster:
         cluster.topology.master.execute(
             "CREATE TABLE app.legacy (id INT) ENGINE = MyISAM",
             "INSERT INTO app.legacy VALUES (1)",
             "DO 1" if sees_tables else "REVOKE SHOW VIEW ON *.* FROM orchestray",
         )
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         old, new = fail_over(cluster)
         old.start()
         assert_rebuild_refused(cluster, old, r"non-InnoDB tables empty \(app.legacy\)")
@@ -149,7 +151,7 @@ def test_clone_does_not_empty_a_myisam_table_without_accept_loss(mysqld, sees_ta
 
         cluster.supervise(old)
         assert "non-InnoDB" in cluster.client("rebuild", "-i", old.key, "--confirm", "--accept-loss").stdout
-        cluster.node.wait_said(f"-c untag -i {old.key} --tag incomplete-copy", 90)
+        cluster.node.wait_for_log(f"-c untag -i {old.key} --tag incomplete-copy", 90)
         (other,) = set(cluster.servers) - {old, new}
         assert (
             "incomplete copy" in cluster.client("rebuild", "-i", other.key, "-d", old.key, "--dry-run").stderr
@@ -163,12 +165,12 @@ def test_clone_does_not_empty_a_myisam_table_without_accept_loss(mysqld, sees_ta
 @pytest.mark.long
 @pytest.mark.parametrize("is_reloaded", [True, False])
 def test_accept_loss_does_not_delete_the_last_copy_of_a_myisam_table(mysqld, is_reloaded):
-    with healing(mysqld, 1) as cluster:
+    with self_healing_cluster(mysqld, 1) as cluster:
         master, target = cluster.servers
         row, disable_binlog = "INSERT INTO app.legacy VALUES (1)", "SET sql_log_bin = 0"
         master.execute("CREATE TABLE app.legacy (id INT) ENGINE = MyISAM", row)
         cluster.synchronise()
-        cluster.watch(DurabilityPolicy="unmanaged")
+        cluster.start_node(DurabilityPolicy="unmanaged")
         rebuild = "rebuild", "-i", target.key, "--accept-loss"
         cluster.until(lambda: not cluster.client(*rebuild, "--dry-run").returncode)
         master.execute(disable_binlog, "DELETE FROM app.legacy")  # as an earlier clone would have left it
@@ -187,14 +189,14 @@ def test_accept_loss_does_not_delete_the_last_copy_of_a_myisam_table(mysqld, is_
 
 
 def test_clone_is_refused_while_the_storage_engines_are_unknown(mysqld):
-    with healing(mysqld, options=WITH_PERFORMANCE_SCHEMA) as cluster:
+    with self_healing_cluster(mysqld, options=WITH_PERFORMANCE_SCHEMA) as cluster:
         master, donor, target = cluster.servers
         master.execute("REVOKE SHOW VIEW ON *.* FROM orchestray")
         cluster.synchronise()
         for server in (donor, master):
             server.restart()
         master.execute("SET GLOBAL read_only = 0")
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         assert "GRANT SHOW VIEW" in cluster.client("rebuild", "-i", target.key, "--confirm").stderr
         assert "GRANT SHOW VIEW" in orchestray("check", "--config", str(cluster.node.config)).stdout
         master.execute("GRANT SHOW VIEW ON *.* TO orchestray")
@@ -203,12 +205,14 @@ def test_clone_is_refused_while_the_storage_engines_are_unknown(mysqld):
 
 
 def test_cloning_an_encrypted_donor_requires_a_keyring_on_the_target(tmp_path):
-    with healing(mysqld_with_local_keyring(tmp_path), 1, options=WITH_PERFORMANCE_SCHEMA) as cluster:
+    with self_healing_cluster(
+        mysqld_with_local_keyring(tmp_path), 1, options=WITH_PERFORMANCE_SCHEMA
+    ) as cluster:
         donor, target = cluster.servers
         (donor.data_directory / "mysqld.my").write_text('{"components": "file://component_keyring_file"}')
         donor.restart()
         donor.execute("SET GLOBAL read_only = 0", "CREATE TABLE app.secret (id INT) ENCRYPTION = 'Y'")
-        cluster.watch(DurabilityPolicy="unmanaged")
+        cluster.start_node(DurabilityPolicy="unmanaged")
         assert "no writable keyring" in cluster.client("rebuild", "-i", target.key, "--confirm").stderr
         assert not cluster.operations("rebuild")
 
@@ -232,20 +236,22 @@ def mysqld_with_local_keyring(folder):
     )
 
 
-def test_the_old_master_is_not_rebuilt_if_it_has_a_table_that_the_donor_lacks(program):
-    with healing(program) as cluster:
+def test_the_old_master_is_not_rebuilt_if_it_has_a_table_that_the_donor_lacks(server_binary):
+    with self_healing_cluster(server_binary) as cluster:
         execute_without_binlog(cluster.topology.master, "CREATE TABLE app.notes (id INT)")
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         old, _ = fail_over(cluster)
         old.start()
         assert_rebuild_refused(cluster, old, r"1 table that the donor lacks \(app.notes\)")
 
 
 @pytest.mark.parametrize("brake", ["downtime", "switch"])
-def test_downtime_or_disabling_recoveries_during_the_hook_postpones_the_rebuild(program, tmp_path, brake):
-    with healing(program) as cluster:
+def test_downtime_or_disabling_recoveries_during_the_hook_postpones_the_rebuild(
+    server_binary, tmp_path, brake
+):
+    with self_healing_cluster(server_binary) as cluster:
         hook = f"touch {tmp_path}/began; until [ -e {tmp_path}/go ]; do sleep 0.1; done"
-        cluster.watch(PreRebuildProcesses=[hook]).settled()
+        cluster.start_node(PreRebuildProcesses=[hook]).wait_settled()
         old, new = fail_over(cluster)
         cluster.supervise(old)
         cluster.until((tmp_path / "began").exists, 60)
@@ -258,45 +264,45 @@ def test_downtime_or_disabling_recoveries_during_the_hook_postpones_the_rebuild(
         }[brake]
         cluster.node.api(begin)
         (tmp_path / "go").touch()
-        cluster.node.wait_said("(is downtimed|recoveries are disabled); its data is unchanged", 30)
+        cluster.node.wait_for_log("(is downtimed|recoveries are disabled); its data is unchanged", 30)
         assert old.query("SELECT id FROM app.written")
         cluster.node.api(end)
-        assert cluster.settled(seconds=90) is new
+        assert cluster.wait_settled(seconds=90) is new
 
 
-def test_two_old_masters_are_rebuilt_one_after_the_other(program, tmp_path):
-    with healing(program, 3) as cluster:
+def test_two_old_masters_are_rebuilt_one_after_the_other(server_binary, tmp_path):
+    with self_healing_cluster(server_binary, 3) as cluster:
         hook = f"until [ -e {tmp_path}/go ]; do sleep 0.1; done"
-        cluster.watch(RebuildConcurrencyMax=1, PreRebuildProcesses=[hook]).settled()
+        cluster.start_node(RebuildConcurrencyMax=1, PreRebuildProcesses=[hook]).wait_settled()
         first, second = fail_over(cluster)
-        cluster.settled(set(cluster.running) - {second})
+        cluster.wait_settled(set(cluster.running) - {second})
         _, third = fail_over(cluster)
         cluster.supervise(first, second)
-        cluster.node.wait_said(r"RebuildConcurrencyMax \(1\) is reached", 60)
+        cluster.node.wait_for_log(r"RebuildConcurrencyMax \(1\) is reached", 60)
         assert len(cluster.operations("rebuild")) == 1
         (tmp_path / "go").touch()
-        assert cluster.settled(seconds=150) is third
+        assert cluster.wait_settled(seconds=150) is third
 
 
 def test_a_donor_that_becomes_the_master_completes_the_clone(mysqld):
-    with healing(mysqld, options=WITH_PERFORMANCE_SCHEMA) as cluster:
+    with self_healing_cluster(mysqld, options=WITH_PERFORMANCE_SCHEMA) as cluster:
         master, donor, target = cluster.servers
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         cluster.write()
         cluster.supervise(target)
         target.execute("SET GLOBAL clone_max_data_bandwidth = 1, GLOBAL clone_max_concurrency = 1")
         uid = cluster.client("rebuild", "-i", target.key, "-d", donor.key, "--confirm").stdout.split()[-1]
         cluster.until(lambda: "% of" in cluster.client("operation", "--uid", uid).stdout)
         master.kill()
-        cluster.node.wait_said(f"promoted {donor.key}", 30)
+        cluster.node.wait_for_log(f"promoted {donor.key}", 30)
         target.execute("SET GLOBAL clone_max_data_bandwidth = 0")
-        cluster.resume(120)
+        cluster.wait_for_write(120)
         cluster.until(lambda: cluster.source_of(target) == donor.port)
-        cluster.check_data()
+        cluster.assert_no_data_loss()
 
 
-def test_a_replica_rebuilt_from_the_master_has_all_databases_and_no_enabled_event(program):
-    with healing(program, 1) as cluster:
+def test_a_replica_rebuilt_from_the_master_has_all_databases_and_no_enabled_event(server_binary):
+    with self_healing_cluster(server_binary, 1) as cluster:
         master, target = cluster.servers
         master.execute(
             "CREATE DATABASE backup_2025",
@@ -305,32 +311,32 @@ def test_a_replica_rebuilt_from_the_master_has_all_databases_and_no_enabled_even
             "DO 1" if cluster.is_mariadb else "GRANT EVENT, SET_ANY_DEFINER ON *.* TO orchestray",
         )
         cluster.synchronise()
-        cluster.watch(DurabilityPolicy="unmanaged").supervise(target)
+        cluster.start_node(DurabilityPolicy="unmanaged").supervise(target)
         assert cluster.client("rebuild", "-i", target.key, "--confirm").stderr == ""
-        cluster.node.wait_said(f"rebuild of {target.key} done", 120)
+        cluster.node.wait_for_log(f"rebuild of {target.key} done", 120)
         assert target.query("SHOW DATABASES") == master.query("SHOW DATABASES")
         (event,) = target.query("SELECT STATUS FROM information_schema.EVENTS")
         assert event["STATUS"].endswith("SIDE_DISABLED")
         cluster.synchronise()
 
 
-def test_a_replica_that_needs_purged_logs_is_rebuilt(program):
-    with healing(program) as cluster:
+def test_a_replica_that_needs_purged_logs_is_rebuilt(server_binary):
+    with self_healing_cluster(server_binary) as cluster:
         master, _, absent = cluster.servers
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         absent.kill()
         master.execute("INSERT INTO app.written VALUES (1, 1)")
         purge_logs(cluster, master)
         cluster.supervise(absent)
-        cluster.node.wait_said(f"rebuild of {absent.key} done", 120)
-        assert cluster.settled() is master and absent.query("SELECT id FROM app.written")
+        cluster.node.wait_for_log(f"rebuild of {absent.key} done", 120)
+        assert cluster.wait_settled() is master and absent.query("SELECT id FROM app.written")
 
 
 def test_a_relay_log_is_saved_before_it_is_discarded(mysqld, tmp_path):
-    with healing(mysqld, 3) as cluster:
+    with self_healing_cluster(mysqld, 3) as cluster:
         old, delayed, *others = cluster.servers
         delayed.execute("STOP REPLICA", "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 3600", "START REPLICA")
-        cluster.watch(SavedTransactionsDirectory=str(tmp_path)).settled(others)
+        cluster.start_node(SavedTransactionsDirectory=str(tmp_path)).wait_settled(others)
         for replica in others:
             replica.execute("STOP REPLICA IO_THREAD")
         with suppress(pymysql.OperationalError):
@@ -341,18 +347,18 @@ def test_a_relay_log_is_saved_before_it_is_discarded(mysqld, tmp_path):
             replica.execute("START REPLICA IO_THREAD")
         new = cluster.master(others)
         delayed.start()
-        cluster.node.wait_said(f"{delayed.key} cannot rejoin automatically.*are not saved", 60)
+        cluster.node.wait_for_log(f"{delayed.key} cannot rejoin automatically.*are not saved", 60)
         cluster.supervise(old)
         cluster.until(lambda: cluster.source_of(delayed) == new.port, 120)
         assert list(tmp_path.glob("*.binlog"))
 
 
-def test_health_warns_about_a_missing_grant_that_a_rebuild_will_need(program):
-    with healing(program, 1) as cluster:
+def test_health_warns_about_a_missing_grant_that_a_rebuild_will_need(server_binary):
+    with self_healing_cluster(server_binary, 1) as cluster:
         master = cluster.topology.master
         master.execute("REVOKE SHOW VIEW ON *.* FROM orchestray")
         cluster.synchronise()
-        cluster.watch()
+        cluster.start_node()
         cluster.until(lambda: "GRANT SHOW VIEW ON *.*" in str(cluster.node.api("health")["Warnings"]))
         master.execute("GRANT SHOW VIEW ON *.* TO orchestray")
         cluster.until(lambda: "GRANT" not in str(cluster.node.api("health")["Warnings"]), 90)

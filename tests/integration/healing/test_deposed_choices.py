@@ -15,7 +15,7 @@ from services.planning.operations.request import OperationRequest
 from services.sandbox.server import MySQLServer
 from tests.conftest import MakeTopology
 from tests.integration.healing.test_rejoin import fail_over, rejoin_settings
-from tests.support.changes.recovery_world import World, follows
+from tests.support.changes.recovery_harness import RecoveryHarness, replicates_from
 from tests.support.nodes.live_node import LiveNode, live_node
 
 
@@ -31,14 +31,14 @@ async def _resolve_errant_gtids(name: str, node: LiveNode, old: MySQLServer) -> 
     await node.deposed.rejoin(request, node.mandate)
 
 
-async def fail_over_and_diverge(world: World, folder: Path) -> MySQLServer:
+async def fail_over_and_diverge(harness: RecoveryHarness, folder: Path) -> MySQLServer:
     """Fail over, restart the old master unfenced, and insert errant row 666 there. Return the new master."""
-    world.create_table()
-    world.write(1)
-    async with live_node(world.topology, folder, **rejoin_settings(world, "none")) as node:
-        new = await fail_over(node, world)
-    await asyncio.to_thread(world.master.start)
-    world.master.execute("INSERT INTO app.t VALUES (666)")
+    harness.create_table()
+    harness.write(1)
+    async with live_node(harness.topology, folder, **rejoin_settings(harness, "none")) as node:
+        new = await fail_over(node, harness)
+    await asyncio.to_thread(harness.master.start)
+    harness.master.execute("INSERT INTO app.t VALUES (666)")
     return new
 
 
@@ -46,16 +46,16 @@ async def fail_over_and_diverge(world: World, folder: Path) -> MySQLServer:
 async def test_the_old_master_rejoins_after_its_errant_gtids_are_injected_or_reset(
     choice: str, make_topology: MakeTopology, tmp_path: Path
 ) -> None:
-    world = World(make_topology(replicas=2, semi_sync=None))
-    old, new = world.master, await fail_over_and_diverge(world, tmp_path)
-    async with live_node(world.topology, tmp_path, **rejoin_settings(world, "none")) as node:
+    harness = RecoveryHarness(make_topology(replicas=2, semi_sync=None))
+    old, new = harness.master, await fail_over_and_diverge(harness, tmp_path)
+    async with live_node(harness.topology, tmp_path, **rejoin_settings(harness, "none")) as node:
         await node.until(lambda: old.variable("super_read_only") == "1")
         await _resolve_errant_gtids(choice, node, old)
         await node.until(lambda: node.seen(old.key).is_last_check_valid)
         await node.deposed.rejoin(OperationRequest(name="rejoin", key=old.key), node.mandate)
         new.execute("INSERT INTO app.t VALUES (2)")
-        await node.until(lambda: world.rows(old) == {1, 2, 666})
-        assert world.rows(new) == {1, 2}
-        assert follows(old, new)
-        assert world.writable() == [new]
-        await node.until(lambda: node.heard("it is no longer deposed"))
+        await node.until(lambda: harness.rows(old) == {1, 2, 666})
+        assert harness.rows(new) == {1, 2}
+        assert replicates_from(old, new)
+        assert harness.writable() == [new]
+        await node.until(lambda: node.messages_containing("it is no longer deposed"))

@@ -9,17 +9,17 @@ import pytest
 from tests.integration.healing.test_unpolled_changes import (
     ENABLE_SEMI_SYNC_REPLICA,
     await_polls,
-    refusal,
     semi_sync_cluster,
+    wait_for_refusal,
     watch_lossless,
 )
-from tests.support.changes.by_hand import (
+from tests.support.changes.dba_actions import (
     commit,
     detach,
     execute,
     is_writable,
     rows_of,
-    run_advice,
+    run_advised_command,
     stays_read_only,
 )
 
@@ -35,7 +35,7 @@ def cluster(request):
 
 @contextmanager
 def paused_node(cluster):
-    processes = list(cluster.node.marked.processes())
+    processes = list(cluster.node.tracker.processes())
     for pid in processes:
         os.kill(pid, signal.SIGSTOP)
     try:
@@ -64,11 +64,11 @@ def test_the_failover_is_refused_if_only_the_reset_replica_may_have_had_the_last
     master.pause() if failure == "silence" else master.kill()
     execute(behind, "START REPLICA IO_THREAD")
 
-    advice = refusal(cluster, "refused (rule 3)")
+    advice = wait_for_refusal(cluster, "refused (rule 3)")
     master.kill()
     assert stays_read_only(behind)
 
-    run_advice(cluster, advice, "force-master-failover")
+    run_advised_command(cluster, advice, "force-master-failover")
     assert is_writable(behind) and rows_of(behind) == earlier
 
 
@@ -91,7 +91,7 @@ def test_a_relay_log_counts_as_lost_if_an_absent_replica_returned_and_crashed_be
         master, behind, holder = cluster.servers
         rows = watch_lossless(cluster, master, AbsentReplicaSeconds=0)
         holder.kill()
-        cluster.node.wait_said(f"{holder.key}: connection refused", 30)
+        cluster.node.wait_for_log(f"{holder.key}: connection refused", 30)
         for _ in range(2):
             rows |= commit(master)
             await_polls(cluster, master)
@@ -108,5 +108,5 @@ def test_a_relay_log_counts_as_lost_if_an_absent_replica_returned_and_crashed_be
             holder.start()
             execute(behind, "START REPLICA IO_THREAD")
 
-        refusal(cluster, f"{holder.key} discarded its relay log")
+        wait_for_refusal(cluster, f"{holder.key} discarded its relay log")
         assert not is_writable(holder) and not is_writable(behind)

@@ -11,7 +11,7 @@ import pytest
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology
 from tests.conftest import MakeTopology
-from tests.support.changes.recovery_world import World
+from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.nodes.live_node import live_node
 from tests.support.paths import ROOT
 
@@ -42,21 +42,21 @@ async def test_an_old_master_rejoins_with_the_documented_statements(
 ) -> None:
     is_mysql = flavour == "mysql"
     make: MakeTopology = request.getfixturevalue("make_topology" if is_mysql else "make_mariadb_topology")
-    world = World(make(replicas=2))
-    old = world.master
-    world.create_table()
-    world.write(1)
-    async with live_node(world.topology, tmp_path, InstancePollSeconds=1) as node:
+    harness = RecoveryHarness(make(replicas=2))
+    old = harness.master
+    harness.create_table()
+    harness.write(1)
+    async with live_node(harness.topology, tmp_path, InstancePollSeconds=1) as node:
         old.kill()
         await node.until(lambda: node.promoted_to)
         await node.until(lambda: not node.coordinator.busy_clusters)
-        new = world.server(node.promoted_to[0])
+        new = harness.server(node.promoted_to[0])
         await asyncio.to_thread(old.start)
-        await node.until(lambda: node.heard("reachable again: it is now read-only"))
+        await node.until(lambda: node.messages_containing("reachable again: it is now read-only"))
         new.execute("INSERT INTO app.t VALUES (2)")
         kind = "CHANGE REPLICATION SOURCE" if is_mysql else "CHANGE MASTER"
-        old.execute(*documented_statements(kind, world.topology, new))
-        await node.until(lambda: world.rows(old) == {1, 2})
-        await node.until(lambda: node.heard("it is no longer deposed"))
+        old.execute(*documented_statements(kind, harness.topology, new))
+        await node.until(lambda: harness.rows(old) == {1, 2})
+        await node.until(lambda: node.messages_containing("it is no longer deposed"))
     clients = "Rpl_semi_sync_source_clients" if is_mysql else "Rpl_semi_sync_master_clients"
     assert new.status(clients) == "2", "the old master acknowledges"

@@ -6,8 +6,8 @@ import time
 
 import pytest
 
-from tests.support.changes.by_hand import execute
-from tests.support.changes.healing import healing
+from tests.support.changes.dba_actions import execute
+from tests.support.changes.healing import self_healing_cluster
 from tests.support.hosts.promises import check_speed
 from tests.support.mysql.servers import general_log, start_general_log
 from tests.support.paths import ROOT
@@ -17,8 +17,8 @@ long = pytest.mark.long
 
 
 @long
-def test_semi_sync_settings_are_applied_restored_and_otherwise_left_alone(program):
-    with healing(program, 3) as cluster:
+def test_semi_sync_settings_are_applied_restored_and_otherwise_left_alone(server_binary):
+    with self_healing_cluster(server_binary, 3) as cluster:
         master, first, second, delayed = cluster.servers
         delay = (
             "CHANGE MASTER TO MASTER_DELAY"
@@ -32,7 +32,7 @@ def test_semi_sync_settings_are_applied_restored_and_otherwise_left_alone(progra
             "START REPLICA",
         )
         cluster.write()
-        cluster.watch().settled({first, second})
+        cluster.start_node().wait_settled({first, second})
         for server in cluster.servers:
             start_general_log(server)
         time.sleep(6)  # more than a poll interval
@@ -43,152 +43,155 @@ def test_semi_sync_settings_are_applied_restored_and_otherwise_left_alone(progra
             f"rpl-semi-sync-{cluster.source}-timeout": "4294967295",
         }
         first.restart()
-        cluster.until(lambda: not cluster.waits(first))
-        cluster.settled({first, second})
+        cluster.until(lambda: not cluster.is_semi_sync_source(first))
+        cluster.wait_settled({first, second})
 
         cluster.node.api("disable-global-recoveries")
         master.execute(f"SET GLOBAL rpl_semi_sync_{cluster.source}_enabled = 0")
         cluster.until(lambda: "UnprotectedMaster" in cluster.findings(master))
         time.sleep(2)
-        assert not cluster.waits(master)
+        assert not cluster.is_semi_sync_source(master)
         cluster.node.api("enable-global-recoveries")
-        cluster.settled({first, second})
+        cluster.wait_settled({first, second})
 
         assert cluster.client("graceful-master-takeover", "-i", master.key, "-d", second.key).returncode == 0
-        assert cluster.settled({master, first}) is second
+        assert cluster.wait_settled({master, first}) is second
         assert cluster.client("relocate", "-i", first.key, "-d", master.key).returncode == 0
-        cluster.settled({master})
-        cluster.check_data()
+        cluster.wait_settled({master})
+        cluster.assert_no_data_loss()
 
 
 @long
-def test_a_restarted_master_is_made_writable_but_read_only_set_by_a_dba_is_kept(program):
-    with healing(program) as cluster:
+def test_a_restarted_master_is_made_writable_but_read_only_set_by_a_dba_is_kept(server_binary):
+    with self_healing_cluster(server_binary) as cluster:
         for replica in cluster.topology.replicas:
             retry = "CHANGE MASTER TO MASTER" if cluster.is_mariadb else "CHANGE REPLICATION SOURCE TO SOURCE"
             replica.execute("STOP REPLICA", f"{retry}_CONNECT_RETRY = 60", "START REPLICA")
-        master = cluster.watch(RecoverMasterClusterFilters=[]).settled()
+        master = cluster.start_node(RecoverMasterClusterFilters=[]).wait_settled()
         cluster.write()
         master.kill()
         master.start()
-        cluster.resume()
-        assert cluster.waits(master) and master.status(f"Rpl_semi_sync_{cluster.source}_no_tx") == "0"
-        cluster.settled()
+        cluster.wait_for_write()
+        assert (
+            cluster.is_semi_sync_source(master)
+            and master.status(f"Rpl_semi_sync_{cluster.source}_no_tx") == "0"
+        )
+        cluster.wait_settled()
         master.execute("SET GLOBAL read_only = 1", f"SET GLOBAL rpl_semi_sync_{cluster.source}_enabled = 0")
         assert cluster.writers.are_blocked_for(4)
         master.execute("SET GLOBAL read_only = 0")
-        cluster.check_data()
+        cluster.assert_no_data_loss()
 
 
 @long
 @pytest.mark.alone
 @pytest.mark.parametrize("fault", ["kill", "pause"])
-def test_a_pair_continues_without_its_replica_and_is_protected_again(program, fault):
-    with healing(program, 1) as cluster:
+def test_a_pair_continues_without_its_replica_and_is_protected_again(server_binary, fault):
+    with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
-        cluster.watch(OnLastReplicaLost="continue").settled()
+        cluster.start_node(OnLastReplicaLost="continue").wait_settled()
         survival = {str(master.key): "automatic-failover", str(replica.key): "writes-continue"}
         cluster.until(lambda: cluster.survival(master) == survival)  # once the reconnected replica is polled
         cluster.write()
         getattr(replica, fault)()
-        print(f"alone after {(seconds := cluster.resume()):.1f} s")
-        check_speed(seconds, 5, cluster.story)
+        print(f"alone after {(seconds := cluster.wait_for_write()):.1f} s")
+        check_speed(seconds, 5, cluster.diagnostics)
         cluster.until(lambda: "UnprotectedMaster" in cluster.findings(master))
         replica.start() if fault == "kill" else replica.resume()
-        cluster.settled()
+        cluster.wait_settled()
         assert cluster.operations("restore-protection")
-        cluster.check_data()
+        cluster.assert_no_data_loss()
 
 
 @long
-def test_an_unprotected_master_is_not_replaced_even_by_the_next_leader(program):
-    with healing(program, 1) as cluster:
+def test_an_unprotected_master_is_not_replaced_even_by_the_next_leader(server_binary):
+    with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
-        cluster.watch(OnLastReplicaLost="continue").settled()
+        cluster.start_node(OnLastReplicaLost="continue").wait_settled()
         cluster.write()
         replica.kill()
-        cluster.resume()
+        cluster.wait_for_write()
         cluster.node.stop()
         master.kill()
         replica.start()
-        cluster.node.start().wait_said("was unprotected", 30)
+        cluster.node.start().wait_for_log("was unprotected", 30)
         assert replica.variable("read_only") == "1"
         master.start()
-        cluster.resume()
-        assert cluster.settled() is master
-        cluster.check_data()
+        cluster.wait_for_write()
+        assert cluster.wait_settled() is master
+        cluster.assert_no_data_loss()
 
 
 @long
-def test_a_pair_blocks_writes_by_default_until_its_replica_returns(program):
-    with healing(program, 1) as cluster:
+def test_a_pair_blocks_writes_by_default_until_its_replica_returns(server_binary):
+    with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         assert set(cluster.survival(master).values()) == {"needs-human"}
         cluster.write(timeout=40)
         replica.kill()
         assert cluster.writers.are_blocked_for(6)
         replica.start()
-        cluster.resume()
-        cluster.settled()
-        cluster.check_data()
+        cluster.wait_for_write()
+        cluster.wait_settled()
+        cluster.assert_no_data_loss()
 
 
 @long
-def test_the_survivor_of_a_pair_takes_writes_alone_and_the_old_master_rejoins(program):
-    with healing(program, 1) as cluster:
+def test_the_survivor_of_a_pair_takes_writes_alone_and_the_old_master_rejoins(server_binary):
+    with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
-        cluster.watch(OnLastReplicaLost="continue").settled()
+        cluster.start_node(OnLastReplicaLost="continue").wait_settled()
         cluster.write()
-        cluster.crash_with_extra(master)
-        assert cluster.resume() < 3
+        cluster.crash_with_unreplicated_commit(master)
+        assert cluster.wait_for_write() < 3
         cluster.supervise()
-        assert cluster.settled() is replica
-        cluster.check_data()
+        assert cluster.wait_settled() is replica
+        cluster.assert_no_data_loss()
 
 
 @long
-def test_the_blocked_survivor_of_a_pair_is_the_donor_and_commits_again(program):
-    with healing(program, 1) as cluster:
+def test_the_blocked_survivor_of_a_pair_is_the_donor_and_commits_again(server_binary):
+    with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         cluster.write(timeout=60)
-        cluster.crash_with_extra(master)
+        cluster.crash_with_unreplicated_commit(master)
         cluster.until(lambda: "semi-sync ACK" in str(replica.query("SHOW PROCESSLIST")))
         cluster.supervise()
-        assert cluster.settled(seconds=60) is replica
+        assert cluster.wait_settled(seconds=60) is replica
         assert cluster.operations("hold-writes")
-        cluster.resume()
-        cluster.check_data()
+        cluster.wait_for_write()
+        cluster.assert_no_data_loss()
 
 
 @long
-def test_a_replica_and_a_master_that_died_in_turn_both_rejoin(program):
-    with healing(program, 3) as cluster:
+def test_a_replica_and_a_master_that_died_in_turn_both_rejoin(server_binary):
+    with self_healing_cluster(server_binary, 3) as cluster:
         master, lost, *others = cluster.servers
-        cluster.watch(RejoinPolicy="auto").settled()
+        cluster.start_node(RejoinPolicy="auto").wait_settled()
         cluster.write()
         lost.kill()
-        cluster.node.wait_said("no longer blocks failover", 20)
+        cluster.node.wait_for_log("no longer blocks failover", 20)
         cluster.writers.stop()
         master.kill()
         new = cluster.master(others)
         lost.start()
         cluster.until(lambda: cluster.source_of(lost) == new.port)
         master.start()
-        cluster.settled()
+        cluster.wait_settled()
         cluster.until(lambda: not cluster.node.api("downtimed"))
-        cluster.check_data()
+        cluster.assert_no_data_loss()
 
 
 @long
-def test_failover_is_refused_if_the_master_and_a_semi_sync_replica_die_together(program):
-    with healing(program, 2) as cluster:
+def test_failover_is_refused_if_the_master_and_a_semi_sync_replica_die_together(server_binary):
+    with self_healing_cluster(server_binary, 2) as cluster:
         master, dead, left = cluster.servers
-        cluster.watch(OnLastReplicaLost="continue").settled()
+        cluster.start_node(OnLastReplicaLost="continue").wait_settled()
         dead.signal_kill()
         master.kill()
-        cluster.node.wait_said(f"{dead.key} may have the only copy")
+        cluster.node.wait_for_log(f"{dead.key} may have the only copy")
         assert left.variable("read_only") == "1"
 
 
@@ -197,56 +200,60 @@ def test_failover_is_refused_if_the_master_and_a_semi_sync_replica_die_together(
     ("zones", "lost_before", "last"),
     [("abc", "", "block"), ("aabbcc", "", "block"), ("aabbcc", "c", "block"), ("aabb", "", "continue")],
 )
-def test_cross_zone_policy_survives_the_loss_of_a_zone(program, zones, lost_before, last):
+def test_cross_zone_policy_survives_the_loss_of_a_zone(server_binary, zones, lost_before, last):
     """If the zone `lost_before` goes down first, only the master dies. Otherwise the master's whole zone
     does.
     """
-    with healing(program, len(zones) - 1) as cluster:
+    with self_healing_cluster(server_binary, len(zones) - 1) as cluster:
         zone = dict(zip(cluster.servers, zones, strict=True))
-        cluster.watch(DurabilityPolicy="cross-zone", OnLastReplicaLost=last, **cluster.in_zones(zones))
-        master = cluster.settled(server for server in zone if zone[server] != "a")
+        cluster.start_node(
+            DurabilityPolicy="cross-zone", OnLastReplicaLost=last, **cluster.assign_zones(zones)
+        )
+        master = cluster.wait_settled(server for server in zone if zone[server] != "a")
         assert cluster.survival(master)["a"] == "automatic-failover"
         cluster.write()
         for server in (gone := [server for server in zone if zone[server] == lost_before]):
             server.kill()
         for server in gone:
-            cluster.node.wait_said(f"{server.key} is down, but other replicas have its commits", 20)
+            cluster.node.wait_for_log(f"{server.key} is down, but other replicas have its commits", 20)
         for server in reversed([master] if gone else [server for server in zone if zone[server] == "a"]):
             server.kill()
-        assert cluster.resume() < 6, cluster.story()
+        assert cluster.wait_for_write() < 6, cluster.diagnostics()
         new = cluster.master()
         remote = {server for server in cluster.running if zone[server] != zone[new]}
-        cluster.settled(remote or set(cluster.running) - {new})
-        cluster.check_data()
+        cluster.wait_settled(remote or set(cluster.running) - {new})
+        cluster.assert_no_data_loss()
 
 
 @long
 def test_the_semi_sync_wait_count_follows_the_number_of_running_replicas(mysqld):
     count = "rpl_semi_sync_source_wait_for_replica_count"
-    with healing(mysqld, 3, options={count: "2"}) as cluster:
+    with self_healing_cluster(mysqld, 3, options={count: "2"}) as cluster:
         master, dead, *left = cluster.servers
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         cluster.until(lambda: cluster.rehearsal(master)["Durability"]["WaitCount"] == 2)
         cluster.write()
         dead.kill()
         master.kill()
-        cluster.resume()
+        cluster.wait_for_write()
         new = cluster.master(left)
         assert new.variable(count) == "1"
         dead.start()
         cluster.until(lambda: new.variable(count) == "2")
         dead.kill()
-        assert cluster.resume() < 5
-        assert cluster.waits(new)
-        cluster.check_data()
+        assert cluster.wait_for_write() < 5
+        assert cluster.is_semi_sync_source(new)
+        cluster.assert_no_data_loss()
 
 
 @long
 @pytest.mark.parametrize("why", ["no replica outside data center a", "lacks the semi-sync plugins"])
 def test_an_unsatisfiable_policy_is_reported_and_does_not_block_writes(mysqld, why):
-    with healing(mysqld, 1, options={"plugin-load-add": ""} if "plugins" in why else {}) as cluster:
-        cluster.watch(DurabilityPolicy="cross-zone", **cluster.in_zones("aa"))
-        cluster.node.wait_said(f"DurabilityPolicyNotMet.*{why}", 20)
+    with self_healing_cluster(
+        mysqld, 1, options={"plugin-load-add": ""} if "plugins" in why else {}
+    ) as cluster:
+        cluster.start_node(DurabilityPolicy="cross-zone", **cluster.assign_zones("aa"))
+        cluster.node.wait_for_log(f"DurabilityPolicyNotMet.*{why}", 20)
         cluster.write()
 
 
@@ -262,54 +269,54 @@ def _receive_without_acknowledging(cluster, replica):
 
 
 @long
-def test_commits_that_a_replica_received_without_acknowledging_them_are_released(program):
-    with healing(program, 1) as cluster:
+def test_commits_that_a_replica_received_without_acknowledging_them_are_released(server_binary):
+    with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         cluster.write(timeout=60)
         with cluster.node_down():
             _receive_without_acknowledging(cluster, replica)
-        cluster.resume(30)
-        assert cluster.settled() is master
-        cluster.check_data()
+        cluster.wait_for_write(30)
+        assert cluster.wait_settled() is master
+        cluster.assert_no_data_loss()
 
 
 @long
-def test_without_a_policy_a_finding_names_the_command_that_releases_stuck_commits(program):
-    with healing(program, 1) as cluster:
+def test_without_a_policy_a_finding_names_the_command_that_releases_stuck_commits(server_binary):
+    with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
-        cluster.watch(StuckCommitSeconds=2).settled()
+        cluster.start_node(StuckCommitSeconds=2).wait_settled()
         cluster.reload(DurabilityPolicy="unmanaged")
         cluster.write(timeout=90)
         _receive_without_acknowledging(cluster, replica)
         advice = f"briefly commit unprotected: `orchestray -c disable-semi-sync-master -i {master.key}`"
         cluster.until(lambda: advice in cluster.findings(master))
         assert cluster.client("disable-semi-sync-master", "-i", master.key).returncode == 0
-        cluster.resume()
+        cluster.wait_for_write()
         assert cluster.client("enable-semi-sync-master", "-i", master.key).returncode == 0
-        cluster.resume()
-        cluster.check_data()
+        cluster.wait_for_write()
+        cluster.assert_no_data_loss()
 
 
 def test_the_advised_command_unblocks_a_replica_with_source_side_semi_sync(mariadbd):
-    with healing(mariadbd, 1) as cluster:
+    with self_healing_cluster(mariadbd, 1) as cluster:
         _, replica = cluster.servers
         cluster.synchronise()
         replica.execute(
             "SET GLOBAL rpl_semi_sync_master_timeout = 4294967295, GLOBAL rpl_semi_sync_master_enabled = 1"
         )
         cluster.write()
-        cluster.watch(DurabilityPolicy="unmanaged")
+        cluster.start_node(DurabilityPolicy="unmanaged")
         cluster.until(lambda: f"-c disable-semi-sync-master -i {replica.key}" in cluster.findings(replica))
         assert cluster.client("disable-semi-sync-master", "-i", replica.key).returncode == 0
-        cluster.check_data()
+        cluster.assert_no_data_loss()
 
 
 @long
-def test_the_recommended_setup_works_as_documented(program):
+def test_the_recommended_setup_works_as_documented(server_binary):
     """All servers restart with the documented option file, and nothing else is configured."""
     page = (ROOT / "docs" / "servers.md").read_text(encoding="utf-8")
-    with healing(program) as cluster:
+    with self_healing_cluster(server_binary) as cluster:
         section = "mariadbd" if cluster.is_mariadb else "mysqld"
         lines = re.search(rf"\[{section}\]\n((?: {{4}}.*\n)+)", page)[1]
         documented = {
@@ -319,26 +326,26 @@ def test_the_recommended_setup_works_as_documented(program):
             server.options = dict(documented)
             server.restart()
         keys = re.search(r'(?: {4}"(?:Durability|Rejoin|RecoveryPeriod).*\n)+', page)[0]
-        cluster.watch(**json.loads(f"{{{keys}}}"))
+        cluster.start_node(**json.loads(f"{{{keys}}}"))
         assert "-c set-writeable -i MASTER" in page
         assert cluster.client("set-writeable", "-i", cluster.servers[0].key).returncode == 0
-        old = cluster.settled()
+        old = cluster.wait_settled()
         cluster.write()
         cluster.supervise()
         old.signal_kill()
-        cluster.resume()
-        assert cluster.settled() is not old
-        cluster.check_data()
+        cluster.wait_for_write()
+        assert cluster.wait_settled() is not old
+        cluster.assert_no_data_loss()
 
 
 @long
-def test_restart_replica_reconnects_a_waiting_replica_and_keeps_its_relay_log(program):
-    with healing(program, 1) as cluster:
+def test_restart_replica_reconnects_a_waiting_replica_and_keeps_its_relay_log(server_binary):
+    with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
         cluster.synchronise()
         delay = "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 3600, SOURCE_CONNECT_RETRY = 3600"
         execute(replica, "STOP REPLICA", delay, "START REPLICA")
-        cluster.watch(waits=False, DurabilityPolicy="unmanaged", RecoverMasterClusterFilters=[])
+        cluster.start_node(waits=False, DurabilityPolicy="unmanaged", RecoverMasterClusterFilters=[])
         master.execute("INSERT INTO app.written VALUES (424242, 0)")
 
         def has_received():
@@ -358,11 +365,11 @@ def test_restart_replica_reconnects_a_waiting_replica_and_keeps_its_relay_log(pr
 @pytest.mark.long
 def test_a_replica_that_was_restarting_when_its_master_died_is_promoted(mariadbd):
     """The replica is back while the sessions that were opened in advance still hold its connection error."""
-    with healing(mariadbd, 1) as cluster:
+    with self_healing_cluster(mariadbd, 1) as cluster:
         master, replica = cluster.servers
-        cluster.watch(InstancePollSeconds=1).settled()
+        cluster.start_node(InstancePollSeconds=1).wait_settled()
         replica.stop()
-        cluster.node.wait_said(f"{replica.key}: connection refused")
+        cluster.node.wait_for_log(f"{replica.key}: connection refused")
         cluster.until(lambda: master.status("Rpl_semi_sync_master_clients") == "0")
         master.kill()
         replica.start()

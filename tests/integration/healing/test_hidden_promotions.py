@@ -7,23 +7,23 @@ from tests.integration.healing.test_unpolled_changes import (
     ENABLE_SEMI_SYNC_REPLICA,
     await_polls,
     detach_replica_with_last_commits,
-    refusal,
     semi_sync_cluster,
+    wait_for_refusal,
     watch_lossless,
 )
-from tests.support.changes.by_hand import (
-    backed_up,
+from tests.support.changes.dba_actions import (
+    back_up_servers,
     commit,
     detach,
     execute,
-    finding,
     is_writable,
     restore,
     rows_of,
-    run_advice,
+    run_advised_command,
     stays_read_only,
+    wait_for_finding,
 )
-from tests.support.changes.healing import healing
+from tests.support.changes.healing import self_healing_cluster
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
@@ -36,21 +36,21 @@ def test_the_advice_to_start_the_only_replica_with_the_last_commits_works(reques
             assert rows_of(behind) < rows
         await_polls(cluster, master, holder)
         holder.kill()
-        cluster.node.wait_said(f"{holder.key}: connection refused", 30)
+        cluster.node.wait_for_log(f"{holder.key}: connection refused", 30)
         master.kill()
         execute(behind, "START REPLICA IO_THREAD")
-        advice = refusal(cluster, "start it and run")
+        advice = wait_for_refusal(cluster, "start it and run")
 
         holder.start()
 
         assert stays_read_only(behind)
-        run_advice(cluster, advice, "follow-promotion")
-        run_advice(cluster, finding(cluster, holder, "-c set-writeable"), "set-writeable")
+        run_advised_command(cluster, advice, "follow-promotion")
+        run_advised_command(cluster, wait_for_finding(cluster, holder, "-c set-writeable"), "set-writeable")
         assert cluster.master() is holder and rows_of(holder) == rows
 
 
 def test_an_old_errant_write_does_not_hide_a_later_promotion(mysqld):
-    with healing(mysqld, 2, below_last=1) as cluster:
+    with self_healing_cluster(mysqld, 2, below_last=1) as cluster:
         master, intact, middle, leaf = cluster.servers
         for replica in (intact, leaf):
             execute(replica, *ENABLE_SEMI_SYNC_REPLICA)
@@ -66,12 +66,12 @@ def test_an_old_errant_write_does_not_hide_a_later_promotion(mysqld):
             cluster.until(lambda: rows_of(leaf) == rows)
             reinstall(cluster, middle, mysqld)
 
-        refusal(cluster, "may have been promoted by hand")
+        wait_for_refusal(cluster, "may have been promoted by hand")
         assert not is_writable(intact)
 
 
 def test_an_old_orphaned_write_does_not_hide_a_later_promotion(mariadbd):
-    with healing(mariadbd, 2, below_last=1) as cluster:
+    with self_healing_cluster(mariadbd, 2, below_last=1) as cluster:
         master, intact, middle, leaf = cluster.servers
 
         def restore_middle():
@@ -79,8 +79,8 @@ def test_an_old_orphaned_write_does_not_hide_a_later_promotion(mariadbd):
             restore(middle)
             middle.start()
 
-        backed_up(cluster, [middle])
-        cluster.watch(**UNMANAGED).await_record(*cluster.servers)
+        back_up_servers(cluster, [middle])
+        cluster.start_node(**UNMANAGED).await_record(*cluster.servers)
         middle.execute("SET SESSION gtid_domain_id = 9", "CREATE DATABASE errant")
         cluster.until(lambda: leaf.query("SHOW DATABASES LIKE 'errant'"))
         restore_middle()
@@ -96,5 +96,5 @@ def test_an_old_orphaned_write_does_not_hide_a_later_promotion(mariadbd):
             cluster.until(lambda: rows_of(leaf) == rows)
             restore_middle()
 
-        refusal(cluster, "may have been promoted by hand")
+        wait_for_refusal(cluster, "may have been promoted by hand")
         assert not is_writable(intact) and not is_writable(middle)

@@ -7,7 +7,7 @@ import pytest
 
 from services.sandbox.accounts import account_statements
 from services.sandbox.server import MySQLServer
-from tests.support.changes.healing import healing
+from tests.support.changes.healing import self_healing_cluster
 
 pytestmark = pytest.mark.timeout(180)
 long = pytest.mark.long
@@ -52,67 +52,69 @@ def is_cloning(server):
     return bool(server.query("SELECT 1 FROM performance_schema.clone_status WHERE STATE = 'In Progress'"))
 
 
-def test_a_master_that_crashed_under_load_is_rebuilt(program, tmp_path):
-    with healing(program) as cluster:
+def test_a_master_that_crashed_under_load_is_rebuilt(server_binary, tmp_path):
+    with self_healing_cluster(server_binary) as cluster:
         hook = f'echo "$ORC_REBUILD_PORT $ORC_DONOR_PORT $ORC_EXTRA_GTIDS" > {tmp_path}/told'
-        old = cluster.watch(PreRebuildProcesses=[hook]).settled()
+        old = cluster.start_node(PreRebuildProcesses=[hook]).wait_settled()
         cluster.write()
-        cluster.crash_with_extra(old)
-        cluster.resume()
+        cluster.crash_with_unreplicated_commit(old)
+        cluster.wait_for_write()
         cluster.supervise()
-        new = cluster.settled()
-        cluster.check_data()
-        assert cluster.operations("rebuild"), cluster.story()
+        new = cluster.wait_settled()
+        cluster.assert_no_data_loss()
+        assert cluster.operations("rebuild"), cluster.diagnostics()
         target, donor, extra = (tmp_path / "told").read_text().split()
         assert int(target) == old.port and int(donor) not in (old.port, new.port)
         audit = str(cluster.node.api(f"audit/instance/{old.host}/{old.port}"))
         assert f"not on the master: {extra}" in audit
-        assert cluster.topology.accounts.orchestray.password not in audit + cluster.node.said
+        assert cluster.topology.accounts.orchestray.password not in audit + cluster.node.log_text
 
 
 @long
 @pytest.mark.parametrize(
     "why", ["may have been written after the failover", "was not lossless", "failed or was vetoed"]
 )
-def test_no_automatic_rebuild_if_writes_may_be_lost_or_a_hook_vetoes_it(program, why):
-    with healing(program) as cluster:
+def test_no_automatic_rebuild_if_writes_may_be_lost_or_a_hook_vetoes_it(server_binary, why):
+    with self_healing_cluster(server_binary) as cluster:
         old, veto = cluster.topology.master, ["false"] if "vetoed" in why else []
         if "lossless" in why:
-            cluster.watch(DurabilityPolicy="unmanaged").node.wait_settled(old, cluster.topology.replicas)
+            cluster.start_node(DurabilityPolicy="unmanaged").node.wait_settled(old, cluster.topology.replicas)
         else:
-            cluster.watch(PreRebuildProcesses=veto).settled()
-        cluster.crash_with_extra(old)
-        cluster.node.wait_said("promoted .* in place of")
+            cluster.start_node(PreRebuildProcesses=veto).wait_settled()
+        cluster.crash_with_unreplicated_commit(old)
+        cluster.node.wait_for_log("promoted .* in place of")
         if "after" in why:
             old.options["skip-networking"] = "ON"
             old.start()
             old.execute("SET GLOBAL read_only = 0", "INSERT INTO app.written VALUES (1, 1)")
             del old.options["skip-networking"]
         old.restart()
-        cluster.node.wait_said(f"cannot rejoin automatically.*{why}.*-c rebuild -i {old.key} --confirm", 30)
+        cluster.node.wait_for_log(
+            f"cannot rejoin automatically.*{why}.*-c rebuild -i {old.key} --confirm", 30
+        )
         assert old.query("SELECT id FROM app.written")
 
 
 @long
 def test_two_rebuilds_from_one_donor_take_turns(mysqld):
-    with healing(mysqld, 3) as cluster:
+    with self_healing_cluster(mysqld, 3) as cluster:
         master, donor, *targets = cluster.servers
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         cluster.supervise()
         for target in targets:
             assert cluster.client("rebuild", "-i", target.key, "-d", donor.key, "--confirm").returncode == 0
         cluster.until(
             lambda: [operation["State"] for operation in cluster.operations("rebuild")] == ["done"] * 2, 90
         )
-        assert cluster.settled() is master
-        assert "Too many concurrent" not in cluster.node.said
+        assert cluster.wait_settled() is master
+        assert "Too many concurrent" not in cluster.node.log_text
 
 
 @long
 def test_unsafe_rebuilds_are_refused_and_an_empty_server_is_provisioned(mysqld):
-    with healing(mysqld, 2, below_last=1) as cluster:
+    with self_healing_cluster(mysqld, 2, below_last=1) as cluster:
         master, first, middle, _ = cluster.servers
-        cluster.watch().settled({first, middle})
+        cluster.start_node().wait_settled({first, middle})
         assert "is a master" in rebuild_refusal(cluster, master, "--confirm")
         assert "has replicas" in rebuild_refusal(cluster, middle, "--confirm")
         assert "--confirm" in rebuild_refusal(cluster, first)
@@ -138,11 +140,11 @@ def test_unsafe_rebuilds_are_refused_and_an_empty_server_is_provisioned(mysqld):
             new.restart()
             assert cluster.client("rebuild", "-i", new.key, *request[1:]).returncode == 0
             cluster.until(lambda: not new.is_running)
-            cluster.node.wait_said("without a supervisor, start it manually")
+            cluster.node.wait_for_log("without a supervisor, start it manually")
             new.start()
             cluster.servers.append(new)
-            cluster.settled({first, middle, new})
-            cluster.node.wait_said(f"cluster {new.key} was removed")
+            cluster.wait_settled({first, middle, new})
+            cluster.node.wait_for_log(f"cluster {new.key} was removed")
         finally:
             new.kill()
 
@@ -150,13 +152,13 @@ def test_unsafe_rebuilds_are_refused_and_an_empty_server_is_provisioned(mysqld):
 @long
 @pytest.mark.alone
 def test_a_clone_delays_no_failover_and_can_be_cancelled_and_repeated(mysqld):
-    with healing(mysqld, 3, options=WITH_PROGRESS) as cluster:
+    with self_healing_cluster(mysqld, 3, options=WITH_PROGRESS) as cluster:
         master, donor, other, target = cluster.servers
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         cluster.write()
         uid = start_slow_rebuild(cluster, target, donor)
         master.kill()
-        assert cluster.resume() < 1.5
+        assert cluster.wait_for_write() < 1.5
         assert is_cloning(target)
         cluster.client("cancel-operation", "--uid", uid)
         assert f"-c rebuild -i {target.key} --confirm" in str(wait_for_rebuild_end(cluster)["Errors"])
@@ -164,17 +166,17 @@ def test_a_clone_delays_no_failover_and_can_be_cancelled_and_repeated(mysqld):
         target.execute("SET GLOBAL clone_max_data_bandwidth = 0")
         cluster.supervise(target)
         assert cluster.client("rebuild", "-i", target.key, "--confirm").stderr == ""
-        cluster.settled({donor, other, target} - {cluster.master([donor, other])})
-        cluster.check_data()
+        cluster.wait_settled({donor, other, target} - {cluster.master([donor, other])})
+        cluster.assert_no_data_loss()
 
 
 @long
 def test_a_rebuild_stops_waiting_for_a_server_that_is_forgotten(mysqld):
-    with healing(mysqld) as cluster:
+    with self_healing_cluster(mysqld) as cluster:
         target = cluster.servers[-1]
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         cluster.client("rebuild", "-i", target.key, "--confirm")
-        cluster.node.wait_said("still waiting after 15 s: .* wait for mysqld to restart", 90)
+        cluster.node.wait_for_log("still waiting after 15 s: .* wait for mysqld to restart", 90)
 
         cluster.client("forget", "-i", target.key)
 
@@ -183,19 +185,19 @@ def test_a_rebuild_stops_waiting_for_a_server_that_is_forgotten(mysqld):
 
 @long
 def test_the_next_leader_completes_a_rebuild_and_restores_the_delay(mysqld):
-    with healing(mysqld, options=WITH_PROGRESS) as cluster:
+    with self_healing_cluster(mysqld, options=WITH_PROGRESS) as cluster:
         master, donor, target = cluster.servers
         target.execute(
             "STOP REPLICA",
             "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 1, SOURCE_CONNECT_RETRY = 7",
             "START REPLICA",
         )
-        cluster.watch().settled({donor})
+        cluster.start_node().wait_settled({donor})
         cluster.supervise(target)
         start_slow_rebuild(cluster, target, donor)
         cluster.node.actor("leader").signal(signal.SIGKILL)
         target.execute("SET GLOBAL clone_max_data_bandwidth = 0")
-        assert wait_for_rebuild_end(cluster)["State"] == "done", cluster.story()
+        assert wait_for_rebuild_end(cluster)["State"] == "done", cluster.diagnostics()
         (channel,) = target.query("SHOW REPLICA STATUS")
         assert (cluster.source_of(target), channel["SQL_Delay"], channel["Connect_Retry"]) == (
             master.port,
@@ -206,24 +208,24 @@ def test_the_next_leader_completes_a_rebuild_and_restores_the_delay(mysqld):
 
 @long
 def test_a_rebuild_ends_when_its_target_crashes_during_the_clone(mysqld):
-    with healing(mysqld, options=WITH_PROGRESS) as cluster:
+    with self_healing_cluster(mysqld, options=WITH_PROGRESS) as cluster:
         master, donor, target = cluster.servers
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         start_slow_rebuild(cluster, target, donor)
         target.kill()
         cluster.supervise(target)
         wait_for_rebuild_end(cluster)
         if cluster.source_of(target) != master.port:
             assert cluster.client("rebuild", "-i", target.key, "--confirm").stderr == ""
-        cluster.settled()
+        cluster.wait_settled()
         assert (wait_for_rebuild_end(cluster)["State"], cluster.source_of(target)) == ("done", master.port)
 
 
 @long
 def test_the_next_leader_waits_for_a_server_that_is_restarting_after_its_clone(mysqld):
-    with healing(mysqld, options=WITH_PROGRESS) as cluster:
+    with self_healing_cluster(mysqld, options=WITH_PROGRESS) as cluster:
         master, donor, target = cluster.servers
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         start_slow_rebuild(cluster, target, donor)
         leader = cluster.node.actor("leader")
         leader.signal(signal.SIGSTOP)
@@ -231,42 +233,42 @@ def test_the_next_leader_waits_for_a_server_that_is_restarting_after_its_clone(m
         cluster.until(lambda: not target.is_running)
         with suppress(ProcessLookupError):  # the supervisor may have killed it already
             leader.signal(signal.SIGKILL)
-        cluster.node.wait_said("leads with term 2")
+        cluster.node.wait_for_log("leads with term 2")
         cluster.supervise(target, delay=5)  # longer than all attempts together
         assert wait_for_rebuild_end(cluster)["State"] == "done", cluster.operations("rebuild")
         assert cluster.source_of(target) == master.port
 
 
 @long
-def test_a_lost_replica_that_a_dba_has_stopped_is_left_alone(program):
-    with healing(program, 3) as cluster:
+def test_a_lost_replica_that_a_dba_has_stopped_is_left_alone(server_binary):
+    with self_healing_cluster(server_binary, 3) as cluster:
         master, lost, *others = cluster.servers
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         lost.kill()
-        cluster.node.wait_said("no longer blocks failover", 20)
+        cluster.node.wait_for_log("no longer blocks failover", 20)
         master.kill()
         new = cluster.master(others)
         lost.options[f"skip-{cluster.replica}-start"] = "ON"
         lost.start()
-        cluster.node.wait_said(f"-c rejoin -i {lost.key}` makes it", 20)
+        cluster.node.wait_for_log(f"-c rejoin -i {lost.key}` makes it", 20)
         assert not cluster.source_of(lost)
         assert cluster.client("rejoin", "-i", lost.key).stderr == ""
         assert cluster.source_of(lost) == new.port
 
 
 @long
-def test_a_lost_replica_rejoins_only_after_its_manual_downtime_ends(program):
-    with healing(program, 3) as cluster:
+def test_a_lost_replica_rejoins_only_after_its_manual_downtime_ends(server_binary):
+    with self_healing_cluster(server_binary, 3) as cluster:
         master, lost, *others = cluster.servers
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         cluster.node.api(f"begin-downtime/{lost.host}/{lost.port}/dba/disks/1h")
         lost.kill()
-        cluster.node.wait_said("no longer blocks failover", 20)
+        cluster.node.wait_for_log("no longer blocks failover", 20)
         master.kill()
         new = cluster.master(others)
-        cluster.node.wait_said("promoted .* in place of")
+        cluster.node.wait_for_log("promoted .* in place of")
         lost.start()
-        cluster.node.wait_said(f"-c rejoin -i {lost.key}` makes it", 20)
+        cluster.node.wait_for_log(f"-c rejoin -i {lost.key}` makes it", 20)
         assert cluster.source_of(lost) != new.port
         cluster.node.api(f"end-downtime/{lost.host}/{lost.port}")
         cluster.until(lambda: cluster.source_of(lost) == new.port, 60)
@@ -274,13 +276,13 @@ def test_a_lost_replica_rejoins_only_after_its_manual_downtime_ends(program):
 
 @pytest.mark.long
 def test_an_unmanaged_master_blocked_by_semi_sync_is_a_donor_only_once_it_is_disabled(mysqld):
-    with healing(mysqld, replicas=1) as cluster:
+    with self_healing_cluster(mysqld, replicas=1) as cluster:
         master, replica = cluster.servers
         replica.execute("STOP REPLICA")
         master.execute(
             "SET GLOBAL rpl_semi_sync_source_timeout = 4294967295, GLOBAL rpl_semi_sync_source_enabled = 1"
         )
-        cluster.watch(DurabilityPolicy="unmanaged", RejoinPolicy="none")
+        cluster.start_node(DurabilityPolicy="unmanaged", RejoinPolicy="none")
         refused = cluster.client("rebuild", "-i", replica.key, "--dry-run")
         assert f"`orchestray -c disable-semi-sync-master -i {master.key}`" in refused.stderr
         assert cluster.client("disable-semi-sync-master", "-i", master.key).returncode == 0
@@ -289,9 +291,9 @@ def test_an_unmanaged_master_blocked_by_semi_sync_is_a_donor_only_once_it_is_dis
 
 @long
 def test_an_interrupted_clone_is_not_repeated_on_another_server_at_the_same_address(mysqld):
-    with healing(mysqld, options=WITH_PROGRESS) as cluster:
+    with self_healing_cluster(mysqld, options=WITH_PROGRESS) as cluster:
         _, donor, target = cluster.servers
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         start_slow_rebuild(cluster, target, donor)
         target.kill()
         (target.data_directory / "auto.cnf").unlink()

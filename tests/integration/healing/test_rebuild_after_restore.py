@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from tests.integration.healing.test_saved_transactions import run_documented_commands
-from tests.support.changes.healing import healing
+from tests.support.changes.healing import self_healing_cluster
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
@@ -24,9 +24,9 @@ def ids_on(server):
 
 @pytest.mark.parametrize("is_seen_read_only", [True, False])
 def test_transactions_that_a_restored_master_lacks_are_saved_before_a_rebuild(
-    program, tmp_path, is_seen_read_only
+    server_binary, tmp_path, is_seen_read_only
 ):
-    with healing(program, 1) as cluster:
+    with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
         insert(master, 1)
         cluster.synchronise()
@@ -37,7 +37,7 @@ def test_transactions_that_a_restored_master_lacks_are_saved_before_a_rebuild(
         replica.execute(*map(replica.flavour.to_dialect, ("STOP REPLICA", "START REPLICA")))
         insert(master, 2, 3, 4)
         cluster.synchronise()
-        cluster.watch(DurabilityPolicy="unmanaged", SavedTransactionsDirectory=str(tmp_path))
+        cluster.start_node(DurabilityPolicy="unmanaged", SavedTransactionsDirectory=str(tmp_path))
         cluster.await_record()
         cluster.node.api(f"begin-downtime/{master.host}/{master.port}/dba/restore/1h")
         replica.execute(replica.flavour.to_dialect("STOP REPLICA"))
@@ -63,33 +63,33 @@ def test_transactions_that_a_restored_master_lacks_are_saved_before_a_rebuild(
         cluster.supervise(replica)
         reply = cluster.client("rebuild", "-i", replica.key, "--confirm")
         assert not reply.returncode and "saved" not in reply.stdout, reply
-        cluster.node.wait_said(f"rebuild of {replica.key} done", 180)
+        cluster.node.wait_for_log(f"rebuild of {replica.key} done", 180)
         assert not ids_on(replica) & {2, 3, 4}
         (file,) = tmp_path.glob("*.binlog")
-        run_documented_commands(program, file, master)
+        run_documented_commands(server_binary, file, master)
         assert ids_on(master) >= {1, 2, 3, 4, 11}
 
 
-def test_a_master_with_an_empty_gtid_set_can_be_a_donor(program):
-    with healing(program, 1) as cluster:
+def test_a_master_with_an_empty_gtid_set_can_be_a_donor(server_binary):
+    with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
         cluster.synchronise()
-        cluster.watch(DurabilityPolicy="unmanaged").supervise(replica)
+        cluster.start_node(DurabilityPolicy="unmanaged").supervise(replica)
         replica.execute(replica.flavour.to_dialect("STOP REPLICA"))
         master.execute("RESET MASTER" if cluster.is_mariadb else "RESET BINARY LOGS AND GTIDS")
         assert cluster.client("rebuild", "-i", replica.key, "--confirm").stderr == ""
-        cluster.node.wait_said(f"rebuild of {replica.key} done", 180)
+        cluster.node.wait_for_log(f"rebuild of {replica.key} done", 180)
         insert(master, 1)
         cluster.until(lambda: ids_on(replica))
 
 
-def test_a_server_whose_rebuild_failed_is_trusted_once_it_is_the_master(program):
-    with healing(program, 1) as cluster:
+def test_a_server_whose_rebuild_failed_is_trusted_once_it_is_the_master(server_binary):
+    with self_healing_cluster(server_binary, 1) as cluster:
         old, new = cluster.servers
         cluster.synchronise()
-        cluster.watch(DurabilityPolicy="unmanaged", RebuildProcesses=["false"])
+        cluster.start_node(DurabilityPolicy="unmanaged", RebuildProcesses=["false"])
         assert cluster.client("rebuild", "-i", new.key, "--confirm").stderr == ""
-        cluster.node.wait_said("may have incomplete data and stays downtimed", 60)
+        cluster.node.wait_for_log("may have incomplete data and stays downtimed", 60)
         assert "incomplete-copy" in cluster.client("tags", "-i", new.key).stdout
 
         account, to_dialect = cluster.topology.accounts.replication, old.flavour.to_dialect
@@ -105,6 +105,6 @@ def test_a_server_whose_rebuild_failed_is_trusted_once_it_is_the_master(program)
         old.execute("SET GLOBAL read_only = 1", to_dialect(change), to_dialect("START REPLICA"))
         cluster.until(lambda: f"-c end-downtime -i {new.key}" in analysis(cluster))
         new.execute("SET GLOBAL read_only = 0")
-        cluster.node.wait_said(f"{new.key} is the writable master again", 30)
+        cluster.node.wait_for_log(f"{new.key} is the writable master again", 30)
         assert not cluster.client("tags", "-i", new.key).stdout.strip()
         cluster.until(lambda: not cluster.node.api(f"instance/{new.host}/{new.port}")["IsDowntimed"])

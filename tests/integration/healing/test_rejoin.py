@@ -11,25 +11,25 @@ from services.changes.errors import ChangeRefusedError
 from services.planning.operations.request import OperationRequest
 from services.sandbox.server import MySQLServer
 from tests.conftest import MakeTopology
-from tests.support.changes.recovery_world import World, follows
+from tests.support.changes.recovery_harness import RecoveryHarness, replicates_from
 from tests.support.mysql.servers import wait_until
 from tests.support.nodes.live_node import LiveNode, live_node
 
 FLAVOURS = pytest.mark.parametrize("flavour", ["mysql", "mariadb"])
 
 
-def make_world(flavour: str, request: pytest.FixtureRequest) -> World:
+def make_world(flavour: str, request: pytest.FixtureRequest) -> RecoveryHarness:
     """Return a cluster with one row on every server."""
     fixture = "make_topology" if flavour == "mysql" else "make_mariadb_topology"
     make: MakeTopology = request.getfixturevalue(fixture)
-    world = World(make(replicas=2))
-    world.create_table()
-    world.write(1)
-    return world
+    harness = RecoveryHarness(make(replicas=2))
+    harness.create_table()
+    harness.write(1)
+    return harness
 
 
-def rejoin_settings(world: World, policy: str) -> dict[str, object]:
-    account = world.topology.accounts.replication
+def rejoin_settings(harness: RecoveryHarness, policy: str) -> dict[str, object]:
+    account = harness.topology.accounts.replication
     return {
         "RejoinPolicy": policy,
         "InstancePollSeconds": 1,
@@ -37,31 +37,31 @@ def rejoin_settings(world: World, policy: str) -> dict[str, object]:
     }
 
 
-async def fail_over(node: LiveNode, world: World) -> MySQLServer:
+async def fail_over(node: LiveNode, harness: RecoveryHarness) -> MySQLServer:
     """Kill the master, wait for the failover to finish, and return the new master."""
-    world.master.kill()
+    harness.master.kill()
     await node.until(lambda: node.promoted_to)
     await node.until(lambda: not node.coordinator.busy_clusters)
-    return world.server(node.promoted_to[0])
+    return harness.server(node.promoted_to[0])
 
 
 @FLAVOURS
 async def test_an_old_master_rejoins_automatically(
     flavour: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
-    world = make_world(flavour, request)
-    old = world.master
-    async with live_node(world.topology, tmp_path, **rejoin_settings(world, "auto")) as node:
-        new = await fail_over(node, world)
+    harness = make_world(flavour, request)
+    old = harness.master
+    async with live_node(harness.topology, tmp_path, **rejoin_settings(harness, "auto")) as node:
+        new = await fail_over(node, harness)
         new.execute("INSERT INTO app.t VALUES (2)")
         await asyncio.to_thread(old.start)
-        await node.until(lambda: node.heard("it is no longer deposed"))
-        assert follows(old, new)
+        await node.until(lambda: node.messages_containing("it is no longer deposed"))
+        assert replicates_from(old, new)
         assert old.variable("read_only") != "0"
         new.execute("INSERT INTO app.t VALUES (3)")
-        await node.until(lambda: world.rows(old) == {1, 2, 3})
-        assert world.writable() == [new]
-        await node.until(lambda: node.heard(f"rejoin of {old.key} done"))
+        await node.until(lambda: harness.rows(old) == {1, 2, 3})
+        assert harness.writable() == [new]
+        await node.until(lambda: node.messages_containing(f"rejoin of {old.key} done"))
     clients = "Rpl_semi_sync_source_clients" if flavour == "mysql" else "Rpl_semi_sync_master_clients"
     wait_until(lambda: new.status(clients) == "2", 10, "the old master acknowledges")
 
@@ -70,16 +70,16 @@ async def test_an_old_master_rejoins_automatically(
 async def test_an_old_master_with_an_errant_transaction_is_only_reported(
     flavour: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
-    world = make_world(flavour, request)
-    old = world.master
-    async with live_node(world.topology, tmp_path, **rejoin_settings(world, "auto")) as node:
-        new = await fail_over(node, world)
+    harness = make_world(flavour, request)
+    old = harness.master
+    async with live_node(harness.topology, tmp_path, **rejoin_settings(harness, "auto")) as node:
+        new = await fail_over(node, harness)
     await asyncio.to_thread(old.start)  # while no node fences it
     semi_sync = "rpl_semi_sync_source_enabled" if flavour == "mysql" else "rpl_semi_sync_master_enabled"
     old.execute(f"SET GLOBAL {semi_sync} = 0", "INSERT INTO app.t VALUES (666)")
-    async with live_node(world.topology, tmp_path, **rejoin_settings(world, "auto")) as node:
-        await node.until(lambda: node.heard("save any that you need"))
-        assert "1 transaction that" in node.heard("save any that you need")[0]
+    async with live_node(harness.topology, tmp_path, **rejoin_settings(harness, "auto")) as node:
+        await node.until(lambda: node.messages_containing("save any that you need"))
+        assert "1 transaction that" in node.messages_containing("save any that you need")[0]
 
         def reasons() -> list[str]:
             found = (finding for view in node.views() for finding in view.findings)
@@ -97,40 +97,40 @@ async def test_an_old_master_with_an_errant_transaction_is_only_reported(
             await node.deposed.rejoin(OperationRequest(name="rejoin", key=old.key), node.mandate)
         await asyncio.sleep(3)  # more attempts would have been due
         assert old.query("SHOW REPLICA STATUS") == []
-        assert world.rows(old) == {1, 666}
-        assert world.writable() == [new]
+        assert harness.rows(old) == {1, 666}
+        assert harness.writable() == [new]
 
 
 @pytest.mark.long
 async def test_the_report_policy_names_the_rejoin_command_instead_of_running_it(
     request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
-    world = make_world("mysql", request)
-    old = world.master
-    async with live_node(world.topology, tmp_path, RejoinPolicy="report", InstancePollSeconds=1) as node:
-        new = await fail_over(node, world)
+    harness = make_world("mysql", request)
+    old = harness.master
+    async with live_node(harness.topology, tmp_path, RejoinPolicy="report", InstancePollSeconds=1) as node:
+        new = await fail_over(node, harness)
         await asyncio.to_thread(old.start)
-        await node.until(lambda: node.heard(f"`orchestray -c rejoin -i {old.key}`"))
+        await node.until(lambda: node.messages_containing(f"`orchestray -c rejoin -i {old.key}`"))
         rejoin = OperationRequest(name="rejoin", key=old.key, by="somebody")
         shown = await node.deposed.rejoin(rejoin, node.mandate, dry_run=True)
         assert [step.kind.value for step in shown.plan.steps][-1] == "rejoin"
         assert old.query("SHOW REPLICA STATUS") == [], "a dry run changes nothing"
         await node.deposed.rejoin(rejoin, node.mandate)
-        await node.until(lambda: follows(old, new))
-        await node.until(lambda: node.heard("it is no longer deposed"))
+        await node.until(lambda: replicates_from(old, new))
+        await node.until(lambda: node.messages_containing("it is no longer deposed"))
 
 
 @pytest.mark.long
 async def test_no_automatic_rejoin_while_recoveries_are_disabled(
     request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
-    world = make_world("mysql", request)
-    old = world.master
-    async with live_node(world.topology, tmp_path, RejoinPolicy="auto", InstancePollSeconds=1) as node:
-        new = await fail_over(node, world)
+    harness = make_world("mysql", request)
+    old = harness.master
+    async with live_node(harness.topology, tmp_path, RejoinPolicy="auto", InstancePollSeconds=1) as node:
+        new = await fail_over(node, harness)
         await node.store.registrations.disable_recoveries()
         await asyncio.to_thread(old.start)
-        await node.until(lambda: node.heard(f"`orchestray -c rejoin -i {old.key}`"))
+        await node.until(lambda: node.messages_containing(f"`orchestray -c rejoin -i {old.key}`"))
         assert old.query("SHOW REPLICA STATUS") == []
         await node.store.registrations.enable_recoveries()
-        await node.until(lambda: follows(old, new))
+        await node.until(lambda: replicates_from(old, new))

@@ -26,8 +26,8 @@ from services.sandbox.topology import MySQLTopology, TopologySpec
 from services.store.clusters import ClusterRecord
 from services.store.recoveries import RecoveryOutcome
 from services.store.store import Store
-from tests.support.changes.leader_process import CLUSTER, Order
-from tests.support.changes.recovery_world import World, follows, login_of
+from tests.support.changes.leader_process import CLUSTER, LeaderOptions
+from tests.support.changes.recovery_harness import RecoveryHarness, login_of, replicates_from
 from tests.support.mysql.servers import short_directory, wait_until
 from tests.support.paths import ROOT
 
@@ -42,15 +42,15 @@ _WRITES = 6
 class RejoinScenario:
     """A cluster in which ``new`` has replaced ``old``, which has come back as a writable master."""
 
-    world: World
+    harness: RecoveryHarness
     old: MySQLServer
     new: MySQLServer
-    order: Order
+    order: LeaderOptions
     folder: Path
 
     def reset_old_master(self) -> None:
         """Make the old master a writable standalone server again, as it is when it comes back."""
-        flavour = self.world.topology.flavour
+        flavour = self.harness.topology.flavour
         is_mariadb = flavour.name == "mariadb"
         stop = "STOP SLAVE" if is_mariadb else "STOP REPLICA"
         forget = "RESET SLAVE ALL" if is_mariadb else "RESET REPLICA ALL"
@@ -79,11 +79,11 @@ class RejoinScenario:
 
     def assert_rejoined(self, report: dict[str, Any]) -> None:
         assert (report["error"], report["open_recoveries"]) == ("", 0), report
-        assert follows(self.old, self.new), report
-        assert self.world.writable() == [self.new]
+        assert replicates_from(self.old, self.new), report
+        assert self.harness.writable() == [self.new]
         row = next(_ROWS)
         self.new.execute(f"INSERT INTO app.t VALUES ({row})")
-        wait_until(lambda: row in self.world.rows(self.old), 10, "the new master's writes arrive")
+        wait_until(lambda: row in self.harness.rows(self.old), 10, "the new master's writes arrive")
 
 
 @pytest.fixture(scope="module", params=["mysql", "mariadb"])
@@ -101,16 +101,16 @@ def topology(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
 
 @pytest.fixture
 def scenario(topology: MySQLTopology, tmp_path: Path) -> RejoinScenario:
-    world = World(topology)
+    harness = RecoveryHarness(topology)
     new, old = topology.master, topology.replicas[0]
-    wait_until(lambda: all(map(world.has_table, topology.servers)))
-    asyncio.run(world.look())
+    wait_until(lambda: all(map(harness.has_table, topology.servers)))
+    asyncio.run(harness.poll_all())
     account = topology.accounts.replication
-    order = Order(
+    order = LeaderOptions(
         database=tmp_path / "orchestray.db",
         login=login_of(topology),
         failed=old.key,
-        seen=tuple(world.seen.values()),
+        seen=tuple(harness.seen.values()),
         rejoins=True,
         settings=(
             ("ReplicationCredentialsQuery", f"SELECT '{account.user}' AS u, '{account.password}' AS p"),
@@ -132,7 +132,7 @@ def scenario(topology: MySQLTopology, tmp_path: Path) -> RejoinScenario:
         await store.recoveries.resolve(recovery.uid, outcome, at=utc_now(), term=0, block_seconds=0.0)
         deposed = DeposedMaster(
             cluster_id=CLUSTER, key=old.key, deposed_at=utc_now(), until=utc_now(), term=0,
-            recovery_uid=recovery.uid, executed_gtid_set=world.seen[old.key].executed,
+            recovery_uid=recovery.uid, executed_gtid_set=harness.seen[old.key].executed,
         )  # fmt: skip
         await store.clusters.promote(
             CLUSTER, master=new.key, at=utc_now(), term=0, deposed=deposed, expected=old.key
@@ -140,7 +140,7 @@ def scenario(topology: MySQLTopology, tmp_path: Path) -> RejoinScenario:
         await store.close()
 
     asyncio.run(depose())
-    return RejoinScenario(world, old, new, order, tmp_path)
+    return RejoinScenario(harness, old, new, order, tmp_path)
 
 
 def _assert_rejoins_after_crash(
@@ -149,14 +149,14 @@ def _assert_rejoins_after_crash(
     scenario.reset_old_master()
     code, _ = scenario.run_leader(ends_at, when)
     assert code == -signal.SIGKILL, f"it never came to {ends_at}"
-    assert scenario.world.writable() == [scenario.new]
+    assert scenario.harness.writable() == [scenario.new]
     if restarts:
         scenario.old.options.pop(
-            scenario.world.topology.flavour.read_only, None
+            scenario.harness.topology.flavour.read_only, None
         )  # it was configured as a master
         scenario.old.restart()
     _, report = scenario.run_leader()
-    (state,) = [line for line in report["said"] if line.startswith("taken up: ")]
+    (state,) = [line for line in report["messages"] if line.startswith("taken up: ")]
     print(ends_at, when, state)
     assert "read-only" in state
     scenario.assert_rejoined(report)

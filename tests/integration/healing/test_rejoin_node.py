@@ -9,10 +9,10 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.recovery_world import follows
+from tests.support.changes.recovery_harness import replicates_from
 from tests.support.mysql.servers import wait_until
-from tests.support.nodes.live_routes import client
-from tests.support.nodes.node import key_of, watching
+from tests.support.nodes.live_routes import run_client
+from tests.support.nodes.node import key_of, run_watched_cluster
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.timeout(120)
 @pytest.mark.long
 def test_the_analysis_names_a_rejoin_command_that_works(mysqld: Mysqld) -> None:
     spec = TopologySpec(replicas=2, semi_sync="lossless")
-    with watching(mysqld, spec, RejoinPolicy="report", InstancePollSeconds=1) as watched:
+    with run_watched_cluster(mysqld, spec, RejoinPolicy="report", InstancePollSeconds=1) as watched:
         node, topology = watched.node, watched.topology
         old = topology.master
         node.wait_settled(old, topology.replicas)
@@ -29,7 +29,7 @@ def test_the_analysis_names_a_rejoin_command_that_works(mysqld: Mysqld) -> None:
         def writable() -> list[MySQLServer]:
             return [replica for replica in topology.replicas if replica.variable("read_only") == "0"]
 
-        (new,) = wait_until(writable, 30, lambda: node.said)
+        (new,) = wait_until(writable, 30, lambda: node.log_text)
         old.start()
 
         def reasons() -> list[str]:
@@ -37,13 +37,13 @@ def test_the_analysis_names_a_rejoin_command_that_works(mysqld: Mysqld) -> None:
             of_old = (entry for entry in found if key_of(entry["AnalyzedInstanceKey"]) == str(old.key))
             return [text for entry in of_old for text in entry["Reasons"] if "-c rejoin" in text]
 
-        (reason,) = wait_until(reasons, 30, lambda: node.said)
+        (reason,) = wait_until(reasons, 30, lambda: node.log_text)
         assert f"`orchestray -c rejoin -i {old.key}` makes it a replica of {new.key}" in reason
-        shown = client(watched, "rejoin", "-i", str(old.key), "--dry-run")
+        shown = run_client(watched, "rejoin", "-i", str(old.key), "--dry-run")
         assert f"replicate from {new.key}" in str(shown)
         assert old.query("SHOW REPLICA STATUS") == []
-        done = client(watched, "rejoin", "-i", str(old.key))
+        done = run_client(watched, "rejoin", "-i", str(old.key))
         assert f"{old.key}<{new.key}" in str(done)
-        wait_until(lambda: follows(old, new))
-        node.wait_said(f"{old.key} replicates from {new.key} and is read-only: it is no longer deposed")
+        wait_until(lambda: replicates_from(old, new))
+        node.wait_for_log(f"{old.key} replicates from {new.key} and is read-only: it is no longer deposed")
         wait_until(lambda: not reasons())

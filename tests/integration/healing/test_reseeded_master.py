@@ -4,22 +4,22 @@ import shutil
 
 import pytest
 
-from tests.support.changes.by_hand import commit, execute, finding, rows_of, run_advice
-from tests.support.changes.healing import healing
+from tests.support.changes.dba_actions import commit, execute, rows_of, run_advised_command, wait_for_finding
+from tests.support.changes.healing import self_healing_cluster
 
 pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
 
 
 @pytest.mark.parametrize("keeps_logs", [True, False], ids=["snapshot", "backup without binary logs"])
-def test_a_reseeded_old_master_rejoins_on_request(program, keeps_logs):
-    with healing(program) as cluster:
+def test_a_reseeded_old_master_rejoins_on_request(server_binary, keeps_logs):
+    with self_healing_cluster(server_binary) as cluster:
         old, *replicas = cluster.servers
-        cluster.watch(RejoinPolicy="auto").settled()
-        cluster.crash_with_extra(old)
+        cluster.start_node(RejoinPolicy="auto").wait_settled()
+        cluster.crash_with_unreplicated_commit(old)
         master = cluster.master(replicas)
         (donor,) = set(replicas) - {master}
         old.start()
-        finding(cluster, old, "lacks")
+        wait_for_finding(cluster, old, "lacks")
         rows = commit(master)
         cluster.until(lambda: rows <= rows_of(donor))
         old.stop()
@@ -35,21 +35,21 @@ def test_a_reseeded_old_master_rejoins_on_request(program, keeps_logs):
         del old.options["skip-networking"]
         old.restart()
 
-        run_advice(cluster, finding(cluster, old, "if that copy is complete"), "rejoin")
-        cluster.settled()
+        run_advised_command(cluster, wait_for_finding(cluster, old, "if that copy is complete"), "rejoin")
+        cluster.wait_settled()
         rows |= commit(master)
         cluster.until(lambda: rows_of(old) == rows_of(master) >= rows)
 
 
 @pytest.mark.parametrize("has_new_writes", [True, False], ids=["busy cluster", "idle cluster"])
 def test_an_old_master_with_only_the_gtids_of_a_dump_does_not_rejoin_automatically(mysqld, has_new_writes):
-    with healing(mysqld) as cluster:
+    with self_healing_cluster(mysqld) as cluster:
         old, *replicas = cluster.servers
-        cluster.watch(RejoinPolicy="auto").settled()
-        cluster.crash_with_extra(old)
+        cluster.start_node(RejoinPolicy="auto").wait_settled()
+        cluster.crash_with_unreplicated_commit(old)
         master = cluster.master(replicas)
         old.start()
-        finding(cluster, old, "lacks")
+        wait_for_finding(cluster, old, "lacks")
         if has_new_writes:
             commit(master)
         old.execute(
@@ -57,7 +57,7 @@ def test_an_old_master_with_only_the_gtids_of_a_dump_does_not_rejoin_automatical
             "RESET BINARY LOGS AND GTIDS",
             f"SET GLOBAL gtid_purged = '{master.variable('gtid_executed')}'",
         )
-        finding(cluster, old, "if that copy is complete")
+        wait_for_finding(cluster, old, "if that copy is complete")
         cluster.until(lambda: any("if that copy is" in row["Message"] for row in cluster.node.api("audit")))
         assert not old.query("SHOW REPLICA STATUS")
 

@@ -9,22 +9,22 @@ import pytest
 from services.sandbox.accounts import account_statements
 from services.sandbox.flavours import MARIADB
 from services.sandbox.template import copy_template
-from tests.support.changes.by_hand import (
-    backed_up,
+from tests.support.changes.dba_actions import (
+    back_up_servers,
     commit,
     detach,
     execute,
-    finding,
     follow,
     is_writable,
     purge_logs,
     restore,
     rows_of,
-    run,
-    run_advice,
+    run_advised_command,
+    run_command,
     stays_read_only,
+    wait_for_finding,
 )
-from tests.support.changes.healing import healing
+from tests.support.changes.healing import self_healing_cluster
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
@@ -36,10 +36,10 @@ ENABLE_LOSSLESS_SEMI_SYNC = (
 )
 
 
-def reinstall(cluster, server, program):
+def reinstall(cluster, server, server_binary):
     server.kill()
     shutil.rmtree(server.data_directory)
-    copy_template(program, server.data_directory)
+    copy_template(server_binary, server.data_directory)
     server.start()
     flavour, accounts = server.flavour, cluster.topology.accounts
     grants = (*flavour.grants, *flavour.healing_grants)
@@ -48,79 +48,82 @@ def reinstall(cluster, server, program):
 
 
 def take_over(cluster, old, new):
-    run(cluster, "graceful-master-takeover-auto", "-i", old.key, "-d", new.key)
+    run_command(cluster, "graceful-master-takeover-auto", "-i", old.key, "-d", new.key)
     cluster.until(lambda: cluster.source_of(old) == new.port)
 
 
-def test_an_empty_source_of_a_restored_master_is_not_proposed_as_master_or_donor(program):
-    with healing(program, 1) as cluster:
+def test_an_empty_source_of_a_restored_master_is_not_proposed_as_master_or_donor(server_binary):
+    with self_healing_cluster(server_binary, 1) as cluster:
         old, new = cluster.servers
         rows = commit(old)
-        backed_up(cluster, [new])
-        cluster.watch(**UNMANAGED).await_record()
+        back_up_servers(cluster, [new])
+        cluster.start_node(**UNMANAGED).await_record()
         take_over(cluster, old, new)
         with cluster.node_down():
             new.kill()
-            reinstall(cluster, old, program)
+            reinstall(cluster, old, server_binary)
             restore(new)
             new.start()
-        advice = finding(cluster, old, f"which its replica {new.key} has")
+        advice = wait_for_finding(cluster, old, f"which its replica {new.key} has")
         assert "set-writeable" not in advice
-        assert "overrides the write gate" in run(cluster, "set-writeable", "-i", old.key, "--dry-run").stdout
+        assert (
+            "overrides the write gate"
+            in run_command(cluster, "set-writeable", "-i", old.key, "--dry-run").stdout
+        )
         assert cluster.client("rebuild", "-i", new.key, "--confirm").returncode
 
-        run_advice(cluster, advice, "reset-replica")
-        run_advice(cluster, finding(cluster, new, "set-writeable"), "set-writeable")
+        run_advised_command(cluster, advice, "reset-replica")
+        run_advised_command(cluster, wait_for_finding(cluster, new, "set-writeable"), "set-writeable")
         assert is_writable(new) and not is_writable(old) and rows_of(new) == rows
 
 
-def test_a_rebuild_from_an_empty_master_needs_accept_loss(program):
-    with healing(program, 1) as cluster:
+def test_a_rebuild_from_an_empty_master_needs_accept_loss(server_binary):
+    with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
         rows = commit(master)
         cluster.synchronise()
-        cluster.watch(**UNMANAGED).await_record()
+        cluster.start_node(**UNMANAGED).await_record()
         with cluster.node_down():
-            reinstall(cluster, master, program)
+            reinstall(cluster, master, server_binary)
             master.execute("SET GLOBAL read_only = 0", "CREATE USER provisioned")
-        finding(cluster, master, "was restored or reinstalled")
+        wait_for_finding(cluster, master, "was restored or reinstalled")
         refusal = cluster.client("rebuild", "-i", replica.key, "--confirm").stderr
         assert "may have the only copy of app.written" in refusal and rows_of(replica) == rows
         cluster.supervise(replica)
-        run_advice(cluster, refusal, "rebuild")
-        cluster.node.wait_said(f"rebuild of {replica.key} done", 180)
+        run_advised_command(cluster, refusal, "rebuild")
+        cluster.node.wait_for_log(f"rebuild of {replica.key} done", 180)
 
 
 def test_a_restored_former_master_that_would_skip_its_own_transactions_needs_a_rebuild(mysqld):
-    with healing(mysqld, 1) as cluster:
+    with self_healing_cluster(mysqld, 1) as cluster:
         old, new = cluster.servers
-        backed_up(cluster, [old])
-        cluster.watch(**UNMANAGED).await_record()
+        back_up_servers(cluster, [old])
+        cluster.start_node(**UNMANAGED).await_record()
         rows = commit(old)
         take_over(cluster, old, new)
         old.kill()
         restore(old, keeps_uuid=False)
         old.start()
-        assert "-c rejoin" not in finding(cluster, new, "would skip")
+        assert "-c rejoin" not in wait_for_finding(cluster, new, "would skip")
         assert "would skip" in cluster.client("rejoin", "-i", old.key).stderr
 
         follow(cluster, old, new)
         later = commit(new)
         cluster.until(lambda: rows_of(old) == later)
-        advice = finding(cluster, old, "its own server_id")
+        advice = wait_for_finding(cluster, old, "its own server_id")
         assert "its own server_id" in str(cluster.rehearsal(new))
         cluster.supervise(old)
-        run_advice(cluster, advice, "rebuild")
-        cluster.node.wait_said(f"rebuild of {old.key} done", 180)
+        run_advised_command(cluster, advice, "rebuild")
+        cluster.node.wait_for_log(f"rebuild of {old.key} done", 180)
         new.kill()
         assert rows_of(cluster.master([old])) == rows | later
 
 
-def test_a_writable_replica_that_has_skipped_its_own_transactions_is_not_promoted(program):
-    with healing(program, 1) as cluster:
+def test_a_writable_replica_that_has_skipped_its_own_transactions_is_not_promoted(server_binary):
+    with self_healing_cluster(server_binary, 1) as cluster:
         old, new = cluster.servers
-        backed_up(cluster, [old])
-        cluster.watch(**UNMANAGED).await_record()
+        back_up_servers(cluster, [old])
+        cluster.start_node(**UNMANAGED).await_record()
         commit(old)
         take_over(cluster, old, new)
         old.kill()
@@ -130,39 +133,39 @@ def test_a_writable_replica_that_has_skipped_its_own_transactions_is_not_promote
             old.execute("SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")
         follow(cluster, old, new)
         commit(new)
-        finding(cluster, old, "its own server_id")
+        wait_for_finding(cluster, old, "its own server_id")
         old.execute("SET GLOBAL read_only = 0")
-        finding(cluster, old, "is writable")
+        wait_for_finding(cluster, old, "is writable")
         new.kill()
         cluster.until(lambda: "its own server_id" in str(cluster.node.api("audit-recovery")))
 
 
-def test_writes_from_before_semi_sync_was_disabled_stay_protected(program):
-    with healing(program) as cluster:
+def test_writes_from_before_semi_sync_was_disabled_stay_protected(server_binary):
+    with self_healing_cluster(server_binary) as cluster:
         master, ahead, behind = cluster.servers
         execute(ahead, "SET GLOBAL rpl_semi_sync_replica_enabled = 1", "STOP REPLICA", "START REPLICA")
         execute(master, *ENABLE_LOSSLESS_SEMI_SYNC)
-        cluster.watch(**UNMANAGED, AheadReplicaWaitSeconds=1).await_record()
+        cluster.start_node(**UNMANAGED, AheadReplicaWaitSeconds=1).await_record()
         execute(behind, "STOP REPLICA IO_THREAD")
         rows = commit(master)
         cluster.until(lambda: rows_of(ahead) == rows)
         ahead.stop()
-        run(cluster, "disable-semi-sync-master", "-i", master.key)
-        finding(cluster, master, "enabled is OFF")
+        run_command(cluster, "disable-semi-sync-master", "-i", master.key)
+        wait_for_finding(cluster, master, "enabled is OFF")
         master.kill()
         execute(behind, "START REPLICA IO_THREAD")
-        cluster.node.wait_said("before lossless semi-sync ended", 30)
+        cluster.node.wait_for_log("before lossless semi-sync ended", 30)
         assert not is_writable(behind)
         ahead.start()
         assert rows_of(cluster.master()) == rows
 
 
 @pytest.mark.parametrize("command", ["reset-replica", "stop-replica"])
-def test_stop_and_reset_report_an_sql_thread_blocked_by_semi_sync_instead_of_hanging(program, command):
-    with healing(program, 1) as cluster:
+def test_stop_and_reset_report_an_sql_thread_blocked_by_semi_sync_instead_of_hanging(server_binary, command):
+    with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
         cluster.synchronise()
-        cluster.watch(**UNMANAGED)
+        cluster.start_node(**UNMANAGED)
         execute(replica, *ENABLE_LOSSLESS_SEMI_SYNC)
         if (
             command == "reset-replica" and not cluster.is_mariadb
@@ -171,29 +174,31 @@ def test_stop_and_reset_report_an_sql_thread_blocked_by_semi_sync_instead_of_han
                 replica.execute("SET GLOBAL read_only = 0", "CREATE DATABASE waits", timeout_seconds=1)
         rows = commit(master)
         cluster.until(lambda: "semi-sync ACK" in str(replica.query("SHOW PROCESSLIST")))
-        run_advice(cluster, cluster.client(command, "-i", replica.key).stderr, "disable-semi-sync-master")
+        run_advised_command(
+            cluster, cluster.client(command, "-i", replica.key).stderr, "disable-semi-sync-master"
+        )
         cluster.until(lambda: rows_of(replica) == rows)
-        run(cluster, command, "-i", replica.key)
+        run_command(cluster, command, "-i", replica.key)
         assert not cluster.source_of(replica)
 
 
 def test_the_example_hook_copies_a_donor_whose_server_id_has_changed(mariadbd):
-    with healing(mariadbd, 1) as cluster:
+    with self_healing_cluster(mariadbd, 1) as cluster:
         master, replica = cluster.servers
         rows = commit(master)
         master.execute("SET GLOBAL server_id = 4242")
-        cluster.watch(**UNMANAGED).supervise(replica)
-        run(cluster, "rebuild", "-i", replica.key, "--confirm")
-        cluster.node.wait_said(f"rebuild of {replica.key} done", 90)
+        cluster.start_node(**UNMANAGED).supervise(replica)
+        run_command(cluster, "rebuild", "-i", replica.key, "--confirm")
+        cluster.node.wait_for_log(f"rebuild of {replica.key} done", 90)
         rows |= commit(master)
         cluster.until(lambda: rows_of(replica) == rows)
 
 
-def test_a_replica_that_was_restored_without_its_relay_log_can_be_moved(program):
-    with healing(program, 2) as cluster:
+def test_a_replica_that_was_restored_without_its_relay_log_can_be_moved(server_binary):
+    with self_healing_cluster(server_binary, 2) as cluster:
         master, sibling, replica = cluster.servers
         rows = commit(master)
-        cluster.watch(**UNMANAGED).await_record()
+        cluster.start_node(**UNMANAGED).await_record()
         replica.stop()
         relay_logs = list(replica.data_directory.glob("relay.*"))
         assert relay_logs
@@ -201,47 +206,49 @@ def test_a_replica_that_was_restored_without_its_relay_log_can_be_moved(program)
             file.unlink()
         replica.start()
         rows |= commit(master)
-        run(cluster, "relocate", "-i", replica.key, "-d", sibling.key)
-        run(cluster, "start-replica", "-i", replica.key)
+        run_command(cluster, "relocate", "-i", replica.key, "-d", sibling.key)
+        run_command(cluster, "start-replica", "-i", replica.key)
         cluster.until(lambda: cluster.source_of(replica) == sibling.port and rows_of(replica) == rows)
 
 
-def test_no_finding_advises_making_a_detached_replica_writable(program):
-    with healing(program, 2) as cluster:
+def test_no_finding_advises_making_a_detached_replica_writable(server_binary):
+    with self_healing_cluster(server_binary, 2) as cluster:
         master, _, replica = cluster.servers
-        cluster.watch(**UNMANAGED | {"DurabilityPolicy": "lossless"}).await_record()
+        cluster.start_node(**UNMANAGED | {"DurabilityPolicy": "lossless"}).await_record()
         execute(replica, "STOP REPLICA", "RESET REPLICA ALL")
-        assert "-c set-writeable" not in finding(cluster, replica, f"{master.key} is still the master")
+        assert "-c set-writeable" not in wait_for_finding(
+            cluster, replica, f"{master.key} is still the master"
+        )
 
 
-def test_a_manual_promotion_deposes_the_master_even_with_a_previously_detached_replica(program):
-    with healing(program, 2) as cluster:
+def test_a_manual_promotion_deposes_the_master_even_with_a_previously_detached_replica(server_binary):
+    with self_healing_cluster(server_binary, 2) as cluster:
         old, new, detached = cluster.servers
         commit(old)
-        cluster.watch(**UNMANAGED | {"DurabilityPolicy": "lossless"}).await_record()
+        cluster.start_node(**UNMANAGED | {"DurabilityPolicy": "lossless"}).await_record()
         execute(detached, "STOP REPLICA", "RESET REPLICA ALL")
-        finding(cluster, detached, "is still the master")
+        wait_for_finding(cluster, detached, "is still the master")
         with cluster.node_down():
             execute(old, "SET GLOBAL read_only = 1")
             execute(new, "STOP REPLICA", "RESET REPLICA ALL", "SET GLOBAL read_only = 0")
             follow(cluster, detached, new)
-        run_advice(cluster, finding(cluster, old, "-c rejoin"), "rejoin")
+        run_advised_command(cluster, wait_for_finding(cluster, old, "-c rejoin"), "rejoin")
         assert cluster.source_of(old) == new.port
 
 
-def test_a_rebuild_does_not_lose_rows_that_a_lagging_donor_has_not_applied(program):
-    with healing(program) as cluster:
+def test_a_rebuild_does_not_lose_rows_that_a_lagging_donor_has_not_applied(server_binary):
+    with self_healing_cluster(server_binary) as cluster:
         old, new, lagging = cluster.servers
         old.execute("CREATE TABLE app.busy (id INT PRIMARY KEY)", "INSERT INTO app.busy VALUES (1)")
         cluster.synchronise()
-        cluster.watch(InstancePollSeconds=1).settled()
+        cluster.start_node(InstancePollSeconds=1).wait_settled()
         with lagging.root(200) as link:
             link.query("BEGIN")
             link.query("SELECT * FROM app.busy LOCK IN SHARE MODE")
             old.execute("UPDATE app.busy SET id = 2")
             rows = commit(old, 20)
             cluster.until(lambda: rows <= rows_of(new))
-            cluster.crash_with_extra(old)
+            cluster.crash_with_unreplicated_commit(old)
             cluster.master([new])
             cluster.supervise(old)
             cluster.until(lambda: cluster.source_of(old) == new.port, 100)
@@ -249,40 +256,40 @@ def test_a_rebuild_does_not_lose_rows_that_a_lagging_donor_has_not_applied(progr
             assert rows <= rows_of(old)
 
 
-def test_an_empty_root_is_not_made_writable_at_its_first_discovery(program):
-    with healing(program, 1) as cluster:
+def test_an_empty_root_is_not_made_writable_at_its_first_discovery(server_binary):
+    with self_healing_cluster(server_binary, 1) as cluster:
         root, replica = cluster.servers
         rows = commit(root, 30)
         cluster.synchronise()
-        reinstall(cluster, root, program)
+        reinstall(cluster, root, server_binary)
         seeds = [str(replica.key)]
-        cluster.watch(**UNMANAGED, RecoverNonWriteableMaster=True, DiscoverySeeds=seeds, waits=False)
+        cluster.start_node(**UNMANAGED, RecoverNonWriteableMaster=True, DiscoverySeeds=seeds, waits=False)
 
-        advice = finding(cluster, root, f"which its replica {replica.key} has")
+        advice = wait_for_finding(cluster, root, f"which its replica {replica.key} has")
 
         assert stays_read_only(root)
-        run_advice(cluster, advice, "reset-replica")
-        run(cluster, "set-writeable", "-i", replica.key)
+        run_advised_command(cluster, advice, "reset-replica")
+        run_command(cluster, "set-writeable", "-i", replica.key)
         assert rows | commit(replica) == rows_of(replica)
 
 
-def test_a_replica_that_lacks_the_masters_tables_is_refused_as_donor(program):
-    with healing(program) as cluster:
+def test_a_replica_that_lacks_the_masters_tables_is_refused_as_donor(server_binary):
+    with self_healing_cluster(server_binary) as cluster:
         master, donor, target = cluster.servers
         cluster.synchronise()
         donor.execute("SET GLOBAL read_only = 0", "SET sql_log_bin = 0", "DROP TABLE app.written")
-        cluster.watch(**UNMANAGED).await_record()
+        cluster.start_node(**UNMANAGED).await_record()
 
         refusal = cluster.client("rebuild", "-i", target.key, "-d", donor.key, "--confirm").stderr
 
         assert f"(app.written): choose another donor, such as -d {master.key}" in refusal
-        run(cluster, "rebuild", "-i", target.key, "-d", master.key, "--dry-run")
+        run_command(cluster, "rebuild", "-i", target.key, "-d", master.key, "--dry-run")
 
 
 def test_a_restored_server_that_was_the_master_before_discovery_is_reported(mysqld):
-    with healing(mysqld, 1) as cluster:
+    with self_healing_cluster(mysqld, 1) as cluster:
         old, new = cluster.servers
-        backed_up(cluster, [old])
+        back_up_servers(cluster, [old])
         commit(old, 20)
         cluster.synchronise()
         old.stop()
@@ -291,18 +298,18 @@ def test_a_restored_server_that_was_the_master_before_discovery_is_reported(mysq
         restore(old)
         old.start()
         follow(cluster, old, new)
-        cluster.watch(**UNMANAGED, DiscoverySeeds=[str(new.key)])
+        cluster.start_node(**UNMANAGED, DiscoverySeeds=[str(new.key)])
 
-        finding(cluster, old, "which it skips")
+        wait_for_finding(cluster, old, "which it skips")
         new.kill()
         assert stays_read_only(old)
 
 
 def test_a_former_master_that_was_loaded_from_a_dump_can_be_promoted(mariadbd):
-    with healing(mariadbd, 1) as cluster:
+    with self_healing_cluster(mariadbd, 1) as cluster:
         old, new = cluster.servers
         rows = commit(old, 50)
-        cluster.watch(**UNMANAGED).await_record()
+        cluster.start_node(**UNMANAGED).await_record()
         take_over(cluster, old, new)
         rows |= commit(new)
         reinstall(cluster, old, mariadbd)
@@ -310,7 +317,7 @@ def test_a_former_master_that_was_loaded_from_a_dump_can_be_promoted(mariadbd):
         dump = f"mariadb-dump {login}={new.socket_path} --master-data --gtid --databases app"
         subprocess.run(["sh", "-c", f"{dump} | mariadb {login}={old.socket_path}"], check=True, timeout=60)
         follow(cluster, old, new)
-        finding(cluster, old, "run RESET MASTER there")
+        wait_for_finding(cluster, old, "run RESET MASTER there")
 
         old.execute("RESET MASTER")
 
@@ -320,47 +327,47 @@ def test_a_former_master_that_was_loaded_from_a_dump_can_be_promoted(mariadbd):
 
 
 def test_a_master_with_only_the_schema_is_a_donor_only_if_the_loss_is_accepted(mysqld):
-    with healing(mysqld, 1) as cluster:
+    with self_healing_cluster(mysqld, 1) as cluster:
         master, replica = cluster.servers
         commit(master, 30)
         cluster.synchronise()
         purge_logs(cluster, replica)
-        cluster.watch(**UNMANAGED).await_record()
+        cluster.start_node(**UNMANAGED).await_record()
         with cluster.node_down():
             reinstall(cluster, master, mysqld)
             table = "CREATE TABLE app.written (id BIGINT PRIMARY KEY, port INT)"
             master.execute("SET GLOBAL read_only = 0", "CREATE DATABASE IF NOT EXISTS app", table)
-        finding(cluster, master, "only if you want to keep the current data")
+        wait_for_finding(cluster, master, "only if you want to keep the current data")
 
         assert "the only copy" in cluster.client("rebuild", "-i", replica.key, "--confirm").stderr
-        run(cluster, "rebuild", "-i", replica.key, "--accept-loss", "--dry-run")
+        run_command(cluster, "rebuild", "-i", replica.key, "--accept-loss", "--dry-run")
 
 
-def test_a_downtimed_replica_that_has_lost_its_relay_log_is_reported(program):
-    with healing(program) as cluster:
-        master = cluster.watch(InstancePollSeconds=1).settled()
+def test_a_downtimed_replica_that_has_lost_its_relay_log_is_reported(server_binary):
+    with self_healing_cluster(server_binary) as cluster:
+        master = cluster.start_node(InstancePollSeconds=1).wait_settled()
         replica = cluster.servers[-1]
-        run(cluster, "begin-downtime", "-i", replica.key, "-u", "1h", "-r", "work")
+        run_command(cluster, "begin-downtime", "-i", replica.key, "-u", "1h", "-r", "work")
         replica.stop()
         for file in replica.data_directory.glob("relay.*"):
             file.unlink()
         replica.start()
 
-        assert "-c start-replica" in finding(cluster, replica, "replication has not started")
+        assert "-c start-replica" in wait_for_finding(cluster, replica, "replication has not started")
         assert is_writable(master)
 
 
-def test_start_replica_names_the_command_that_repairs_a_missing_relay_log(program):
-    with healing(program, 1) as cluster:
+def test_start_replica_names_the_command_that_repairs_a_missing_relay_log(server_binary):
+    with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
-        cluster.watch(**UNMANAGED).await_record()
+        cluster.start_node(**UNMANAGED).await_record()
         replica.stop()
         for file in replica.data_directory.glob("relay.*"):
             file.unlink()
         replica.start()
 
-        run_advice(cluster, cluster.client("start-replica", "-i", replica.key).stderr, "relocate")
-        run(cluster, "start-replica", "-i", replica.key)
+        run_advised_command(cluster, cluster.client("start-replica", "-i", replica.key).stderr, "relocate")
+        run_command(cluster, "start-replica", "-i", replica.key)
 
         rows = commit(master)
         cluster.until(lambda: rows <= rows_of(replica))
@@ -370,42 +377,44 @@ def test_start_replica_names_the_command_that_repairs_a_missing_relay_log(progra
     ("flavour", "command"), [("mysqld", "rejoin"), ("mariadbd", "rejoin"), ("mysqld", "rebuild")]
 )
 def test_a_rejoin_or_rebuild_removes_the_channel_that_the_successor_has_kept(request, flavour, command):
-    with healing(request.getfixturevalue(flavour), 1) as cluster:
+    with self_healing_cluster(request.getfixturevalue(flavour), 1) as cluster:
         old, new = cluster.servers
         commit(old)
         cluster.synchronise()
-        cluster.watch(**UNMANAGED).await_record()
+        cluster.start_node(**UNMANAGED).await_record()
         old.kill()
-        cluster.node.wait_said("promoted .* in place", 30)
+        cluster.node.wait_for_log("promoted .* in place", 30)
         account = cluster.topology.accounts.replication
         channel = {"host": old.host, "port": old.port, "user": account.user, "password": account.password}
         new.execute(new.flavour.change_source.format(**channel))  # as if it had hung before the reset
         old.start()
 
-        advice = finding(cluster, old, "-c rejoin")
-        run(cluster, "begin-maintenance", "-i", new.key, "--reason", "backup", "--owner", "dba")
+        advice = wait_for_finding(cluster, old, "-c rejoin")
+        run_command(cluster, "begin-maintenance", "-i", new.key, "--reason", "backup", "--owner", "dba")
         assert "is in maintenance" in cluster.client(command, "-i", old.key, "--dry-run").stderr
-        run(cluster, "end-maintenance", "-i", new.key)
-        assert "remove the stopped channel" in run(cluster, command, "-i", old.key, "--dry-run").stdout
+        run_command(cluster, "end-maintenance", "-i", new.key)
+        assert (
+            "remove the stopped channel" in run_command(cluster, command, "-i", old.key, "--dry-run").stdout
+        )
 
         if command == "rejoin":
-            run_advice(cluster, advice, "rejoin")
+            run_advised_command(cluster, advice, "rejoin")
         else:
             cluster.supervise(old)
-            run(cluster, "rebuild", "-i", old.key, "--confirm")
-            cluster.node.wait_said(f"rebuild of {old.key} (done|was not done)", 120)
+            run_command(cluster, "rebuild", "-i", old.key, "--confirm")
+            cluster.node.wait_for_log(f"rebuild of {old.key} (done|was not done)", 120)
 
         assert cluster.source_of(old) == new.port
         assert not new.query(new.flavour.to_dialect("SHOW REPLICA STATUS"))
 
 
 def test_the_incomplete_copy_tag_is_removed_after_a_reinstall_but_not_after_a_restore(mysqld):
-    with healing(mysqld) as cluster:
+    with self_healing_cluster(mysqld) as cluster:
         _, reinstalled, restored = cluster.servers
-        backed_up(cluster, [restored])
-        cluster.watch(**UNMANAGED).await_record()
+        back_up_servers(cluster, [restored])
+        cluster.start_node(**UNMANAGED).await_record()
         for server in (reinstalled, restored):
-            run(cluster, "tag", "-i", server.key, "--tag", "incomplete-copy")
+            run_command(cluster, "tag", "-i", server.key, "--tag", "incomplete-copy")
         restored.kill()
         restore(restored, keeps_uuid=False)
         restored.start()
@@ -416,7 +425,7 @@ def test_the_incomplete_copy_tag_is_removed_after_a_reinstall_but_not_after_a_re
         reinstalled.execute("SET sql_log_bin = 0", f"DROP DATABASE {schema}")
 
         def tagged():
-            return run(cluster, "tagged", "--tag", "incomplete-copy").stdout.split()
+            return run_command(cluster, "tagged", "--tag", "incomplete-copy").stdout.split()
 
         cluster.until(lambda: str(reinstalled.key) not in tagged())
         assert tagged() == [str(restored.key)]

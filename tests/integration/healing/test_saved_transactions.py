@@ -15,16 +15,16 @@ from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance
 from services.mysql.connection import Login
 from services.sandbox.binaries import find_mariadbd, find_mysqld
-from tests.support.changes.healing import healing
+from tests.support.changes.healing import self_healing_cluster
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]  # includes the download of the server
 DOCS = ROOT / "docs" / "rebuild.md"
 
 
-def client_command(program, name):
+def client_command(server_binary, name):
     """Return the command for a client program, preferring the one that comes with the server."""
-    folder = program.path.parent
+    folder = server_binary.path.parent
     candidates = (folder / name, folder / "root/usr/bin" / name, folder.parent / "bin" / name)
     path = next((candidate for candidate in candidates if candidate.exists()), None) or Path(
         shutil.which(name)
@@ -39,13 +39,13 @@ def client_command(program, name):
     return [path]
 
 
-def run_documented_commands(program, file, server):
+def run_documented_commands(server_binary, file, server):
     """Run the two documented commands that inspect and apply the file, and return the first one's output."""
     reader, client = (
-        ("mariadb-binlog", "mariadb") if program.flavour.name == "mariadb" else ("mysqlbinlog", "mysql")
+        ("mariadb-binlog", "mariadb") if server_binary.flavour.name == "mariadb" else ("mysqlbinlog", "mysql")
     )
     functions = "".join(
-        f'{name}() {{ {shlex.join(map(str, client_command(program, name)))} --no-defaults "$@"; }}\n'
+        f'{name}() {{ {shlex.join(map(str, client_command(server_binary, name)))} --no-defaults "$@"; }}\n'
         for name in (reader, client)
     )
     login = f"-u root -S {server.socket_path}"
@@ -89,8 +89,10 @@ def save(cluster, server, wanted, directory):
 
 @pytest.mark.parametrize("version", ["5.7", "8.0", "8.4", "newest", "mariadb"])
 def test_saved_transactions_can_be_inspected_and_applied(version, tmp_path, monkeypatch):
-    program = {"newest": find_mysqld, "mariadb": find_mariadbd}.get(version, lambda: find_mysqld(version))()
-    with healing(program, 1, options={"max-allowed-packet": "64M"}) as cluster:
+    server_binary = {"newest": find_mysqld, "mariadb": find_mariadbd}.get(
+        version, lambda: find_mysqld(version)
+    )()
+    with self_healing_cluster(server_binary, 1, options={"max-allowed-packet": "64M"}) as cluster:
         old, new = cluster.servers
         if version == "mariadb":  # so that the replication account is used
             old.execute("REVOKE REPLICATION SLAVE ON *.* FROM orchestray")
@@ -116,7 +118,7 @@ def test_saved_transactions_can_be_inspected_and_applied(version, tmp_path, monk
         assert saved.dumped.count == extra.count and not saved.dumped.share_a_connection
         assert (saved.path.suffix, saved.path.stat().st_mode & 0o777) == (".binlog", 0o600)
         new.execute("INSERT INTO app.written VALUES (1, 1)")
-        shown = run_documented_commands(program, saved.path, new)
+        shown = run_documented_commands(server_binary, saved.path, new)
         assert b"'extra'" in shown and b"'replicated'" not in shown
         assert old.query("CHECKSUM TABLE app.t, app.later") == new.query("CHECKSUM TABLE app.t, app.later")
 

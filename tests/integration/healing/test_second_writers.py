@@ -4,8 +4,14 @@ import pytest
 
 from tests.integration.healing.test_restored_members import UNMANAGED
 from tests.integration.healing.test_unpolled_changes import await_polls
-from tests.support.changes.by_hand import commit, detach, finding, is_writable, run_advice
-from tests.support.changes.healing import healing
+from tests.support.changes.dba_actions import (
+    commit,
+    detach,
+    is_writable,
+    run_advised_command,
+    wait_for_finding,
+)
+from tests.support.changes.healing import self_healing_cluster
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
@@ -13,13 +19,13 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 @pytest.fixture(params=["mysqld", "mariadbd"])
 def cluster(request):
     """Yield a pair whose master has restarted and accepted writes while its replica was down."""
-    with healing(request.getfixturevalue(request.param), 1) as cluster:
+    with self_healing_cluster(request.getfixturevalue(request.param), 1) as cluster:
         master, rival = cluster.servers
-        cluster.watch(**UNMANAGED, RecoverMasterClusterFilters=[]).await_record(*cluster.servers)
+        cluster.start_node(**UNMANAGED, RecoverMasterClusterFilters=[]).await_record(*cluster.servers)
         rival.kill()
-        cluster.node.wait_said(f"{rival.key}: connection refused", 30)
+        cluster.node.wait_for_log(f"{rival.key}: connection refused", 30)
         master.restart()
-        run_advice(cluster, finding(cluster, master, "-c set-writeable"), "set-writeable")
+        run_advised_command(cluster, wait_for_finding(cluster, master, "-c set-writeable"), "set-writeable")
         commit(master)
         await_polls(cluster, master)
         yield cluster
@@ -39,23 +45,23 @@ def test_a_manually_promoted_replica_replaces_a_diverged_dead_master_only_on_req
     with cluster.node_down():
         master.kill()
         start_and_promote(rival, keeps_channel=keeps_channel)
-    advice = finding(cluster, master, "writes that the other lacks")
+    advice = wait_for_finding(cluster, master, "writes that the other lacks")
     await_polls(cluster, rival)
     assert "was promoted manually" not in str(cluster.node.api("audit"))
 
     if keeps_channel:
-        run_advice(cluster, advice, "reset-replica")
-    run_advice(cluster, advice, "follow-promotion")
+        run_advised_command(cluster, advice, "reset-replica")
+    run_advised_command(cluster, advice, "follow-promotion")
 
     master.start()
-    finding(cluster, master, f"that {rival.key} lacks")
+    wait_for_finding(cluster, master, f"that {rival.key} lacks")
     assert is_writable(rival) and not is_writable(master)
 
 
 def test_the_old_master_is_fenced_if_its_successor_was_started_after_its_death(cluster):
     master, rival = cluster.servers
     master.kill()
-    finding(cluster, master, "Dead")
+    wait_for_finding(cluster, master, "Dead")
     start_and_promote(rival)
     cluster.until(lambda: "was promoted manually" in str(cluster.node.api("audit")))
     with cluster.node_down():

@@ -10,28 +10,28 @@ from tests.integration.healing.test_restored_members import (
     reinstall,
     take_over,
 )
-from tests.support.changes.by_hand import (
-    backed_up,
+from tests.support.changes.dba_actions import (
+    back_up_servers,
     commit,
     detach,
     execute,
-    finding,
     follow,
     is_writable,
     restore,
     rows_of,
-    run,
-    run_advice,
+    run_advised_command,
+    run_command,
     stays_read_only,
+    wait_for_finding,
 )
-from tests.support.changes.healing import healing
+from tests.support.changes.healing import self_healing_cluster
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
 ENABLE_SEMI_SYNC_REPLICA = ("SET GLOBAL rpl_semi_sync_replica_enabled = 1", "STOP REPLICA", "START REPLICA")
 
 
-def refusal(cluster, words):
+def wait_for_refusal(cluster, words):
     return cluster.until(lambda: words in (text := str(cluster.node.api("audit-recovery"))) and text, 60)
 
 
@@ -40,7 +40,7 @@ def watch_lossless(cluster, master, **settings):
     execute(master, *ENABLE_LOSSLESS_SEMI_SYNC)
     rows = commit(master)
     cluster.synchronise()
-    cluster.watch(**UNMANAGED | settings).await_record(*cluster.servers)
+    cluster.start_node(**UNMANAGED | settings).await_record(*cluster.servers)
     cluster.until(lambda: cluster.rehearsal(master).get("Loss", {}).get("IsLossless"))
     return rows
 
@@ -48,7 +48,7 @@ def watch_lossless(cluster, master, **settings):
 @contextmanager
 def semi_sync_cluster(binary, *replicas, **shape):
     """Yield a cluster in which every replica has semi-sync enabled."""
-    with healing(binary, *replicas, **shape) as cluster:
+    with self_healing_cluster(binary, *replicas, **shape) as cluster:
         for replica in cluster.servers[1:]:
             execute(replica, *ENABLE_SEMI_SYNC_REPLICA)
         yield cluster
@@ -103,15 +103,17 @@ def test_commits_that_only_a_detached_replica_acknowledged_block_the_failover(
             await_polls(cluster, master, holder)
             master.kill()
         execute(behind, "START REPLICA IO_THREAD")
-        advice = refusal(cluster, f"which no replica of {master.key} has received")
+        advice = wait_for_refusal(cluster, f"which no replica of {master.key} has received")
         assert not is_writable(behind) and not is_writable(holder)
 
-        run_advice(cluster, advice, command)
+        run_advised_command(cluster, advice, command)
 
         if command == "follow-promotion":
-            run_advice(cluster, finding(cluster, holder, "-c set-writeable"), "set-writeable")
+            run_advised_command(
+                cluster, wait_for_finding(cluster, holder, "-c set-writeable"), "set-writeable"
+            )
             assert cluster.master() is holder and rows_of(holder) == rows
-            run(cluster, "rejoin", "-i", behind.key)
+            run_command(cluster, "rejoin", "-i", behind.key)
             cluster.until(lambda: rows_of(behind) == rows)
         else:
             assert cluster.master() is behind and rows_of(behind) == earlier
@@ -119,7 +121,7 @@ def test_commits_that_only_a_detached_replica_acknowledged_block_the_failover(
 
 @pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
 def test_a_detached_replica_blocks_failover_after_the_master_restarts_without_semi_sync(request, flavour):
-    with healing(request.getfixturevalue(flavour)) as cluster:
+    with self_healing_cluster(request.getfixturevalue(flavour)) as cluster:
         master, behind, holder = cluster.servers
         execute(holder, *ENABLE_SEMI_SYNC_REPLICA)
         earlier = watch_lossless(cluster, master)
@@ -128,25 +130,25 @@ def test_a_detached_replica_blocks_failover_after_the_master_restarts_without_se
         cluster.until(lambda: rows_of(holder) == rows)
         with cluster.node_down():
             master.restart()
-        finding(cluster, master, "-c set-writeable")
+        wait_for_finding(cluster, master, "-c set-writeable")
         detach(holder)
         await_polls(cluster, master, holder)
 
         master.kill()
         execute(behind, "START REPLICA IO_THREAD")
 
-        advice = refusal(cluster, f"which no replica of {master.key} has received")
+        advice = wait_for_refusal(cluster, f"which no replica of {master.key} has received")
         assert not is_writable(behind)
-        run_advice(cluster, advice, "follow-promotion")
-        run_advice(cluster, finding(cluster, holder, "-c set-writeable"), "set-writeable")
+        run_advised_command(cluster, advice, "follow-promotion")
+        run_advised_command(cluster, wait_for_finding(cluster, holder, "-c set-writeable"), "set-writeable")
         assert cluster.master() is holder and rows_of(holder) == rows
 
 
 def test_the_old_master_stays_read_only_if_its_successor_is_in_a_ring(mariadbd):
-    with healing(mariadbd) as cluster:
+    with self_healing_cluster(mariadbd) as cluster:
         old, new, other = cluster.servers
         commit(old)
-        cluster.watch(InstancePollSeconds=1, RejoinPolicy="report").settled()
+        cluster.start_node(InstancePollSeconds=1, RejoinPolicy="report").wait_settled()
         cluster.await_record(*cluster.servers)
         with cluster.node_down():
             old.kill()
@@ -159,11 +161,11 @@ def test_the_old_master_stays_read_only_if_its_successor_is_in_a_ring(mariadbd):
             follow(cluster, new, other)
             new.execute("SET GLOBAL read_only = 0")
             old.start()
-        advice = finding(cluster, old, f"{new.key} was detached and has written")
+        advice = wait_for_finding(cluster, old, f"{new.key} was detached and has written")
         assert stays_read_only(old)
 
-        run_advice(cluster, advice, "reset-replica")
-        run_advice(cluster, finding(cluster, old, "-c rejoin"), "rejoin")
+        run_advised_command(cluster, advice, "reset-replica")
+        run_advised_command(cluster, wait_for_finding(cluster, old, "-c rejoin"), "rejoin")
 
         cluster.until(lambda: rows <= rows_of(old))
         assert cluster.master() is new
@@ -171,13 +173,13 @@ def test_the_old_master_stays_read_only_if_its_successor_is_in_a_ring(mariadbd):
 
 @pytest.mark.parametrize("read_only", [1, 0])
 def test_the_replica_of_a_reinstalled_server_is_not_promoted_as_a_second_master(mariadbd, read_only):
-    with healing(mariadbd) as cluster:
+    with self_healing_cluster(mariadbd) as cluster:
         old, new, leaf = cluster.servers
         commit(old)
         cluster.synchronise()
-        cluster.watch(**UNMANAGED).await_record(*cluster.servers)
+        cluster.start_node(**UNMANAGED).await_record(*cluster.servers)
         take_over(cluster, old, new)
-        run(cluster, "relocate", "-i", leaf.key, "-d", old.key)
+        run_command(cluster, "relocate", "-i", leaf.key, "-d", old.key)
         cluster.until(lambda: cluster.source_of(leaf) == old.port)
         with cluster.node_down():
             reinstall(cluster, old, mariadbd)
@@ -187,36 +189,36 @@ def test_the_replica_of_a_reinstalled_server_is_not_promoted_as_a_second_master(
         old.kill()
         execute(leaf, "START REPLICA")
 
-        refusal(cluster, f"{leaf.key} is a replica of the cluster in which {new.key} accepts writes")
+        wait_for_refusal(cluster, f"{leaf.key} is a replica of the cluster in which {new.key} accepts writes")
         assert cluster.master() is new
 
 
 def test_the_advice_for_a_stopped_replica_and_for_a_failed_rebuild_works(mariadbd):
-    with healing(mariadbd, 1) as cluster:
+    with self_healing_cluster(mariadbd, 1) as cluster:
         master, replica = cluster.servers
-        cluster.watch(**UNMANAGED, RebuildProcesses=["false"]).await_record(*cluster.servers)
+        cluster.start_node(**UNMANAGED, RebuildProcesses=["false"]).await_record(*cluster.servers)
         execute(replica, "STOP REPLICA")
         rows = commit(master)
-        run_advice(cluster, finding(cluster, master, "-c start-replica"), "start-replica")
+        run_advised_command(cluster, wait_for_finding(cluster, master, "-c start-replica"), "start-replica")
         cluster.until(lambda: rows_of(replica) == rows)
 
-        run(cluster, "rebuild", "-i", replica.key, "--confirm")
-        cluster.node.wait_said(f"rebuild of {replica.key} was not done", 90)
+        run_command(cluster, "rebuild", "-i", replica.key, "--confirm")
+        cluster.node.wait_for_log(f"rebuild of {replica.key} was not done", 90)
         follow(cluster, replica, master)
         cluster.until(lambda: "-c end-downtime" in cluster.rehearsal(master).get("Refusal", ""))
         master.kill()
-        advice = refusal(cluster, "has an incomplete copy")
+        advice = wait_for_refusal(cluster, "has an incomplete copy")
 
-        run_advice(cluster, advice, "untag")
-        run_advice(cluster, advice, "end-downtime")
+        run_advised_command(cluster, advice, "untag")
+        run_advised_command(cluster, advice, "end-downtime")
         assert rows_of(cluster.master()) == rows
 
 
 @pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
 def test_a_replica_that_was_promoted_and_then_restored_does_not_replace_the_master(request, flavour):
-    with healing(request.getfixturevalue(flavour)) as cluster:
+    with self_healing_cluster(request.getfixturevalue(flavour)) as cluster:
         master, promoted, holder = cluster.servers
-        backed_up(cluster, [promoted])
+        back_up_servers(cluster, [promoted])
         execute(holder, *ENABLE_SEMI_SYNC_REPLICA)
         earlier = watch_lossless(cluster, master)
         with cluster.node_down():
@@ -230,20 +232,20 @@ def test_a_replica_that_was_promoted_and_then_restored_does_not_replace_the_mast
             restore(promoted)
             promoted.start()
 
-        text = refusal(cluster, f"{promoted.key} was restored or rebuilt and has written")
+        text = wait_for_refusal(cluster, f"{promoted.key} was restored or rebuilt and has written")
         assert f"(on {holder.key})" in text
         assert stays_read_only(promoted) and rows_of(holder) == rows
 
-        run_advice(cluster, text, "force-master-failover")
+        run_advised_command(cluster, text, "force-master-failover")
         assert is_writable(promoted) and rows_of(holder) == rows
 
 
 @pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
 def test_an_old_errant_write_of_a_restored_replica_is_not_mistaken_for_a_promotion(request, flavour):
-    with healing(request.getfixturevalue(flavour), 2, below_last=1) as cluster:
+    with self_healing_cluster(request.getfixturevalue(flavour), 2, below_last=1) as cluster:
         master, intact, middle, leaf = cluster.servers
-        backed_up(cluster, [middle])
-        cluster.watch(**UNMANAGED).await_record(*cluster.servers)
+        back_up_servers(cluster, [middle])
+        cluster.start_node(**UNMANAGED).await_record(*cluster.servers)
         if cluster.is_mariadb:
             middle.execute("SET SESSION gtid_domain_id = 9", "CREATE DATABASE errant")
         else:
@@ -270,10 +272,10 @@ def test_a_failover_sees_that_a_detached_member_was_promoted_after_its_last_poll
 ):
     waiting, promoted = tmp_path / "waiting", tmp_path / "promoted"
     hook = f"touch {waiting}; until [ -e {promoted} ]; do sleep 0.1; done"
-    with healing(request.getfixturevalue(flavour)) as cluster:
+    with self_healing_cluster(request.getfixturevalue(flavour)) as cluster:
         master, replica, detached = cluster.servers
         settings = {"InstancePollSeconds": 300, "PreFailoverProcesses": [hook] * during_hook}
-        cluster.watch(**UNMANAGED | settings).await_record(*cluster.servers)
+        cluster.start_node(**UNMANAGED | settings).await_record(*cluster.servers)
         detach(detached)
         cluster.node.api(f"refresh/{detached.key.hostname}/{detached.port}")
         if during_hook:
@@ -284,16 +286,16 @@ def test_a_failover_sees_that_a_detached_member_was_promoted_after_its_last_poll
         promoted.touch()
         master.kill()
 
-        refusal(cluster, f"follow-promotion -i {master.key} -d {detached.key}")
+        wait_for_refusal(cluster, f"follow-promotion -i {master.key} -d {detached.key}")
         assert not is_writable(replica)
 
 
 def test_the_advice_for_a_reinstalled_replica_works_with_a_myisam_table(mysqld):
-    with healing(mysqld, 1) as cluster:
+    with self_healing_cluster(mysqld, 1) as cluster:
         master, replica = cluster.servers
         master.execute("CREATE TABLE app.legacy (id INT) ENGINE = MyISAM")
         rows = commit(master)
-        cluster.watch(InstancePollSeconds=1).settled()
+        cluster.start_node(InstancePollSeconds=1).wait_settled()
         cluster.await_record(*cluster.servers)
         with cluster.node_down():
             master.restart()
@@ -303,45 +305,45 @@ def test_the_advice_for_a_reinstalled_replica_works_with_a_myisam_table(mysqld):
             )
         await_polls(cluster, master, replica)
         replica.execute("SET GLOBAL read_only = 1")
-        assert "-c set-writeable" not in finding(cluster, replica, "stays read-only")
+        assert "-c set-writeable" not in wait_for_finding(cluster, replica, "stays read-only")
         cluster.supervise(replica)
         with pytest.raises(AssertionError, match="non-InnoDB"):
-            run_advice(cluster, finding(cluster, master, "has a new identity"), "rebuild")
+            run_advised_command(cluster, wait_for_finding(cluster, master, "has a new identity"), "rebuild")
 
-        run_advice(cluster, finding(cluster, master, "--accept-loss"), "rebuild")
+        run_advised_command(cluster, wait_for_finding(cluster, master, "--accept-loss"), "rebuild")
 
         cluster.until(lambda: is_writable(master) and rows_of(replica) == rows, 100)
 
 
 @pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
 def test_the_advice_for_a_co_master_that_was_replaced_and_then_restored_works(request, flavour):
-    with healing(request.getfixturevalue(flavour), 1) as cluster:
+    with self_healing_cluster(request.getfixturevalue(flavour), 1) as cluster:
         master, other = cluster.servers
-        backed_up(cluster, [master])
+        back_up_servers(cluster, [master])
         follow(cluster, master, other)
         other.execute("SET GLOBAL read_only = 0")
         rows = commit(other)  # the restore loses none of the old master's own transactions
         other.execute("SET GLOBAL read_only = 1")
         master.execute("SET GLOBAL read_only = 0")
         cluster.until(lambda: rows_of(master) == rows)
-        cluster.watch(**UNMANAGED).await_record(*cluster.servers)
+        cluster.start_node(**UNMANAGED).await_record(*cluster.servers)
         master.kill()
         assert cluster.master([other]) is other
         await_polls(cluster, other)
         restore(master)
         cluster.supervise(master)
 
-        run_advice(cluster, finding(cluster, master, "was restored"), "rebuild")
+        run_advised_command(cluster, wait_for_finding(cluster, master, "was restored"), "rebuild")
 
         cluster.until(lambda: cluster.source_of(master) == other.port and rows_of(master) == rows, 100)
 
 
 @pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
 def test_evidence_of_a_promotion_still_counts_when_the_replica_that_has_it_goes_down(request, flavour):
-    with healing(request.getfixturevalue(flavour), 3) as cluster:
+    with self_healing_cluster(request.getfixturevalue(flavour), 3) as cluster:
         master, promoted, witness, _ = cluster.servers
         settings = {"RecoverMasterClusterFilters": [], "RecoverNonWriteableMaster": True}
-        cluster.watch(**UNMANAGED, **settings).await_record(*cluster.servers)
+        cluster.start_node(**UNMANAGED, **settings).await_record(*cluster.servers)
         with cluster.node_down():
             master.kill()
             detach(promoted)
@@ -351,21 +353,23 @@ def test_evidence_of_a_promotion_still_counts_when_the_replica_that_has_it_goes_
             cluster.until(lambda: rows_of(witness) == rows)
             promoted.kill()
             master.start()
-        finding(cluster, master, f"{promoted.key} is unreachable and has written")
+        wait_for_finding(cluster, master, f"{promoted.key} is unreachable and has written")
 
         witness.kill()
 
-        cluster.node.wait_said(f"{witness.key}: connection refused", 30)
+        cluster.node.wait_for_log(f"{witness.key}: connection refused", 30)
         await_polls(cluster, master)
         assert stays_read_only(master)
-        run_advice(cluster, finding(cluster, master, f"(on {witness.key})"), "set-writeable")
+        run_advised_command(
+            cluster, wait_for_finding(cluster, master, f"(on {witness.key})"), "set-writeable"
+        )
         assert is_writable(master)
 
 
 def test_an_old_errant_write_of_a_reinstalled_member_is_not_mistaken_for_a_promotion(mysqld):
-    with healing(mysqld, 2, below_last=1) as cluster:
+    with self_healing_cluster(mysqld, 2, below_last=1) as cluster:
         master, intact, middle, leaf = cluster.servers
-        cluster.watch(**UNMANAGED).await_record(*cluster.servers)
+        cluster.start_node(**UNMANAGED).await_record(*cluster.servers)
         middle.execute("SET GLOBAL super_read_only = 0", "CREATE DATABASE errant")
         cluster.until(lambda: leaf.query("SHOW DATABASES LIKE 'errant'"))
         rows = commit(master)
@@ -378,20 +382,22 @@ def test_an_old_errant_write_of_a_reinstalled_member_is_not_mistaken_for_a_promo
 
 
 def test_the_advice_for_a_reinstalled_intermediate_master_moves_its_replica_first(mysqld):
-    with healing(mysqld, 1, below_last=1) as cluster:
+    with self_healing_cluster(mysqld, 1, below_last=1) as cluster:
         master, middle, leaf = cluster.servers
         rows = commit(master)
         cluster.synchronise()
-        cluster.watch(**UNMANAGED, RecoverIntermediateMasterClusterFilters=[]).await_record(*cluster.servers)
+        cluster.start_node(**UNMANAGED, RecoverIntermediateMasterClusterFilters=[]).await_record(
+            *cluster.servers
+        )
         reinstall(cluster, middle, mysqld)
         middle.execute("SET GLOBAL read_only = 0", "SET sql_log_bin = 0", "DROP DATABASE IF EXISTS sandbox")
         middle.execute("SET GLOBAL read_only = 1")
         await_polls(cluster, master, middle, leaf)
         cluster.supervise(middle)
-        advice = finding(cluster, master, "has a new identity")
+        advice = wait_for_finding(cluster, master, "has a new identity")
 
-        run_advice(cluster, advice, "relocate-replicas")
-        run_advice(cluster, advice, "rebuild")
+        run_advised_command(cluster, advice, "relocate-replicas")
+        run_advised_command(cluster, advice, "rebuild")
 
         rows |= commit(master)
         cluster.until(lambda: rows_of(middle) == rows_of(leaf) == rows, 100)

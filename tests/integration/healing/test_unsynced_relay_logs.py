@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.support.changes.by_hand import commit, rows_of, run_advice, stays_read_only
-from tests.support.changes.healing import healing
+from tests.support.changes.dba_actions import commit, rows_of, run_advised_command, stays_read_only
+from tests.support.changes.healing import self_healing_cluster
 
 pytestmark = [pytest.mark.timeout(240), pytest.mark.long]
 
@@ -28,33 +28,33 @@ def cut_power(cluster, replica, *also):
 
 
 @pytest.mark.parametrize("remedy", ["restore the master", "--accept-loss"])
-def test_after_a_shared_power_loss_the_refusal_names_a_remedy_that_works(program, remedy):
-    with healing(program) as cluster:
+def test_after_a_shared_power_loss_the_refusal_names_a_remedy_that_works(server_binary, remedy):
+    with self_healing_cluster(server_binary) as cluster:
         master, replica, other = cluster.servers
-        cluster.watch(RejoinPolicy="none").settled()
+        cluster.start_node(RejoinPolicy="none").wait_settled()
         rows = cut_power(cluster, replica, master)
 
-        refusal = cluster.node.wait_said(r".*discarded its relay log.*", 60)[0]
+        refusal = cluster.node.wait_for_log(r".*discarded its relay log.*", 60)[0]
         assert remedy in refusal and stays_read_only(replica) and stays_read_only(other)
         if remedy == "--accept-loss":
-            run_advice(cluster, refusal, "force-master-failover")
+            run_advised_command(cluster, refusal, "force-master-failover")
         else:
             master.start()
         cluster.write_everywhere()
-        cluster.resume(60)
+        cluster.wait_for_write(60)
         assert rows <= rows_of(cluster.master())
 
 
 @pytest.mark.parametrize("replicas", [1, 2])
-def test_a_replica_that_lost_power_alone_does_not_block_a_later_failover(program, replicas):
-    with healing(program, replicas) as cluster:
+def test_a_replica_that_lost_power_alone_does_not_block_a_later_failover(server_binary, replicas):
+    with self_healing_cluster(server_binary, replicas) as cluster:
         master, replica = cluster.servers[:2]
-        cluster.watch(RejoinPolicy="none", OnLastReplicaLost="continue").settled()
+        cluster.start_node(RejoinPolicy="none", OnLastReplicaLost="continue").wait_settled()
         rows = cut_power(cluster, replica)
         cluster.write()
-        cluster.settled()
+        cluster.wait_settled()
 
         master.kill()
-        cluster.resume()
+        cluster.wait_for_write()
         assert rows <= rows_of(cluster.master())
-        cluster.check_data()
+        cluster.assert_no_data_loss()

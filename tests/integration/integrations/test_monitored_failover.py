@@ -20,8 +20,8 @@ from services.host.ports import free_port
 from tests.conftest import MakeTopology
 from tests.integration.conftest import MakeNode
 from tests.support.mysql.servers import wait_until
-from tests.support.nodes.node import ask, settings_of
-from tests.support.outside.key_value_servers import served
+from tests.support.nodes.node import http_get, settings_of
+from tests.support.outside.key_value_servers import running_server
 from tests.support.paths import ROOT
 
 
@@ -70,14 +70,14 @@ def test_a_failover_appears_in_metrics_json_logs_and_webhooks(
     ended = ("orchestrator_recoveries_total", "success", "DeadMaster")
     assert _scrape_metrics(node.url)[ended] == 0
     topology.master.kill()
-    wait_until(lambda: _scrape_metrics(node.url)[ended] == 1, 60, lambda: node.said)
+    wait_until(lambda: _scrape_metrics(node.url)[ended] == 1, 60, lambda: node.log_text)
     found = _scrape_metrics(node.url)
     assert found["orchestray_recoveries_unacknowledged", "success", "DeadMaster"] == 1
     assert found["orchestray_recovery_stage_seconds_count", "open"] == 1
     assert [value for (name, *_), value in found.items() if name == "orchestray_cluster_writable"] == [1]
 
     (recovery,) = node.api("audit-recovery")
-    lines = [json.loads(line) for line in node.said.splitlines() if line.startswith("{")]
+    lines = [json.loads(line) for line in node.log_text.splitlines() if line.startswith("{")]
     about = [line["message"] for line in lines if line.get("recovery") == recovery["UID"]]
     assert any("recovering" in message for message in about), lines
     assert any("promoted" in message for message in about), lines
@@ -116,7 +116,7 @@ def test_each_panel_of_the_dashboard_has_data_in_a_failover(
             query.replace("$job", "orchestray").replace("$cluster", ".*").replace("$__rate_interval", "5s")
         )
         parameters = urlencode({"query": query, "start": began, "end": time.time(), "step": 0.5})
-        status, reply = ask(f"http://127.0.0.1:{port}/api/v1/query_range?{parameters}")
+        status, reply = http_get(f"http://127.0.0.1:{port}/api/v1/query_range?{parameters}")
         series = reply["data"]["result"] if status == 200 else ()
         return [value for result in series for _, value in result["values"] if value != "NaN"]
 
@@ -128,7 +128,7 @@ def test_each_panel_of_the_dashboard_has_data_in_a_failover(
         "--storage.tsdb.path=data",
         f"--web.listen-address=127.0.0.1:{port}",
     ]
-    with served(tmp_path, port, [str(shutil.which("prometheus")), *options]):
+    with running_server(tmp_path, port, [str(shutil.which("prometheus")), *options]):
         wait_until(lambda: values("orchestray_leader"), 60)
         topology.master.kill()
         wait_until(lambda: not empty_panels(), 60, empty_panels)

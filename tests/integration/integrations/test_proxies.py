@@ -17,7 +17,7 @@ from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.mysql.servers import wait_until
 from tests.support.mysql.writing_client import TABLE
-from tests.support.nodes.node import Node, orchestray, watching
+from tests.support.nodes.node import Node, orchestray, run_watched_cluster
 from tests.support.outside.documented_haproxy import HAProxy
 from tests.support.outside.proxysql import (
     ADMIN,
@@ -50,11 +50,13 @@ class ProxiedCluster:
 
     def wait_until_routed_to(self, master: MySQLServer) -> None:
         wanted = [{master.key: "ONLINE"}] * len(self.proxies)
-        wait_until(lambda: [proxy.servers() for proxy in self.proxies] == wanted, 30, lambda: self.node.said)
+        wait_until(
+            lambda: [proxy.servers() for proxy in self.proxies] == wanted, 30, lambda: self.node.log_text
+        )
         wait_until(
             lambda: {self._port_behind_haproxy() for _ in range(4)} == {master.port},
             20,
-            lambda: self.haproxy.said,
+            lambda: self.haproxy.log_text,
         )
 
     def _port_behind_haproxy(self) -> int:
@@ -87,7 +89,9 @@ def _proxied_cluster(request: pytest.FixtureRequest) -> Iterator[ProxiedCluster]
     with ExitStack() as cleanup:
         agent, spec = free_port(), TopologySpec(replicas=2, semi_sync="lossless")
         settings = {"HAProxyAgentAddress": f"127.0.0.1:{agent}", "DetectClusterAliasQuery": "SELECT 'orders'"}
-        watched = cleanup.enter_context(watching(request.getfixturevalue(request.param), spec, **settings))
+        watched = cleanup.enter_context(
+            run_watched_cluster(request.getfixturevalue(request.param), spec, **settings)
+        )
         node, topology = watched.node, watched.topology
         topology.master.execute(TABLE)
         proxies = [cleanup.enter_context(ProxySQLStandIn(topology.accounts.application)) for _ in range(2)]
@@ -106,7 +110,7 @@ def _proxied_cluster(request: pytest.FixtureRequest) -> Iterator[ProxiedCluster]
             ReplicationCredentialsQuery=topology.flavour.account_query,
         )
         node.api("reload-configuration")
-        wait_until(lambda: all(proxy.statements for proxy in proxies), 30, lambda: node.said)
+        wait_until(lambda: all(proxy.statements for proxy in proxies), 30, lambda: node.log_text)
         # Route through the listener that finds the active node, as a setup with several nodes does.
         nodes = {f"orc-{at}.example.com:3307": f"127.0.0.1:{agent}" for at in (1, 2, 3)}
         acting = HAProxy(
@@ -130,10 +134,10 @@ def test_clients_see_a_pause_and_no_error_in_takeovers(cluster: ProxiedCluster) 
     with writing_through(*cluster.proxies) as clients:
         for _ in range(2):
             old, (new, _) = cluster.settled()
-            clients.go_on()
+            clients.wait_for_writes()
             done = cluster.node.api(f"graceful-master-takeover/orders/{new.host}/{new.port}")
             cluster.wait_until_routed_to(new)
-            clients.go_on()
+            clients.wait_for_writes()
     assert (clients.errors, _lost_rows(clients, new)) == ([], set())
     assert 0 < cluster.node.api(f"v2/recoveries/{done['UID']}")["Timeline"]["NoWritesMs"] < 5000
     steps = str(cluster.node.api(f"audit-recovery-steps/{done['UID']}"))
@@ -150,9 +154,9 @@ def test_auto_increment_inserts_are_held_only_without_sticky_connections(
     proxy = cluster.proxies[0]
     proxy.set_variable(STICKY, statements)
     with writing_through(proxy, table="app.numbered") as clients:
-        clients.go_on()
+        clients.wait_for_writes()
         cluster.node.api(f"graceful-master-takeover/orders/{new.host}/{new.port}")
-        clients.go_on()
+        clients.wait_for_writes()
     proxy.set_variable(STICKY, 0)
     assert bool(clients.errors) == bool(statements)
 
@@ -164,7 +168,7 @@ def test_an_open_transaction_can_commit_before_the_switch(cluster: ProxiedCluste
         client.query("BEGIN")
         client.query("INSERT INTO app.acknowledged VALUES (1)")
         takeover = pool.submit(cluster.node.api, f"graceful-master-takeover/orders/{new.host}/{new.port}")
-        wait_until(lambda: proxy.servers() == {old.key: "OFFLINE_SOFT"}, 20, lambda: cluster.node.said)
+        wait_until(lambda: proxy.servers() == {old.key: "OFFLINE_SOFT"}, 20, lambda: cluster.node.log_text)
         client.query("DO SLEEP(1.5)")  # longer than the Leader keeps an idle connection
         client.query("COMMIT")
         takeover.result(30)
@@ -191,13 +195,13 @@ def test_the_client_and_the_api_list_the_proxysql_servers(cluster: ProxiedCluste
 
 def test_a_hanging_proxysql_causes_a_health_warning(cluster: ProxiedCluster) -> None:
     first = cluster.proxies[0]
-    first.answers.clear()
+    first.responsive.clear()
     try:
         assert f"ProxySQL {first.address} is unreachable" in cluster.node.get("proxysql/test")[1]["Message"]
         wait_until(lambda: first.address in str(cluster.node.api("health")["Warnings"]), 20)
     finally:
-        first.answers.set()
-    cluster.node.wait_said("is in sync with the current masters again")
+        first.responsive.set()
+    cluster.node.wait_for_log("is in sync with the current masters again")
 
 
 def test_writers_that_a_dead_leader_held_are_released_by_the_next(cluster: ProxiedCluster) -> None:
@@ -206,11 +210,11 @@ def test_writers_that_a_dead_leader_held_are_released_by_the_next(cluster: Proxi
     proxy.count_in_use(old.key, 1)
     with ThreadPoolExecutor() as pool:
         pool.submit(cluster.node.get, f"graceful-master-takeover/orders/{new.host}/{new.port}")
-        wait_until(lambda: proxy.servers() == {old.key: "OFFLINE_SOFT"}, 20, lambda: cluster.node.said)
+        wait_until(lambda: proxy.servers() == {old.key: "OFFLINE_SOFT"}, 20, lambda: cluster.node.log_text)
         os.kill(leader.pid, signal.SIGKILL)
     proxy.count_in_use(old.key, -1)
     cluster.wait_until_routed_to(old)
-    cluster.node.wait_said("it was interrupted before the new master was writable", 30)
+    cluster.node.wait_for_log("it was interrupted before the new master was writable", 30)
     cluster.node.wait_settled(old, [new, other])
 
 
@@ -218,17 +222,17 @@ def test_a_failover_fails_only_the_transactions_in_flight(disposable_cluster: Pr
     cluster = disposable_cluster
     old, replicas = cluster.settled()
     with writing_through(*cluster.proxies) as clients:
-        clients.go_on()
+        clients.wait_for_writes()
         old.kill()
         (new,) = wait_until(
             lambda: [replica for replica in replicas if replica.variable("read_only") == "0"],
             30,
-            lambda: cluster.node.said,
+            lambda: cluster.node.log_text,
         )
         cluster.wait_until_routed_to(new)
-        clients.go_on()
+        clients.wait_for_writes()
     assert len(clients.errors) <= len(cluster.proxies)
     assert _lost_rows(clients, new) == set()
     old.start()
-    cluster.node.wait_said(f"deposed .*{old.key}", 30)
+    cluster.node.wait_for_log(f"deposed .*{old.key}", 30)
     cluster.wait_until_routed_to(new)

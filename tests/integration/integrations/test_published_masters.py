@@ -31,7 +31,7 @@ from services.store.store import Store
 from tests.support.hosts.certificates import Authority
 from tests.support.hosts.promises import Promise
 from tests.support.mysql.servers import Stage, wait_until, wait_until_async
-from tests.support.nodes.node import Node, ask, settings_of
+from tests.support.nodes.node import Node, http_get, settings_of
 from tests.support.outside.key_value_servers import consul, etcd, zookeeper
 
 PAIRS = {"mysql/master/a": "db1:3306", "mysql/master/a/port": "3306", "mysql/master/a/ipv6": ""}
@@ -99,7 +99,7 @@ async def test_publishing_to_consul_needs_permissions_only_on_the_prefix(tmp_pat
     acl = {"enabled": True, "default_policy": "deny", "tokens": {"master": "root"}}
     with consul(tmp_path, primary_datacenter="dc1", acl=acl) as address:
         url, root = f"http://{address}/v1/acl", {"X-Consul-Token": "root"}
-        wait_until(lambda: ask(f"{url}/policies", headers=root)[0] == 200, 30)
+        wait_until(lambda: http_get(f"{url}/policies", headers=root)[0] == 200, 30)
         rules = 'key_prefix "mysql/master/" { policy = "write" }'
         _send_json(f"{url}/policy", {"Name": "masters", "Rules": rules}, "PUT", **root)
         token = _send_json(f"{url}/token", {"Policies": [{"Name": "masters"}]}, "PUT", **root)["SecretID"]
@@ -169,10 +169,10 @@ def test_the_promoted_server_is_published_to_etcd_after_a_failover(
         node.wait_settled(master, replicas)
 
         def published() -> str:
-            pairs = node.answers("submit-masters-to-kv-stores/orders", 10) or []
+            pairs = node.try_api("submit-masters-to-kv-stores/orders", 10) or []
             return next((pair["Value"] for pair in pairs if pair["Key"] == "mysql/master/orders"), "")
 
-        wait_until(lambda: published() == str(master.key), 20, lambda: node.said)
+        wait_until(lambda: published() == str(master.key), 20, lambda: node.log_text)
         master.kill()
         promise = Promise(3)
 
@@ -186,9 +186,9 @@ def test_the_promoted_server_is_published_to_etcd_after_a_failover(
 
             return asyncio.run(read()) in {str(replica.key) for replica in replicas}
 
-        promise.kept(written, lambda: node.said)
+        promise.wait_for(written, lambda: node.log_text)
         (new,) = [replica for replica in replicas if replica.variable("read_only") == "0"]
-        wait_until(lambda: published() == str(new.key), 20, lambda: node.said)
+        wait_until(lambda: published() == str(new.key), 20, lambda: node.log_text)
 
 
 async def test_a_master_is_confirmed_only_if_it_is_writable_and_not_deposed(

@@ -13,8 +13,8 @@ import pytest
 from services.host.ports import free_port
 from services.integrations.publish.consul import Consul
 from services.integrations.publish.etcd import Etcd
-from tests.support.changes.by_hand import run
-from tests.support.changes.healing import healing
+from tests.support.changes.dba_actions import run_command
+from tests.support.changes.healing import self_healing_cluster
 from tests.support.outside.documented_haproxy import HAProxy
 from tests.support.outside.key_value_servers import consul, etcd
 from tests.support.outside.proxysql import ADMIN, READERS, WRITERS, ProxySQLStandIn
@@ -30,7 +30,7 @@ class ReaderRouting:
         )
         self.proxysql = cleanup.enter_context(ProxySQLStandIn(cluster.topology.accounts.application))
         self.proxysql.fill(*(server.key for server in cluster.servers))
-        cluster.watch(
+        cluster.start_node(
             InstancePollSeconds=1,
             DetectClusterAliasQuery="SELECT 'orders'",
             HAProxyAgentAddress=f"127.0.0.1:{agent}",
@@ -97,7 +97,7 @@ class ReaderRouting:
         until(lambda: {self.read() for _ in range(6)} == {key.port for key in keys})
 
     def settled(self):
-        master = self.cluster.settled()
+        master = self.cluster.wait_settled()
         replicas = [server for server in self.cluster.servers if server is not master]
         self.await_readers(replicas)
         return master, replicas
@@ -121,12 +121,12 @@ class ReaderRouting:
         finally:
             stop.set()
             thread.join(60)
-        assert not errors, self.haproxy.said + self.cluster.story()
+        assert not errors, self.haproxy.log_text + self.cluster.diagnostics()
 
 
 @pytest.fixture
-def routing(program, tmp_path):
-    with healing(program) as cluster, ExitStack() as cleanup:
+def routing(server_binary, tmp_path):
+    with self_healing_cluster(server_binary) as cluster, ExitStack() as cleanup:
         yield ReaderRouting(cluster, tmp_path, cleanup)
 
 
@@ -138,7 +138,7 @@ def test_readers_get_no_error_in_takeovers_and_failovers(routing, rounds):
     old, (new, _) = routing.settled()
     with routing.reading_without_errors():
         for _ in range(rounds):
-            run(cluster, "graceful-master-takeover-auto", "-i", old.key, "-d", new.key)
+            run_command(cluster, "graceful-master-takeover-auto", "-i", old.key, "-d", new.key)
             routing.settled()[0].kill()
             old, (new, _) = routing.settled()
     assert [] not in routing.messages
@@ -150,19 +150,19 @@ def test_a_reader_is_drained_before_its_data_is_deleted(routing):
     _, (target, other) = routing.settled()
     cluster.write()
     with routing.reading_without_errors():
-        run(cluster, "rebuild", "-i", target.key, "--confirm")
+        run_command(cluster, "rebuild", "-i", target.key, "--confirm")
         cluster.until(lambda: [str(other.key)] in routing.messages)
         routing.settled()
 
 
 def test_writers_wait_while_the_master_restarts_read_only(routing):
     cluster, (master, _) = routing.cluster, routing.settled()
-    run(cluster, "disable-global-recoveries")
+    run_command(cluster, "disable-global-recoveries")
     master.kill()
     cluster.until(lambda: routing.proxysql.servers() == {master.key: "OFFLINE_SOFT"})
     master.start()
     cluster.node.wait_instances(cluster.servers)
     time.sleep(2)  # two reports to the Leader
     assert routing.proxysql.servers() == {master.key: "OFFLINE_SOFT"}
-    run(cluster, "enable-global-recoveries")
+    run_command(cluster, "enable-global-recoveries")
     cluster.until(lambda: routing.proxysql.servers() == {master.key: "ONLINE"})

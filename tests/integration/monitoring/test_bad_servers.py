@@ -115,7 +115,7 @@ def test_25_bad_servers_do_not_delay_the_polls_of_35_healthy_servers(
             seen = [key for key, instance in known.items() if instance["IsLastCheckValid"]]
             return len(known) == len(healthy) + len(keys) and len(seen) == len(healthy)
 
-        wait_until(all_known, 120, lambda: f"{len(node.instances())} known; {node.said[-3000:]}")
+        wait_until(all_known, 120, lambda: f"{len(node.instances())} known; {node.log_text[-3000:]}")
         wait_until(lambda: len(node.actors("probe")) == ACTORS, 30, lambda: str(node.actors("probe")))
         began = time.monotonic()
         gaps = measure_poll_gaps(healthy, MEASURED_SECONDS)
@@ -125,7 +125,7 @@ def test_25_bad_servers_do_not_delay_the_polls_of_35_healthy_servers(
     pauses = [
         after - before
         for server in hung
-        for before, after in pairwise([at for at in server.dialled if at > began - 30])
+        for before, after in pairwise([at for at in server.accepted_at if at > began - 30])
     ]
     with capsys.disabled():
         print(

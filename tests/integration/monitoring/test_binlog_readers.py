@@ -6,7 +6,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from services.sandbox.accounts import Account
-from tests.support.changes.healing import healing
+from tests.support.changes.healing import self_healing_cluster
 from tests.support.mysql.registered_reader import binlog_reader
 from tests.support.nodes.node import orchestray
 
@@ -15,8 +15,10 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 
 
 @contextmanager
-def cluster_without_report_host(program):
-    with healing(program, options={"report-host": "", "skip-name-resolve": "ON"}) as cluster:
+def cluster_without_report_host(server_binary):
+    with self_healing_cluster(
+        server_binary, options={"report-host": "", "skip-name-resolve": "ON"}
+    ) as cluster:
         cluster.topology.master.execute(
             "CREATE USER cdc IDENTIFIED BY 'pw'", "GRANT REPLICATION SLAVE ON *.* TO cdc"
         )
@@ -51,8 +53,8 @@ def run_check_command(cluster, tmp_path):
     return report
 
 
-def test_readers_are_not_listed_and_do_not_block_takeover_or_failover(program, tmp_path):
-    with cluster_without_report_host(program) as cluster:
+def test_readers_are_not_listed_and_do_not_block_takeover_or_failover(server_binary, tmp_path):
+    with cluster_without_report_host(server_binary) as cluster:
         first, second, _ = cluster.servers
         with readers_on(first), readers_on(second):
             report = run_check_command(cluster, tmp_path)
@@ -60,11 +62,11 @@ def test_readers_are_not_listed_and_do_not_block_takeover_or_failover(program, t
             assert ".invalid" not in str(report["Problems"])
             assert "connect.invalid:3306" in str(report["Notes"])
 
-            cluster.watch().settled()
+            cluster.start_node().wait_settled()
             cluster.until(lambda: len(cluster.node.instances()) == 3 and not cluster.node.api("problems"))
             done = cluster.client("graceful-master-takeover-auto", "-i", first.key, "-d", second.key)
             assert done.returncode == 0, done.stderr
-            assert cluster.settled() is second
+            assert cluster.wait_settled() is second
             second.kill()
             cluster.master()
             cluster.until(lambda: cluster.node.api("audit-recovery")[0]["IsSuccessful"])
@@ -72,8 +74,8 @@ def test_readers_are_not_listed_and_do_not_block_takeover_or_failover(program, t
             assert len(cluster.node.instances()) == 3
 
 
-def test_an_unreachable_replica_is_reported_beside_readers(program, tmp_path):
-    with cluster_without_report_host(program) as cluster:
+def test_an_unreachable_replica_is_reported_beside_readers(server_binary, tmp_path):
+    with cluster_without_report_host(server_binary) as cluster:
         master, _, hidden = cluster.servers
         hidden.options = {**hidden.options, "report-host": "replica.invalid"}
         hidden.restart()

@@ -17,7 +17,7 @@ from services.host.times import add_seconds, utc_now
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.support.mysql.servers import Stage, StandaloneServer, short_directory, wait_until
-from tests.support.nodes.node import Node, key_of, settings_of, watching
+from tests.support.nodes.node import Node, key_of, run_watched_cluster, settings_of
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
@@ -79,7 +79,7 @@ def test_a_replica_is_found_in_the_process_list_unless_its_user_is_ignored(
         cleanup.callback(node.destroy)
         node.start()
         found = f"{REPLICA}:{master.port}"
-        wait_until(lambda: set(node.instances()) == {str(master.key), found}, 40, lambda: node.said)
+        wait_until(lambda: set(node.instances()) == {str(master.key), found}, 40, lambda: node.log_text)
         seen = wait_until(lambda: (instance := node.instances()[found])["IsLastCheckValid"] and instance, 20)
         assert key_of(seen["MasterKey"]) == str(master.key)
         assert seen["ClusterName"] == str(master.key)
@@ -89,7 +89,7 @@ def test_a_replica_is_found_in_the_process_list_unless_its_user_is_ignored(
 
         node.configure(DiscoveryIgnoreReplicationUsernameFilters=[f"^{master.user}$"])
         node.api("reload-configuration")
-        wait_until(lambda: set(node.instances()) == {str(master.key)}, 20, lambda: node.said)
+        wait_until(lambda: set(node.instances()) == {str(master.key)}, 20, lambda: node.log_text)
         status, reply = node.get(f"discover/{REPLICA}/{master.port}")
         assert (status, reply["Code"], reply["Details"]) == (200, "OK", None), reply
         assert set(node.instances()) == {str(master.key)}
@@ -103,7 +103,7 @@ def test_a_server_unseen_for_too_long_is_forgotten(mysqld: Mysqld) -> None:
     )
     with ExitStack() as cleanup:
         cleanup.callback(shutil.rmtree, patched, ignore_errors=True)
-        watched = cleanup.enter_context(watching(mysqld, TopologySpec(replicas=2)))
+        watched = cleanup.enter_context(run_watched_cluster(mysqld, TopologySpec(replicas=2)))
         node, (lost, other) = watched.node, watched.topology.replicas
         assert node.stop() == 0
         lost.kill()
@@ -137,4 +137,4 @@ def test_a_server_unseen_for_too_long_is_forgotten(mysqld: Mysqld) -> None:
             assert {port for (port,) in store.execute("SELECT port FROM known_instances")} == {
                 server.port for server in kept
             }
-        restarted.wait_said(f"forgot {lost.key}")
+        restarted.wait_for_log(f"forgot {lost.key}")

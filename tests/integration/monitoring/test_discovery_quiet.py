@@ -59,13 +59,13 @@ def _check_discovery_reports_no_problem(
     problems = set()
     until = time.monotonic() + _WATCHED_SECONDS
     while time.monotonic() < until:
-        for entry in node.answers("replication-analysis", 5) or []:
+        for entry in node.try_api("replication-analysis", 5) or []:
             problems.add((entry["AnalyzedInstanceKey"]["Port"], entry["Analysis"]))
         time.sleep(0.2)
     node.wait_instances([server for topology in topologies for server in topology.servers], 60)
     detected = node.api("audit-failure-detection")
     node.destroy()
-    output = node.said
+    output = node.log_text
     print(output)
     assert not problems, output
     assert not detected, output

@@ -22,7 +22,7 @@ def test_a_failing_query_is_logged_once_with_its_configuration_key(stage: Stage,
     )
     node.start()
     node.wait_instances(topology.servers)
-    node.wait_said("DetectClusterAliasQuery failed: .*clusters.*SELECT on the tables", 30)
+    node.wait_for_log("DetectClusterAliasQuery failed: .*clusters.*SELECT on the tables", 30)
     later = add_seconds(utc_now(), 12)  # the query has run again
     wait_until(lambda: node.instances()[str(topology.master.key)]["LastSeenTimestamp"] > later, 30)
-    assert node.said.count("DetectClusterAliasQuery failed") == 1, node.said
+    assert node.log_text.count("DetectClusterAliasQuery failed") == 1, node.log_text

@@ -19,7 +19,7 @@ from services.mysql.watcher import Watcher, WatchPolicy
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.support.mysql.servers import StandaloneServer, wait_until, wait_until_async
-from tests.support.nodes.node import Watched, watching
+from tests.support.nodes.node import WatchedCluster, run_watched_cluster
 
 QUICK = WatchPolicy(poll=0.2, heartbeat=0.5, connect_timeout=1.0, read_timeout=1.0)
 
@@ -120,7 +120,7 @@ async def test_names_are_resolved_by_ip_or_cname_and_invalid_names_give_none() -
 
 
 @pytest.fixture(scope="module")
-def renamed(mysqld: Mysqld) -> Iterator[Watched]:
+def renamed(mysqld: Mysqld) -> Iterator[WatchedCluster]:
     """Yield servers whose report_host is localhost, but which were discovered and replicate as 127.0.0.1."""
     spec = TopologySpec(replicas=2, options={"report-host": "localhost"})
     settings: dict[str, object] = {
@@ -128,12 +128,12 @@ def renamed(mysqld: Mysqld) -> Iterator[Watched]:
         "DiscoverByShowSlaveHosts": True,
     }
     known_as = {"known_as": lambda key: f"localhost:{key.port}"}
-    with watching(mysqld, spec, **known_as, **settings) as watched:  # type: ignore[arg-type]
+    with run_watched_cluster(mysqld, spec, **known_as, **settings) as watched:  # type: ignore[arg-type]
         yield watched
 
 
 @pytest.mark.long
-def test_servers_are_known_under_their_own_names_and_stay_one_cluster(renamed: Watched) -> None:
+def test_servers_are_known_under_their_own_names_and_stay_one_cluster(renamed: WatchedCluster) -> None:
     node, topology = renamed.node, renamed.topology
     own = {f"localhost:{server.port}" for server in topology.servers}
     master = f"localhost:{topology.master.port}"
@@ -144,14 +144,14 @@ def test_servers_are_known_under_their_own_names_and_stay_one_cluster(renamed: W
 
     wait_until(settled, 30, lambda: str({k: v["ClusterName"] for k, v in node.instances().items()}))
     assert [cluster["ClusterName"] for cluster in node.api("clusters-info")] == [master]
-    found = wait_until(lambda: node.answers(f"instance/127.0.0.1/{topology.master.port}"), 30)
+    found = wait_until(lambda: node.try_api(f"instance/127.0.0.1/{topology.master.port}"), 30)
     assert found["Key"] == {"Hostname": "localhost", "Port": topology.master.port}, (
         "found under its other name"
     )
 
 
 @pytest.mark.long
-def test_the_hostname_resolve_cache_is_shown_and_refilled_after_a_reset(renamed: Watched) -> None:
+def test_the_hostname_resolve_cache_is_shown_and_refilled_after_a_reset(renamed: WatchedCluster) -> None:
     node = renamed.node
     cache = node.api("hostname-resolve-cache")
     assert cache["127.0.0.1"]["Object"] == "localhost"

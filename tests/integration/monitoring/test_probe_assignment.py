@@ -80,7 +80,7 @@ def drop_assignment(node: Node, probe: str) -> set[int]:
     done = subprocess.run(
         [sys.executable, "-c", _FORGET_MOST, address[1], probe],
         env={
-            **node.marked.environment,
+            **node.tracker.environment,
             "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",
             "RAY_AUTH_MODE": "token",
             "RAY_AUTH_TOKEN": token,
@@ -113,7 +113,7 @@ def test_a_probe_that_missed_its_assignment_gets_it_within_three_intervals(
         assert missed  # the assignment of servers to probes depends on their ports
         lost = [server for server in servers if server.port in missed]
         before = [select_count(server) for server in lost]
-        promise.kept(
+        promise.wait_for(
             lambda: all(select_count(server) > count for server, count in zip(lost, before, strict=True))
         )
 

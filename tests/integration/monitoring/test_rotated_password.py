@@ -9,7 +9,7 @@ import pytest
 from services.sandbox.topology import TopologySpec
 from tests.integration.conftest import MakeNode
 from tests.support.mysql.servers import Stage, wait_until
-from tests.support.nodes.node import ask, settings_of
+from tests.support.nodes.node import http_get, settings_of
 from tests.support.nodes.raft_nodes import RaftNodes
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
@@ -26,7 +26,7 @@ def test_a_reload_reads_the_rotated_password(stage: Stage, make_node: MakeNode) 
     node.wait_instances(topology.servers)
 
     def warnings() -> str:
-        return str((node.answers("health") or {}).get("Warnings"))
+        return str((node.try_api("health") or {}).get("Warnings"))
 
     assert "refuse the login" not in warnings()
     topology.master.execute(f"ALTER USER '{account.user}'@'%' IDENTIFIED BY 'r0tated'")
@@ -37,7 +37,7 @@ def test_a_reload_reads_the_rotated_password(stage: Stage, make_node: MakeNode) 
 
     secrets.write_text("DB_PASSWORD='r0tated'\n")
     node.signal(signal.SIGHUP)
-    node.wait_said("configuration reloaded, changed: MySQLTopologyPassword\n", 30)
+    node.wait_for_log("configuration reloaded, changed: MySQLTopologyPassword\n", 30)
     node.wait_instances(topology.servers)
     wait_until(lambda: "refuse the login" not in warnings(), 20, warnings)
 
@@ -53,5 +53,7 @@ def test_a_raft_member_that_a_new_password_locks_out_is_not_ready_and_says_why(m
         restarted.stop()
         restarted.configure(MySQLTopologyPassword="rotated")
         restarted.start()
-        wait_until(lambda: "set the same RaftSecret" in str(restarted.get("health")[1]), 30, setup.story)
-        wait_until(lambda: ask(f"{restarted.url}/health/ready")[0] == 503, 20)
+        wait_until(
+            lambda: "set the same RaftSecret" in str(restarted.get("health")[1]), 30, setup.diagnostics
+        )
+        wait_until(lambda: http_get(f"{restarted.url}/health/ready")[0] == 503, 20)

@@ -15,7 +15,7 @@ from services.mysql.poll import PolledServer
 from services.mysql.privileges import SHOW_GRANTS, account_of
 from services.mysql.session import FencedSession
 from services.sandbox.binaries import find_mariadbd, find_mysqld
-from tests.support.changes.healing import healing
+from tests.support.changes.healing import self_healing_cluster
 from tests.support.mysql.servers import Stage, wait_until_async
 from tests.support.mysql.session_defaults import unusual_defaults
 
@@ -157,8 +157,8 @@ async def test_logging_in_takes_one_request_after_authentication(server, monkeyp
 
 
 @pytest.mark.long
-def test_a_node_and_its_mysql_store_work_under_unusual_defaults(program, request, tmp_path):
-    is_mariadb = program.flavour.name == "mariadb"
+def test_a_node_and_its_mysql_store_work_under_unusual_defaults(server_binary, request, tmp_path):
+    is_mariadb = server_binary.flavour.name == "mariadb"
     backend = request.getfixturevalue("mariadb_stage" if is_mariadb else "stage").server()
     backend.execute("CREATE USER store IDENTIFIED BY 'pw'", "GRANT ALL ON orc.* TO store")
     store = {
@@ -170,7 +170,7 @@ def test_a_node_and_its_mysql_store_work_under_unusual_defaults(program, request
         "MySQLOrchestratorUser": "store",
         "MySQLOrchestratorPassword": "pw",
     }
-    with healing(program) as cluster:
+    with self_healing_cluster(server_binary) as cluster:
         cluster.synchronise()
         for server in (backend, *cluster.servers):
             defaults = unusual_defaults(server)
@@ -178,14 +178,14 @@ def test_a_node_and_its_mysql_store_work_under_unusual_defaults(program, request
                 del defaults["init_connect"], defaults["max_join_size"]
                 defaults = {name: value for name, value in defaults.items() if "read_only" not in name}
             server.execute(*(f"SET GLOBAL {name} = {value}" for name, value in defaults.items()))
-        first = cluster.watch(**store).settled()
+        first = cluster.start_node(**store).wait_settled()
         second = cluster.servers[1]
         done = cluster.client("graceful-master-takeover-auto", "-i", first.key, "-d", second.key)
         assert done.returncode == 0, done.stderr
-        assert cluster.settled() is second
+        assert cluster.wait_settled() is second
         second.kill()
         assert cluster.master() is not second
         cluster.supervise(second)
-        cluster.settled()
+        cluster.wait_settled()
         assert len(cluster.node.api("audit-recovery")) >= 2
         assert "store" not in str(cluster.node.api("health")["Warnings"])

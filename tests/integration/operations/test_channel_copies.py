@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 from services.mysql.dialect import modern_columns
-from tests.support.changes.operated import operating
-from tests.support.changes.recovery_world import follows
-from tests.support.mysql.replica_setup import channel, dialect, locally
+from tests.support.changes.operation_runner import operation_runner
+from tests.support.changes.recovery_harness import replicates_from
+from tests.support.mysql.replica_setup import channel, dialect, execute_unlogged
 from tests.support.mysql.servers import wait_until
 
 _MYSQL = {
@@ -28,8 +28,8 @@ _MARIADB_COLUMNS = (
 )
 
 
-def add_channel(world, server, source, name, **options):
-    account, channel_dialect = world.topology.accounts.replication, dialect(server).with_channel_name(name)
+def add_channel(harness, server, source, name, **options):
+    account, channel_dialect = harness.topology.accounts.replication, dialect(server).with_channel_name(name)
     login = {"USER": f"'{account.user}'", "PASSWORD": f"'{account.password}'", "GET_PUBLIC_KEY": "1"}
     address = {"HOST": f"'{source.host}'", "PORT": str(source.port), **channel_dialect.by_gtid}
     server.execute(channel_dialect.change_options(address | login | options), channel_dialect.start_replica)
@@ -55,20 +55,20 @@ def channel_settings(server):
 
 
 async def test_a_pair_keeps_its_channel_settings_across_takeover_failover_and_rejoin(make_cluster, tmp_path):
-    world = make_cluster(replicas=1)
-    first, second = world.topology.servers
+    harness = make_cluster(replicas=1)
+    first, second = harness.topology.servers
     second.execute("STOP REPLICA", "RESET REPLICA ALL")
     more = {"SSL": "0"} if dialect(first).mariadb else _MYSQL
-    add_channel(world, second, first, "accounts", CONNECT_RETRY="2", HEARTBEAT_PERIOD="7.5", **more)
-    wanted, account = channel_settings(second), world.topology.accounts.replication
+    add_channel(harness, second, first, "accounts", CONNECT_RETRY="2", HEARTBEAT_PERIOD="7.5", **more)
+    wanted, account = channel_settings(second), harness.topology.accounts.replication
     query = f"SELECT '{account.user}', '{account.password}'"
-    async with operating(
-        world.topology, tmp_path, ReplicationCredentialsQuery=query, RejoinPolicy="auto"
+    async with operation_runner(
+        harness.topology, tmp_path, ReplicationCredentialsQuery=query, RejoinPolicy="auto"
     ) as operate:
         assert not (await operate("graceful-master-takeover", first)).failures
         assert channel_settings(first) == wanted
         second.kill()
-        await operate.node.until(lambda: operate.node.heard(f"promoted {first.key}"))
+        await operate.node.until(lambda: operate.node.messages_containing(f"promoted {first.key}"))
         await asyncio.to_thread(second.start)
         await operate.node.until(lambda: running_source_ports(second) == {first.port})
         assert channel_settings(second) == wanted
@@ -78,27 +78,27 @@ async def test_a_pair_keeps_its_channel_settings_across_takeover_failover_and_re
 async def test_the_credentials_query_supplies_the_certificate(make_topology, tmp_path):
     topology = make_topology(replicas=1)
     (old, new), account = topology.servers, topology.accounts.replication
-    locally(new, f"ALTER USER '{account.user}'@'%' REQUIRE X509")
+    execute_unlogged(new, f"ALTER USER '{account.user}'@'%' REQUIRE X509")
     paths = [new.variable("datadir") + name for name in ("ca.pem", "client-cert.pem", "client-key.pem")]
     query = "SELECT " + ", ".join(f"'{value}'" for value in (account.user, account.password, *paths))
-    async with operating(topology, tmp_path, ReplicationCredentialsQuery=query) as operate:
+    async with operation_runner(topology, tmp_path, ReplicationCredentialsQuery=query) as operate:
         assert not (await operate("graceful-master-takeover", old)).failures
-    assert follows(old, new)
+    assert replicates_from(old, new)
     assert [channel(old)[f"Source_SSL_{name}"] for name in ("CA_File", "Cert", "Key")] == paths
 
 
 @pytest.mark.long
 async def test_a_multi_source_replica_of_another_cluster_is_moved_or_reported(make_cluster, tmp_path):
-    world = make_cluster(replicas=3, semi_sync=None)
-    old, new, elsewhere, warehouse = world.topology.servers
-    async with operating(world.topology, tmp_path) as operate:
+    harness = make_cluster(replicas=3, semi_sync=None)
+    old, new, elsewhere, warehouse = harness.topology.servers
+    async with operation_runner(harness.topology, tmp_path) as operate:
         node = operate.node
         for server in (elsewhere, warehouse):
             server.execute("STOP REPLICA", "RESET REPLICA ALL")
-        add_channel(world, warehouse, old, "accounts")
-        add_channel(world, warehouse, elsewhere, "shop")
-        world.write(1)
-        wait_until(lambda: world.rows(warehouse))
+        add_channel(harness, warehouse, old, "accounts")
+        add_channel(harness, warehouse, elsewhere, "shop")
+        harness.write(1)
+        wait_until(lambda: harness.rows(warehouse))
         assert not (await operate("graceful-master-takeover", old)).failures
         assert (node.seen(warehouse.key).master_key, node.seen(warehouse.key).gtid_errant) == (
             elsewhere.key,
@@ -106,6 +106,6 @@ async def test_a_multi_source_replica_of_another_cluster_is_moved_or_reported(ma
         )
         assert running_source_ports(warehouse) == {new.port, elsewhere.port}
         new.kill()
-        await node.until(lambda: node.heard(f"promoted {old.key}"))
+        await node.until(lambda: node.messages_containing(f"promoted {old.key}"))
         assert (await node.recoveries())[0].lost_replicas == (warehouse.key,)
         assert running_source_ports(warehouse) == {elsewhere.port}

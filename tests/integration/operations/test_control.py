@@ -17,27 +17,27 @@ from services.model.records.recoveries import DeposedMaster
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.operated import Operated
-from tests.support.changes.recovery_world import Shared, follows
+from tests.support.changes.operation_runner import OperationRunner
+from tests.support.changes.recovery_harness import ReusableTopology, replicates_from
 from tests.support.mysql.servers import wait_until, wait_until_async
 from tests.support.nodes.live_node import CLUSTER, live_node
 
 
 @pytest.fixture(scope="module")
-def shared(mysqld: Mysqld) -> Iterator[Shared]:
-    shared = Shared(mysqld, TopologySpec(replicas=2, semi_sync="lossless"))
+def shared(mysqld: Mysqld) -> Iterator[ReusableTopology]:
+    shared = ReusableTopology(mysqld, TopologySpec(replicas=2, semi_sync="lossless"))
     yield shared
     shared.stop()
 
 
 @pytest.fixture
-async def operate(shared: Shared, tmp_path: Path) -> AsyncIterator[Operated]:
+async def operate(shared: ReusableTopology, tmp_path: Path) -> AsyncIterator[OperationRunner]:
     topology = shared.topology()
     topology.master.execute("CREATE TABLE app.t (id INT PRIMARY KEY, text TEXT)")
     for replica in topology.replicas:
         wait_until(lambda replica=replica: executed_gtids(replica) == executed_gtids(topology.master))
     async with live_node(topology, tmp_path) as node:
-        yield Operated(node)
+        yield OperationRunner(node)
 
 
 def executed_gtids(server: MySQLServer) -> GtidSet:
@@ -61,7 +61,7 @@ def write(master: MySQLServer, *numbers: int) -> None:
     master.execute(*(f"INSERT INTO app.t VALUES ({number}, 'master')" for number in numbers))
 
 
-async def test_stop_replica_nice_applies_the_relay_log_before_stopping(operate: Operated) -> None:
+async def test_stop_replica_nice_applies_the_relay_log_before_stopping(operate: OperationRunner) -> None:
     master, replica, _ = operate.servers
     replica.execute("STOP REPLICA SQL_THREAD")
     write(master, 1, 2, 3)
@@ -70,11 +70,11 @@ async def test_stop_replica_nice_applies_the_relay_log_before_stopping(operate: 
     assert rows(replica) == rows(master)
     assert {channel(replica)[f"Replica_{thread}_Running"] for thread in ("IO", "SQL")} == {"No"}
     await operate("restart-replica", replica)
-    assert follows(replica, master)
+    assert replicates_from(replica, master)
 
 
 async def test_stop_replica_nice_leaves_the_io_thread_running_if_the_sql_thread_failed(
-    operate: Operated,
+    operate: OperationRunner,
 ) -> None:
     master, replica, _ = operate.servers
     insert_conflicting_rows(replica, 1)
@@ -85,7 +85,7 @@ async def test_stop_replica_nice_leaves_the_io_thread_running_if_the_sql_thread_
     assert channel(replica)["Replica_IO_Running"] in ("Yes", "Connecting")
 
 
-async def test_a_replica_is_detached_attached_and_reset(operate: Operated) -> None:
+async def test_a_replica_is_detached_attached_and_reset(operate: OperationRunner) -> None:
     master, replica, _ = operate.servers
     await operate("detach-replica", replica)
     assert channel(replica)["Source_Host"] == f"//{master.host}"
@@ -93,13 +93,13 @@ async def test_a_replica_is_detached_attached_and_reset(operate: Operated) -> No
         await operate("detach-replica-master-host", replica)
     write(master, 1)
     await operate("reattach-replica", replica)
-    wait_until(lambda: follows(replica, master) and rows(replica) == rows(master))
+    wait_until(lambda: replicates_from(replica, master) and rows(replica) == rows(master))
     await operate("reset-replica", replica)
     assert replica.query("SHOW REPLICA STATUS") == []
 
 
 async def test_setting_a_delay_keeps_the_relay_log_and_leaves_stopped_threads_stopped(
-    operate: Operated,
+    operate: OperationRunner,
 ) -> None:
     master, replica, _ = operate.servers
     replica.execute("STOP REPLICA SQL_THREAD")
@@ -116,7 +116,9 @@ async def test_setting_a_delay_keeps_the_relay_log_and_leaves_stopped_threads_st
     wait_until(lambda: rows(replica) == rows(master))
 
 
-async def test_binary_logs_are_flushed_and_purged_only_when_no_replica_needs_them(operate: Operated) -> None:
+async def test_binary_logs_are_flushed_and_purged_only_when_no_replica_needs_them(
+    operate: OperationRunner,
+) -> None:
     master, first, second = operate.servers
     before = master.query("SHOW BINARY LOGS")
     await operate("flush-binary-logs", master)
@@ -140,7 +142,7 @@ async def test_binary_logs_are_flushed_and_purged_only_when_no_replica_needs_the
     assert [row["Log_name"] for row in master.query("SHOW BINARY LOGS")] == [latest]
 
 
-async def test_kill_query_kills_the_statement_but_not_its_connection(operate: Operated) -> None:
+async def test_kill_query_kills_the_statement_but_not_its_connection(operate: OperationRunner) -> None:
     master = operate.servers[0]
     with master.root(timeout_seconds=40) as session, session.cursor() as cursor:
         running = asyncio.ensure_future(asyncio.to_thread(cursor.execute, "SELECT SLEEP(30) AS killed"))
@@ -157,7 +159,7 @@ def _is_running_sleep(server: MySQLServer, thread_id: int) -> bool:
     return any(row["Id"] == thread_id and "SLEEP" in str(row["Info"]) for row in sessions)
 
 
-async def test_semi_sync_is_disabled_and_enabled_on_master_and_replica(operate: Operated) -> None:
+async def test_semi_sync_is_disabled_and_enabled_on_master_and_replica(operate: OperationRunner) -> None:
     master, replica, _ = operate.servers
     await operate("disable-semi-sync-replica", replica)
     assert replica.status("Rpl_semi_sync_replica_status") == "OFF"
@@ -169,7 +171,7 @@ async def test_semi_sync_is_disabled_and_enabled_on_master_and_replica(operate: 
     assert master.variable("rpl_semi_sync_source_enabled") == "1"
 
 
-async def test_change_master_credentials_applies_the_configured_account(operate: Operated) -> None:
+async def test_change_master_credentials_applies_the_configured_account(operate: OperationRunner) -> None:
     master, replica, _ = operate.servers
     master.execute(
         "CREATE USER 'other'@'%' IDENTIFIED BY 'its password'",
@@ -178,21 +180,21 @@ async def test_change_master_credentials_applies_the_configured_account(operate:
     node = operate.node
     node.settings = replace(node.settings, ReplicationCredentialsQuery="SELECT 'other', 'its password'")
     await operate("change-master-credentials", replica)
-    wait_until(lambda: follows(replica, master))
+    wait_until(lambda: replicates_from(replica, master))
     assert channel(replica)["Source_User"] == "other"
     master.execute("DROP USER 'other'@'%'")
 
 
-async def test_gtid_is_disabled_and_enabled_without_a_gap(operate: Operated) -> None:
+async def test_gtid_is_disabled_and_enabled_without_a_gap(operate: OperationRunner) -> None:
     master, replica, _ = operate.servers
     await operate("disable-gtid", replica)
     assert channel(replica)["Auto_Position"] == 0
     write(master, 1)
-    wait_until(lambda: follows(replica, master) and rows(replica) == rows(master))
+    wait_until(lambda: replicates_from(replica, master) and rows(replica) == rows(master))
     await operate("enable-gtid", replica)
     assert channel(replica)["Auto_Position"] == 1
     write(master, 2)
-    wait_until(lambda: follows(replica, master) and rows(replica) == rows(master))
+    wait_until(lambda: replicates_from(replica, master) and rows(replica) == rows(master))
 
 
 def insert_conflicting_rows(server: MySQLServer, *numbers: int) -> None:
@@ -206,7 +208,7 @@ def insert_conflicting_rows(server: MySQLServer, *numbers: int) -> None:
     )
 
 
-async def test_exactly_the_transaction_that_failed_is_skipped(operate: Operated) -> None:
+async def test_exactly_the_transaction_that_failed_is_skipped(operate: OperationRunner) -> None:
     """The executed GTID set ends with another server's transactions, one of which orchestrator would skip."""
     master, replica, _ = operate.servers
     other = "ffffffff-0000-0000-0000-000000000000"
@@ -219,10 +221,10 @@ async def test_exactly_the_transaction_that_failed_is_skipped(operate: Operated)
     wait_until(lambda: executed_gtids(replica) == executed_gtids(master))
     assert rows(replica) == {1: "master", 2: "replica", 3: "master", 4: "master"}
     assert replica.variable("replica_parallel_workers") == workers
-    assert follows(replica, master)
+    assert replicates_from(replica, master)
 
 
-async def test_inject_empty_commits_the_errant_gtids_on_the_master(operate: Operated) -> None:
+async def test_inject_empty_commits_the_errant_gtids_on_the_master(operate: OperationRunner) -> None:
     """Tagged GTIDs are included."""
     master, replica, _ = operate.servers
     _commit_errant_transactions(replica, 40)
@@ -242,17 +244,19 @@ async def test_inject_empty_commits_the_errant_gtids_on_the_master(operate: Oper
         await operate("gtid-errant-inject-empty", replica)
 
 
-async def test_reset_master_removes_the_errant_gtids_from_the_replica(operate: Operated) -> None:
+async def test_reset_master_removes_the_errant_gtids_from_the_replica(operate: OperationRunner) -> None:
     master, replica, _ = operate.servers
     _commit_errant_transactions(replica, 2)
     await operate("gtid-errant-reset-master", replica)
     assert executed_gtids(replica) == executed_gtids(master)
     write(master, 1)
-    wait_until(lambda: follows(replica, master) and executed_gtids(replica) == executed_gtids(master))
+    wait_until(lambda: replicates_from(replica, master) and executed_gtids(replica) == executed_gtids(master))
 
 
 @pytest.mark.parametrize("name", ["gtid-errant-inject-empty", "gtid-errant-reset-master"])
-async def test_errant_rows_are_saved_before_their_gtids_are_hidden(operate: Operated, name: str) -> None:
+async def test_errant_rows_are_saved_before_their_gtids_are_hidden(
+    operate: OperationRunner, name: str
+) -> None:
     _, replica, _ = operate.servers
     insert = "INSERT INTO app.t VALUES (1, 'the only copy')"
     replica.execute("SET GLOBAL super_read_only = 0", insert, "SET GLOBAL super_read_only = 1")
@@ -280,7 +284,7 @@ def _commit_errant_transactions(server: MySQLServer, number: int) -> None:
     )
 
 
-async def test_set_writeable_is_refused_for_a_deposed_master(operate: Operated) -> None:
+async def test_set_writeable_is_refused_for_a_deposed_master(operate: OperationRunner) -> None:
     """Fencing would set it read-only again at once."""
     old, new, _ = operate.servers
     old.execute("SET GLOBAL super_read_only = 1")

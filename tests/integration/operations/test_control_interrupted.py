@@ -18,8 +18,13 @@ from services.mysql.session import FencedSession
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.operated import carry_out
-from tests.support.changes.recovery_world import FakeMandate, Shared, World, follows
+from tests.support.changes.operation_runner import run_operation
+from tests.support.changes.recovery_harness import (
+    FakeMandate,
+    RecoveryHarness,
+    ReusableTopology,
+    replicates_from,
+)
 from tests.support.mysql.servers import wait_until
 
 
@@ -28,17 +33,17 @@ class _LeaderDiedError(BaseException):
 
 
 @pytest.fixture(scope="module")
-def shared(mysqld: Mysqld) -> Iterator[Shared]:
-    shared = Shared(mysqld, TopologySpec(replicas=1))
+def shared(mysqld: Mysqld) -> Iterator[ReusableTopology]:
+    shared = ReusableTopology(mysqld, TopologySpec(replicas=1))
     yield shared
     shared.stop()
 
 
 @pytest.fixture
-def world(shared: Shared) -> World:
-    world = World(shared.topology())
-    world.create_table()
-    return world
+def harness(shared: ReusableTopology) -> RecoveryHarness:
+    harness = RecoveryHarness(shared.topology())
+    harness.create_table()
+    return harness
 
 
 def _crash_leader_before(monkeypatch: pytest.MonkeyPatch, pattern: str) -> None:
@@ -53,11 +58,11 @@ def _crash_leader_before(monkeypatch: pytest.MonkeyPatch, pattern: str) -> None:
     monkeypatch.setattr(FencedSession, "act", act_or_crash)
 
 
-async def _resume_in_next_term(world: World) -> ChangeResult:
-    env = world.environment(FakeMandate(term=world.mandate.term + 1))
+async def _resume_in_next_term(harness: RecoveryHarness) -> ChangeResult:
+    env = harness.environment(FakeMandate(term=harness.mandate.term + 1))
     try:
         return await OperationRun(replace(env, state=replace(env.state, decided={}))).resume(
-            world.journal.entries
+            harness.journal.entries
         )
     finally:
         await env.sessions.close()
@@ -69,41 +74,43 @@ def _executed_gtids(server: MySQLServer) -> GtidSet:
 
 @pytest.mark.long
 async def test_reset_master_interrupted_before_setting_gtid_purged_is_completed(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    harness: RecoveryHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (replica,) = world.replicas
+    (replica,) = harness.replicas
     replica.execute(
         "SET GLOBAL super_read_only = 0", "CREATE DATABASE errant", "SET GLOBAL super_read_only = 1"
     )
     with monkeypatch.context() as patch:
         _crash_leader_before(patch, "SET GLOBAL gtid_purged")
         with pytest.raises(_LeaderDiedError):
-            await carry_out(world, "gtid-errant-reset-master", replica)
+            await run_operation(harness, "gtid-errant-reset-master", replica)
     assert not _executed_gtids(replica), "it would begin with the first transaction of its source"
-    outcome = await _resume_in_next_term(world)
+    outcome = await _resume_in_next_term(harness)
     assert (outcome.error, outcome.failures) == ("", {})
-    assert _executed_gtids(replica) == _executed_gtids(world.master)
-    world.write(1)
-    wait_until(lambda: follows(replica, world.master) and world.rows(replica) == {1})
+    assert _executed_gtids(replica) == _executed_gtids(harness.master)
+    harness.write(1)
+    wait_until(lambda: replicates_from(replica, harness.master) and harness.rows(replica) == {1})
 
 
 async def test_a_resumed_skip_query_does_not_skip_a_second_transaction(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    harness: RecoveryHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The first failed transaction was skipped when the Leader died, and the next one fails too."""
-    (replica,) = world.replicas
+    (replica,) = harness.replicas
     replica.execute(
         "SET SESSION sql_log_bin = 0", "SET GLOBAL super_read_only = 0", "INSERT INTO app.t VALUES (1), (2)"
     )
-    world.write(1, 2)
+    harness.write(1, 2)
     wait_until(lambda: replica.query("SHOW REPLICA STATUS")[0]["Last_SQL_Errno"])
     with monkeypatch.context() as patch:
         _crash_leader_before(patch, "START REPLICA$")
         with pytest.raises(_LeaderDiedError):
-            await carry_out(world, "skip-query", replica)
+            await run_operation(harness, "skip-query", replica)
     # Outcomes are journalled with the next intents: a crash after the skip leaves none.
-    world.journal.entries = [entry for entry in world.journal.entries if entry.phase is not JournalPhase.DONE]
-    await _resume_in_next_term(world)
+    harness.journal.entries = [
+        entry for entry in harness.journal.entries if entry.phase is not JournalPhase.DONE
+    ]
+    await _resume_in_next_term(harness)
     wait_until(lambda: replica.query("SHOW REPLICA STATUS")[0]["Last_SQL_Errno"])
-    left = _executed_gtids(world.master) - _executed_gtids(replica)
+    left = _executed_gtids(harness.master) - _executed_gtids(replica)
     assert left.count == 1, "only one of the two was skipped"

@@ -13,8 +13,8 @@ from services.mysql.dialect import modern_columns
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.changes.operated import Operated
-from tests.support.changes.recovery_world import follows
+from tests.support.changes.operation_runner import OperationRunner
+from tests.support.changes.recovery_harness import replicates_from
 from tests.support.mysql.replica_setup import replicate
 from tests.support.mysql.servers import Stage, wait_until
 from tests.support.nodes.live_node import live_node
@@ -30,17 +30,17 @@ def topology(mariadbd: Mysqld) -> Iterator[MySQLTopology]:
 
 
 @pytest.fixture
-async def operate(topology: MySQLTopology, tmp_path: Path) -> AsyncIterator[Operated]:
+async def operate(topology: MySQLTopology, tmp_path: Path) -> AsyncIterator[OperationRunner]:
     """Empty the table and start a node. Every test must leave both replicas as it found them."""
     topology.master.execute("DELETE FROM app.t")
     for replica in topology.replicas:
         wait_until(
             lambda replica=replica: (
-                follows(replica, topology.master) and is_caught_up(replica, topology.master)
+                replicates_from(replica, topology.master) and is_caught_up(replica, topology.master)
             )
         )
     async with live_node(topology, tmp_path, RecoverMasterClusterFilters=[]) as node:
-        yield Operated(node)
+        yield OperationRunner(node)
 
 
 def channel(server: MySQLServer) -> dict[str, Any]:
@@ -64,7 +64,7 @@ def _await_received(replica: MySQLServer, master: MySQLServer) -> None:
     wait_until(lambda: channel(replica)["Gtid_IO_Pos"] == master.variable("gtid_binlog_pos"))
 
 
-async def test_a_replica_stops_nicely_restarts_and_is_delayed(operate: Operated) -> None:
+async def test_a_replica_stops_nicely_restarts_and_is_delayed(operate: OperationRunner) -> None:
     master, replica, _ = operate.servers
     replica.execute("STOP REPLICA SQL_THREAD")
     write(master, 1, 2, 3)
@@ -73,14 +73,16 @@ async def test_a_replica_stops_nicely_restarts_and_is_delayed(operate: Operated)
     assert rows(replica) == rows(master)
     await operate("start-replica", replica)
     await operate("restart-replica", replica)
-    assert follows(replica, master)
+    assert replicates_from(replica, master)
     await operate("delay-replication", replica, argument="1")
     assert int(channel(replica)["SQL_Delay"]) == 1
-    assert follows(replica, master)
+    assert replicates_from(replica, master)
     await operate("delay-replication", replica, argument="0")
 
 
-async def test_stop_replica_applies_the_relay_log_first_if_the_source_is_down(operate: Operated) -> None:
+async def test_stop_replica_applies_the_relay_log_first_if_the_source_is_down(
+    operate: OperationRunner,
+) -> None:
     """The source is down, and the next start would discard the relay log."""
     master, replica, _ = operate.servers
     replica.execute("STOP REPLICA SQL_THREAD")
@@ -96,29 +98,29 @@ async def test_stop_replica_applies_the_relay_log_first_if_the_source_is_down(op
         replica.execute("START REPLICA")
 
 
-async def test_a_replica_is_detached_and_attached_again(operate: Operated) -> None:
+async def test_a_replica_is_detached_and_attached_again(operate: OperationRunner) -> None:
     master, replica, _ = operate.servers
     await operate("detach-replica", replica)
     assert channel(replica)["Source_Host"] == f"//{master.host}"
     write(master, 1)
     await operate("reattach-replica", replica)
-    wait_until(lambda: follows(replica, master) and rows(replica) == rows(master))
+    wait_until(lambda: replicates_from(replica, master) and rows(replica) == rows(master))
     assert channel(replica)["Using_Gtid"] == "Slave_Pos"
 
 
-async def test_gtid_is_disabled_and_enabled_without_a_gap(operate: Operated) -> None:
+async def test_gtid_is_disabled_and_enabled_without_a_gap(operate: OperationRunner) -> None:
     master, replica, _ = operate.servers
     await operate("disable-gtid", replica)
     assert channel(replica)["Using_Gtid"] == "No"
     write(master, 1)
-    wait_until(lambda: follows(replica, master) and rows(replica) == rows(master))
+    wait_until(lambda: replicates_from(replica, master) and rows(replica) == rows(master))
     await operate("enable-gtid", replica)
     write(master, 2)
-    wait_until(lambda: follows(replica, master) and rows(replica) == rows(master))
+    wait_until(lambda: replicates_from(replica, master) and rows(replica) == rows(master))
     assert channel(replica)["Using_Gtid"] == "Slave_Pos"
 
 
-async def test_exactly_the_transaction_that_failed_is_skipped(operate: Operated) -> None:
+async def test_exactly_the_transaction_that_failed_is_skipped(operate: OperationRunner) -> None:
     master, replica, _ = operate.servers
     replica.execute("SET SESSION sql_log_bin = 0", "INSERT INTO app.t VALUES (2, 'replica')")
     write(master, 1, 2, 3, 4)
@@ -128,26 +130,26 @@ async def test_exactly_the_transaction_that_failed_is_skipped(operate: Operated)
     assert rows(replica) == {1: "master", 2: "replica", 3: "master", 4: "master"}
 
 
-async def test_binary_logs_are_flushed_and_replica_semi_sync_is_toggled(operate: Operated) -> None:
+async def test_binary_logs_are_flushed_and_replica_semi_sync_is_toggled(operate: OperationRunner) -> None:
     master, replica, _ = operate.servers
     before = len(master.query("SHOW BINARY LOGS"))
     await operate("flush-binary-logs", master)
     assert len(master.query("SHOW BINARY LOGS")) == before + 1
     await operate("enable-semi-sync-replica", replica)
     assert replica.variable("rpl_semi_sync_slave_enabled") == "1"
-    assert follows(replica, master)
+    assert replicates_from(replica, master)
     await operate("disable-semi-sync-replica", replica)
     assert replica.variable("rpl_semi_sync_slave_enabled") == "0"
 
 
-async def test_errant_gtid_operations_are_refused_on_mariadb(operate: Operated) -> None:
+async def test_errant_gtid_operations_are_refused_on_mariadb(operate: OperationRunner) -> None:
     for name in ("gtid-errant-reset-master", "gtid-errant-inject-empty"):
         with pytest.raises(ChangeRefusedError, match="GTID positions rather than sets"):
             await operate(name, operate.servers[1])
 
 
 async def test_reset_replica_removes_the_replication_channel(
-    operate: Operated, topology: MySQLTopology
+    operate: OperationRunner, topology: MySQLTopology
 ) -> None:
     replica = operate.servers[1]
     await operate("reset-replica", replica)

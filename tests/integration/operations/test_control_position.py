@@ -11,9 +11,9 @@ from services.changes.errors import ChangeRefusedError
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.integration.operations.test_control import channel, insert_conflicting_rows, rows, write
-from tests.support.changes.moving import without_gtid
-from tests.support.changes.operated import Operated
-from tests.support.changes.recovery_world import follows
+from tests.support.changes.operation_runner import OperationRunner
+from tests.support.changes.recovery_harness import replicates_from
+from tests.support.changes.replica_moves import without_gtid
 from tests.support.mysql.servers import Stage, wait_until
 from tests.support.nodes.live_node import live_node
 
@@ -33,15 +33,17 @@ def topology(mysqld: Mysqld) -> Iterator[MySQLTopology]:
 
 
 @pytest.fixture
-async def operate(topology: MySQLTopology, tmp_path: Path) -> AsyncIterator[Operated]:
+async def operate(topology: MySQLTopology, tmp_path: Path) -> AsyncIterator[OperationRunner]:
     topology.master.execute("TRUNCATE TABLE app.t")
     (replica,) = topology.replicas
-    wait_until(lambda: follows(replica, topology.master) and rows(replica) == {})
+    wait_until(lambda: replicates_from(replica, topology.master) and rows(replica) == {})
     async with live_node(topology, tmp_path) as node:
-        yield Operated(node)
+        yield OperationRunner(node)
 
 
-async def test_a_replica_stops_nicely_and_is_detached_without_losing_its_position(operate: Operated) -> None:
+async def test_a_replica_stops_nicely_and_is_detached_without_losing_its_position(
+    operate: OperationRunner,
+) -> None:
     master, replica = operate.servers
     replica.execute("STOP REPLICA SQL_THREAD")
     write(master, 1, 2, 3)
@@ -53,10 +55,10 @@ async def test_a_replica_stops_nicely_and_is_detached_without_losing_its_positio
     await operate("detach-replica", replica)
     write(master, 4)
     await operate("reattach-replica", replica)
-    wait_until(lambda: follows(replica, master) and rows(replica) == rows(master))
+    wait_until(lambda: replicates_from(replica, master) and rows(replica) == rows(master))
 
 
-async def test_exactly_the_transaction_that_failed_is_skipped(operate: Operated) -> None:
+async def test_exactly_the_transaction_that_failed_is_skipped(operate: OperationRunner) -> None:
     master, replica = operate.servers
     insert_conflicting_rows(replica, 2)
     write(master, 1, 2, 3, 4)
@@ -66,7 +68,7 @@ async def test_exactly_the_transaction_that_failed_is_skipped(operate: Operated)
     assert rows(replica) == {1: "master", 2: "replica", 3: "master", 4: "master"}
 
 
-async def test_gtid_operations_are_refused_with_gtid_mode_off(operate: Operated) -> None:
+async def test_gtid_operations_are_refused_with_gtid_mode_off(operate: OperationRunner) -> None:
     replica = operate.servers[1]
     with pytest.raises(ChangeRefusedError, match="gtid_mode is OFF"):
         await operate("enable-gtid", replica)

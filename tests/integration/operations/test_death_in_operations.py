@@ -7,8 +7,8 @@ import pytest
 
 from services.changes.errors import ChangeRefusedError
 from services.mysql.session import FencedSession
-from tests.support.changes.operated import operating
-from tests.support.changes.recovery_world import follows
+from tests.support.changes.operation_runner import operation_runner
+from tests.support.changes.recovery_harness import replicates_from
 from tests.support.mysql.writing_client import writing
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
@@ -28,26 +28,26 @@ async def test_no_write_is_lost_if_the_master_dies_after_any_statement_of_an_ope
     make_cluster, tmp_path, command
 ):
     for statement in count(1):
-        world, folder = make_cluster(semi_sync="lossless"), tmp_path / str(statement)
+        harness, folder = make_cluster(semi_sync="lossless"), tmp_path / str(statement)
         folder.mkdir()
-        with writing(world.topology.servers, world.topology.accounts.application) as client:
-            async with operating(world.topology, folder) as operate:
-                if not await _kill_master_during(operate, world, command, statement):
+        with writing(harness.topology.servers, harness.topology.accounts.application) as client:
+            async with operation_runner(harness.topology, folder) as operate:
+                if not await _kill_master_during(operate, harness, command, statement):
                     break
-                await _assert_recovered(operate.node, world, client)
-        world.topology.stop()
+                await _assert_recovered(operate.node, harness, client)
+        harness.topology.stop()
     assert statement > 1
 
 
-async def _kill_master_during(operate, world, command, fatal_statement):
+async def _kill_master_during(operate, harness, command, fatal_statement):
     name, *numbers = command.split()
-    subject, *other = (world.topology.servers[int(number)] for number in numbers)
+    subject, *other = (harness.topology.servers[int(number)] for number in numbers)
     send, sent = FencedSession._guarded, count(1)
 
     async def send_and_kill(session, statements, *arguments, **more):
         rows = await send(session, statements, *arguments, **more)
         if next(sent) == fatal_statement:
-            (master,) = world.writable() or [world.master]
+            (master,) = harness.writable() or [harness.master]
             print(f"killing {master} after statement {fatal_statement}: {statements[0][:60]}")
             master.kill()
         return rows
@@ -60,14 +60,14 @@ async def _kill_master_during(operate, world, command, fatal_statement):
             *(server.key for server in other),
             argument="0" if name == "delay-replication" else "",
         )
-    return not all(server.is_running for server in world.topology.servers)
+    return not all(server.is_running for server in harness.topology.servers)
 
 
-async def _assert_recovered(node, world, client):
-    await node.until(world.writable, 30)
-    (master,) = world.writable()
+async def _assert_recovered(node, harness, client):
+    await node.until(harness.writable, 30)
+    (master,) = harness.writable()
     before = len(client.acknowledged[master.port])
     await node.until(lambda: len(client.acknowledged[master.port]) > before)
-    (replica,) = (server for server in world.topology.servers if server.is_running and server is not master)
-    await node.until(lambda: follows(replica, master))
+    (replica,) = (server for server in harness.topology.servers if server.is_running and server is not master)
+    await node.until(lambda: replicates_from(replica, master))
     assert not client.missing_on(master)

@@ -9,8 +9,8 @@ import pytest
 from services.planning.plan import Plan, Refusal
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.changes.moving import Moves, ready_servers, without_gtid
-from tests.support.changes.recovery_world import side_by_side
+from tests.support.changes.recovery_harness import in_parallel
+from tests.support.changes.replica_moves import Moves, running_topology, without_gtid
 from tests.support.mysql.servers import wait_until
 
 _SPEC = TopologySpec(replicas=4)
@@ -19,14 +19,14 @@ _SPEC = TopologySpec(replicas=4)
 @pytest.fixture(scope="module", params=["mysql", "mariadb"])
 def gtid_topology(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
     program = request.getfixturevalue("mysqld" if request.param == "mysql" else "mariadbd")
-    with ready_servers(program, _SPEC) as topology:
+    with running_topology(program, _SPEC) as topology:
         yield topology
 
 
 @pytest.fixture(scope="module", params=["mysql", "mariadb"])
 def position_topology(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
     program = request.getfixturevalue("mysqld" if request.param == "mysql" else "mariadbd")
-    with ready_servers(without_gtid(program), _SPEC) as topology:
+    with running_topology(without_gtid(program), _SPEC) as topology:
         yield topology
 
 
@@ -83,7 +83,7 @@ async def test_every_move_by_file_and_position_produces_the_expected_topology(po
         assert moves.tree() == tree, command
     other = moves.servers["c"]
     other.execute("SET GLOBAL read_only = 0", "INSERT INTO app.t VALUES (4711)", "SET GLOBAL read_only = 1")
-    wait_until(lambda: 4711 in moves.world.rows(moves.servers["a"]), describe="by way of the master")
+    wait_until(lambda: 4711 in moves.harness.rows(moves.servers["a"]), describe="by way of the master")
     refusal = await moves.plan("relocate b a")
     assert isinstance(refusal, Refusal)
     assert "does not use GTID" in refusal.reason
@@ -95,15 +95,15 @@ async def test_a_replica_moves_into_another_cluster(moves: Moves) -> None:
     data.
     """
     apart = moves.servers["b"]
-    moves._forget_source(apart)
+    moves._reset_replica(apart)
     apart.execute("SET GLOBAL read_only = 0", "INSERT INTO app.t VALUES (4711)")
     plan = await moves.plan("relocate c b")
     assert isinstance(plan, Plan), plan
     assert (await moves.run(plan)).error == ""
     assert moves.tree() == "a>m c>b d>m"
-    wait_until(lambda: moves.world.rows(moves.servers["c"]) == {4711})
-    moves.world.write(4712)
-    wait_until(lambda: 4712 in moves.world.rows(moves.servers["d"]))
+    wait_until(lambda: moves.harness.rows(moves.servers["c"]) == {4711})
+    moves.harness.write(4712)
+    wait_until(lambda: 4712 in moves.harness.rows(moves.servers["d"]))
     refusal = await moves.plan("relocate d b")
     assert isinstance(refusal, Refusal), refusal
     assert f"{moves.servers['d'].key} has transactions that {apart.key} lacks" in refusal.reason
@@ -115,15 +115,15 @@ async def test_a_replica_that_missed_the_failover_can_be_moved_to_the_new_master
     late.kill()
     for name in "bc":
         await moves(f"relocate {name} a")
-    moves.world.master.kill()
-    moves._forget_source(new)
+    moves.harness.master.kill()
+    moves._reset_replica(new)
     new.execute("SET GLOBAL read_only = 0", "INSERT INTO app.t VALUES (4711)")
     late.start()
     plan = await moves.plan("relocate d a")
     assert isinstance(plan, Plan), plan
     assert (await moves.run(plan)).error == ""
     wait_until(lambda: moves.replicates("d"))
-    wait_until(lambda: 4711 in moves.world.rows(late))
+    wait_until(lambda: 4711 in moves.harness.rows(late))
 
 
 async def test_replicas_of_a_dead_server_are_regrouped(moves: Moves) -> None:
@@ -131,9 +131,9 @@ async def test_replicas_of_a_dead_server_are_regrouped(moves: Moves) -> None:
     for name in "bcd":
         await moves(f"relocate {name} a")
     ahead = moves.servers["c"]
-    side_by_side(moves.stop_receiver, [moves.servers["b"], moves.servers["d"]])
-    moves.world.write(4711)
-    wait_until(lambda: 4711 in moves.world.rows(ahead))
+    in_parallel(moves.stop_receiver, [moves.servers["b"], moves.servers["d"]])
+    moves.harness.write(4711)
+    wait_until(lambda: 4711 in moves.harness.rows(ahead))
     moves.servers["a"].kill()
     plan = await moves.plan("regroup-replicas a")
     assert isinstance(plan, Plan), plan
@@ -142,7 +142,7 @@ async def test_replicas_of_a_dead_server_are_regrouped(moves: Moves) -> None:
     assert (outcome.error, outcome.failures) == ("", {})
     assert moves.tree() == "b>c c>a d>c"
     for name in "bd":
-        wait_until(lambda name=name: 4711 in moves.world.rows(moves.servers[name]))
+        wait_until(lambda name=name: 4711 in moves.harness.rows(moves.servers[name]))
     await moves("move-up c")
     assert moves.tree() == "b>c c>m d>c"
 
@@ -157,9 +157,9 @@ async def test_replicas_of_a_dead_server_are_regrouped_by_position(position_move
         await moves(f"relocate {name} a")
     late = moves.servers["b"]
     moves.stop_receiver(late)
-    moves.world.write(4711)
+    moves.harness.write(4711)
     for name in "cd":
-        wait_until(lambda name=name: 4711 in moves.world.rows(moves.servers[name]))
+        wait_until(lambda name=name: 4711 in moves.harness.rows(moves.servers[name]))
     moves.servers["a"].kill()
     plan = await moves.plan("regroup-replicas a")
     if moves.mariadb:  # MariaDB replicas are compared by GTID only
@@ -210,7 +210,7 @@ async def test_a_move_by_position_is_rolled_back_if_the_new_source_refuses_the_r
 
 def _lock_replication_account(moves: Moves, name: str) -> None:
     """Lock the replication account on one server. Replicas that are already connected stay connected."""
-    user = moves.world.topology.accounts.replication.user
+    user = moves.harness.topology.accounts.replication.user
     moves.servers[name].execute(
         "SET SESSION sql_log_bin = 0",
         *(() if moves.mariadb else ("SET GLOBAL super_read_only = 0",)),
@@ -232,14 +232,14 @@ async def test_a_move_is_rolled_back_if_the_new_source_has_purged_needed_binary_
     moves.stop_receiver(late)
     plan = await moves.plan("relocate c b")
     assert isinstance(plan, Plan), plan
-    moves.world.write(4711)
+    moves.harness.write(4711)
     source = moves.servers["b"]
-    wait_until(lambda: 4711 in moves.world.rows(source))
+    wait_until(lambda: 4711 in moves.harness.rows(source))
     source.execute("FLUSH BINARY LOGS")
     wait_until(lambda: _purge(source) == 1)
     outcome = await moves.run(plan)
     assert "it cannot replicate from" in outcome.error
-    assert moves.channel("c")["Source_Port"] == moves.world.master.port
+    assert moves.channel("c")["Source_Port"] == moves.harness.master.port
     assert moves.channel("c")["Replica_IO_Running"] == "No", "as it was before"
     late.execute(f"START {'SLAVE' if moves.mariadb else 'REPLICA'}")
     moves.assert_sound("a>m b>m c>m d>m")

@@ -10,7 +10,7 @@ from services.planning.plan import Plan
 from services.sandbox import topology as sandbox
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.moving import Moves, ready_servers
+from tests.support.changes.replica_moves import Moves, running_topology
 from tests.support.hosts.promises import check_speed
 
 _REPLICAS = 30
@@ -22,9 +22,9 @@ async def test_thirty_replicas_of_mariadb_are_relocated_within_three_seconds(
     mariadbd: Mysqld, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sandbox, "_MAX_SERVERS", _REPLICAS + 2)
-    with ready_servers(mariadbd, TopologySpec(replicas=_REPLICAS + 1)) as topology:
+    with running_topology(mariadbd, TopologySpec(replicas=_REPLICAS + 1)) as topology:
         moves = Moves(topology)
-        moves.world.create_table()
+        moves.harness.create_table()
         for command in ("take-siblings a", "relocate-replicas a m"):
             plan = await moves.plan(command)
             assert isinstance(plan, Plan), plan

@@ -10,7 +10,7 @@ import pytest
 from services.planning.operations.moves import MOVES
 from services.planning.plan import Plan
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.changes.moving import Moves, ready_servers, without_gtid
+from tests.support.changes.replica_moves import Moves, running_topology, without_gtid
 from tests.support.mysql.servers import wait_until
 from tests.support.mysql.writing_client import writing
 
@@ -28,7 +28,7 @@ def topology(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
     program = request.getfixturevalue("mariadbd" if request.param == "mariadb" else "mysqld")
     if request.param == "position":
         program = without_gtid(program)
-    with ready_servers(program, TopologySpec(replicas=4)) as topology:
+    with running_topology(program, TopologySpec(replicas=4)) as topology:
         yield topology
 
 

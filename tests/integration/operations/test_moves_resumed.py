@@ -14,8 +14,8 @@ from services.model.records.recoveries import JournalEntry
 from services.mysql.session import FencedSession
 from services.planning.plan import Plan
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.changes.moving import Moves, ready_servers, without_gtid
-from tests.support.changes.recovery_world import FakeMandate, MemoryJournal
+from tests.support.changes.recovery_harness import FakeMandate, MemoryJournal
+from tests.support.changes.replica_moves import Moves, running_topology, without_gtid
 
 
 class _LeaderDiedError(BaseException):
@@ -56,15 +56,15 @@ def topology(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
     program = request.getfixturevalue("mariadbd" if request.param == "mariadb" else "mysqld")
     if request.param == "position":
         program = without_gtid(program)
-    with ready_servers(program, TopologySpec(replicas=3)) as topology:
+    with running_topology(program, TopologySpec(replicas=3)) as topology:
         yield topology
 
 
 async def _resume_in_next_term(moves: Moves) -> ChangeResult:
-    moves.world.mandate = FakeMandate(moves.world.mandate.term + 1)
+    moves.harness.mandate = FakeMandate(moves.harness.mandate.term + 1)
     env = moves.environment()
     try:
-        return await OperationRun(env).resume(list(moves.world.journal.entries))
+        return await OperationRun(env).resume(list(moves.harness.journal.entries))
     finally:
         await env.sessions.close()
 
@@ -79,8 +79,8 @@ async def _interrupt_at_every_message(moves: Moves, there: str, back: str, *, af
         request, ends_at, before = (there, back)[count % 2], count // 2 + 1, moves.tree()
         plan = await moves.plan(request)
         assert isinstance(plan, Plan), plan
-        moves.world.journal = MemoryJournal()
-        moves.world.mandate = FakeMandate(moves.world.mandate.term + 1)
+        moves.harness.journal = MemoryJournal()
+        moves.harness.mandate = FakeMandate(moves.harness.mandate.term + 1)
         with pytest.MonkeyPatch.context() as patch, suppress(_LeaderDiedError):
             crash = _LeaderCrash(patch, ends_at, after=after)
             await moves.run(plan)

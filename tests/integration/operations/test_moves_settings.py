@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.changes.moving import Moves, ready_servers, without_gtid
+from tests.support.changes.replica_moves import Moves, running_topology, without_gtid
 
 _ON_MYSQL = (
     "STOP REPLICA",
@@ -34,7 +34,7 @@ def topology(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
     program = request.getfixturevalue("mariadbd" if request.param == "mariadb" else "mysqld")
     if request.param == "position":
         program = without_gtid(program)
-    with ready_servers(program, TopologySpec(replicas=2)) as topology:
+    with running_topology(program, TopologySpec(replicas=2)) as topology:
         yield topology
 
 

@@ -5,7 +5,7 @@ import time
 import pytest
 
 from services.sandbox.binaries import find_mysqld
-from tests.support.changes.healing import healing
+from tests.support.changes.healing import self_healing_cluster
 
 pytestmark = [pytest.mark.timeout(120), pytest.mark.long]
 JOB = "ON SCHEDULE EVERY 1 SECOND {} DO INSERT INTO app.written VALUES (UUID_SHORT() % 1000000007, @@port)"
@@ -34,19 +34,19 @@ def count_rows_written_by(server):
     return len(server.query("SELECT id FROM app.written WHERE port = @@port"))
 
 
-def test_scheduled_events_move_to_the_new_master(program):
-    with healing(program) as cluster:
+def test_scheduled_events_move_to_the_new_master(server_binary):
+    with self_healing_cluster(server_binary) as cluster:
         old = create_events(
             cluster, "EVENT, SUPER, SET USER" if cluster.is_mariadb else "EVENT, SET_ANY_DEFINER"
         )
         events, second = old.query(ENABLED_EVENTS_QUERY), cluster.servers[1]
-        cluster.watch(MoveScheduledEvents=True).settled()
+        cluster.start_node(MoveScheduledEvents=True).wait_settled()
         assert cluster.client("graceful-master-takeover", "-i", old.key, "-d", second.key).stderr == ""
         before = count_rows_written_by(old)
         assert second.query(ENABLED_EVENTS_QUERY) == events
         cluster.until(lambda: count_rows_written_by(second) >= 4)
         assert count_rows_written_by(old) == before and not old.query(ENABLED_EVENTS_QUERY)
-        cluster.settled()
+        cluster.wait_settled()
         second.kill()
         third = cluster.master()
         before = count_rows_written_by(third)
@@ -56,10 +56,10 @@ def test_scheduled_events_move_to_the_new_master(program):
         cluster.synchronise()
 
 
-def test_unmoved_events_cause_a_warning_and_do_not_write_on_the_demoted_master(program):
-    with healing(program, 1) as cluster:
+def test_unmoved_events_cause_a_warning_and_do_not_write_on_the_demoted_master(server_binary):
+    with self_healing_cluster(server_binary, 1) as cluster:
         old, new = create_events(cluster, "EVENT"), cluster.servers[1]
-        cluster.watch().settled()
+        cluster.start_node().wait_settled()
         assert "app.job" in str(cluster.rehearsal(old)["Notes"])
         if cluster.is_mariadb:
             assert "GRANT SUPER" in cluster.client("graceful-master-takeover", "-i", old.key).stderr
@@ -72,8 +72,8 @@ def test_unmoved_events_cause_a_warning_and_do_not_write_on_the_demoted_master(p
 
 @pytest.mark.parametrize("version", ["5.7", ""])
 def test_a_missing_event_privilege_is_reported_only_if_there_are_events(version):
-    with healing(find_mysqld(version), 1, options={"event-scheduler": "ON"}) as cluster:
-        master = cluster.watch(InstancePollSeconds=1).settled()
+    with self_healing_cluster(find_mysqld(version), 1, options={"event-scheduler": "ON"}) as cluster:
+        master = cluster.start_node(InstancePollSeconds=1).wait_settled()
         assert "scheduled events" not in str(cluster.rehearsal(master)["Notes"])
         master.execute(f"CREATE EVENT app.job {JOB.format('')}")
         cluster.until(lambda: "grant EVENT" in str(cluster.rehearsal(master)["Notes"]))

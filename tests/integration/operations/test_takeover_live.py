@@ -14,8 +14,8 @@ from services.model.keys import InstanceKey
 from services.model.records.recoveries import AnalysisEntry, Recovery
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.operated import Operated
-from tests.support.changes.recovery_world import Shared, follows
+from tests.support.changes.operation_runner import OperationRunner
+from tests.support.changes.recovery_harness import ReusableTopology, replicates_from
 from tests.support.mysql.servers import wait_until, wait_until_async
 from tests.support.nodes.live_node import live_node
 
@@ -31,19 +31,21 @@ _HOOK_SETTINGS = (
 
 
 @pytest.fixture(scope="module")
-def shared(mysqld: Mysqld) -> Iterator[Shared]:
-    shared = Shared(mysqld, TopologySpec(replicas=2, semi_sync="lossless"))
+def shared(mysqld: Mysqld) -> Iterator[ReusableTopology]:
+    shared = ReusableTopology(mysqld, TopologySpec(replicas=2, semi_sync="lossless"))
     yield shared
     shared.stop()
 
 
 @asynccontextmanager
-async def _node_with_hooks(shared: Shared, folder: Path, **settings: object) -> AsyncIterator[Operated]:
+async def _node_with_hooks(
+    shared: ReusableTopology, folder: Path, **settings: object
+) -> AsyncIterator[OperationRunner]:
     """Start a node whose hooks log their setting's name, ``ORC_COMMAND`` and the successor's port."""
     hook_log = folder / "noted"
     hooks = {key: [f"echo {key} $ORC_COMMAND $ORC_SUCCESSOR_PORT >>{hook_log}"] for key in _HOOK_SETTINGS}
     async with live_node(shared.topology(), folder, **{**hooks, **settings}) as node:
-        yield Operated(node)
+        yield OperationRunner(node)
 
 
 def _hook_log_lines(folder: Path) -> list[str]:
@@ -51,7 +53,7 @@ def _hook_log_lines(folder: Path) -> list[str]:
     return file.read_text().splitlines() if file.exists() else []
 
 
-async def test_takeover_hooks_run_in_order(shared: Shared, tmp_path: Path) -> None:
+async def test_takeover_hooks_run_in_order(shared: ReusableTopology, tmp_path: Path) -> None:
     async with _node_with_hooks(shared, tmp_path) as operate:
         old, new = operate.servers[:2]
         await operate("graceful-master-takeover", old, new.key)
@@ -70,7 +72,9 @@ async def test_takeover_hooks_run_in_order(shared: Shared, tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("key", ["PreGracefulTakeoverProcesses", "PreFailoverProcesses"])
-async def test_a_failing_pre_hook_aborts_the_takeover(shared: Shared, tmp_path: Path, key: str) -> None:
+async def test_a_failing_pre_hook_aborts_the_takeover(
+    shared: ReusableTopology, tmp_path: Path, key: str
+) -> None:
     async with _node_with_hooks(shared, tmp_path, **{key: ["exit 3"]}) as operate:
         old, new = operate.servers[:2]
         before = old.variable("gtid_executed"), new.query("SHOW REPLICA STATUS")[0]["Source_Port"]
@@ -84,7 +88,7 @@ async def test_a_failing_pre_hook_aborts_the_takeover(shared: Shared, tmp_path: 
         assert not any(line.startswith("Post") for line in _hook_log_lines(tmp_path))
 
 
-async def test_a_new_master_that_fails_at_once_is_recovered(shared: Shared, tmp_path: Path) -> None:
+async def test_a_new_master_that_fails_at_once_is_recovered(shared: ReusableTopology, tmp_path: Path) -> None:
     """A planned takeover blocks no recovery, whatever the block period is."""
     async with _node_with_hooks(shared, tmp_path, RecoveryPeriodBlockSeconds=3600) as operate:
         old, new, third = operate.servers
@@ -95,10 +99,12 @@ async def test_a_new_master_that_fails_at_once_is_recovered(shared: Shared, tmp_
         (last,) = [server for server in (old, third) if server.key == promoted]
         (other,) = [server for server in (old, third) if server is not last]
         wait_until(lambda: last.variable("read_only") == "0")
-        wait_until(lambda: follows(other, last))
+        wait_until(lambda: replicates_from(other, last))
 
 
-async def test_a_forced_takeover_replaces_an_unreachable_master(shared: Shared, tmp_path: Path) -> None:
+async def test_a_forced_takeover_replaces_an_unreachable_master(
+    shared: ReusableTopology, tmp_path: Path
+) -> None:
     async with _node_with_hooks(shared, tmp_path, RecoverMasterClusterFilters=[]) as operate:
         old, new = operate.servers[:2]
         old.kill()
@@ -126,17 +132,19 @@ async def test_a_forced_takeover_replaces_an_unreachable_master(shared: Shared, 
 
 
 async def test_a_forced_failover_demotes_a_reachable_master_to_a_replica(
-    shared: Shared, tmp_path: Path
+    shared: ReusableTopology, tmp_path: Path
 ) -> None:
     async with _node_with_hooks(shared, tmp_path) as operate:
         old = operate.servers[0]
         done = await operate("force-master-failover", old)
         new = next(server for server in operate.servers if server.key == done.plan.successor)
         assert (old.variable("super_read_only"), new.variable("read_only")) == ("1", "0")
-        wait_until(lambda: follows(old, new))
+        wait_until(lambda: replicates_from(old, new))
 
 
-async def test_a_master_that_dies_during_the_hooks_is_recovered(shared: Shared, tmp_path: Path) -> None:
+async def test_a_master_that_dies_during_the_hooks_is_recovered(
+    shared: ReusableTopology, tmp_path: Path
+) -> None:
     master = shared.topology().master
     async with _node_with_hooks(
         shared, tmp_path, PreGracefulTakeoverProcesses=[f"kill -KILL {master.pid}; sleep 0.5"]

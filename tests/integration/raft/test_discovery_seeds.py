@@ -36,10 +36,12 @@ def test_a_seed_of_a_follower_is_known_to_all_until_it_is_forgotten(
         seen = str(mysql_server.key)
         for node in (follower, leader, other):
             wait_until(
-                lambda node=node: node.instances().get(seen, {}).get("IsLastCheckValid"), 30, setup.story
+                lambda node=node: node.instances().get(seen, {}).get("IsLastCheckValid"),
+                30,
+                setup.diagnostics,
             )
         assert {str(node.instances()[seen]["ClusterName"]) for node in setup.nodes} == {seen}
         leader.api(f"forget/{mysql_server.host}/{mysql_server.port}")
-        wait_until(lambda: all(seen not in node.instances() for node in setup.nodes), 30, setup.story)
+        wait_until(lambda: all(seen not in node.instances() for node in setup.nodes), 30, setup.diagnostics)
     finally:
         mysql_server.execute(f"DROP USER {account.user}@'%'")

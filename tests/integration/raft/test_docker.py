@@ -24,7 +24,7 @@ import pytest
 from services.sandbox.containers import connect_docker
 from tests.support.hosts.docker_engine import engine
 from tests.support.mysql.servers import short_directory, wait_until
-from tests.support.nodes.node import ask
+from tests.support.nodes.node import http_get
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
@@ -45,7 +45,7 @@ class Member:
     @property
     def leads(self) -> bool:
         try:
-            return ask(f"http://{self.address}:3000/api/leader-check", 1)[0] == 200
+            return http_get(f"http://{self.address}:3000/api/leader-check", 1)[0] == 200
         except OSError:
             return False
 
@@ -159,7 +159,7 @@ def test_a_paused_leader_container_is_replaced_and_does_not_lead_after_unpause(s
         second = wait_until(lambda: setup.leader(first), 10, setup.logs)
     finally:
         first.container.unpause()
-    wait_until(lambda: ask(f"http://{first.address}:3000/api/lb-check", 2)[0] == 200, 30)
+    wait_until(lambda: http_get(f"http://{first.address}:3000/api/lb-check", 2)[0] == 200, 30)
     assert wait_until(setup.leader, 10) == second
 
 
@@ -184,6 +184,6 @@ def test_a_disconnected_leader_container_steps_down_and_rejoins_when_reconnected
 
 def _status(url: str) -> int:
     try:
-        return ask(url, 2)[0]
+        return http_get(url, 2)[0]
     except OSError:
         return 0

@@ -24,27 +24,27 @@ def test_failover_works_with_two_nodes_down_but_not_with_three(setup: RaftNodes)
     topology = setup.topology
     leader = setup.leader()
     for node in setup.nodes:
-        wait_until(lambda node=node: node.answers("raft-health") == "healthy", 60, setup.story)
+        wait_until(lambda node=node: node.try_api("raft-health") == "healthy", 60, setup.diagnostics)
         node.wait_settled(topology.master, topology.replicas)
     setup.kill(leader)
     setup.kill(setup.others(leader)[0])
     new_leader = setup.leader(30)
-    for node in setup.living:
-        wait_until(lambda node=node: node.answers("raft-health") == "healthy", 30, setup.story)
+    for node in setup.running:
+        wait_until(lambda node=node: node.try_api("raft-health") == "healthy", 30, setup.diagnostics)
     topology.master.kill()
     promoted = wait_until(
         lambda: next((server for server in topology.replicas if server.variable("read_only") == "0"), None),
         20,
-        setup.story,
+        setup.diagnostics,
     )
     (replica,) = [server for server in topology.replicas if server is not promoted]
     new_leader.wait_settled(promoted, [replica])
 
     setup.kill(new_leader)
-    left = setup.living
+    left = setup.running
     assert len(left) == 2
     for node in left:
-        wait_until(lambda node=node: node.get("raft-health")[0] == 500, 20, setup.story)
+        wait_until(lambda node=node: node.get("raft-health")[0] == 500, 20, setup.diagnostics)
     promoted.kill()
     until = time.monotonic() + 10
     while time.monotonic() < until:
@@ -58,5 +58,5 @@ def test_failover_works_with_two_nodes_down_but_not_with_three(setup: RaftNodes)
         assert (status, reply["Code"]) == (500, "ERROR")
 
     new_leader.launch()  # three of five are a majority again
-    wait_until(lambda: replica.variable("read_only") == "0", 90, setup.story)
-    new_leader.wait_said("serving http", 90)
+    wait_until(lambda: replica.variable("read_only") == "0", 90, setup.diagnostics)
+    new_leader.wait_for_log("serving http", 90)

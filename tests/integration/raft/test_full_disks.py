@@ -126,7 +126,7 @@ def setup(mysqld: Mysqld, folder: Path, disks: Disks, authority: Authority, clea
 def _wait_until_healthy(setup: RaftNodes) -> None:
     for node in setup.nodes:
         wait_until(lambda node=node: node.get("health")[0] == 200, 30, lambda node=node: node.get("health"))
-        wait_until(lambda node=node: node.answers("raft-health") == "healthy", 30, setup.story)
+        wait_until(lambda node=node: node.try_api("raft-health") == "healthy", 30, setup.diagnostics)
 
 
 def _wait_for_rule_on_all_nodes(setup: RaftNodes, rule: str) -> None:
@@ -137,7 +137,7 @@ def _wait_for_rule_on_all_nodes(setup: RaftNodes, rule: str) -> None:
         return bool(known) and known["PromotionRule"] == rule
 
     for node in setup.nodes:
-        wait_until(lambda node=node: has_rule(node), 20, setup.story)
+        wait_until(lambda node=node: has_rule(node), 20, setup.diagnostics)
 
 
 def _check_nodes_agree_over_tls(setup: RaftNodes) -> None:
@@ -155,11 +155,11 @@ def _check_a_certificate_from_another_ca_is_rejected(setup: RaftNodes, folder: P
     node.configure(**_tls(wrong.files("127.0.0.1")))
     node.start()
     error = wait_until(
-        lambda: _error_containing(node, "raft-health", "certificate is not accepted"), 20, setup.story
+        lambda: _error_containing(node, "raft-health", "certificate is not accepted"), 20, setup.diagnostics
     )
     assert str(wrong.file) in error
     assert "RaftSSLCAFile" in error or "signed by the authority" in error
-    assert setup.acting is leader, "the others go on, undisturbed"
+    assert setup.current_leader is leader, "the others go on, undisturbed"
     assert len(node.api("all-instances")) == 3
     assert node.stop() == 0
     node.configure(**right)
@@ -181,8 +181,8 @@ def _check_a_leader_with_a_full_disk_steps_down(
     others = setup.others(full)
     change = _make_writer(full, replica.port)
     with disks.full(setup.nodes.index(full), disk):
-        wait_until(lambda: change() and any(node.leads for node in others), 30, setup.story)
-        wait_until(lambda: not full.leads, 10, setup.story)
+        wait_until(lambda: change() and any(node.leads for node in others), 30, setup.diagnostics)
+        wait_until(lambda: not full.leads, 10, setup.diagnostics)
         error = wait_until(
             lambda: _error_containing(full, "health", expected_error), 20, lambda: full.get("health")
         )
@@ -220,7 +220,7 @@ def _check_failover_while_the_leaders_disk_is_full(setup: RaftNodes, disks: Disk
                 (server for server in topology.replicas if server.variable("read_only") == "0"), None
             ),
             30,
-            setup.story,
+            setup.diagnostics,
         )
         (replica,) = [server for server in topology.replicas if server is not promoted]
         setup.leader(30).wait_settled(promoted, [replica])
@@ -228,7 +228,7 @@ def _check_failover_while_the_leaders_disk_is_full(setup: RaftNodes, disks: Disk
     for node in setup.nodes:
         successful = wait_until(
             lambda node=node: [
-                recovery for recovery in node.answers("audit-recovery") or [] if recovery["IsSuccessful"]
+                recovery for recovery in node.try_api("audit-recovery") or [] if recovery["IsSuccessful"]
             ],
             20,
         )

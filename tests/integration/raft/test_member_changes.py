@@ -43,21 +43,23 @@ def test_failover_works_after_adding_a_fourth_member_and_removing_the_leader(mys
             members = [setup.member(node) for node in setup.nodes]
             follower = setup.others(first, new)[0]
             assert follower.get(f"raft-add-peer/{members[3]}") == (200, members[3])
-            wait_until(lambda: _all_agree_on_members(setup, members), 90, setup.story)
+            wait_until(lambda: _all_agree_on_members(setup, members), 90, setup.diagnostics)
 
             leader = setup.leader()
             gone = setup.member(leader)
             assert follower.get(f"raft-remove-peer/{gone}") == (200, gone)
             setup.nodes.remove(leader)
             members.remove(gone)
-            wait_until(lambda: _all_agree_on_members(setup, members), 90, setup.story)
+            wait_until(lambda: _all_agree_on_members(setup, members), 90, setup.diagnostics)
             setup.kill(leader)
 
             master, replicas = setup.topology.master, setup.topology.replicas
             setup.leader().wait_settled(master, replicas, 60)
             master.kill()
             wait_until(
-                lambda: any(replica.variable("read_only") == "0" for replica in replicas), 30, setup.story
+                lambda: any(replica.variable("read_only") == "0" for replica in replicas),
+                30,
+                setup.diagnostics,
             )
         finally:
             new.destroy()

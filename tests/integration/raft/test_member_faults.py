@@ -20,14 +20,14 @@ from services.model.keys import InstanceKey
 from tests.support.hosts.promises import check_speed
 from tests.support.mysql.faulty_ports import Proxy
 from tests.support.mysql.servers import wait_until_async
-from tests.support.nodes.raft_members import SECRET, Member, Setup
+from tests.support.nodes.raft_members import SECRET, Member, RaftMembers
 
 pytestmark = pytest.mark.alone  # elections are sensitive to timing
 
 
 @pytest.fixture
-async def setup(tmp_path: Path) -> AsyncIterator[Setup]:
-    setup = Setup(tmp_path)
+async def setup(tmp_path: Path) -> AsyncIterator[RaftMembers]:
+    setup = RaftMembers(tmp_path)
     await setup.start()
     try:
         await setup.leader()
@@ -37,7 +37,7 @@ async def setup(tmp_path: Path) -> AsyncIterator[Setup]:
         await setup.stop()
 
 
-async def test_a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost(setup: Setup) -> None:
+async def test_a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost(setup: RaftMembers) -> None:
     """The median of five times from SIGKILL to a new leader with a lease is at most 1.5 s."""
     took, acknowledged = [], []
     for number in range(5):
@@ -53,14 +53,14 @@ async def test_a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost(setu
         await setup.until(
             lambda states: all(state["leader"] and not state["error"] for state in states), "state"
         )
-    await setup.equal()
+    await setup.wait_in_sync()
     for member in setup.members.values():
         assert [command for _, command in await member.ask("commands")] == acknowledged
     check_speed(statistics.median(took), 1.5, lambda: took)
 
 
 @pytest.mark.long
-async def test_no_command_is_lost_when_all_members_are_killed_at_once(setup: Setup) -> None:
+async def test_no_command_is_lost_when_all_members_are_killed_at_once(setup: RaftMembers) -> None:
     leader = await setup.leader()
     for number in range(20):
         await leader.ask("propose", str(number))
@@ -70,12 +70,12 @@ async def test_no_command_is_lost_when_all_members_are_killed_at_once(setup: Set
         await member.kill()
     await setup.start()
     await setup.leader()
-    await setup.equal()
+    await setup.wait_in_sync()
     assert [command for _, command in await leader.ask("commands")] == [str(number) for number in range(20)]
 
 
 @pytest.mark.long
-async def test_a_paused_leader_has_no_lease_when_it_resumes(setup: Setup) -> None:
+async def test_a_paused_leader_has_no_lease_when_it_resumes(setup: RaftMembers) -> None:
     leader = await setup.leader()
     term, _, _ = await leader.ask("leadership")
     leader.signal(signal.SIGSTOP)
@@ -89,7 +89,7 @@ async def test_a_paused_leader_has_no_lease_when_it_resumes(setup: Setup) -> Non
 
 async def test_the_lease_of_a_partitioned_leader_ends_before_the_next_begins(tmp_path: Path) -> None:
     """All traffic to and from member A goes through proxies, which are then cut."""
-    setup = Setup(tmp_path)
+    setup = RaftMembers(tmp_path)
     async with contextlib.AsyncExitStack() as stack:
         proxies: list[Proxy] = []
 
@@ -122,12 +122,12 @@ async def test_the_lease_of_a_partitioned_leader_ends_before_the_next_begins(tmp
         assert now > old_lease_end
         await successor.ask("propose", "kept")
         for proxy in proxies:
-            proxy.mend()
-        await setup.equal()
+            proxy.reconnect()
+        await setup.wait_in_sync()
         assert [command for _, command in await a.ask("commands")] == ["kept"]
 
 
-async def test_a_leader_can_yield_to_a_named_member_and_step_down(setup: Setup) -> None:
+async def test_a_leader_can_yield_to_a_named_member_and_step_down(setup: RaftMembers) -> None:
     leader = await setup.leader()
     successor = setup.others(leader)[0]
     await leader.ask("yield", successor.name)
@@ -139,17 +139,19 @@ async def test_a_leader_can_yield_to_a_named_member_and_step_down(setup: Setup) 
 
 
 @pytest.mark.long
-async def test_a_command_that_fails_is_recorded_and_the_next_is_applied(setup: Setup) -> None:
+async def test_a_command_that_fails_is_recorded_and_the_next_is_applied(setup: RaftMembers) -> None:
     leader = await setup.leader()
     with pytest.raises(RuntimeError, match=r"CommandFailedError.*poison cannot be applied"):
         await leader.ask("propose", "poison")
     assert await leader.ask("propose", "good") == 1
     await setup.until(lambda states: all(state["failed_commands"] == 1 for state in states), "state")
-    await setup.equal()
+    await setup.wait_in_sync()
 
 
 @pytest.mark.long
-async def test_a_member_with_a_blocked_state_machine_does_not_lead_and_skips_no_command(setup: Setup) -> None:
+async def test_a_member_with_a_blocked_state_machine_does_not_lead_and_skips_no_command(
+    setup: RaftMembers,
+) -> None:
     leader = await setup.leader()
     await leader.ask("propose", "before")
     await leader.ask("hindrance", "no room")
@@ -170,7 +172,7 @@ async def test_a_member_with_a_blocked_state_machine_does_not_lead_and_skips_no_
     for other in setup.others(successor):
         await other.ask("hindrance", "")
     await setup.leader()
-    await setup.equal()
+    await setup.wait_in_sync()
     commands = [command for _, command in await leader.ask("commands")]
     assert commands == ["before", "meanwhile", "after", "last"]
     await successor.start()
@@ -178,7 +180,7 @@ async def test_a_member_with_a_blocked_state_machine_does_not_lead_and_skips_no_
 
 @pytest.mark.parametrize("what", ["defect", "memory", "os"])
 @pytest.mark.long
-async def test_a_local_error_does_not_make_a_member_skip_a_command(setup: Setup, what: str) -> None:
+async def test_a_local_error_does_not_make_a_member_skip_a_command(setup: RaftMembers, what: str) -> None:
     """The command is valid, and other members apply it. The failing member reports the error and retries."""
     leader = await setup.leader()
     broken = setup.others(leader)[0]
@@ -194,13 +196,13 @@ async def test_a_local_error_does_not_make_a_member_skip_a_command(setup: Setup,
     assert (await broken.ask("state"))["failed_commands"] == 0
     await broken.ask("broken", "")
     await setup.until(lambda states: not any(member_state["error"] for member_state in states), "state")
-    await setup.equal()
+    await setup.wait_in_sync()
     commands = [command for _, command in await broken.ask("commands")]
     assert commands == ["before", "while broken", "after"]
 
 
 @pytest.mark.long
-async def test_leadership_is_not_yielded_to_an_unreachable_member(setup: Setup) -> None:
+async def test_leadership_is_not_yielded_to_an_unreachable_member(setup: RaftMembers) -> None:
     leader = await setup.leader()
     held, gone = await leader.ask("leadership"), setup.others(leader)[0]
     await gone.kill()
@@ -215,7 +217,7 @@ async def test_leadership_is_not_yielded_to_an_unreachable_member(setup: Setup) 
     await gone.start()
 
 
-async def test_a_follower_refuses_and_names_the_leader(setup: Setup) -> None:
+async def test_a_follower_refuses_and_names_the_leader(setup: RaftMembers) -> None:
     leader = await setup.leader()
     with pytest.raises(RuntimeError, match=f"NotLeadingError: the raft leader is {leader.name}"):
         await setup.others(leader)[0].ask("propose", "x")
@@ -226,7 +228,7 @@ async def test_a_follower_refuses_and_names_the_leader(setup: Setup) -> None:
     ["missing", pytest.param("empty", marks=pytest.mark.long), "corrupt", "corrupt vote", "another's"],
 )
 async def test_a_member_with_a_missing_or_damaged_log_rejoins_with_a_fresh_log(
-    setup: Setup, state: str
+    setup: RaftMembers, state: str
 ) -> None:
     """With a missing or empty log, a member catches up as a learner before it votes.
 
@@ -277,13 +279,13 @@ async def test_a_member_with_a_missing_or_damaged_log_rejoins_with_a_fresh_log(
         "state",
         seconds=15,
     )
-    await setup.equal()
+    await setup.wait_in_sync()
     await (await setup.leader()).kill()
     await setup.leader()  # this needs the vote of the member that lost its log
 
 
 @pytest.mark.long
-async def test_a_full_disk_stops_a_member_until_space_is_freed(setup: Setup) -> None:
+async def test_a_full_disk_stops_a_member_until_space_is_freed(setup: RaftMembers) -> None:
     leader = await setup.leader()
     await leader.ask("propose", "before")
     await leader.ask("file_limit", _size_of_journal(leader.file))
@@ -296,7 +298,7 @@ async def test_a_full_disk_stops_a_member_until_space_is_freed(setup: Setup) -> 
     await successor.ask("propose", "after")
     await leader.ask("file_limit", None)
     await setup.until(lambda states: not any(member_state["error"] for member_state in states), "state")
-    await setup.equal()
+    await setup.wait_in_sync()
 
 
 def _size_of_journal(file: Path) -> int:
@@ -304,7 +306,7 @@ def _size_of_journal(file: Path) -> int:
 
 
 @pytest.mark.long
-async def test_a_second_process_on_the_same_log_is_refused(setup: Setup, tmp_path: Path) -> None:
+async def test_a_second_process_on_the_same_log_is_refused(setup: RaftMembers, tmp_path: Path) -> None:
     first = setup.members["a"]
     order = {**first.order, "bind": ["127.0.0.1", free_port()]}
     second = Member("second", order, tmp_path)
@@ -318,7 +320,7 @@ async def test_a_second_process_on_the_same_log_is_refused(setup: Setup, tmp_pat
         await second.kill()
 
 
-async def test_a_member_with_a_wrong_secret_is_rejected(setup: Setup) -> None:
+async def test_a_member_with_a_wrong_secret_is_rejected(setup: RaftMembers) -> None:
     leader = await setup.leader()
     follower = setup.others(leader)[0]
     await follower.kill()
@@ -337,7 +339,7 @@ async def test_a_member_with_a_wrong_secret_is_rejected(setup: Setup) -> None:
 @pytest.mark.long
 async def test_a_member_that_is_far_behind_gets_a_snapshot_in_chunks(tmp_path: Path) -> None:
     """The 4 MB of state exceed one frame. Heartbeats continue meanwhile, so the leader does not change."""
-    setup = Setup(tmp_path, snapshot_every=20, keep_entries=2)
+    setup = RaftMembers(tmp_path, snapshot_every=20, keep_entries=2)
     await setup.start()
     try:
         leader = await setup.leader()

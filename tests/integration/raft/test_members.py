@@ -14,7 +14,7 @@ import pytest
 
 from tests.support.hosts.certificates import Authority
 from tests.support.mysql.servers import wait_until_async
-from tests.support.nodes.raft_members import SECRET, Member, Setup
+from tests.support.nodes.raft_members import SECRET, Member, RaftMembers
 
 pytestmark = pytest.mark.long
 
@@ -23,8 +23,8 @@ _LONGER_THAN_AN_ELECTION = 2.0
 
 
 @asynccontextmanager
-async def members(folder: Path, **options: Any) -> AsyncIterator[Setup]:
-    setup = Setup(folder, **options)
+async def members(folder: Path, **options: Any) -> AsyncIterator[RaftMembers]:
+    setup = RaftMembers(folder, **options)
     await setup.start()
     try:
         await setup.leader()
@@ -47,23 +47,23 @@ async def test_five_members_tolerate_two_failures_but_not_three(tmp_path: Path) 
             await leader.kill()
         leader = await setup.leader()
         await leader.ask("propose", "2")
-        third = next(member for member in setup.others(leader) if member.lives)
+        third = next(member for member in setup.others(leader) if member.is_running)
         await third.kill()
         until = time.monotonic() + 2 * _LONGER_THAN_AN_ELECTION
         lease = time.monotonic() + 1.0
         while time.monotonic() < until:
             for member in setup.members.values():
-                if member.lives and time.monotonic() > lease:
+                if member.is_running and time.monotonic() > lease:
                     assert await member.ask("leadership") is None, "two of five are no majority"
             await asyncio.sleep(0.05)
         await _assert_proposal_fails(leader, "never")
         await third.start()
         await setup.leader()
         for member in setup.members.values():
-            if not member.lives:
+            if not member.is_running:
                 await member.start()
         await setup.until(lambda states: all(state["leader"] for state in states), "state")
-        await setup.equal()
+        await setup.wait_in_sync()
         commands = [command for _, command in await leader.ask("commands")]
         assert commands[:3] == ["0", "1", "2"]
 
@@ -98,7 +98,7 @@ async def test_members_agree_over_tls(tmp_path: Path, secret: str | None) -> Non
 
 async def test_a_certificate_from_another_ca_is_rejected_and_both_sides_report_why(tmp_path: Path) -> None:
     right, wrong = Authority(tmp_path / "right"), Authority(tmp_path / "wrong")
-    setup = Setup(tmp_path, own=_tls({"a": right, "b": right, "c": wrong}), secret=None)
+    setup = RaftMembers(tmp_path, own=_tls({"a": right, "b": right, "c": wrong}), secret=None)
     await setup.start()
     try:
         c = setup.members["c"]
@@ -162,7 +162,7 @@ async def test_wall_clock_jumps_do_not_affect_leadership(tmp_path: Path) -> None
         await successor.ask("propose", "last")
         await leader.start()
         await setup.until(lambda states: all(state["leader"] == successor.name for state in states), "state")
-        await setup.equal()
+        await setup.wait_in_sync()
 
 
 # Slow disks
@@ -187,7 +187,7 @@ async def test_slow_disks_cause_no_election_and_one_slow_follower_delays_no_comm
         for number in range(5):
             await leader.ask("propose", f"leader {number}")
         assert (await leader.ask("leadership"))[0] == term
-        await setup.equal()
+        await setup.wait_in_sync()
 
 
 async def test_a_leader_whose_disk_hangs_is_replaced_and_rejoins_as_a_follower(tmp_path: Path) -> None:
@@ -206,11 +206,11 @@ async def test_a_leader_whose_disk_hangs_is_replaced_and_rejoins_as_a_follower(t
         await setup.until(
             lambda states: all(state["leader"] == successor.name for state in states), "state", 20
         )
-        await setup.equal()
+        await setup.wait_in_sync()
         assert (await successor.ask("leadership"))[0] == held[0], "the old leader's return causes no election"
 
 
-async def _successor(setup: Setup, leader: Member) -> Member:
+async def _successor(setup: RaftMembers, leader: Member) -> Member:
     """Wait for a new leader without querying the old one, which is blocked in another request."""
 
     async def find_leader() -> Member | None:

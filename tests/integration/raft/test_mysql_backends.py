@@ -65,7 +65,7 @@ def _check_a_change_reaches_every_backend(setup: Setup) -> None:
     raft, replica = setup.raft, setup.raft.topology.replicas[1]
     raft.leader().api(f"register-candidate/127.0.0.1/{replica.port}/prefer")
     for node in raft.nodes:
-        wait_until(lambda node=node: _promotion_rule(node, setup) == "prefer", 15, raft.story)
+        wait_until(lambda node=node: _promotion_rule(node, setup) == "prefer", 15, raft.diagnostics)
     server = setup.private_backend
     (row,) = server.query(
         "SELECT promotion_rule FROM orchestray2.promotion_rules WHERE port = %s", (replica.port,)
@@ -78,22 +78,24 @@ def _check_the_leader_hands_over_when_its_backend_dies(setup: Setup) -> None:
     preferred = topology.replicas[1]
     leader = raft.leader()
     if leader is not alone:
-        wait_until(lambda: len(leader.api("health")["AvailableNodes"]) == 3, 30, raft.story)
+        wait_until(lambda: len(leader.api("health")["AvailableNodes"]) == 3, 30, raft.diagnostics)
         leader.api(f"raft-yield/{raft.member(alone)}")
-    wait_until(lambda: raft.acting is alone, 20, raft.story)
+    wait_until(lambda: raft.current_leader is alone, 20, raft.diagnostics)
     for node in raft.nodes:
         node.wait_settled(topology.master, topology.replicas)
     promise = Promise(HANDED_OVER_SECONDS)
     setup.private_backend.kill()
     others = raft.others(alone)
-    new_leader = promise.kept(lambda: next((node for node in others if node.leads), None), raft.story)
+    new_leader = promise.wait_for(
+        lambda: next((node for node in others if node.leads), None), raft.diagnostics
+    )
     assert not alone.leads
-    status, reply = wait_until(lambda: (s := alone.get("health"))[0] == 500 and s, 10, raft.story)
+    status, reply = wait_until(lambda: (s := alone.get("health"))[0] == 500 and s, 10, raft.diagnostics)
     assert f"{setup.private_backend.port}/orchestray2 is unreachable" in reply["Message"], (status, reply)
     topology.master.kill()
-    wait_until(lambda: preferred.variable("read_only") == "0", 20, raft.story)
+    wait_until(lambda: preferred.variable("read_only") == "0", 20, raft.diagnostics)
     new_leader.wait_settled(preferred, [topology.replicas[0]])
-    wait_until(lambda: new_leader.api("audit-recovery"), 10, raft.story)
+    wait_until(lambda: new_leader.api("audit-recovery"), 10, raft.diagnostics)
     assert not alone.leads
     assert len(alone.api("all-instances")) == 3, "it goes on watching, and serves reads from memory"
 
@@ -104,13 +106,13 @@ def _check_the_node_catches_up_when_its_backend_returns(setup: Setup) -> None:
     wait_until(lambda: alone.get("health")[0] == 200, 30, lambda: alone.get("health"))
     preferred = setup.raft.topology.replicas[1]
     for node in raft.nodes:
-        recoveries = wait_until(lambda node=node: node.answers("audit-recovery"), 20, raft.story)
+        recoveries = wait_until(lambda node=node: node.try_api("audit-recovery"), 20, raft.diagnostics)
         assert [key_of(recovery["SuccessorKey"]) for recovery in recoveries if recovery["IsSuccessful"]] == [
             str(preferred.key)
         ]
     (row,) = setup.private_backend.query("SELECT COUNT(*) AS n FROM orchestray2.recoveries")
     assert row["n"] == len(alone.api("audit-recovery"))
-    wait_until(lambda: len(raft.leader().api("health")["AvailableNodes"]) == 3, 30, raft.story)
+    wait_until(lambda: len(raft.leader().api("health")["AvailableNodes"]) == 3, 30, raft.diagnostics)
 
 
 def test_a_leader_that_loses_its_backend_hands_over_and_catches_up(setup: Setup) -> None:

@@ -76,7 +76,7 @@ def setup(mysqld: Mysqld, folder: Path, pause_hook: PauseHook) -> Iterator[RaftN
 
 def _wait_for_other_leader(setup: RaftNodes, paused: Node) -> Node:
     return wait_until(
-        lambda: next((node for node in setup.others(paused) if node.leads), None), 20, setup.story
+        lambda: next((node for node in setup.others(paused) if node.leads), None), 20, setup.diagnostics
     )
 
 
@@ -99,10 +99,10 @@ def _assert_no_older_term_after_a_newer(servers: list[MySQLServer]) -> set[int]:
 
 def _resume(setup: RaftNodes, paused: Node, leader: Process) -> None:
     """Resume the Leader, and wait until it finds that it is no longer the leader."""
-    before = paused.said.count("is no longer the leader")
+    before = paused.log_text.count("is no longer the leader")
     assert leader.signal(signal.SIGCONT)
-    wait_until(lambda: paused.said.count("is no longer the leader") > before, 20, setup.story)
-    wait_until(lambda: paused.answers("raft-state") == "Follower", 20, setup.story)
+    wait_until(lambda: paused.log_text.count("is no longer the leader") > before, 20, setup.diagnostics)
+    wait_until(lambda: paused.try_api("raft-state") == "Follower", 20, setup.diagnostics)
 
 
 def _check_a_pause_during_a_recovery(setup: RaftNodes, pause_hook: PauseHook) -> None:
@@ -115,11 +115,11 @@ def _check_a_pause_during_a_recovery(setup: RaftNodes, pause_hook: PauseHook) ->
         start_general_log(server)
     pause_hook.arm()
     topology.master.kill()
-    wait_until(lambda: pause_hook.stopped, 30, setup.story)
+    wait_until(lambda: pause_hook.stopped, 30, setup.diagnostics)
     assert leader.is_paused
     assert not _writable(list(topology.replicas)), "no server is writable yet"
     new_leader = _wait_for_other_leader(setup, paused)
-    (promoted,) = wait_until(lambda: _writable(list(topology.replicas)), 30, setup.story)
+    (promoted,) = wait_until(lambda: _writable(list(topology.replicas)), 30, setup.diagnostics)
     others = [server for server in topology.replicas if server is not promoted]
     new_leader.wait_settled(promoted, others)
     _resume(setup, paused, leader)
@@ -150,7 +150,7 @@ def _check_a_pause_while_the_cluster_is_healthy(setup: RaftNodes) -> None:
     assert leader.wait_paused(5)
     new_leader = _wait_for_other_leader(setup, paused)
     master.kill()
-    (promoted,) = wait_until(lambda: _writable(rest), 30, setup.story)
+    (promoted,) = wait_until(lambda: _writable(rest), 30, setup.diagnostics)
     (last,) = [server for server in rest if server is not promoted]
     new_leader.wait_settled(promoted, [last])
     _resume(setup, paused, leader)

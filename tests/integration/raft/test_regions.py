@@ -13,8 +13,8 @@ import pytest
 
 from services.sandbox.topology import TopologySpec
 from tests.support.hosts.certificates import Authority
-from tests.support.hosts.distant_hosts import distant
-from tests.support.hosts.namespaces import why_none
+from tests.support.hosts.distant_hosts import distant_namespaces
+from tests.support.hosts.namespaces import why_no_namespaces
 from tests.support.mysql.hosted_servers import HostedTopology
 from tests.support.mysql.servers import short_directory, wait_until
 from tests.support.nodes.raft_nodes import RaftNodes
@@ -24,10 +24,10 @@ pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(400)]
 
 @pytest.fixture(params=["mysqld", "mariadbd"])
 def raft(request: pytest.FixtureRequest) -> Iterator[RaftNodes]:
-    if reason := why_none():
+    if reason := why_no_namespaces():
         pytest.skip(reason)
     with ExitStack() as cleanup:
-        *hosts, site = cleanup.enter_context(distant(4, round_trip=0.2))
+        *hosts, site = cleanup.enter_context(distant_namespaces(4, round_trip=0.2))
         folder = short_directory()
         cleanup.callback(shutil.rmtree, folder, ignore_errors=True)
         authority = Authority(folder / "tls")
@@ -63,12 +63,14 @@ def test_the_master_is_replaced_at_the_first_attempt(raft: RaftNodes, fault: str
     master.kill() if fault == "killed" else master.pause()
 
     (new,) = wait_until(
-        lambda: [replica for replica in replicas if replica.variable("read_only") == "0"], 60, raft.story
+        lambda: [replica for replica in replicas if replica.variable("read_only") == "0"],
+        60,
+        raft.diagnostics,
     )
     print(f"writable after {time.monotonic() - began:.1f} s")
-    leader.wait_said(rf"promoted {new.key} in place of {master.key} ", 60)
-    wait_until(lambda: leader.api("audit-recovery")[0]["IsSuccessful"], 60, raft.story)
+    leader.wait_for_log(rf"promoted {new.key} in place of {master.key} ", 60)
+    wait_until(lambda: leader.api("audit-recovery")[0]["IsSuccessful"], 60, raft.diagnostics)
     (recovery,) = leader.api("audit-recovery")
     assert not recovery["LostReplicas"]
-    assert "DisputedMaster" not in leader.said
+    assert "DisputedMaster" not in leader.log_text
     new.execute("CREATE DATABASE acknowledged")

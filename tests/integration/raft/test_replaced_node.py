@@ -20,7 +20,9 @@ pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(600)]
 def _assert_accepts_changes(setup: RaftNodes) -> None:
     for change in ("disable", "enable"):
         wait_until(
-            lambda change=change: setup.leader().answers(f"{change}-global-recoveries", 5), 30, setup.story
+            lambda change=change: setup.leader().try_api(f"{change}-global-recoveries", 5),
+            30,
+            setup.diagnostics,
         )
 
 
@@ -32,7 +34,7 @@ def _fail_over(setup: RaftNodes, master: MySQLServer, others: list[MySQLServer])
     def promoted() -> MySQLServer | None:
         return next((server for server in others if server.variable("read_only") == "0"), None)
 
-    new = wait_until(promoted, 30, setup.story)
+    new = wait_until(promoted, 30, setup.diagnostics)
     setup.leader().wait_settled(new, [server for server in others if server is not new], 60)
     return new
 
@@ -62,7 +64,7 @@ def test_a_dead_node_is_replaced_while_the_others_work(mysqld: Mysqld) -> None:
             assert first.stop() == 0
             first.start()
             _assert_accepts_changes(setup)
-            wait_until(lambda: "has other RaftNodes" in str(first.get("health")), 20, setup.story)
+            wait_until(lambda: "has other RaftNodes" in str(first.get("health")), 20, setup.diagnostics)
             servers.remove(master)
             master = _fail_over(setup, master, servers)
             second.configure(RaftNodes=members)
@@ -70,9 +72,11 @@ def test_a_dead_node_is_replaced_while_the_others_work(mysqld: Mysqld) -> None:
             second.start()
             _assert_accepts_changes(setup)
             for node in setup.nodes:
-                wait_until(lambda node=node: node.answers("raft-health") == "healthy", 30, setup.story)
-                wait_until(lambda node=node: "RaftNodes" not in str(node.get("health")), 30, setup.story)
-            wait_until(lambda: new.api("check-global-recoveries") == "enabled", 20, setup.story)
+                wait_until(lambda node=node: node.try_api("raft-health") == "healthy", 30, setup.diagnostics)
+                wait_until(
+                    lambda node=node: "RaftNodes" not in str(node.get("health")), 30, setup.diagnostics
+                )
+            wait_until(lambda: new.api("check-global-recoveries") == "enabled", 20, setup.diagnostics)
             setup.kill(setup.leader())
             servers.remove(master)
             _fail_over(setup, master, servers)

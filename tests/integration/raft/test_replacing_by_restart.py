@@ -11,12 +11,12 @@ from pathlib import Path
 import pytest
 
 from tests.support.mysql.servers import wait_until_async
-from tests.support.nodes.raft_members import Member, Setup
+from tests.support.nodes.raft_members import Member, RaftMembers
 
 
 @pytest.fixture
-async def setup(tmp_path: Path) -> AsyncIterator[Setup]:
-    setup = Setup(tmp_path)
+async def setup(tmp_path: Path) -> AsyncIterator[RaftMembers]:
+    setup = RaftMembers(tmp_path)
     await setup.start()
     try:
         await setup.leader()
@@ -32,21 +32,21 @@ async def _restart(member: Member) -> None:
     await member.ask("state")  # a leader keeps its lease while the process boots, but cannot commit
 
 
-async def _commit_across_an_election(setup: Setup, command: str) -> None:
+async def _commit_across_an_election(setup: RaftMembers, command: str) -> None:
     """Commit a command, make the leader step down, and commit another."""
     leader = await setup.leader()
     await leader.ask("propose", command)
     await leader.ask("step_down")
     leader = await setup.leader()
     await leader.ask("propose", f"{command}, again")
-    await setup.equal()
+    await setup.wait_in_sync()
 
 
-async def _wait_for_voters(setup: Setup, members: str) -> None:
+async def _wait_for_voters(setup: RaftMembers, members: str) -> None:
     await setup.until(lambda states: all(state["voters"] == list(members) for state in states), "state")
 
 
-async def test_a_dead_member_is_replaced_while_commands_keep_committing(setup: Setup) -> None:
+async def test_a_dead_member_is_replaced_while_commands_keep_committing(setup: RaftMembers) -> None:
     await _commit_across_an_election(setup, "three")
     await setup.members.pop("c").kill()
     await _commit_across_an_election(setup, "two of three")
@@ -67,7 +67,7 @@ async def test_a_dead_member_is_replaced_while_commands_keep_committing(setup: S
 
 @pytest.mark.long
 async def test_a_single_member_grows_to_three_and_keeps_its_log(tmp_path: Path) -> None:
-    setup = Setup(tmp_path, names="a")
+    setup = RaftMembers(tmp_path, names="a")
     await setup.start()
     try:
         await (await setup.leader()).ask("propose", "alone")
@@ -84,7 +84,7 @@ async def test_a_single_member_grows_to_three_and_keeps_its_log(tmp_path: Path) 
 
 @pytest.mark.long
 async def test_a_removed_member_that_returns_is_rejected_and_does_not_disturb_the_leader(
-    setup: Setup,
+    setup: RaftMembers,
 ) -> None:
     gone = setup.members.pop("c")
     await gone.kill()

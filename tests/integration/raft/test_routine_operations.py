@@ -22,7 +22,9 @@ def fail_over(routine, topology):
     routine.leader().wait_settled(master, running, 60)
     master.kill()
     wait_until(
-        lambda: any(server.variable("read_only") in ("0", "OFF") for server in running), 40, routine.story
+        lambda: any(server.variable("read_only") in ("0", "OFF") for server in running),
+        40,
+        routine.diagnostics,
     )
 
 
@@ -35,12 +37,12 @@ def wait_preferred(routine, server):
         wait_until(
             lambda node=node: node.instances().get(str(server.key), {}).get("PromotionRule") == "prefer",
             30,
-            routine.story,
+            routine.diagnostics,
         )
 
 
 def test_members_are_replaced_and_credentials_rotated_without_restarts(mysqld):
-    with RaftNodes.made(mysqld) as raft:
+    with RaftNodes.configured(mysqld) as raft:
         routine = raft.routine
         routine.use_tls()
         raft.start()
@@ -76,7 +78,7 @@ def test_a_survivor_and_a_backup_each_become_a_new_cluster(mysqld):
         )
         for node in lost:
             raft.kill(node)
-        wait_until(lambda: "orchestray raft recover" in str(survivor.get("health")), 30, routine.story)
+        wait_until(lambda: "orchestray raft recover" in str(survivor.get("health")), 30, routine.diagnostics)
         stale = ("backup", str(raft.folder / "stale"), "--config", str(survivor.config))
         assert "is not healthy" in orchestray(*stale).stderr
         assert orchestray(*stale, "--even-if-stale").returncode == 0
@@ -98,7 +100,7 @@ def test_masters_are_replaced_during_an_upgrade_and_its_rollback(
     release = check_out(RELEASES[-1], tmp_path)
     with ExitStack() as cleanup:
         if has_raft:
-            raft = cleanup.enter_context(RaftNodes.made(mysqld, replicas=4))
+            raft = cleanup.enter_context(RaftNodes.configured(mysqld, replicas=4))
             routine, topology = raft.routine, raft.topology
         else:
             backend, topology = stage.server(), stage.topology(TopologySpec(replicas=4))
@@ -131,7 +133,7 @@ def test_a_backup_moves_the_store_out_of_a_monitored_cluster(stage, make_node, t
     node = make_node(settings_of(topology.accounts.orchestray, master, **inside))
     node.configure(NodeDirectory=str(node.folder / "node"))
     node.start().wait_instances(topology.servers)
-    wait_until(lambda: "backend of orchestray" in str(node.answers("health")), 20, lambda: node.get("health"))
+    wait_until(lambda: "backend of orchestray" in str(node.try_api("health")), 20, lambda: node.get("health"))
     assert "backend of orchestray" in orchestray("check", "--config", str(node.config)).stdout
     _, takeover = node.get(f"graceful-master-takeover-auto/{master.host}/{master.port}")
     assert "backend of orchestray" in takeover["Message"]

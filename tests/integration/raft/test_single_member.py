@@ -23,9 +23,9 @@ def setup(mysqld: Mysqld) -> Iterator[RaftNodes]:
 def test_a_single_member_leads_and_keeps_its_state_after_a_crash(setup: RaftNodes) -> None:
     (node,), topology = setup.nodes, setup.topology
     preferred, other = topology.replicas
-    assert node.answers("raft-health") == "healthy"
-    assert node.answers("raft-leader") == setup.member(node)
-    assert [node.answers("raft-state"), node.answers("raft-peers")] == ["Leader", [setup.member(node)]]
+    assert node.try_api("raft-health") == "healthy"
+    assert node.try_api("raft-leader") == setup.member(node)
+    assert [node.try_api("raft-state"), node.try_api("raft-peers")] == ["Leader", [setup.member(node)]]
     assert node.get("leader-check")[0] == 200
     node.api(f"register-candidate/127.0.0.1/{preferred.port}/prefer")
 

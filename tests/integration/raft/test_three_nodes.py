@@ -17,10 +17,10 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.integration.api.registrations import known_to_all
+from tests.integration.api.registrations import check_registrations_reach_all_nodes
 from tests.support.hosts.promises import Promise, check_speed
 from tests.support.mysql.servers import Stage, short_directory, wait_until
-from tests.support.nodes.node import Node, ask, key_of, orchestray
+from tests.support.nodes.node import Node, http_get, key_of, orchestray
 from tests.support.nodes.raft_nodes import SECRET, RaftNodes
 from tests.support.outside.documented_haproxy import HAProxy
 
@@ -49,10 +49,10 @@ def _common_reply(nodes: list[Node], path: str) -> Any:
     """Wait until all nodes give the same reply, and return it."""
 
     def same() -> list[Any] | None:
-        replies = [node.answers(path, 5) for node in nodes]
+        replies = [node.try_api(path, 5) for node in nodes]
         return replies if replies[0] is not None and all(reply == replies[0] for reply in replies) else None
 
-    return wait_until(same, PROPAGATION_SECONDS, lambda: [node.answers(path, 5) for node in nodes])[0]
+    return wait_until(same, PROPAGATION_SECONDS, lambda: [node.try_api(path, 5) for node in nodes])[0]
 
 
 def _cluster(node: Node, server: MySQLServer) -> str:
@@ -62,7 +62,7 @@ def _cluster(node: Node, server: MySQLServer) -> str:
 
 def _term(node: Node) -> int:
     """Return the newest term in which the node has logged that it leads, or 0."""
-    return max(map(int, re.findall(r"leads with term (\d+)", node.said)), default=0)
+    return max(map(int, re.findall(r"leads with term (\d+)", node.log_text)), default=0)
 
 
 def _check_all_nodes_report_the_same_leader(setup: RaftNodes) -> None:
@@ -92,7 +92,7 @@ def _check_all_nodes_report_the_same_leader(setup: RaftNodes) -> None:
     for node in followers:
         assert node.get("leader-check") == (404, "Not leader")
         assert node.get("routed-leader-check") == (200, "OK")
-    assert SECRET not in setup.story()
+    assert SECRET not in setup.diagnostics()
 
 
 def _check_changes_reach_all_nodes(setup: RaftNodes) -> None:
@@ -101,7 +101,7 @@ def _check_changes_reach_all_nodes(setup: RaftNodes) -> None:
     first, second = setup.others(leader)
     path = f"register-candidate/127.0.0.1/{preferred.port}/prefer"
     assert first.get(path) == leader.get(path)
-    known_to_all(first, setup.nodes, preferred)
+    check_registrations_reach_all_nodes(first, setup.nodes, preferred)
     assert second.get("disable-global-recoveries") == (
         200,
         {"Code": "OK", "Message": "Disabled global recoveries", "Details": "disabled"},
@@ -129,13 +129,13 @@ def _check_killing_the_leader_and_the_master_together(setup: RaftNodes) -> None:
     began = time.monotonic()
     setup.kill(leader)
     topology.master.kill()
-    new_leader = wait_until(lambda: next((node for node in left if node.leads), None), 20, setup.story)
+    new_leader = wait_until(lambda: next((node for node in left if node.leads), None), 20, setup.diagnostics)
     election_seconds = time.monotonic() - began
-    promise.kept(lambda: preferred.variable("read_only") == "0", setup.story)
+    promise.wait_for(lambda: preferred.variable("read_only") == "0", setup.diagnostics)
     print(f"next acts after {election_seconds:.2f} s, recovered after {promise.elapsed:.2f} s")
     check_speed(election_seconds, ELECTION_SECONDS * 1.2)  # one sample; a long test checks the median
-    wait_until(lambda: _term(new_leader) > term, 10, setup.story)
-    new_leader.wait_said(rf"promoted {preferred.key} in place of {topology.master.key} ", 30)
+    wait_until(lambda: _term(new_leader) > term, 10, setup.diagnostics)
+    new_leader.wait_for_log(rf"promoted {preferred.key} in place of {topology.master.key} ", 30)
     new_leader.wait_settled(preferred, [topology.replicas[0]])
     (recovery,) = _common_reply(left, "audit-recovery")
     assert recovery["IsSuccessful"]
@@ -152,21 +152,21 @@ def _check_killing_the_leader_and_the_master_together(setup: RaftNodes) -> None:
         wait_until(
             lambda node=node: _cluster(node, preferred) == str(preferred.key),
             PROPAGATION_SECONDS,
-            setup.story,
+            setup.diagnostics,
         )
 
 
 def _check_the_killed_node_catches_up(setup: RaftNodes) -> None:
-    (killed,) = [node for node in setup.nodes if node not in setup.living]
+    (killed,) = [node for node in setup.nodes if node not in setup.running]
     killed.start()
     _assert_same_state_on_all_nodes(setup)
-    assert not killed.leads or setup.acting is killed
+    assert not killed.leads or setup.current_leader is killed
 
 
 def _check_a_node_without_data_catches_up(setup: RaftNodes) -> None:
     lost = setup.others(setup.leader())[0]
     assert lost.stop() == 0
-    setup.forget_state(lost)
+    setup.wipe_disk(lost)
     lost.start()
     _assert_same_state_on_all_nodes(setup)
 
@@ -182,9 +182,9 @@ def _assert_same_state_on_all_nodes(setup: RaftNodes) -> None:
                 and instance["PromotionRule"] == "prefer"
             ),
             20,
-            setup.story,
+            setup.diagnostics,
         )
-        wait_until(lambda node=node: _cluster(node, preferred) == str(preferred.key), 20, setup.story)
+        wait_until(lambda node=node: _cluster(node, preferred) == str(preferred.key), 20, setup.diagnostics)
         wait_until(lambda node=node: node.get("health")[0] == 200, 20, lambda node=node: node.get("health"))
 
 
@@ -192,20 +192,20 @@ def _check_a_restarted_leader_actor_needs_a_new_term(setup: RaftNodes) -> None:
     leader = setup.leader()
     term = max(map(_term, setup.nodes))
     leader.actor("leader").signal(signal.SIGKILL)
-    wait_until(lambda: (now := setup.acting) and _term(now) > term, 20, setup.story)
+    wait_until(lambda: (now := setup.current_leader) and _term(now) > term, 20, setup.diagnostics)
 
 
 def _check_yield_and_reelect(setup: RaftNodes) -> None:
     leader = setup.leader()
     successor = setup.others(leader)[0]
-    wait_until(lambda: len(leader.api("health")["AvailableNodes"]) == 3, 30, setup.story)
+    wait_until(lambda: len(leader.api("health")["AvailableNodes"]) == 3, 30, setup.diagnostics)
     leader.api(f"raft-yield/{setup.member(successor)}")
-    wait_until(lambda: setup.acting is successor, 10, setup.story)
+    wait_until(lambda: setup.current_leader is successor, 10, setup.diagnostics)
     assert leader.get(f"raft-yield/{setup.member(leader)}")[0] == 500
-    wait_until(lambda: _term(successor) > _term(leader), 10, setup.story)
+    wait_until(lambda: _term(successor) > _term(leader), 10, setup.diagnostics)
     term = _term(successor)
     successor.api("reelect")
-    wait_until(lambda: (now := setup.acting) and _term(now) > term, 10, setup.story)
+    wait_until(lambda: (now := setup.current_leader) and _term(now) > term, 10, setup.diagnostics)
     assert setup.leader().api("raft-snapshot") == "snapshot created"
 
 
@@ -214,13 +214,13 @@ def _check_a_minority_serves_reads_but_does_not_lead(setup: RaftNodes) -> None:
     for node in killed:
         setup.kill(node)
     promise = Promise(2.0)
-    promise.kept(lambda: not last.leads, setup.story)
+    promise.wait_for(lambda: not last.leads, setup.diagnostics)
     wait_until(lambda: last.get("raft-health")[0] == 500, 5)
     assert last.api("raft-state") == "Candidate"
     assert "is not reached" in last.get("raft-health")[1]["Message"]
     assert len(last.api("all-instances")) == 3
     status, reply = wait_until(
-        lambda: (response := last.get("health"))[0] == 500 and response, 15, setup.story
+        lambda: (response := last.get("health"))[0] == 500 and response, 15, setup.diagnostics
     )
     assert "no acting node" in reply["Message"]
     shown = orchestray("-U", f"{last.url}/api", "-c", "clusters")
@@ -229,9 +229,9 @@ def _check_a_minority_serves_reads_but_does_not_lead(setup: RaftNodes) -> None:
     assert (status, reply["Code"]) == (500, "ERROR")
     for node in killed:
         node.launch()
-    wait_until(lambda: setup.acting, 60, setup.story)
+    wait_until(lambda: setup.current_leader, 60, setup.diagnostics)
     for node in killed:
-        node.wait_said("serving http", 90)
+        node.wait_for_log("serving http", 90)
 
 
 def _check_a_leader_with_a_locked_store_hands_over(setup: RaftNodes) -> None:
@@ -240,7 +240,7 @@ def _check_a_leader_with_a_locked_store_hands_over(setup: RaftNodes) -> None:
     others = setup.others(leader)
     with closing(sqlite3.connect(leader.database, isolation_level=None)) as holder:
         holder.execute("BEGIN IMMEDIATE")
-        wait_until(lambda: any(node.leads for node in others), 20, setup.story)
+        wait_until(lambda: any(node.leads for node in others), 20, setup.diagnostics)
         status, reply = leader.get("health")
         assert status == 500
         assert "locked by another process" in reply["Message"]
@@ -250,7 +250,7 @@ def _check_a_leader_with_a_locked_store_hands_over(setup: RaftNodes) -> None:
         wait_until(
             lambda node=node: node.instances()[str(replica.key)]["PromotionRule"] == "prefer_not",
             20,
-            setup.story,
+            setup.diagnostics,
         )
         wait_until(lambda node=node: node.get("health")[0] == 200, 20, lambda node=node: node.get("health"))
 
@@ -264,7 +264,7 @@ def _check_a_node_with_a_corrupt_log_reports_it_and_stays_out(setup: RaftNodes) 
     file.write_bytes(b"this is no database" * 1000)
     node.start()
     # Health also fails for a moment before raft has tried to open its log.
-    wait_until(lambda: str(file) in node.get("health")[1]["Message"], 20, setup.story)
+    wait_until(lambda: str(file) in node.get("health")[1]["Message"], 20, setup.diagnostics)
     assert node.api("raft-state") == "Shutdown"
     for path in ("health", "raft-health"):
         status, reply = node.get(path)
@@ -274,7 +274,7 @@ def _check_a_node_with_a_corrupt_log_reports_it_and_stays_out(setup: RaftNodes) 
     assert len(node.api("all-instances")) == 3
     for part in file.parent.glob("orchestray-raft.db*"):
         part.unlink()  # the suggested fix; the node then continues without a restart
-    wait_until(lambda: node.answers("raft-health") == "healthy", 20, setup.story)
+    wait_until(lambda: node.try_api("raft-health") == "healthy", 20, setup.diagnostics)
     wait_until(lambda: node.get("health")[0] == 200, 20, lambda: node.get("health"))
     assert node.stop() == 0
     node.start()
@@ -287,7 +287,7 @@ def test_haproxy_follows_the_leader(setup: RaftNodes) -> None:
     leader = setup.leader(60)
     left = setup.others(leader)
     for node in left:
-        wait_until(lambda node=node: node.answers("raft-health") == "healthy", 30, setup.story)
+        wait_until(lambda node=node: node.try_api("raft-health") == "healthy", 30, setup.diagnostics)
     servers = {
         f"orc-{number}.example.com:3000": f"127.0.0.1:{node.port}"
         for number, node in enumerate(setup.nodes, 1)
@@ -298,22 +298,23 @@ def test_haproxy_follows_the_leader(setup: RaftNodes) -> None:
 
         def token() -> str | None:
             with suppress(OSError):
-                status, reply = ask(f"{url}/health", 2)
+                status, reply = http_get(f"{url}/health", 2)
                 return str(reply["Details"]["Token"]) if status == 200 else None
             return None
 
         def status_via_proxy(path: str) -> int:
             with suppress(OSError):
-                return ask(f"{url}/{path}", 5)[0]
+                return http_get(f"{url}/{path}", 5)[0]
             return 0
 
         first = leader.api("health")["Token"]
-        wait_until(lambda: token() == first, 10, lambda: proxy.said)
+        wait_until(lambda: token() == first, 10, lambda: proxy.log_text)
         assert status_via_proxy("disable-global-recoveries") == 200
         setup.kill(leader)
         promise = Promise(ELECTION_SECONDS + PROXY_SWITCH_SECONDS)
-        promise.kept(
-            lambda: status_via_proxy("enable-global-recoveries") == 200, lambda: proxy.said + setup.story()
+        promise.wait_for(
+            lambda: status_via_proxy("enable-global-recoveries") == 200,
+            lambda: proxy.log_text + setup.diagnostics(),
         )
         print(f"a change through the proxy {promise.elapsed:.2f} s after the leader's death")
         new_leader = setup.leader()
@@ -321,7 +322,7 @@ def test_haproxy_follows_the_leader(setup: RaftNodes) -> None:
     finally:
         proxy.stop()
     leader.start()
-    wait_until(lambda: leader.answers("raft-state") == "Follower", 30, setup.story)
+    wait_until(lambda: leader.try_api("raft-state") == "Follower", 30, setup.diagnostics)
 
 
 @pytest.mark.long
@@ -332,13 +333,13 @@ def test_a_killed_leader_is_replaced_quickly_ten_times_in_a_row(setup: RaftNodes
         leader = setup.leader(60)
         left = setup.others(leader)
         for node in left:
-            wait_until(lambda node=node: node.answers("raft-health") == "healthy", 30, setup.story)
+            wait_until(lambda node=node: node.try_api("raft-health") == "healthy", 30, setup.diagnostics)
         began = time.monotonic()
         setup.kill(leader)
-        wait_until(lambda left=left: any(node.leads for node in left), 20, setup.story)
+        wait_until(lambda left=left: any(node.leads for node in left), 20, setup.diagnostics)
         took.append(time.monotonic() - began)
         leader.start()
-        wait_until(lambda node=leader: node.answers("raft-state") == "Follower", 30, setup.story)
+        wait_until(lambda node=leader: node.try_api("raft-state") == "Follower", 30, setup.diagnostics)
     print(f"next acts after {', '.join(f'{seconds:.2f}' for seconds in took)} s")
     check_speed(statistics.median(took), ELECTION_SECONDS, lambda: took)
 

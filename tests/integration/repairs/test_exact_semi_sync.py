@@ -10,8 +10,8 @@ import pytest
 
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.changes.moving import ready_servers
-from tests.support.changes.recovery_world import side_by_side
+from tests.support.changes.recovery_harness import in_parallel
+from tests.support.changes.replica_moves import running_topology
 from tests.support.mysql.servers import wait_until
 from tests.support.nodes.live_node import LiveNode, live_node
 
@@ -19,7 +19,7 @@ from tests.support.nodes.live_node import LiveNode, live_node
 @pytest.fixture(params=["mysql", "mariadb"])
 def lossless(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
     program = request.getfixturevalue("mysqld" if request.param == "mysql" else "mariadbd")
-    with ready_servers(program, TopologySpec(replicas=3, semi_sync="lossless")) as topology:
+    with running_topology(program, TopologySpec(replicas=3, semi_sync="lossless")) as topology:
         yield topology
 
 
@@ -102,10 +102,10 @@ async def test_a_master_that_waits_for_two_gets_the_two_highest_priority_replica
     mysqld: object, tmp_path: Path
 ) -> None:
     """Only MySQL can wait for more than one acknowledgement."""
-    with ready_servers(mysqld, TopologySpec(replicas=3, semi_sync="lossless")) as topology:  # type: ignore[arg-type]
+    with running_topology(mysqld, TopologySpec(replicas=3, semi_sync="lossless")) as topology:  # type: ignore[arg-type]
         semi_sync = SemiSync(topology)
         topology.master.execute("SET GLOBAL rpl_semi_sync_source_wait_for_replica_count = 2")
-        side_by_side(lambda server: semi_sync.switch(server, on=False), topology.replicas[:2])
+        in_parallel(lambda server: semi_sync.switch(server, on=False), topology.replicas[:2])
         wait_until(lambda: semi_sync.clients == 1, 20)
         settings = {"EnforceExactSemiSyncReplicas": True, "ReasonableLockedSemiSyncMasterSeconds": 1}
         query = f"SELECT IF(@@port = {topology.replicas[2].port}, 1, 2)"  # enabled, but lowest priority

@@ -56,7 +56,7 @@ async def test_replicas_of_a_dead_group_member_move_to_another_member(mysqld: My
             dead.kill()
             await wait_for_recoveries(node)
             (recovery,) = await node.recoveries()
-            assert recovery.is_successful, node.said
+            assert recovery.is_successful, node.messages
             assert recovery.successor_key in {member.key for member in group.servers if member is not dead}
             assert recovery.type == "ReplicationGroupMemberRecovery"
         first.execute("CREATE DATABASE arrives")

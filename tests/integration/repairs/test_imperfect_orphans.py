@@ -8,7 +8,7 @@ import pytest
 
 from tests.conftest import MakeTopology
 from tests.integration.repairs.test_intermediate import SETTINGS, source_names, wait_for_recoveries
-from tests.support.changes.moving import Moves
+from tests.support.changes.replica_moves import Moves
 from tests.support.mysql.servers import wait_until
 from tests.support.nodes.live_node import live_node
 
@@ -30,8 +30,8 @@ async def test_an_orphan_is_not_moved_to_a_sibling_with_different_filters(
         moves.servers["b"].kill()
         await wait_for_recoveries(node)
     assert source_names(moves, "c") == ["m"]
-    moves.world.write(1)
-    wait_until(lambda: moves.world.rows(moves.servers["c"]) == {1})
+    moves.harness.write(1)
+    wait_until(lambda: moves.harness.rows(moves.servers["c"]) == {1})
 
 
 @pytest.mark.parametrize("is_purged", [False, True], ids=["replaceable", "purged"])
@@ -40,10 +40,10 @@ async def test_a_stopped_sql_thread_stays_stopped_and_loses_nothing(
 ) -> None:
     topology = make_each_topology(replicas=1, below_last=2, semi_sync=None)
     moves = Moves.fresh(topology)
-    world, master, stopped = moves.world, topology.master, moves.servers["b"]
-    world.stop_appliers(stopped)
-    world.write(1)
-    wait_until(lambda: world.rows(moves.servers["c"]))
+    harness, master, stopped = moves.harness, topology.master, moves.servers["b"]
+    harness.stop_appliers(stopped)
+    harness.write(1)
+    wait_until(lambda: harness.rows(moves.servers["c"]))
     wait_until(lambda: len({moves.channel(name)["Read_Source_Log_Pos"] for name in "bc"}) == 1)
 
     def purge() -> bool:
@@ -61,8 +61,8 @@ async def test_a_stopped_sql_thread_stays_stopped_and_loses_nothing(
         moves.servers["a"].kill()
         await wait_for_recoveries(node)
         *_, recovery = await node.recoveries()
-        assert recovery.lost_replicas == ((stopped.key,) if is_purged else ()), node.said
+        assert recovery.lost_replicas == ((stopped.key,) if is_purged else ()), node.messages
     assert (source_names(moves, "b") == ["a"]) is is_purged
-    assert (moves.channel("b")["Replica_SQL_Running"], world.rows(stopped)) == ("No", set())
+    assert (moves.channel("b")["Replica_SQL_Running"], harness.rows(stopped)) == ("No", set())
     stopped.execute("START REPLICA SQL_THREAD")
-    wait_until(lambda: world.rows(stopped) == {1})
+    wait_until(lambda: harness.rows(stopped) == {1})

@@ -12,7 +12,7 @@ from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from services.store.errors import StoreFullError
-from tests.support.changes.moving import Moves, ready_servers, without_gtid
+from tests.support.changes.replica_moves import Moves, running_topology, without_gtid
 from tests.support.nodes.live_node import LiveNode, live_node
 
 _SPEC = TopologySpec(replicas=2, below_last=2, replica_net_timeout=4)
@@ -21,7 +21,7 @@ _SPEC = TopologySpec(replicas=2, below_last=2, replica_net_timeout=4)
 @pytest.fixture(scope="module", params=["mysql", "mariadb"])
 def by_gtid(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
     program = request.getfixturevalue("mysqld" if request.param == "mysql" else "mariadbd")
-    with ready_servers(program, _SPEC) as topology:
+    with running_topology(program, _SPEC) as topology:
         yield topology
 
 
@@ -71,7 +71,7 @@ async def test_replicas_of_a_dead_intermediate_master_move_to_its_sibling(
         dead.kill()
         await wait_for_recoveries(node)
         (recovery,) = await node.recoveries()
-        assert recovery.is_successful, node.said
+        assert recovery.is_successful, node.messages
         assert recovery.successor_key == sibling.key
         assert recovery.lost_replicas == ()
         assert recovery.blocked_until
@@ -98,14 +98,14 @@ async def test_without_a_sibling_one_orphan_moves_to_the_master_and_becomes_the_
         moves.servers["b"].kill()
         await wait_for_recoveries(node)
         (recovery,) = await node.recoveries()
-        assert recovery.is_successful, node.said
+        assert recovery.is_successful, node.messages
         assert sorted(source_names(moves, "c", "d")) in (["c", "m"], ["d", "m"])
         moves.assert_sound()
 
 
 @pytest.fixture(scope="module")
 def by_position(mysqld: Mysqld) -> Iterator[MySQLTopology]:
-    with ready_servers(without_gtid(mysqld), _SPEC) as topology:
+    with running_topology(without_gtid(mysqld), _SPEC) as topology:
         yield topology
 
 
@@ -120,7 +120,7 @@ async def test_without_gtid_a_requested_recovery_moves_the_orphans_to_the_master
         await node.until(lambda: node.seen(dead.key).binlog_coordinates_stale_seconds > 0)
         dead.kill()
         why = "RecoverIntermediateMasterClusterFilters does not match"
-        await node.until(lambda: node.heard(why), 30)
+        await node.until(lambda: node.messages_containing(why), 30)
         (view,) = (view for view in node.views() if view.instance(dead.key))
         finding = next(entry for entry in view.findings if entry.analyzed_instance_key == dead.key)
         assert await node.coordinator.recover_now(view, finding) == by_position.master.key
@@ -136,16 +136,16 @@ async def test_without_gtid_a_lagging_orphan_is_reported_as_lost_and_moved_once_
     dead, behind = moves.servers["b"], moves.servers["d"]
     async with live_node(by_position, tmp_path, **SETTINGS) as node:
         behind.execute("STOP REPLICA SQL_THREAD")
-        moves.world.write(-1, -2)  # assert_sound counts up from 1
+        moves.harness.write(-1, -2)  # assert_sound counts up from 1
         await node.until(lambda: node.seen(dead.key).binlog_coordinates_stale_seconds > 0)
         dead.kill()
         await wait_for_recoveries(node)
         (recovery,) = await node.recoveries()
-        assert recovery.is_successful, node.said
+        assert recovery.is_successful, node.messages
         assert recovery.lost_replicas == (behind.key,)
         assert not recovery.blocked_until or recovery.blocked_until <= recovery.recovery_end_timestamp
         assert source_names(moves, "c", "d") == ["m", "b"]
-        await node.until(lambda: node.heard(f"{behind.key} is lost: "))
+        await node.until(lambda: node.messages_containing(f"{behind.key} is lost: "))
         behind.execute("START REPLICA SQL_THREAD")  # then its position is known too
         await wait_for_recoveries(node, 2)
         assert source_names(moves, "d") == ["m"]
@@ -170,7 +170,7 @@ async def test_an_interrupted_repair_is_resumed_and_completed(by_gtid: MySQLTopo
         moves.servers["b"].kill()
         await wait_for_recoveries(node)
         (recovery,) = await node.recoveries()
-        assert failed and recovery.is_successful, node.said
+        assert failed and recovery.is_successful, node.messages
         steps = await node.store.journal.steps(recovery.uid)
         assert any("resumed in term" in step.message for step in steps)
         assert source_names(moves, "c", "d") == ["a", "a"]

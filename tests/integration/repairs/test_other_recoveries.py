@@ -10,7 +10,7 @@ import pytest
 from services.host.times import utc_now
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.integration.repairs.test_intermediate import SETTINGS, source_names, wait_for_recoveries
-from tests.support.changes.moving import Moves, ready_servers
+from tests.support.changes.replica_moves import Moves, running_topology
 from tests.support.mysql.servers import wait_until_async
 from tests.support.nodes.live_node import live_node
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.long
 @pytest.fixture(scope="module", params=["mysql", "mariadb"])
 def topology(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
     program = request.getfixturevalue("mysqld" if request.param == "mysql" else "mariadbd")
-    with ready_servers(program, TopologySpec(replicas=3, replica_net_timeout=4)) as topology:
+    with running_topology(program, TopologySpec(replicas=3, replica_net_timeout=4)) as topology:
         yield topology
 
 
@@ -31,10 +31,10 @@ async def test_a_dead_co_master_is_replaced_by_the_other_one(topology: MySQLTopo
     async with live_node(topology, tmp_path) as node:
         topology.master.kill()
         await node.until(lambda: node.promoted_to, 30)
-        assert node.promoted_to == [other.key], node.said
+        assert node.promoted_to == [other.key], node.messages
         await wait_for_recoveries(node)
         assert source_names(moves, "a", "b") == ["c", "c"]
-        assert moves.world.writable() == [other]
+        assert moves.harness.writable() == [other]
 
 
 async def test_replicas_of_a_dead_passive_co_master_move_to_the_active_co_master(
@@ -47,9 +47,9 @@ async def test_replicas_of_a_dead_passive_co_master_move_to_the_active_co_master
         moves.servers["c"].kill()
         await wait_for_recoveries(node)
         (recovery,) = await node.recoveries()
-        assert (recovery.is_successful, recovery.successor_key) == (True, topology.master.key), node.said
+        assert (recovery.is_successful, recovery.successor_key) == (True, topology.master.key), node.messages
         assert source_names(moves, "m", "a", "b") == ["c", "m", "m"]
-        assert moves.world.writable() == [topology.master]
+        assert moves.harness.writable() == [topology.master]
         (downtime,) = await wait_until_async(lambda: node.store.registrations.downtimes(utc_now()))
         assert (downtime.key, downtime.reason) == (moves.servers["c"].key, "lost-in-recovery")
 
@@ -63,7 +63,7 @@ async def test_a_read_only_master_is_made_writable_but_not_during_an_operation(
         with node.coordinator.runner.locks.hold(node.seen(master.key).cluster_id, "a takeover"):
             master.execute("SET GLOBAL read_only = 1")
             await node.until(lambda: node.seen(master.key).read_only)
-            node.judge()
+            node.analyze_now()
             assert master.variable("read_only") == "1"
         await node.until(lambda: master.variable("read_only") == "0", 30)
         await wait_for_recoveries(node)
@@ -74,7 +74,7 @@ async def test_a_read_only_master_is_made_writable_but_not_during_an_operation(
 @pytest.fixture(params=["mysql", "mariadb"])
 def lossless(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
     program = request.getfixturevalue("mysqld" if request.param == "mysql" else "mariadbd")
-    with ready_servers(program, TopologySpec(replicas=2, semi_sync="lossless")) as topology:
+    with running_topology(program, TopologySpec(replicas=2, semi_sync="lossless")) as topology:
         yield topology
 
 
@@ -96,6 +96,6 @@ async def test_a_master_blocked_by_semi_sync_gets_an_acknowledging_replica(
             server.execute(f"SET GLOBAL {name} = 0", f"STOP {thread}", f"START {thread}")
         await wait_for_recoveries(node)
         (recovery, *_) = await node.recoveries()
-        assert (recovery.is_successful, recovery.successor_key) == (True, master.key), node.said
+        assert (recovery.is_successful, recovery.successor_key) == (True, master.key), node.messages
         assert (other.variable(name), preferred.variable(name)) == ("0", "1")
         master.execute("CREATE DATABASE is_acknowledged")

@@ -63,9 +63,9 @@ class Tutorial:
         """Wait until the node has printed the next quoted log lines."""
         quote = self.take("log")
         wait_until(
-            lambda: not missing_lines(quote, node.said),
+            lambda: not missing_lines(quote, node.log_text),
             STEP_SECONDS,
-            lambda: f"{missing_lines(quote, node.said)} in:\n{node.said}",
+            lambda: f"{missing_lines(quote, node.log_text)} in:\n{node.log_text}",
         )
 
 
@@ -76,7 +76,7 @@ class Terminal:
         self._url = node.url
         self._saved = node.folder / "variables"
         self.variables = {
-            name: value for name, value in node.marked.environment.items() if "ORCHESTRATOR" not in name
+            name: value for name, value in node.tracker.environment.items() if "ORCHESTRATOR" not in name
         }
 
     def run(self, commands: str) -> str:
@@ -103,12 +103,12 @@ def wait_for_cluster(node: Node, master: str, servers: set[str]) -> None:
     """Wait until the node sees a writable master, with all other servers as its semi-sync replicas."""
 
     def is_healthy() -> bool:
-        tree = node.answers(f"topology/{master}", 5) or ""
+        tree = node.try_api(f"topology/{master}", 5) or ""
         masters = re.findall(r"(?m)^(\S+) +\[\d+s,ok,.*,rw,.*,semi:master\]", tree)
         replicas = re.findall(r"(?m)^\+ (\S+) +\[\d+s,ok,.*,ro,.*,semi:replica\]", tree)
         return masters == [master] and set(replicas) == servers - {master}
 
-    wait_until(is_healthy, STEP_SECONDS, lambda: node.said)
+    wait_until(is_healthy, STEP_SECONDS, lambda: node.log_text)
 
 
 @pytest.mark.skipif(shutil.which("ss") is None, reason="the tutorial needs ss (iproute2)")
@@ -121,8 +121,8 @@ def test_the_tutorial_works_as_written(make_node: MakeNode, tmp_path: Path) -> N
     assert program == "./scripts/run"
     node = make_node(None, *options, environment={"XDG_STATE_HOME": str(tmp_path)}).start()
     tutorial.wait_for_log(node)
-    old = node.wait_said(r"(\S+) +pid \d+ +master")[1]
-    servers = set(re.findall(r"(\S+) +pid \d+ ", node.said))
+    old = node.wait_for_log(r"(\S+) +pid \d+ +master")[1]
+    servers = set(re.findall(r"(\S+) +pid \d+ ", node.log_text))
     assert len(servers) == 4
     wait_for_cluster(node, old, servers)
 
@@ -135,7 +135,7 @@ def test_the_tutorial_works_as_written(make_node: MakeNode, tmp_path: Path) -> N
     # 3. Kill the master.
     assert terminal.run(tutorial.take("sh")) == ""
     tutorial.wait_for_log(node)
-    promoted = node.wait_said(rf"promoted (\S+) in place of {re.escape(old)} ")[1]
+    promoted = node.wait_for_log(rf"promoted (\S+) in place of {re.escape(old)} ")[1]
     assert promoted in servers - {old}
 
     # 4. Explain the failover.
@@ -146,7 +146,7 @@ def test_the_tutorial_works_as_written(make_node: MakeNode, tmp_path: Path) -> N
 
     # 5. Watch the old master rejoin.
     tutorial.wait_for_log(node)
-    node.wait_said(f"add-semi-sync-replica of {re.escape(old)} done", STEP_SECONDS)
+    node.wait_for_log(f"add-semi-sync-replica of {re.escape(old)} done", STEP_SECONDS)
     wait_for_cluster(node, promoted, servers)
     topology = terminal.run(tutorial.take("sh"))
     tutorial.check_output(topology)
@@ -165,10 +165,10 @@ def test_the_tutorial_works_as_written(make_node: MakeNode, tmp_path: Path) -> N
     assert tutorial.blocks == []
 
     # 7. Stop. A terminal sends Ctrl-C to the process group, which the node leads.
-    sandbox_directory = Path(node.wait_said(r"--defaults-extra-file=(\S+)")[1]).parent
+    sandbox_directory = Path(node.wait_for_log(r"--defaults-extra-file=(\S+)")[1]).parent
     assert sandbox_directory.exists()
     os.killpg(node.pid, signal.SIGINT)
-    assert node.wait_exit(STEP_SECONDS) == 0, node.said
-    wait_until(lambda: not node.marked.processes(), STEP_SECONDS, node.marked.processes)
+    assert node.wait_exit(STEP_SECONDS) == 0, node.log_text
+    wait_until(lambda: not node.tracker.processes(), STEP_SECONDS, node.tracker.processes)
     assert not sandbox_directory.exists()
-    assert "Traceback" not in node.said
+    assert "Traceback" not in node.log_text

@@ -17,7 +17,7 @@ import pytest
 
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.support.hosts.namespaces import Namespace, cut, mend, switched, why_none
+from tests.support.hosts.namespaces import Namespace, cut, reconnect, switched_namespaces, why_no_namespaces
 from tests.support.hosts.promises import Promise
 from tests.support.mysql.hosted_servers import HostedTopology
 from tests.support.mysql.servers import short_directory, wait_until
@@ -37,7 +37,7 @@ class PartitionableCluster:
 
     def findings(self, node: Node) -> dict[str, dict[str, Any]]:
         """Return the findings of ``/api/replication-analysis``, by server."""
-        found = node.answers("replication-analysis", 5) or []
+        found = node.try_api("replication-analysis", 5) or []
         return {key_of(entry["AnalyzedInstanceKey"]): entry for entry in found}
 
     def finding(self, node: Node) -> dict[str, Any]:
@@ -49,17 +49,17 @@ class PartitionableCluster:
         cut(self.replicas, self.master)
 
     def reconnect(self, node: HostNode) -> None:
-        mend(node.host, self.master)
-        mend(self.replicas, self.master)
+        reconnect(node.host, self.master)
+        reconnect(self.replicas, self.master)
 
 
 @pytest.fixture(scope="module")
 def cluster(mysqld: Mysqld) -> Iterator[PartitionableCluster]:
-    reason = why_none()
+    reason = why_no_namespaces()
     if reason:
         pytest.skip(reason)
     with ExitStack() as endings:
-        *nodes, master, replicas = endings.enter_context(switched(5))
+        *nodes, master, replicas = endings.enter_context(switched_namespaces(5))
         folder = short_directory()
         endings.callback(shutil.rmtree, folder, ignore_errors=True)
         spec = TopologySpec(replicas=2, replica_net_timeout=2)
@@ -81,7 +81,7 @@ def _check_master_is_disputed_if_only_the_leader_cannot_reach_it(cluster: Partit
         node.wait_settled(topology.master, topology.replicas)
     cluster.cut_off(leader)
     try:
-        wait_until(lambda: cluster.finding(leader)["Analysis"] == "DisputedMaster", 30, raft.story)
+        wait_until(lambda: cluster.finding(leader)["Analysis"] == "DisputedMaster", 30, raft.diagnostics)
         found = cluster.finding(leader)
         for member in map(raft.member, raft.nodes):
             assert member in found["Description"], found
@@ -95,7 +95,7 @@ def _check_master_is_disputed_if_only_the_leader_cannot_reach_it(cluster: Partit
             assert topology.master.variable("read_only") == "0"
             assert all(replica.variable("read_only") == "1" for replica in topology.replicas)
             time.sleep(0.2)
-        assert raft.acting is leader
+        assert raft.current_leader is leader
         assert leader.api("audit-recovery") == []
         assert len(descriptions) >= 3, "each recheck updates the time in the description"
         for node in raft.others(leader):
@@ -113,14 +113,14 @@ def _check_leader_decides_alone_if_the_quorum_is_disabled(cluster: Partitionable
     leader = _as_host_node(raft.leader())
     cluster.cut_off(leader)
     try:
-        wait_until(lambda: cluster.finding(leader)["Analysis"] == "DisputedMaster", 30, raft.story)
+        wait_until(lambda: cluster.finding(leader)["Analysis"] == "DisputedMaster", 30, raft.diagnostics)
         leader.configure(RaftQuorumOfEyes=False)
         leader.api("reload-configuration")
-        wait_until(lambda: leader.api("audit-recovery"), 20, raft.story)
+        wait_until(lambda: leader.api("audit-recovery"), 20, raft.diagnostics)
         wait_until(
             lambda: [replica for replica in topology.replicas if replica.variable("read_only") == "0"],
             20,
-            raft.story,
+            raft.diagnostics,
         )
     finally:
         leader.configure(RaftQuorumOfEyes=None)
@@ -140,9 +140,9 @@ def _check_dead_master_is_replaced_within_a_second(cluster: PartitionableCluster
     time.sleep(1.1)  # RecoveryPeriodBlockSeconds
     promise = Promise(FAILED_OVER_SECONDS)
     master.kill()
-    promise.kept(lambda: replica.variable("read_only") == "0", raft.story)
+    promise.wait_for(lambda: replica.variable("read_only") == "0", raft.diagnostics)
     print(f"failed over after {promise.elapsed:.3f} s with the failure quorum")
-    leader.wait_said(rf"promoted {replica.key} in place of {master.key} ", 10)
+    leader.wait_for_log(rf"promoted {replica.key} in place of {master.key} ", 10)
     recovery = leader.api("audit-recovery")[0]
     steps = [step["Message"] for step in leader.api(f"audit-recovery-steps/{recovery['UID']}")]
     assert any("confirmed by a majority" in step for step in steps), steps

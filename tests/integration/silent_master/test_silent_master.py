@@ -18,8 +18,8 @@ from services.mysql.dialect import dialect_for, modern_columns
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology
 from tests.conftest import MakeTopology
-from tests.support.changes.operated import Operated
-from tests.support.changes.recovery_world import World, follows
+from tests.support.changes.operation_runner import OperationRunner
+from tests.support.changes.recovery_harness import RecoveryHarness, replicates_from
 from tests.support.hosts.partitions import Partition
 from tests.support.mysql.servers import wait_until_async
 from tests.support.mysql.writing_client import writing
@@ -50,7 +50,7 @@ async def configure(topology: MySQLTopology, **options: object) -> None:
 async def partitioned(
     topology: MySQLTopology, folder: Path, heartbeat: float = 30, **settings: object
 ) -> AsyncIterator[tuple[LiveNode, Partition]]:
-    World(topology).create_table()
+    RecoveryHarness(topology).create_table()
     async with Partition(
         topology.master.key, os.getpid(), *(replica.pid for replica in topology.replicas)
     ) as network:
@@ -66,7 +66,7 @@ async def test_a_stall_under_the_limit_does_no_harm(
 ) -> None:
     topology = make_each_topology(replicas=2)
     master, account = topology.master, topology.accounts.application
-    World(topology).create_table()
+    RecoveryHarness(topology).create_table()
     await configure(topology, CONNECT_RETRY=60)
     timeouts = "SHOW GLOBAL VARIABLES LIKE '%timeout'"
     before = [replica.query(timeouts) for replica in topology.replicas]
@@ -81,9 +81,9 @@ async def test_a_stall_under_the_limit_does_no_harm(
                 count = len(client.acknowledged_at)
                 await node.until(lambda count=count: len(client.acknowledged_at) > count + 5, 4)
                 await asyncio.sleep(2)  # past the limit
-                assert await node.recoveries() == (), node.said
+                assert await node.recoveries() == (), node.messages
                 session.query("DO 1")
-        await node.until(lambda: all(follows(replica, master) for replica in topology.replicas), 3)
+        await node.until(lambda: all(replicates_from(replica, master) for replica in topology.replicas), 3)
         assert master.status(f"Rpl_semi_sync_{source_keyword(master)}_no_tx") == "0"
         assert node.seen(master.key).semi_sync_unbroken
         assert [replica.query(timeouts) for replica in topology.replicas] == before
@@ -96,8 +96,8 @@ async def test_the_shortest_wait_is_not_extended_by_a_second_connection_timeout(
         began = time.monotonic()
         topology.master.pause()
         first, second = topology.replicas
-        await node.until(lambda: follows(first, second) or follows(second, first), 8)
-        assert 1 <= time.monotonic() - began < 1.85, node.said
+        await node.until(lambda: replicates_from(first, second) or replicates_from(second, first), 8)
+        assert 1 <= time.monotonic() - began < 1.85, node.messages
         await node.until(lambda: not node.coordinator.busy_clusters)
 
 
@@ -114,9 +114,9 @@ async def test_a_replica_that_reaches_the_master_vetoes_failover_until_the_maste
             network.links[first_witness.pid].cut()
             if sign != "reconnect":  # one-way: it receives, but could not connect again
                 network.links[connected.pid].hold()
-            await node.until(lambda: node.heard(f"is alive: {connected.key}"))
+            await node.until(lambda: node.messages_containing(f"is alive: {connected.key}"))
             await asyncio.sleep(4)
-            assert await node.recoveries() == (), node.said
+            assert await node.recoveries() == (), node.messages
         topology.master.pause()
         await node.until(lambda: node.promoted_to, 12)
         await node.until(lambda: not node.coordinator.busy_clusters)
@@ -133,15 +133,15 @@ async def test_a_replica_that_reached_the_master_still_vetoes_while_it_reconnect
         network.links[cut_off.pid].cut()
         await node.until(lambda: status(cut_off, "Last_IO_Errno"), 20)
         network.links[os.getpid()].cut()
-        await node.until(lambda: node.heard(f"is alive: {connected.key}"))
+        await node.until(lambda: node.messages_containing(f"is alive: {connected.key}"))
         # The replica is disconnected when UnresponsiveMasterSeconds (3) expires, but is connected again at
         # the next witness test, after 5 s.
         for seconds, statement in ((1.5, "STOP"), (2.7, "START")):
             await asyncio.sleep(seconds)
             await asyncio.to_thread(connected.execute, f"{statement} REPLICA IO_THREAD")
-            node.look(connected.key, cut_off.key)
+            node.request_poll(connected.key, cut_off.key)
         await asyncio.sleep(5)
-        assert await node.recoveries() == (), node.said
+        assert await node.recoveries() == (), node.messages
 
         topology.master.pause()
 
@@ -159,11 +159,11 @@ async def test_a_takeover_yields_to_a_new_witness_test_of_a_master_that_was_foun
         network,
     ):
         takeover = asyncio.ensure_future(
-            Operated(node)("graceful-master-takeover", network, topology.replicas[0].key)
+            OperationRunner(node)("graceful-master-takeover", network, topology.replicas[0].key)
         )
-        await node.until(lambda: node.heard("PreGracefulTakeoverProcesses"))
+        await node.until(lambda: node.messages_containing("PreGracefulTakeoverProcesses"))
         network.links[os.getpid()].cut()
-        await node.until(lambda: node.heard("is alive"))
+        await node.until(lambda: node.messages_containing("is alive"))
         with socket.create_server(
             ("127.0.0.1", 0), backlog=999
         ) as silent:  # the node's checks keep timing out
@@ -209,8 +209,10 @@ async def test_a_replica_that_missed_the_crash_does_not_block_the_failover(
     topology = make_each_topology(replicas=2, semi_sync=None)
     async with partitioned(topology, tmp_path) as (node, network):
         network.links[topology.replicas[0].pid].cut()
-        World(topology).write(1)  # the proxy holds back this event, and the disconnect that follows it
-        await node.until(lambda: World.rows(topology.replicas[1]))
+        RecoveryHarness(topology).write(
+            1
+        )  # the proxy holds back this event, and the disconnect that follows it
+        await node.until(lambda: RecoveryHarness.rows(topology.replicas[1]))
         topology.master.kill()
         await node.until(lambda: node.promoted_to, 8)
         await node.until(lambda: not node.coordinator.busy_clusters)
@@ -224,7 +226,7 @@ async def test_a_crashed_master_needs_no_witness_test_before_or_after_the_failov
         topology.master.kill()
         await node.until(lambda: node.promoted_to)
         await asyncio.sleep(3.5)  # past the limit
-        assert not node.heard("witness: ")
+        assert not node.messages_containing("witness: ")
 
 
 async def test_two_servers_with_the_default_semi_sync_timeout_fail_over(
@@ -259,15 +261,15 @@ async def test_a_stall_leaves_a_stopped_sql_thread_and_its_relay_log_alone(
     make_each_topology: MakeTopology, tmp_path: Path
 ) -> None:
     topology = make_each_topology(replicas=1)
-    world, (replica,) = World(topology), topology.replicas
-    world.create_table()
+    harness, (replica,) = RecoveryHarness(topology), topology.replicas
+    harness.create_table()
     async with live_node(topology, tmp_path) as node:
-        world.stop_appliers()  # since the last poll
-        world.write(1)
+        harness.stop_appliers()  # since the last poll
+        harness.write(1)
         events = f"SHOW RELAYLOG EVENTS IN '{status(replica, 'Relay_Log_File')}'"
         before = list(replica.query(events))
         topology.master.pause()
-        await node.until(lambda: node.heard("testing it through its replicas"))
+        await node.until(lambda: node.messages_containing("testing it through its replicas"))
         topology.master.resume()
         await node.until(lambda: node.seen(topology.master.key).is_last_check_valid)
         assert status(replica, "Replica_SQL_Running") == "No"

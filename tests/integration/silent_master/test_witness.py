@@ -22,38 +22,38 @@ from services.recovery.silent_master.witnesses import Witnesses
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.changes.recovery_world import Shared, World, follows
+from tests.support.changes.recovery_harness import RecoveryHarness, ReusableTopology, replicates_from
 from tests.support.mysql.faulty_ports import Proxy
 from tests.support.mysql.servers import wait_until
 from tests.support.nodes.live_node import CLUSTER, LiveNode, live_node
 
 
 @pytest.fixture(scope="module")
-def shared(mysqld: Mysqld) -> Iterator[Shared]:
-    shared = Shared(mysqld, TopologySpec(semi_sync="lossless"))
+def shared(mysqld: Mysqld) -> Iterator[ReusableTopology]:
+    shared = ReusableTopology(mysqld, TopologySpec(semi_sync="lossless"))
     yield shared
     shared.stop()
 
 
 @pytest.fixture
-def topology(shared: Shared) -> MySQLTopology:
+def topology(shared: ReusableTopology) -> MySQLTopology:
     return shared.topology()
 
 
-def write_first_row(topology: MySQLTopology) -> World:
+def write_first_row(topology: MySQLTopology) -> RecoveryHarness:
     """Create the test table on all servers and insert one row."""
-    world = World(topology)
-    world.create_table()
-    world.write(1)
-    return world
+    harness = RecoveryHarness(topology)
+    harness.create_table()
+    harness.write(1)
+    return harness
 
 
 async def assert_no_failover(node: LiveNode, seconds: float = 4.0) -> None:
     """Wait several times as long as a failover takes, and assert that the master is still writable."""
     await asyncio.sleep(seconds)
     assert node.promoted_to == []
-    assert await node.recoveries() == (), node.said
-    assert World(node.topology).writable() == [node.topology.master]
+    assert await node.recoveries() == (), node.messages
+    assert RecoveryHarness(node.topology).writable() == [node.topology.master]
 
 
 def io_thread_state(server: MySQLServer) -> str:
@@ -69,7 +69,7 @@ def dump_threads(server: MySQLServer) -> set[int]:
 async def test_a_hung_master_is_confirmed_dead_by_a_witness_and_replaced(
     topology: MySQLTopology, tmp_path: Path, net_timeout: int
 ) -> None:
-    world = write_first_row(topology)
+    harness = write_first_row(topology)
     before = dump_threads(topology.master)
     for server in topology.replicas:
         server.execute(
@@ -92,8 +92,8 @@ async def test_a_hung_master_is_confirmed_dead_by_a_witness_and_replaced(
         took = time.monotonic() - began
         (promoted,) = node.promoted_to
         await node.until(lambda: not node.coordinator.busy_clusters)
-        assert node.heard("testing it through its replicas")
-        assert node.heard(f"{topology.master.key} is dead")
+        assert node.messages_containing("testing it through its replicas")
+        assert node.messages_containing(f"{topology.master.key} is dead")
         (recovery,) = await node.recoveries()
         assert recovery.is_successful
         assert recovery.lost_replicas == ()
@@ -105,10 +105,10 @@ async def test_a_hung_master_is_confirmed_dead_by_a_witness_and_replaced(
             "witness",
         ]  # newest first; the lost master is downtimed
         topology.master.resume()
-        await node.until(lambda: world.writable() == [world.server(promoted)])
+        await node.until(lambda: harness.writable() == [harness.server(promoted)])
         for server in topology.replicas:
             if server.key != promoted:
-                await node.until(lambda server=server: follows(server, world.server(promoted)))
+                await node.until(lambda server=server: replicates_from(server, harness.server(promoted)))
             assert server.variable("replica_net_timeout") == str(net_timeout)
         assert 3 <= took < 10, "it takes about 3.5 s on a machine that has nothing else to do"
         print(f"promoted after {took:.3f} s")
@@ -124,14 +124,14 @@ async def test_a_master_that_only_the_node_cannot_reach_is_found_alive_and_not_r
     master = topology.master.key
     async with Proxy(master) as proxy, live_node(topology, tmp_path, {master: proxy.key}) as node:
         proxy.cut()
-        await node.until(lambda: node.heard(f"{master} is alive"))
+        await node.until(lambda: node.messages_containing(f"{master} is alive"))
         await assert_no_failover(node)
-        assert len(node.heard("is alive")) == 1
+        assert len(node.messages_containing("is alive")) == 1
         assert node.seen(master).last_check_outcome.is_connection_failure
         assert all(io_thread_state(server) == "Yes" for server in topology.replicas)
         assert {server.variable("replica_net_timeout") for server in topology.replicas} == {"60"}
         assert await node.store.witnesses.open() == {}
-        proxy.mend()
+        proxy.reconnect()
         await node.until(lambda: node.seen(master).is_last_check_valid)
 
 
@@ -144,7 +144,7 @@ async def test_a_hang_shorter_than_the_timeouts_changes_nothing(
         await asyncio.sleep(0.4)  # less than a heartbeat
         topology.master.resume()
         await assert_no_failover(node)
-        assert not node.heard("is dead")
+        assert not node.messages_containing("is dead")
         assert all(io_thread_state(server) == "Yes" for server in topology.replicas)
 
 
@@ -173,7 +173,7 @@ async def test_a_master_that_has_all_connections_in_use_is_not_dead(
             assert node.seen(master.key).last_check_error.startswith("Too many connections")
             await asyncio.sleep(3)
             assert node.promoted_to == []
-            assert not node.heard("testing it through its replicas")
+            assert not node.messages_containing("testing it through its replicas")
             cursor.execute("SET GLOBAL max_connections = 151")
         await node.until(lambda: node.seen(master.key).is_last_check_valid)
         await assert_no_failover(node, 0.5)
@@ -207,7 +207,7 @@ async def test_a_master_whose_credentials_were_rotated_is_not_dead(
                 lambda: all(node.seen(replica.key).last_io_errno == 1045 for replica in topology.replicas)
             )
             await assert_no_failover(node)
-            assert not node.heard("testing it through its replicas")
+            assert not node.messages_containing("testing it through its replicas")
         finally:
             _set_passwords(topology, accounts.orchestray.password, accounts.replication.password)
 
@@ -229,10 +229,10 @@ async def test_manually_stopped_replicas_are_no_evidence_of_a_dead_master(
     async with live_node(topology, tmp_path) as node:
         for server in topology.replicas:
             server.execute("STOP REPLICA IO_THREAD")
-        node.look(*(server.key for server in topology.replicas))
+        node.request_poll(*(server.key for server in topology.replicas))
         await assert_no_failover(node, 2)
         topology.master.pause()
-        await node.until(lambda: node.heard("no reachable replica has a running IO thread"))
+        await node.until(lambda: node.messages_containing("no reachable replica has a running IO thread"))
         await asyncio.sleep(1)
         topology.master.resume()
         await assert_no_failover(node, 0.5)
@@ -247,7 +247,7 @@ async def test_a_witness_left_changed_by_a_dead_leader_is_restored(
     async with live_node(topology, tmp_path) as node:
         await node.store.witnesses.begin(CLUSTER, witness.key, 60, term=1)
         witness.execute("SET GLOBAL replica_net_timeout = 1", "STOP REPLICA IO_THREAD")
-        await node.until(lambda: node.heard("was restored after an interrupted witness test"))
+        await node.until(lambda: node.messages_containing("was restored after an interrupted witness test"))
         assert io_thread_state(witness) in ("Yes", "Connecting")
         assert witness.variable("replica_net_timeout") == "60"
         assert await node.store.witnesses.open() == {}
@@ -267,7 +267,7 @@ async def test_a_witness_that_now_replicates_from_another_source_gives_no_eviden
         witness.execute(
             "STOP REPLICA", f"CHANGE REPLICATION SOURCE TO SOURCE_PORT = {source.port}", "START REPLICA"
         )
-        wait_until(lambda: follows(witness, source))
+        wait_until(lambda: replicates_from(witness, source))
         connected = wait_until(lambda: dump_threads(source))
         witnesses = Witnesses(
             node.store, lambda: node.settings, lambda: node.mandate, node.event, ClusterStates()

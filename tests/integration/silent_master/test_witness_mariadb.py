@@ -9,7 +9,7 @@ from pathlib import Path
 from services.changes.failover.witness_receiver import WitnessVerdict, reconnect, watch
 from services.mysql.session import FencedSession
 from tests.conftest import MakeTopology
-from tests.support.changes.recovery_world import FakeMandate, World, follows, login_of
+from tests.support.changes.recovery_harness import FakeMandate, RecoveryHarness, login_of, replicates_from
 from tests.support.mysql.faulty_ports import Proxy
 from tests.support.nodes.live_node import live_node
 
@@ -28,9 +28,9 @@ async def test_a_hung_master_is_confirmed_dead_by_a_witness_and_replaced(
 ) -> None:
     """The IO threads take five seconds to stop: they ask the hung master to kill their dump threads."""
     topology = make_mariadb_topology()
-    world = World(topology)
-    world.create_table()
-    world.write(1)
+    harness = RecoveryHarness(topology)
+    harness.create_table()
+    harness.write(1)
     async with live_node(topology, tmp_path) as node:
         topology.master.pause()
         began = time.monotonic()
@@ -38,15 +38,15 @@ async def test_a_hung_master_is_confirmed_dead_by_a_witness_and_replaced(
         took = time.monotonic() - began
         (promoted,) = node.promoted_to
         await node.until(lambda: not node.coordinator.busy_clusters)
-        assert node.heard("testing it through its replicas")
+        assert node.messages_containing("testing it through its replicas")
         (recovery,) = await node.recoveries()
         assert recovery.is_successful
         assert recovery.lost_replicas == ()
         topology.master.resume()
-        await node.until(lambda: world.writable() == [world.server(promoted)])
+        await node.until(lambda: harness.writable() == [harness.server(promoted)])
         for server in topology.replicas:
             if server.key != promoted:
-                await node.until(lambda server=server: follows(server, world.server(promoted)))
+                await node.until(lambda server=server: replicates_from(server, harness.server(promoted)))
         print(f"promoted after {took:.3f} s")
 
 

@@ -8,8 +8,8 @@ import time
 import pytest
 
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.healing import Healing
-from tests.support.hosts.namespaces import switched, why_none
+from tests.support.changes.healing import SelfHealingCluster
+from tests.support.hosts.namespaces import switched_namespaces, why_no_namespaces
 from tests.support.hosts.promises import check_speed
 from tests.support.mysql.hosted_servers import HostedTopology
 from tests.support.mysql.servers import short_directory
@@ -19,23 +19,23 @@ pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(600)]
 
 
 def set_link(zone, state):
-    subprocess.run([*zone.within, "ip", "link", "set", "wire", state], check=True, timeout=10)
+    subprocess.run([*zone.command_prefix, "ip", "link", "set", "wire", state], check=True, timeout=10)
 
 
-def test_writes_resume_after_the_loss_of_each_zone_in_turn(program):
+def test_writes_resume_after_the_loss_of_each_zone_in_turn(server_binary):
     """In turn: the master's zone loses power, the next master's is cut off, and the third loses power."""
-    if reason := why_none():
+    if reason := why_no_namespaces():
         pytest.skip(reason)
     with contextlib.ExitStack() as endings:
-        zones, folder = endings.enter_context(switched(3)), short_directory()
+        zones, folder = endings.enter_context(switched_namespaces(3)), short_directory()
         endings.callback(shutil.rmtree, folder, ignore_errors=True)
         spec = TopologySpec(replicas=5, self_healing=True)
         topology = HostedTopology(
-            program, spec, endings, master=zones[0], replicas=(*zones[1:], *zones)
+            server_binary, spec, endings, master=zones[0], replicas=(*zones[1:], *zones)
         ).start()
-        cluster = Healing(topology, endings)
+        cluster = SelfHealingCluster(topology, endings)
         settings = cluster.settings(
-            DurabilityPolicy="cross-zone", ProbeActorsMax=1, **cluster.in_zones("abcabc")
+            DurabilityPolicy="cross-zone", ProbeActorsMax=1, **cluster.assign_zones("abcabc")
         )
         raft = RaftNodes(folder, topology, endings, hosts=zones, **settings)
         raft.start()
@@ -51,7 +51,9 @@ def test_writes_resume_after_the_loss_of_each_zone_in_turn(program):
                 ),
                 120,
             )
-            return cluster.settled((server for server in cluster.servers if server.host != master.host), 60)
+            return cluster.wait_settled(
+                (server for server in cluster.servers if server.host != master.host), 60
+            )
 
         master, left = settled(), list(zones)
         for loses_power in (True, False, True):
@@ -61,13 +63,13 @@ def test_writes_resume_after_the_loss_of_each_zone_in_turn(program):
             roles = f"master: {zone.address == master.host}, leader: {node is cluster.node}"
             set_link(zone, "down")
             if loses_power:
-                node.marked.kill_all()
+                node.tracker.kill_all()
                 for lost in (server for server in cluster.servers if server.host == zone.address):
                     lost.signal_kill()
-            cluster.writers.resume(30, raft.story)
+            cluster.writers.wait_for_write(30, raft.diagnostics)
             seconds = time.monotonic() - began
             print(f"zone {zone.address} ({roles}): writes resumed after {seconds:.1f} s")
-            check_speed(seconds, 6, raft.story)
+            check_speed(seconds, 6, raft.diagnostics)
             set_link(zone, "up")
             supervisor = cluster.supervise()
             if loses_power:
@@ -76,4 +78,4 @@ def test_writes_resume_after_the_loss_of_each_zone_in_turn(program):
             cluster.until(lambda: sum(server.variable("read_only") == "0" for server in cluster.servers) == 1)
             master = settled()
             supervisor.stop()
-        cluster.check_data()
+        cluster.assert_no_data_loss()

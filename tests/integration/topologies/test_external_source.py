@@ -6,14 +6,14 @@ import time
 
 import pytest
 
-from tests.support.changes.by_hand import (
+from tests.support.changes.dba_actions import (
     commit,
     execute,
-    finding,
     is_writable,
-    run,
-    run_advice,
+    run_advised_command,
+    run_command,
     stays_read_only,
+    wait_for_finding,
 )
 from tests.support.changes.external_source import PASSWORD, with_external_source
 
@@ -33,28 +33,32 @@ def wait_for_server_with_channel(cluster, source, among):
 
 
 @pytest.mark.parametrize("channel", ["", pytest.param("migration", marks=long)])
-def test_the_channel_follows_the_master_through_a_takeover_and_a_failover(program, channel):
-    with with_external_source(program, channel=channel) as (cluster, source):
+def test_the_channel_follows_the_master_through_a_takeover_and_a_failover(server_binary, channel):
+    with with_external_source(server_binary, channel=channel) as (cluster, source):
         first, second, third = cluster.servers
-        cluster.watch(**source.settings).settled()
+        cluster.start_node(**source.settings).wait_settled()
         cluster.write()
         with source.busy():
-            assert not run(cluster, "graceful-master-takeover", "-i", first.key, "-d", second.key).stderr
+            assert not run_command(
+                cluster, "graceful-master-takeover", "-i", first.key, "-d", second.key
+            ).stderr
             assert (
-                wait_for_server_with_channel(cluster, source, cluster.servers) is cluster.settled() is second
+                wait_for_server_with_channel(cluster, source, cluster.servers)
+                is cluster.wait_settled()
+                is second
             )
             second.kill()
             assert wait_for_server_with_channel(cluster, source, [first, third]) is cluster.master()
-            cluster.resume()
+            cluster.wait_for_write()
         source.await_equal_checksums()
-        cluster.check_data()
-        assert "ErrantGTID" not in cluster.node.said and PASSWORD not in cluster.node.said
+        cluster.assert_no_data_loss()
+        assert "ErrantGTID" not in cluster.node.log_text and PASSWORD not in cluster.node.log_text
 
 
 def test_a_takeover_does_not_wait_for_the_rest_of_a_partly_received_transaction(mysqld):
     with with_external_source(mysqld, replicas=1, channel="migration") as (cluster, source):
         first, second = cluster.servers
-        cluster.watch(**source.settings).settled()
+        cluster.start_node(**source.settings).wait_settled()
         source.server.execute("CREATE TABLE outside.large (text TEXT)")
         # The IO thread stops at the large row, as it can at any point when a takeover stops it.
         first.execute("STOP REPLICA", "SET GLOBAL replica_max_allowed_packet = 4096", "START REPLICA")
@@ -67,9 +71,9 @@ def test_a_takeover_does_not_wait_for_the_rest_of_a_partly_received_transaction(
         cluster.until(lambda: source.status_on(first)["Last_IO_Errno"])
         first.execute("SET GLOBAL replica_max_allowed_packet = DEFAULT")
 
-        run(cluster, "graceful-master-takeover-auto", "-i", first.key, "-d", second.key)
+        run_command(cluster, "graceful-master-takeover-auto", "-i", first.key, "-d", second.key)
 
-        assert cluster.settled(seconds=15) is second and source.status_on(first) is None
+        assert cluster.wait_settled(seconds=15) is second and source.status_on(first) is None
         second.execute("START REPLICA FOR CHANNEL 'migration'")
         source.await_equal_checksums()
 
@@ -77,39 +81,39 @@ def test_a_takeover_does_not_wait_for_the_rest_of_a_partly_received_transaction(
 @long
 @pytest.mark.alone
 @pytest.mark.timeout(900)
-def test_twenty_failovers_under_load_lose_and_duplicate_no_transaction(program):
-    with with_external_source(program) as (cluster, source):
-        cluster.watch(**source.settings).supervise()
-        cluster.settled()
+def test_twenty_failovers_under_load_lose_and_duplicate_no_transaction(server_binary):
+    with with_external_source(server_binary) as (cluster, source):
+        cluster.start_node(**source.settings).supervise()
+        cluster.wait_settled()
         cluster.write(count=None)  # a client that tries the servers in turn would add its own delay
         seconds = []
         with source.busy():
             for _ in range(20):
-                master = cluster.settled()
+                master = cluster.wait_settled()
                 killed_at = time.monotonic()
                 master.kill()
-                cluster.resume()
+                cluster.wait_for_write()
                 writes = cluster.writers.acknowledged
                 resumed_at = min(at for _, port, at in writes if at > killed_at and port != master.port)
                 seconds.append(round(resumed_at - killed_at, 3))
-            assert cluster.settled() is wait_for_server_with_channel(cluster, source, cluster.servers)
+            assert cluster.wait_settled() is wait_for_server_with_channel(cluster, source, cluster.servers)
         source.await_equal_checksums()
-        cluster.check_data()
+        cluster.assert_no_data_loss()
         print("seconds until the next write:", sorted(seconds))
         assert max(seconds) < 0.5
 
 
 @long
-def test_findings_name_the_missing_filter_setting_and_then_the_missing_credentials(program):
-    with with_external_source(program) as (cluster, source):
+def test_findings_name_the_missing_filter_setting_and_then_the_missing_credentials(server_binary):
+    with with_external_source(server_binary) as (cluster, source):
         master, *replicas = cluster.servers
-        cluster.watch(waits=False, InstancePollSeconds=1, DurabilityPolicy="unmanaged")
-        assert "set-read-only" not in finding(cluster, master, "ExternalSourceFilters")
+        cluster.start_node(waits=False, InstancePollSeconds=1, DurabilityPolicy="unmanaged")
+        assert "set-read-only" not in wait_for_finding(cluster, master, "ExternalSourceFilters")
         reasons = " ".join(
             why for entry in cluster.node.api("replication-analysis") for why in entry["Reasons"]
         )
         cluster.reload(ExternalSourceFilters=json.loads(re.search(r'Filters": (\[.*?\])', reasons)[1]))
-        finding(cluster, master, "MySQLTopologyCredentialsByHost")
+        wait_for_finding(cluster, master, "MySQLTopologyCredentialsByHost")
         cluster.reload(**source.settings)
         cluster.until(lambda: "ExternalSource" not in cluster.findings(master))
         master.kill()
@@ -117,10 +121,10 @@ def test_findings_name_the_missing_filter_setting_and_then_the_missing_credentia
 
 
 @long
-def test_a_takeover_that_is_rolled_back_restores_the_channel(program):
-    with with_external_source(program) as (cluster, source):
+def test_a_takeover_that_is_rolled_back_restores_the_channel(server_binary):
+    with with_external_source(server_binary) as (cluster, source):
         master, candidate, _ = cluster.servers
-        cluster.watch(**source.settings).settled()
+        cluster.start_node(**source.settings).wait_settled()
         # The preflight check does not notice this, so the takeover fails only when it moves a replica.
         user = cluster.topology.accounts.replication.user
         candidate.execute(
@@ -139,14 +143,14 @@ def test_a_takeover_that_is_rolled_back_restores_the_channel(program):
 
 
 @long
-def test_a_standby_stays_read_only_until_it_is_promoted(program):
-    with with_external_source(program) as (cluster, source):
+def test_a_standby_stays_read_only_until_it_is_promoted(server_binary):
+    with with_external_source(server_binary) as (cluster, source):
         first, second, third = cluster.servers
         first.execute("SET GLOBAL read_only = 1")
-        cluster.watch(**source.settings, RecoverNonWriteableMaster=True)
+        cluster.start_node(**source.settings, RecoverNonWriteableMaster=True)
         with source.busy():
             assert stays_read_only(first) and "set-writeable" not in cluster.findings(first)
-            run(cluster, "graceful-master-takeover", "-i", first.key, "-d", second.key)
+            run_command(cluster, "graceful-master-takeover", "-i", first.key, "-d", second.key)
             assert wait_for_server_with_channel(
                 cluster, source, cluster.servers
             ) is second and stays_read_only(second)
@@ -162,30 +166,35 @@ def test_a_standby_stays_read_only_until_it_is_promoted(program):
         source.server.execute("SET GLOBAL read_only = 1")
         assert "has not received" in cluster.client("promote-standby", "-i", master.key, "--dry-run").stderr
         execute(master, "START REPLICA IO_THREAD")
-        run_advice(cluster, cluster.client("promote-standby", "-i", second.key).stderr, "promote-standby")
+        run_advised_command(
+            cluster, cluster.client("promote-standby", "-i", second.key).stderr, "promote-standby"
+        )
         assert is_writable(master) and not source.status_on(master)
         source.await_equal_checksums()
-        assert cluster.settled() is master and commit(master)
+        assert cluster.wait_settled() is master and commit(master)
 
 
 @long
 @pytest.mark.parametrize("is_source_dead", [True, False])
-def test_a_standby_is_promoted_if_its_source_is_dead_or_by_force(program, is_source_dead):
-    with with_external_source(program, 1) as (cluster, source):
+def test_a_standby_is_promoted_if_its_source_is_dead_or_by_force(server_binary, is_source_dead):
+    with with_external_source(server_binary, 1) as (cluster, source):
         master = cluster.servers[0]
         master.execute("SET GLOBAL read_only = 1")
-        cluster.watch(**source.settings)
+        cluster.start_node(**source.settings)
         cluster.until(lambda: cluster.rehearsal(master).get("ClusterId"))
         if is_source_dead:
             source.server.execute("SET sql_log_bin = 0", "ALTER USER feed IDENTIFIED BY 'changed'")
             assert "may be up and writable" in cluster.client("promote-standby", "-i", master.key).stderr
             source.server.kill()
             assert (
-                "it is unknown which" in run(cluster, "promote-standby", "-i", master.key, "--dry-run").stdout
+                "it is unknown which"
+                in run_command(cluster, "promote-standby", "-i", master.key, "--dry-run").stdout
             )
-            run(cluster, "promote-standby", "-i", master.key)
+            run_command(cluster, "promote-standby", "-i", master.key)
         else:
-            run_advice(cluster, cluster.client("promote-standby", "-i", master.key).stderr, "promote-standby")
+            run_advised_command(
+                cluster, cluster.client("promote-standby", "-i", master.key).stderr, "promote-standby"
+            )
             assert is_writable(source.server)
         assert is_writable(master) and not source.status_on(master)
 
@@ -200,9 +209,9 @@ def test_a_domain_that_was_loaded_from_a_dump_is_not_applied_again(mariadbd, is_
         source.server.execute("SET gtid_domain_id = 6", row)
         dumped = f"6-{source.server.port}-1"
         master.execute(f"SET GLOBAL gtid_slave_pos = CONCAT(@@gtid_binlog_pos, ',{dumped}')", "START SLAVE")
-        cluster.watch(**source.settings).settled()
+        cluster.start_node(**source.settings).wait_settled()
         if is_planned:
-            run(cluster, "graceful-master-takeover-auto", "-i", master.key, "-d", replicas[0].key)
+            run_command(cluster, "graceful-master-takeover-auto", "-i", master.key, "-d", replicas[0].key)
         else:
             master.kill()
         wait_for_server_with_channel(cluster, source, replicas)
@@ -211,8 +220,8 @@ def test_a_domain_that_was_loaded_from_a_dump_is_not_applied_again(mariadbd, is_
 
 
 @long
-def test_a_standby_is_not_promoted_while_its_source_replicates(program):
-    with with_external_source(program, 1) as (cluster, source):
+def test_a_standby_is_not_promoted_while_its_source_replicates(server_binary):
+    with with_external_source(server_binary, 1) as (cluster, source):
         master, outside = cluster.servers[0], source.server
         master.execute("SET GLOBAL read_only = 1")
         change = outside.flavour.change_source.format(
@@ -222,7 +231,7 @@ def test_a_standby_is_not_promoted_while_its_source_replicates(program):
         outside.execute(
             "SET sql_log_bin = 0", grant, change, outside.flavour.start_replica, "SET GLOBAL read_only = 1"
         )
-        cluster.watch(**source.settings)
+        cluster.start_node(**source.settings)
         cluster.until(lambda: cluster.rehearsal(master).get("ClusterId"))
         assert "is a replica" in cluster.client("promote-standby", "-i", master.key).stderr
         if not cluster.is_mariadb:
@@ -232,51 +241,51 @@ def test_a_standby_is_not_promoted_while_its_source_replicates(program):
 
 
 @long
-def test_the_channel_does_not_block_a_rebuild_from_a_master_without_replicas(program):
-    with with_external_source(program, 1) as (cluster, source):
+def test_the_channel_does_not_block_a_rebuild_from_a_master_without_replicas(server_binary):
+    with with_external_source(server_binary, 1) as (cluster, source):
         old, new = cluster.servers
-        cluster.watch(**source.settings).settled()
+        cluster.start_node(**source.settings).wait_settled()
         cluster.write(timeout=60)
         with source.busy(pause=0.2):
-            cluster.crash_with_extra(old)
+            cluster.crash_with_unreplicated_commit(old)
             cluster.until(lambda: "semi-sync ACK" in str(new.query("SHOW PROCESSLIST")))
             cluster.supervise()
-            cluster.node.wait_said("cannot rejoin automatically|rebuild of", 60)
+            cluster.node.wait_for_log("cannot rejoin automatically|rebuild of", 60)
             cluster.client("rebuild", "-i", old.key, "--confirm")
             cluster.until(lambda: cluster.source_of(old), 90)
-            assert cluster.settled() is new and cluster.operations("hold-writes")
+            assert cluster.wait_settled() is new and cluster.operations("hold-writes")
         source.await_equal_checksums()
-        cluster.check_data()
+        cluster.assert_no_data_loss()
 
 
 @long
-def test_the_channel_does_not_wait_for_semi_sync_while_writes_are_held(program):
-    with with_external_source(program, 1) as (cluster, source):
+def test_the_channel_does_not_wait_for_semi_sync_while_writes_are_held(server_binary):
+    with with_external_source(server_binary, 1) as (cluster, source):
         old, new = cluster.servers
-        cluster.watch(**source.settings, PreRebuildProcesses=["sleep 100"]).settled()
+        cluster.start_node(**source.settings, PreRebuildProcesses=["sleep 100"]).wait_settled()
         cluster.write(timeout=60)
         with source.busy(pause=0.2):
-            cluster.crash_with_extra(old)
+            cluster.crash_with_unreplicated_commit(old)
             wait_for_server_with_channel(cluster, source, [new])
             cluster.supervise()
-            cluster.node.wait_said("hold-writes of .* done", 60)
+            cluster.node.wait_for_log("hold-writes of .* done", 60)
             execute(new, "SET GLOBAL rpl_semi_sync_source_enabled = 1")  # as if the hold had missed it
-            cluster.node.wait_said(f"unblock-replica of {new.key} done", 20)
-        assert not cluster.waits(new) and not is_writable(new)
+            cluster.node.wait_for_log(f"unblock-replica of {new.key} done", 20)
+        assert not cluster.is_semi_sync_source(new) and not is_writable(new)
 
 
 def watched_standby(cluster, source):
     master = cluster.servers[0]
     master.execute("SET GLOBAL read_only = 1")
-    cluster.watch(**source.settings)
+    cluster.start_node(**source.settings)
     cluster.until(lambda: cluster.rehearsal(master).get("Durability", {}).get("Protection") == "protected")
     return master
 
 
 @long
 @pytest.mark.parametrize("is_delayed", [True, False])
-def test_a_standby_keeps_its_relay_log_through_refusals_and_the_suggested_commands(program, is_delayed):
-    with with_external_source(program, 1) as (cluster, source):
+def test_a_standby_keeps_its_relay_log_through_refusals_and_the_suggested_commands(server_binary, is_delayed):
+    with with_external_source(server_binary, 1) as (cluster, source):
         master = watched_standby(cluster, source)
         delay = "STOP REPLICA", "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 3600", "START REPLICA"
         execute(master, *(delay if is_delayed else ["STOP REPLICA SQL_THREAD"]))
@@ -294,75 +303,81 @@ def test_a_standby_keeps_its_relay_log_through_refusals_and_the_suggested_comman
             master.execute(stop[1])
             refusal = cluster.client("promote-standby", "-i", master.key).stderr
         master.execute(*re.search("keep the relay log: (.+); to promote", refusal)[1].split("; "))
-        run(cluster, "promote-standby", "-i", master.key)
+        run_command(cluster, "promote-standby", "-i", master.key)
 
         assert len(master.query("SELECT id FROM outside.fed")) == 21
 
 
 @long
-def test_a_standby_keeps_applying_when_its_only_replica_restarts(program):
-    with with_external_source(program, 1) as (cluster, source):
+def test_a_standby_keeps_applying_when_its_only_replica_restarts(server_binary):
+    with with_external_source(server_binary, 1) as (cluster, source):
         master = watched_standby(cluster, source)
         with source.busy(pause=0.1):
             cluster.servers[1].kill()
             cluster.servers[1].start()
-            cluster.node.wait_said("restore-protection", 40)
+            cluster.node.wait_for_log("restore-protection", 40)
         source.await_equal_checksums()
-        assert cluster.waits(master) and not is_writable(master)
+        assert cluster.is_semi_sync_source(master) and not is_writable(master)
 
 
 @long
 @pytest.mark.parametrize("is_standby", [True, False])
-def test_the_old_master_of_a_pair_rejoins_although_it_has_fetched_more(program, is_standby):
-    with with_external_source(program, 1) as (cluster, source):
+def test_the_old_master_of_a_pair_rejoins_although_it_has_fetched_more(server_binary, is_standby):
+    with with_external_source(server_binary, 1) as (cluster, source):
         new = cluster.servers[1]
-        old = watched_standby(cluster, source) if is_standby else cluster.watch(**source.settings).settled()
+        old = (
+            watched_standby(cluster, source)
+            if is_standby
+            else cluster.start_node(**source.settings).wait_settled()
+        )
         with source.busy(pause=0.1):
             old.kill()
             wait_for_server_with_channel(cluster, source, [new])
             cluster.supervise(old, delay=3)
             cluster.until(lambda: cluster.source_of(old) == new.port, 90)
         source.await_equal_checksums()
-        cluster.until(lambda: cluster.waits(new) and is_writable(new) != is_standby)
+        cluster.until(lambda: cluster.is_semi_sync_source(new) and is_writable(new) != is_standby)
 
 
 @long
-def test_an_old_standby_keeps_a_relay_log_that_no_other_server_has(program, tmp_path):
-    with with_external_source(program) as (cluster, source):
+def test_an_old_standby_keeps_a_relay_log_that_no_other_server_has(server_binary, tmp_path):
+    with with_external_source(server_binary) as (cluster, source):
         old, *replicas = cluster.servers
         old.execute("SET GLOBAL read_only = 1")
         execute(old, "STOP REPLICA", "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 3600", "START REPLICA")
-        cluster.watch(**source.settings, SavedTransactionsDirectory=str(tmp_path))
+        cluster.start_node(**source.settings, SavedTransactionsDirectory=str(tmp_path))
         cluster.until(lambda: cluster.rehearsal(old).get("Durability", {}).get("Protection") == "protected")
         source.write()
         log = source.server.query("SHOW BINARY LOGS")[-1]
         cluster.until(lambda: source.status_on(old)["Read_Source_Log_Pos"] == log["File_size"])
         source.server.kill()
         old.pause()
-        cluster.node.wait_said("promoted .* in place of", 30)
+        cluster.node.wait_for_log("promoted .* in place of", 30)
         old.resume()
-        cluster.node.wait_said(f"{old.key} cannot rejoin automatically.*relay log.*has not received it", 30)
+        cluster.node.wait_for_log(
+            f"{old.key} cannot rejoin automatically.*relay log.*has not received it", 30
+        )
         assert source.status_on(old)["Read_Source_Log_Pos"] == log["File_size"]
         assert not any(cluster.source_of(old) == replica.port for replica in replicas)
 
 
 @long
-def test_promoting_an_unprotected_standby_warns(program):
-    with with_external_source(program, 1) as (cluster, source):
+def test_promoting_an_unprotected_standby_warns(server_binary):
+    with with_external_source(server_binary, 1) as (cluster, source):
         master, replica = cluster.servers
         master.execute("SET GLOBAL read_only = 1")
-        cluster.watch(**source.settings).until(lambda: cluster.waits(master))
+        cluster.start_node(**source.settings).until(lambda: cluster.is_semi_sync_source(master))
         replica.stop()
-        cluster.until(lambda: not cluster.waits(master))
+        cluster.until(lambda: not cluster.is_semi_sync_source(master))
         source.server.kill()
-        done = run(cluster, "promote-standby", "-i", master.key)
+        done = run_command(cluster, "promote-standby", "-i", master.key)
         assert "commits without semi-sync" in done.stdout + done.stderr
 
 
 @long
-def test_the_channel_survives_a_successor_that_dies_before_the_channel_is_attached(program):
-    with with_external_source(program) as (cluster, source):
-        old = cluster.watch(**source.settings).settled()
+def test_the_channel_survives_a_successor_that_dies_before_the_channel_is_attached(server_binary):
+    with with_external_source(server_binary) as (cluster, source):
+        old = cluster.start_node(**source.settings).wait_settled()
         with cluster.journal_fails_at("attach-external", "intent"):
             old.kill()
             second = cluster.master()

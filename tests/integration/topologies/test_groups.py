@@ -44,7 +44,7 @@ def test_a_group_stays_one_cluster_and_its_replica_follows_a_working_member(site
     next(server for server in group.servers if server not in (dead, last)).kill()
     site.until(lambda: "GroupQuorumLost" in findings(site))
     assert site.replica.variable("read_only") == "1"
-    assert "StuckCommits" not in node.said
+    assert "StuckCommits" not in node.log_text
 
 
 @pytest.mark.parametrize("kind", ["single-primary"])
@@ -53,7 +53,7 @@ def test_the_cluster_follows_the_primary_after_a_takeover_manual_switch_or_elect
     done = orchestray(
         "-c", "graceful-master-takeover", "-a", "shop", "-d", str(second.key), "-U", site.node.url
     )
-    assert done.stdout.strip() == str(second.key), done.stderr + site.node.said
+    assert done.stdout.strip() == str(second.key), done.stderr + site.node.log_text
     assert site.group.is_primary(second)
     site.until(lambda: site.master_port() == second.port)
     first.execute(f"SELECT group_replication_set_as_primary('{third.variable('server_uuid')}')")

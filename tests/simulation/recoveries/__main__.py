@@ -12,7 +12,7 @@ import time
 from collections import Counter
 
 from tests.simulation.recoveries.mutants import MUTANTS, first_to_catch
-from tests.simulation.recoveries.story import run_random_faults
+from tests.simulation.recoveries.random_faults import run_random_faults
 from tests.simulation.recoveries.trial import trial
 from tests.simulation.walks.walk import walk
 

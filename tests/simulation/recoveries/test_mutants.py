@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 
 from tests.simulation.recoveries.mutants import MUTANTS, first_to_catch
-from tests.simulation.recoveries.story import run_random_faults
+from tests.simulation.recoveries.random_faults import run_random_faults
 from tests.simulation.recoveries.trial import trial
 
 _CAUGHT_BY = {

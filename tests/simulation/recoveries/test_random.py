@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.simulation.recoveries.story import run_random_faults
+from tests.simulation.recoveries.random_faults import run_random_faults
 from tests.simulation.recoveries.trial import trial
 from tests.simulation.recoveries.world import RecoverySimulation
 

@@ -99,7 +99,7 @@ class SynchronousCluster(ABC):
     @abstractmethod
     def members_seen_by(self, server: StandaloneServer) -> int: ...
 
-    def wait_whole(self) -> None:
+    def wait_all_members(self) -> None:
         wait_until(
             lambda: all(
                 server.is_running and self.is_member(server) and self.members_seen_by(server) == SIZE

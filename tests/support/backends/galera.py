@@ -80,7 +80,7 @@ class Galera(SynchronousCluster):
         del first.options["wsrep-new-cluster"]
         for server in others:
             server.start()
-        self.wait_whole()
+        self.wait_all_members()
 
     def rejoin(self, server: StandaloneServer) -> None:
         """Restart a killed server from the Galera position that InnoDB recovers, and wait for it to join."""

@@ -87,7 +87,7 @@ class GroupReplication(SynchronousCluster):
         for server in self.servers:
             if server is not first:
                 server.execute("START GROUP_REPLICATION", timeout_seconds=JOIN_SECONDS)
-        self.wait_whole()
+        self.wait_all_members()
 
     def rejoin(self, server: StandaloneServer) -> None:
         if not server.is_running:

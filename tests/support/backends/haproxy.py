@@ -76,7 +76,7 @@ class HAProxy:
                 },
             },
         )
-        wait_until(self._listens, START_SECONDS, self.said)
+        wait_until(self._listens, START_SECONDS, self.log_text)
 
     def backend(self) -> MySQLBackend:
         return self._cluster.backend(0, port=self.port, rejects_read_only=True)
@@ -103,7 +103,7 @@ class HAProxy:
             return 0
         return int(row[0]) if row else 0
 
-    def said(self) -> str:
+    def log_text(self) -> str:
         log = self._folder / "log"
         return log.read_text(errors="replace") if log.exists() else ""
 
@@ -118,7 +118,7 @@ class HAProxy:
 
     def _listens(self) -> bool:
         assert self._process is not None
-        assert self._process.poll() is None, self.said()
+        assert self._process.poll() is None, self.log_text()
         with socket.socket() as probe:
             probe.settimeout(1)
             return probe.connect_ex((LOOPBACK, self.port)) == 0

@@ -34,9 +34,9 @@ from dataclasses import dataclass
 from services.host.clock import boottime
 from services.sandbox.binaries import find_mariadbd, find_mysqld
 from tests.support.backends.clusters import SIZE
+from tests.support.backends.election_processes import ElectionProcesses
 from tests.support.backends.pairs import Pair
-from tests.support.backends.seats import Seats
-from tests.support.backends.synchronous import SETUPS, Setup, opened_setup, why_none
+from tests.support.backends.synchronous import SETUPS, SynchronousSetup, running_setup, why_no_setup
 from tests.support.mysql.servers import Stage, server_directory, wait_until
 from tests.support.nodes.node import START_SECONDS, Node
 from tests.support.nodes.raft_nodes import RaftNodes
@@ -44,7 +44,7 @@ from tests.support.nodes.releases import RELEASES, check_out
 from tests.support.nodes.routine import Routine, times_without_leader
 from tests.support.outside.documented_haproxy import HAProxy
 
-__all__ = ["acting", "nodes_on", "take_over"]
+__all__ = ["kill_leader", "nodes_on", "wait_for_leader"]
 
 LENGTH, RENEW = 3.0, 1.0  # the lease times of a real node
 PATIENCE_SECONDS = 90
@@ -61,12 +61,12 @@ class SharedStore:
     pair: Pair | None = None
     proxy: HAProxy | None = None
 
-    def make_whole(self) -> None:
+    def restore_servers(self) -> None:
         """Do nothing: no server of a shared store is ever killed."""
 
 
 @contextmanager
-def opened_shared(name: str) -> Iterator[SharedStore]:
+def running_shared_store(name: str) -> Iterator[SharedStore]:
     """Run a store during the block. ``name`` is one of `SHARED`."""
     folder = server_directory()
     with ExitStack() as cleanups:
@@ -81,7 +81,7 @@ def opened_shared(name: str) -> Iterator[SharedStore]:
             yield SharedStore(mysql_settings(server.port, server.user, server.password))
             return
         pair = Pair(stage)
-        proxy = HAProxy(folder, "orchestray-db", "bind :3306", pair.documented)
+        proxy = HAProxy(folder, "orchestray-db", "bind :3306", pair.proxy_addresses)
         cleanups.callback(proxy.stop)
         yield SharedStore(mysql_settings(proxy.port, pair.account, pair.password), pair, proxy)
 
@@ -101,7 +101,7 @@ def mysql_settings(port: int, user: str, password: str, host: str = "127.0.0.1")
     }
 
 
-def settings_of(setup: Setup | SharedStore, number: int) -> Mapping[str, object]:
+def settings_of(setup: SynchronousSetup | SharedStore, number: int) -> Mapping[str, object]:
     if isinstance(setup, SharedStore):
         return setup.settings
     backend = setup.backend(number)
@@ -118,7 +118,7 @@ def settings_of(setup: Setup | SharedStore, number: int) -> Mapping[str, object]
 
 @contextmanager
 def nodes_on(
-    setup: Setup | SharedStore, settings: Sequence[Mapping[str, object]] = ({}, {}, {})
+    setup: SynchronousSetup | SharedStore, settings: Sequence[Mapping[str, object]] = ({}, {}, {})
 ) -> Iterator[list[Node]]:
     """Run three nodes, the first as leader. Node n uses server n, and also gets ``settings[n]``."""
     with ExitStack() as cleanups:
@@ -133,27 +133,27 @@ def nodes_on(
         for number, node in enumerate(nodes):
             node.start()
             if number == 0:
-                wait_until(lambda: nodes[0].leads, START_SECONDS, lambda: nodes[0].said)
+                wait_until(lambda: nodes[0].leads, START_SECONDS, lambda: nodes[0].log_text)
         yield nodes
 
 
-def acting(nodes: Sequence[Node]) -> Node:
+def wait_for_leader(nodes: Sequence[Node]) -> Node:
     return wait_until(
         lambda: next((node for node in nodes if node.leads), None),
         PATIENCE_SECONDS,
-        lambda: "\n".join(node.said[-2000:] for node in nodes),
+        lambda: "\n".join(node.log_text[-2000:] for node in nodes),
     )
 
 
-def take_over(
-    setup: Setup | SharedStore,
+def kill_leader(
+    setup: SynchronousSetup | SharedStore,
     nodes: Sequence[Node],
     *,
     with_database: bool,
     also: Callable[[], None] = lambda: None,
 ) -> tuple[Node, Node, float]:
     """Kill the leader and call ``also``. Return the old leader, the new one and the seconds in between."""
-    lost = acting(nodes)
+    lost = wait_for_leader(nodes)
     others = [node for node in nodes if node is not lost]
     leads: dict[str, float] = {}
     found = threading.Event()
@@ -166,10 +166,10 @@ def take_over(
             time.sleep(_CHECK_SECONDS)
 
     if with_database:
-        assert isinstance(setup, Setup)
+        assert isinstance(setup, SynchronousSetup)
         setup.cluster.servers[setup.writer_of(nodes.index(lost))].signal_kill()
     began = time.monotonic()
-    lost.marked.kill_all()
+    lost.tracker.kill_all()
     also()
     threads = [threading.Thread(target=check_until_leader, args=(node,)) for node in others]
     for thread in threads:
@@ -178,7 +178,7 @@ def take_over(
     found.set()
     for thread in threads:
         thread.join()
-    assert in_time, "\n".join(node.said[-3000:] for node in others)
+    assert in_time, "\n".join(node.log_text[-3000:] for node in others)
     url, at = min(leads.items(), key=lambda item: item[1])
     return lost, next(node for node in others if node.url == url), at - began
 
@@ -187,13 +187,13 @@ Round = Callable[[bool], float]
 
 
 @contextmanager
-def rounds_of_nodes(setup: Setup | SharedStore) -> Iterator[Round]:
+def rounds_of_nodes(setup: SynchronousSetup | SharedStore) -> Iterator[Round]:
     """Yield a function that times one handover, then restarts the killed leader and database server."""
     with nodes_on(setup) as nodes:
 
         def play(with_database: bool) -> float:
-            lost, _, seconds = take_over(setup, nodes, with_database=with_database)
-            setup.make_whole()
+            lost, _, seconds = kill_leader(setup, nodes, with_database=with_database)
+            setup.restore_servers()
             lost.destroy()
             lost.start()
             return seconds
@@ -207,7 +207,7 @@ def rounds_of_single_node(victim: str) -> Iterator[Round]:
 
     ``victim`` is one of `SINGLE_NODE`.
     """
-    with opened_shared("sqlite") as shared, ExitStack() as cleanups:
+    with running_shared_store("sqlite") as shared, ExitStack() as cleanups:
         folder = server_directory()
         cleanups.callback(shutil.rmtree, folder, ignore_errors=True)
         node = Node(folder, shared.settings)
@@ -215,27 +215,27 @@ def rounds_of_single_node(victim: str) -> Iterator[Round]:
         node.start()
 
         def newest_term() -> int:
-            return max(map(int, re.findall(r"leads with term (\d+)\n", node.said)), default=0)
+            return max(map(int, re.findall(r"leads with term (\d+)\n", node.log_text)), default=0)
 
         def play(_with_database: bool) -> float:
-            term = wait_until(newest_term, PATIENCE_SECONDS, lambda: node.said)
+            term = wait_until(newest_term, PATIENCE_SECONDS, lambda: node.log_text)
             time.sleep(_REST_SECONDS)
             began = time.monotonic()
             if victim == "leader":
                 node.actor("leader").signal(signal.SIGKILL)
             else:
-                node.marked.kill_all()
+                node.tracker.kill_all()
                 node.launch()
-            wait_until(lambda: newest_term() > term, PATIENCE_SECONDS, lambda: node.said)
+            wait_until(lambda: newest_term() > term, PATIENCE_SECONDS, lambda: node.log_text)
             return time.monotonic() - began
 
         yield play
 
 
 @contextmanager
-def rounds_of_seats(setup: Setup) -> Iterator[Round]:
+def rounds_of_seats(setup: SynchronousSetup) -> Iterator[Round]:
     folder = server_directory()
-    seats = Seats(setup.backend(0), folder, length=LENGTH, renew=RENEW)
+    seats = ElectionProcesses(setup.backend(0), folder, length=LENGTH, renew=RENEW)
     with ExitStack() as cleanups:
         cleanups.callback(shutil.rmtree, folder, ignore_errors=True)
         cleanups.callback(seats.kill_all)
@@ -252,7 +252,7 @@ def rounds_of_seats(setup: Setup) -> Iterator[Round]:
             os.kill(holder.pid, signal.SIGKILL)
             began = boottime()
             taken = seats.await_act(lambda act: act.term > holder.term, PATIENCE_SECONDS)
-            setup.make_whole()
+            setup.restore_servers()
             seats.start(holder.node, backend=setup.backend(number))
             return taken.at - began
 
@@ -266,7 +266,7 @@ def _rounds(setup: str) -> Iterator[Round]:
         with rounds_of_single_node(setup) as play:
             yield play
         return
-    with opened_shared(setup) as shared, rounds_of_nodes(shared) as play:
+    with running_shared_store(setup) as shared, rounds_of_nodes(shared) as play:
         yield play
 
 
@@ -287,7 +287,7 @@ def routine_gaps(rounds: int) -> dict[str, object]:
     """Return the median and the maximum of each operation's longest time without a leader."""
     longest: dict[str, list[float]] = {}
     for _ in range(rounds):
-        with RaftNodes.made(find_mysqld()) as raft:
+        with RaftNodes.configured(find_mysqld()) as raft:
             routine, release = raft.routine, raft.folder / "release"
             release.mkdir()
             for node in raft.nodes:
@@ -342,12 +342,12 @@ def main() -> int:
             figures = measure(play, with_database=False, rounds=options.rounds)
             print(json.dumps({"setup": options.setup, "seats": False, **figures}), flush=True)
         return 0
-    why = why_none(options.setup)
+    why = why_no_setup(options.setup)
     if why:
         print(why, file=sys.stderr)
         return 1
     rounds_of = rounds_of_seats if options.seats else rounds_of_nodes
-    with opened_setup(options.setup) as setup, rounds_of(setup) as play:
+    with running_setup(options.setup) as setup, rounds_of(setup) as play:
         for with_database in (False, True):
             figures = measure(play, with_database=with_database, rounds=options.rounds)
             print(json.dumps({"setup": options.setup, "seats": options.seats, **figures}), flush=True)

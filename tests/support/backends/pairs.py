@@ -60,7 +60,7 @@ class Pair:
         return self.second if server is self.first else self.first
 
     @property
-    def documented(self) -> dict[str, str]:
+    def proxy_addresses(self) -> dict[str, str]:
         """Map the server addresses in the documented proxy configuration to those of this pair."""
         return {f"db-{n}.example.com:3306": str(server.key) for n, server in enumerate(self.servers, 1)}
 
@@ -83,7 +83,7 @@ class Pair:
                 wait_until(
                     lambda other=other, gtid=own[0]: _has_applied(other, gtid),
                     _CAUGHT_UP_SECONDS,
-                    lambda other=other: self.story(other),
+                    lambda other=other: self.diagnostics(other),
                 )
 
     def differences(self, database: str = "orchestray") -> list[str]:
@@ -95,7 +95,7 @@ class Pair:
             if len({repr(_rows(server, database, name)) for server in self.servers}) > 1
         ]
 
-    def complaints(self) -> list[str]:
+    def replication_errors(self) -> list[str]:
         """Return the logged warnings about unsafe statements, and the replication errors, of both servers."""
         found = []
         for server in self.servers:
@@ -108,7 +108,7 @@ class Pair:
         return found
 
     @staticmethod
-    def story(server: StandaloneServer) -> str:
+    def diagnostics(server: StandaloneServer) -> str:
         return f"{server.key}: {server.query('SHOW SLAVE STATUS')}\n{server.log_tail()}"
 
 

@@ -24,10 +24,10 @@ class LoggingGalera(Galera):
         return {**super()._options(number), **logged, "server-id": "7", "wsrep-gtid-domain-id": "9"}
 
 
-def with_replica(group, program, flavour, cleanups):
+def with_replica(group, server_binary, flavour, cleanups):
     cleanups.callback(group.destroy)
     replica = StandaloneServer(
-        program, group.folder / "replica", {"log-bin": "binlog", "log-slave-updates": "ON"}
+        server_binary, group.folder / "replica", {"log-bin": "binlog", "log-slave-updates": "ON"}
     )
     cleanups.callback(replica.destroy)
     group.start()
@@ -47,13 +47,16 @@ def with_replica(group, program, flavour, cleanups):
 class WatchedGroup:
     """A group with a replica, monitored by a real node under the cluster alias "shop"."""
 
-    def __init__(self, kind, program, cleanups, **settings):
+    def __init__(self, kind, server_binary, cleanups, **settings):
         self.kind = kind
         if kind == "galera":
-            self.group, flavour = LoggingGalera(program), MARIADB
+            self.group, flavour = LoggingGalera(server_binary), MARIADB
         else:
-            self.group, flavour = GroupReplication(program, multi_primary=kind == "multi-primary"), MYSQL
-        topology, self.replica = with_replica(self.group, program, flavour, cleanups)
+            self.group, flavour = (
+                GroupReplication(server_binary, multi_primary=kind == "multi-primary"),
+                MYSQL,
+            )
+        topology, self.replica = with_replica(self.group, server_binary, flavour, cleanups)
         folder = short_directory()
         cleanups.callback(shutil.rmtree, folder, ignore_errors=True)
         settings = settings_of(
@@ -75,14 +78,14 @@ class WatchedGroup:
         self.until(self.master_port)
 
     def until(self, condition):
-        return wait_until(lambda: condition() or time.sleep(0.2), 60, lambda: self.node.said)
+        return wait_until(lambda: condition() or time.sleep(0.2), 60, lambda: self.node.log_text)
 
     def source(self):
         (row,) = map(modern_columns, self.replica.query("SHOW REPLICA STATUS"))
         return next(server for server in self.group.servers if server.port == row["Source_Port"])
 
     def master_port(self):
-        return (self.node.answers("master/shop", 5) or {}).get("Key", {}).get("Port")
+        return (self.node.try_api("master/shop", 5) or {}).get("Key", {}).get("Port")
 
     def master(self):
         """Wait until the node reports a writable member as the master, and return that member."""

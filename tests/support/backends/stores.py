@@ -19,14 +19,14 @@ from tests.support.mysql.servers import StandaloneServer
 
 __all__ = [
     "FLAVOURS",
-    "ONE_MYSQL",
     "SERVERS",
+    "SLOW_TEST_FLAVOURS",
     "WITH_NDB_RULES",
-    "as_text",
     "backend_for",
     "backend_on",
+    "decode_backend",
     "empty_backend",
-    "from_text",
+    "encode_backend",
 ]
 
 FLAVOURS = ("sqlite", "mysql", "mariadb")
@@ -34,7 +34,7 @@ WITH_NDB_RULES = (*FLAVOURS, "ndb-rules", pytest.param("distant", marks=pytest.m
 SERVERS = {"mysql": "mysql_server", "mariadb": "statement_server"}
 """The server fixture for each flavour. MariaDB's uses statement-based logging, to expose unsafe statements.
 """
-ONE_MYSQL = ("sqlite", "mysql", pytest.param("mariadb", marks=pytest.mark.long))
+SLOW_TEST_FLAVOURS = ("sqlite", "mysql", pytest.param("mariadb", marks=pytest.mark.long))
 """The flavours for slow tests of whole processes. Other tests cover the differences between the servers."""
 _DATABASE = "orchestray"
 _AUTO_INCREMENT_TABLES = [
@@ -88,12 +88,12 @@ def backend_for(request: pytest.FixtureRequest, file: Path) -> Iterator[Backend]
             yield backend
 
 
-def as_text(backend: Backend) -> str:
+def encode_backend(backend: Backend) -> str:
     """Encode a backend as a command-line argument for a test subprocess."""
     return pickle.dumps(backend).hex()
 
 
-def from_text(text: str) -> Backend:
+def decode_backend(text: str) -> Backend:
     found = pickle.loads(bytes.fromhex(text))
     assert isinstance(found, (SQLiteBackend, MySQLBackend))
     return found

@@ -18,7 +18,14 @@ from tests.support.backends.group_replication import GroupReplication
 from tests.support.backends.haproxy import HAProxy, why_no_haproxy
 from tests.support.mysql.servers import wait_until
 
-__all__ = ["SETUPS", "Setup", "absent", "opened_setup", "started_setup", "why_none"]
+__all__ = [
+    "SETUPS",
+    "SynchronousSetup",
+    "running_setup",
+    "running_setup_or_skip",
+    "skip_or_fail",
+    "why_no_setup",
+]
 
 PROXY_SECONDS = 30
 SETUPS = {
@@ -31,7 +38,7 @@ SETUPS = {
 
 
 @dataclass
-class Setup:
+class SynchronousSetup:
     cluster: SynchronousCluster
     proxy: HAProxy | None
 
@@ -48,20 +55,20 @@ class Setup:
             return next(index for index, server in enumerate(cluster.servers) if cluster.is_primary(server))
         return 0  # HAProxy picks the first healthy server
 
-    def make_whole(self) -> None:
+    def restore_servers(self) -> None:
         """Rejoin every server that is down or has left, and wait until the proxy routes to the writer."""
         cluster = self.cluster
         for server in cluster.servers:
             if not server.is_running or not cluster.is_member(server):
                 cluster.rejoin(server)
-        cluster.wait_whole()
+        cluster.wait_all_members()
         proxy = self.proxy
         if proxy is not None:
             writer = cluster.servers[self.writer_of(0)]
-            wait_until(lambda: proxy.routed_port() == writer.port, PROXY_SECONDS, proxy.said)
+            wait_until(lambda: proxy.routed_port() == writer.port, PROXY_SECONDS, proxy.log_text)
 
 
-def why_none(name: str) -> str:
+def why_no_setup(name: str) -> str:
     """Return why this setup cannot run here, or an empty string if it can."""
     kind, proxied = SETUPS[name]
     if kind == "galera" and not PROVIDER.exists():
@@ -78,7 +85,7 @@ def _program(kind: str) -> Mysqld:
 
 
 @contextmanager
-def opened_setup(name: str) -> Iterator[Setup]:
+def running_setup(name: str) -> Iterator[SynchronousSetup]:
     """Run the named setup during the block."""
     kind, proxied = SETUPS[name]
     with ExitStack() as cleanups:
@@ -97,20 +104,20 @@ def opened_setup(name: str) -> Iterator[Setup]:
         if proxy is not None:
             cleanups.callback(proxy.stop)
             proxy.start()
-        yield Setup(cluster, proxy)
+        yield SynchronousSetup(cluster, proxy)
 
 
 @contextmanager
-def started_setup(name: str) -> Iterator[Setup]:
+def running_setup_or_skip(name: str) -> Iterator[SynchronousSetup]:
     """Run the named setup during the block, or skip the test if it cannot run here."""
-    why = why_none(name)
+    why = why_no_setup(name)
     if why:
-        absent(why)
-    with opened_setup(name) as setup:
+        skip_or_fail(why)
+    with running_setup(name) as setup:
         yield setup
 
 
-def absent(why: str) -> None:
+def skip_or_fail(why: str) -> None:
     """Skip a test that cannot run here, or fail it in CI."""
     if os.environ.get("CI") == "true":
         pytest.fail(why)

@@ -6,8 +6,8 @@ import threading
 
 from services.mysql.dialect import modern_columns
 from services.sandbox.server import MySQLServer
-from tests.support.changes.by_hand import execute
-from tests.support.changes.healing import healing
+from tests.support.changes.dba_actions import execute
+from tests.support.changes.healing import self_healing_cluster
 
 PASSWORD = "external-secret"
 
@@ -82,9 +82,9 @@ class ExternalSource:
 
 
 @contextlib.contextmanager
-def with_external_source(program, replicas=2, channel=""):
-    with healing(program, replicas) as cluster:
-        server = MySQLServer(program, cluster.topology.folder / "outside", die_with_parent=True)
+def with_external_source(server_binary, replicas=2, channel=""):
+    with self_healing_cluster(server_binary, replicas) as cluster:
+        server = MySQLServer(server_binary, cluster.topology.folder / "outside", die_with_parent=True)
         try:
             server.options |= {"gtid-domain-id": "5"} if cluster.is_mariadb else {}
             server.start()

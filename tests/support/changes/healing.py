@@ -94,7 +94,7 @@ class Writers:
         for thread in self._threads:
             thread.join(30)
 
-    def resume(self, seconds=20, describe=""):
+    def wait_for_write(self, seconds=20, describe=""):
         """Wait until a write that begins after this call is acknowledged, and return the seconds waited."""
         began, first = time.monotonic(), next(self._rows)
         wait_until(lambda: any(row > first for row, _, _ in self.acknowledged[-20:]), seconds, describe)
@@ -106,7 +106,7 @@ class Writers:
         return all(row < first for row, _, _ in self.acknowledged)
 
 
-class Healing:
+class SelfHealingCluster:
     def __init__(self, topology, cleanups):
         self.topology, self.servers, self._cleanups = topology, list(topology.servers), cleanups
         self.is_mariadb = topology.flavour.name == "mariadb"
@@ -114,7 +114,7 @@ class Healing:
         self.node = self.writers = None
         topology.master.execute("CREATE TABLE app.written (id BIGINT PRIMARY KEY, port INT)")
 
-    def in_zones(self, zones):
+    def assign_zones(self, zones):
         """Put each server in the zone given by one letter of ``zones``. Return the matching node settings."""
         rows = ", ".join(
             f"({server.port}, '{zone}')" for server, zone in zip(self.servers, zones, strict=True)
@@ -140,7 +140,7 @@ class Healing:
         }
         return settings_of(topology.accounts.orchestray, topology.master, **(own | more))
 
-    def watch(self, *, folder=None, environment=None, waits=True, **settings):
+    def start_node(self, *, folder=None, environment=None, waits=True, **settings):
         """Start a node. Given the folder of an earlier node, it reuses that node's store."""
         is_new, folder = folder is None, folder or short_directory()
         self._cleanups.callback(shutil.rmtree, folder, ignore_errors=True)
@@ -196,18 +196,18 @@ class Healing:
             self.servers, self.topology.accounts.application, count, pause=pause, timeout=timeout
         )
         self._cleanups.callback(self.writers.stop)
-        self.resume()
+        self.wait_for_write()
 
     def write_everywhere(self):
         """Try every server all the time, so that a second writer is noticed."""
         self.writers = Writers(self.servers, self.topology.accounts.application, None, pause=0.15, timeout=8)
         self._cleanups.callback(self.writers.stop)
 
-    def resume(self, seconds=20):
-        return self.writers.resume(seconds, self.story)
+    def wait_for_write(self, seconds=20):
+        return self.writers.wait_for_write(seconds, self.diagnostics)
 
-    def story(self):
-        return self.node.said[-9000:] if self.node else ""
+    def diagnostics(self):
+        return self.node.log_text[-9000:] if self.node else ""
 
     def until(self, condition, seconds=30):
         def check():
@@ -217,7 +217,7 @@ class Healing:
             time.sleep(0.15)  # each check costs the servers and the node several requests
             return None
 
-        return wait_until(check, seconds, self.story)
+        return wait_until(check, seconds, self.diagnostics)
 
     def client(self, command, *arguments):
         return orchestray("-c", command, *map(str, arguments), "-U", self.node.url)
@@ -232,7 +232,7 @@ class Healing:
         )
         return found
 
-    def acknowledging(self, among=None):
+    def semi_sync_replicas(self, among=None):
         return {
             replica
             for replica in among or self.running
@@ -240,7 +240,7 @@ class Healing:
             and replica.status(replica.flavour.to_dialect("Rpl_semi_sync_replica_status")) == "ON"
         }
 
-    def waits(self, server):
+    def is_semi_sync_source(self, server):
         return server.variable(server.flavour.to_dialect("rpl_semi_sync_source_enabled")) == "1"
 
     @staticmethod
@@ -263,7 +263,7 @@ class Healing:
         )
 
     def rehearsal(self, master):
-        return self.node.answers(f"v2/clusters/{master.key}/rehearsal", 5) or {}
+        return self.node.try_api(f"v2/clusters/{master.key}/rehearsal", 5) or {}
 
     def survival(self, master):
         return {
@@ -273,13 +273,13 @@ class Healing:
     def operations(self, name=None):
         return [operation for operation in self.node.api("operations") if name in (None, operation["Name"])]
 
-    def settled(self, acknowledging=None, seconds=100):
+    def wait_settled(self, semi_sync_replicas=None, seconds=100):
         """Wait until exactly these replicas (default: all) acknowledge and the node has recorded that.
 
         Return the master. The default timeout leaves time for a rebuild on a busy machine.
         """
         master = self.master()
-        wanted = set(self.servers) - {master} if acknowledging is None else set(acknowledging)
+        wanted = set(self.servers) - {master} if semi_sync_replicas is None else set(semi_sync_replicas)
 
         def is_settled():
             durability = self.rehearsal(master).get("Durability", {})
@@ -290,7 +290,7 @@ class Healing:
                 durability.get("Protection") == "protected"
                 and recorded == {replica.port for replica in wanted}
                 and self.rehearsal(master)["Loss"]["IsLossless"]
-                and self.acknowledging() == wanted
+                and self.semi_sync_replicas() == wanted
                 and all(self.source_of(replica) == master.port for replica in wanted)
                 and all(operation["State"] != "running" for operation in self.operations())
             )
@@ -298,7 +298,7 @@ class Healing:
         self.until(is_settled, seconds)
         return master
 
-    def crash_with_extra(self, master):
+    def crash_with_unreplicated_commit(self, master):
         """Kill the master while a commit that no replica has received waits for its acknowledgement."""
         replicas = [replica for replica in self.running if replica is not master]
         logs = Path(master.variable("log_bin_basename")).parent
@@ -330,20 +330,22 @@ class Healing:
         variable = "gtid_binlog_pos" if self.is_mariadb else "gtid_executed"
         self.until(lambda: len({server.variable(variable) for server in self.running}) == 1)
 
-    def check_data(self):
+    def assert_no_data_loss(self):
         """Stop the writers. Assert that no acknowledged write is lost and all running servers are equal."""
         self.writers.stop()
         self.synchronise()
         rows = {row["id"] for row in self.master().query("SELECT id FROM app.written")}
-        assert not {row for row, _, _ in self.writers.acknowledged} - rows, self.story()
+        assert not {row for row, _, _ in self.writers.acknowledged} - rows, self.diagnostics()
         assert (
             len({server.query("CHECKSUM TABLE app.written")[0]["Checksum"] for server in self.running}) == 1
         )
 
 
 @contextlib.contextmanager
-def healing(mysqld, replicas=2, **spec):
+def self_healing_cluster(mysqld, replicas=2, **spec):
     stage = Stage(mysqld)
     with contextlib.ExitStack() as cleanups:
         cleanups.callback(stage.clear)
-        yield Healing(stage.topology(TopologySpec(replicas=replicas, self_healing=True, **spec)), cleanups)
+        yield SelfHealingCluster(
+            stage.topology(TopologySpec(replicas=replicas, self_healing=True, **spec)), cleanups
+        )

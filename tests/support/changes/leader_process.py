@@ -58,7 +58,7 @@ _RESUME_SECONDS = 30.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Order:
+class LeaderOptions:
     """The input of the process. ``seen`` is the last healthy state of the topology."""
 
     database: Path
@@ -71,7 +71,7 @@ class Order:
     ending: signal.Signals = signal.SIGKILL
     settings: tuple[tuple[str, object], ...] = ()
     rejoins: bool = False
-    lives_until: Path | None = None
+    exit_after_file: Path | None = None
     """If set, the process does not exit until this file exists and its hooks have finished."""
 
 
@@ -83,22 +83,22 @@ class Report:
     master: str
     open_recoveries: int
     error: str = ""
-    said: list[str] = field(default_factory=list)
+    messages: list[str] = field(default_factory=list)
 
 
-class Events:
-    def __init__(self, order: Order, store: Store) -> None:
-        self.said: list[str] = []
+class FakeObserver:
+    def __init__(self, order: LeaderOptions, store: Store) -> None:
+        self.messages: list[str] = []
         self._order = order
         self._store = store
         self.registered: dict[InstanceKey, str] = {}
         """The promotion rules that the Topology actor would know by now."""
 
     def event(self, kind: str, message: str, instance: InstanceKey, cluster: str) -> None:
-        self.said.append(f"{kind}: {message}")
+        self.messages.append(f"{kind}: {message}")
 
     def promoted(self, cluster_id: str, failed: InstanceKey, successor: InstanceKey) -> None:
-        self.said.append(f"promoted: {successor} in place of {failed}")
+        self.messages.append(f"promoted: {successor} in place of {failed}")
 
     def set_write_state(self, key: InstanceKey, is_writable: bool) -> None: ...
 
@@ -135,10 +135,10 @@ class Events:
         return found
 
     def identified(self, master: InstanceKey, message: str) -> None:
-        self.said.append(f"identified: {message}")
+        self.messages.append(f"identified: {message}")
 
     def witnessed(self, master: InstanceKey, failed: bool = True) -> None:
-        self.said.append(f"witnessed: {master}")
+        self.messages.append(f"witnessed: {master}")
 
 
 class ElectionMandate:
@@ -163,7 +163,7 @@ class ElectionMandate:
         return held.deadline - boottime() if held is not None and held.term == self.term else 0.0
 
 
-def settings_of(order: Order) -> Settings:
+def settings_of(order: LeaderOptions) -> Settings:
     account = {
         "MySQLTopologyUser": order.login.user,
         "MySQLTopologyPassword": order.login.password,
@@ -205,7 +205,7 @@ async def _observed(known: Instance, login: Login) -> Observation:
     return Observation(key=known.key, outcome=CheckOutcome.OK, instance=instance)
 
 
-async def actionable_view(order: Order) -> ClusterView:
+async def actionable_view(order: LeaderOptions) -> ClusterView:
     """Return the cluster view once the replicas have noticed that their master is gone."""
     deadline = time.monotonic() + 10
     while True:
@@ -216,7 +216,7 @@ async def actionable_view(order: Order) -> ClusterView:
         await asyncio.sleep(0.02)
 
 
-def install_stop_point(order: Order, store: Store) -> None:
+def install_stop_point(order: LeaderOptions, store: Store) -> None:
     """Make this process kill or stop itself at the point that ``ends_at`` names."""
     what, _, which = order.ends_at.partition(":")
 
@@ -259,12 +259,12 @@ def install_stop_point(order: Order, store: Store) -> None:
         )
 
 
-async def lead(order: Order) -> Report:
+async def lead(order: LeaderOptions) -> Report:
     store = await Store.open(order.database)
     election = LeaseElection(store.database, order.node_id, holds_node_lock=True)
     seat = asyncio.ensure_future(election.run())
     held = await wait_until_async(election.leadership, 20, "the lease is taken")
-    settings, events = settings_of(order), Events(order, store)
+    settings, events = settings_of(order), FakeObserver(order, store)
 
     def mandate() -> Mandate | None:
         now = election.leadership()
@@ -278,7 +278,7 @@ async def lead(order: Order) -> Report:
     try:
         await _complete_open_recoveries(store, coordinator)
         if order.rejoins:
-            events.said.append(f"taken up: {_state(await events.poll(order.failed))}")
+            events.messages.append(f"taken up: {_state(await events.poll(order.failed))}")
             await _rejoin(
                 order, SelfHealing(coordinator, lambda: settings, operator, _spawn).returning, events, mandate
             )
@@ -290,15 +290,15 @@ async def lead(order: Order) -> Report:
             await coordinator.recover_now(view, finding)
     except (ChangeRefusedError, TimeoutError) as failure:
         error = str(failure)
-    if order.lives_until is not None:
-        await wait_until_async(order.lives_until.exists, 20, f"{order.lives_until} is there")
+    if order.exit_after_file is not None:
+        await wait_until_async(order.exit_after_file.exists, 20, f"{order.exit_after_file} is there")
         await wait_until_async(lambda: not coordinator.runner.hooks._running, 20, "the hooks have ended")
     report = Report(
         term=held.term,
         master=str(await _master(store)),
         open_recoveries=len(await store.journal.open_recoveries()),
         error=error,
-        said=events.said,
+        messages=events.messages,
     )
     await coordinator.stop()
     seat.cancel()
@@ -319,7 +319,10 @@ async def _complete_open_recoveries(store: Store, coordinator: Coordinator) -> N
 
 
 async def _rejoin(
-    order: Order, deposed: ReturningServers, events: Events, mandate: Callable[[], Mandate | None]
+    order: LeaderOptions,
+    deposed: ReturningServers,
+    events: FakeObserver,
+    mandate: Callable[[], Mandate | None],
 ) -> None:
     """Fence the deposed master and make it a replica, as the leader does once it is reachable."""
     acting = mandate()

@@ -8,36 +8,36 @@ from services.model.gtid import GtidSet
 from services.model.records.recoveries import JournalPhase
 from services.planning.step_kinds import StepKind
 from services.sandbox.server import MySQLServer
-from tests.support.changes.recovery_world import World
+from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.mysql.servers import wait_until
 
-__all__ = ["await_received", "comes_back", "is_mariadb"]
+__all__ = ["await_received", "is_mariadb", "restart_master_during_recovery"]
 
 
-def is_mariadb(world: World) -> bool:
-    return world.master.flavour.name == "mariadb"
+def is_mariadb(harness: RecoveryHarness) -> bool:
+    return harness.master.flavour.name == "mariadb"
 
 
-def await_received(world: World, *servers: MySQLServer) -> None:
+def await_received(harness: RecoveryHarness, *servers: MySQLServer) -> None:
     """Wait until the given replicas, or all of them, have received every transaction of the master."""
-    for server in servers or world.replicas:
-        wait_until(lambda server=server: _has_received(world, server))
+    for server in servers or harness.replicas:
+        wait_until(lambda server=server: _has_received(harness, server))
 
 
-def _has_received(world: World, server: MySQLServer) -> bool:
-    master, channel = world.master, server.query("SHOW REPLICA STATUS")[0]
-    if is_mariadb(world):
+def _has_received(harness: RecoveryHarness, server: MySQLServer) -> bool:
+    master, channel = harness.master, server.query("SHOW REPLICA STATUS")[0]
+    if is_mariadb(harness):
         return channel["Gtid_IO_Pos"] == master.variable("gtid_binlog_pos")
     own = GtidSet.parse(master.variable("gtid_executed")).only([master.variable("server_uuid")])
     return GtidSet.parse(channel["Retrieved_Gtid_Set"]) >= own
 
 
-def comes_back(world: World, *statements: str) -> None:
+def restart_master_during_recovery(harness: RecoveryHarness, *statements: str) -> None:
     """Restart the old master and run the statements on it, between the recovery's freeze and its recheck."""
 
     async def come_back() -> None:
-        await asyncio.to_thread(world.master.start)
+        await asyncio.to_thread(harness.master.start)
         if statements:
-            await asyncio.to_thread(world.master.execute, *statements)
+            await asyncio.to_thread(harness.master.execute, *statements)
 
-    world.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back)
+    harness.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back)

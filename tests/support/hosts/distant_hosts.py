@@ -14,19 +14,19 @@ from collections import deque
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 
-from tests.support.hosts.namespaces import Namespace, switched
+from tests.support.hosts.namespaces import Namespace, switched_namespaces
 
-__all__ = ["distant"]
+__all__ = ["distant_namespaces"]
 
 _TUNSETIFF = 0x400454CA
 _IP_PACKETS_ONLY = 0x1001  # IFF_TUN | IFF_NO_PI
 
 
 @contextmanager
-def distant(number: int, round_trip: float) -> Iterator[tuple[Namespace, ...]]:
+def distant_namespaces(number: int, round_trip: float) -> Iterator[tuple[Namespace, ...]]:
     """Create ``number`` hosts with a round-trip time of ``round_trip`` seconds between any two."""
     with ExitStack() as cleanups:
-        hosts, tunnels = cleanups.enter_context(switched(number)), {}
+        hosts, tunnels = cleanups.enter_context(switched_namespaces(number)), {}
         for host in hosts:
             with host.inside():
                 tunnel = tunnels[socket.inet_aton(host.address)] = os.open("/dev/net/tun", os.O_RDWR)

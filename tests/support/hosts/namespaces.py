@@ -19,7 +19,15 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-__all__ = ["Namespace", "cut", "mend", "set_connected", "switched", "why_none", "wired"]
+__all__ = [
+    "Namespace",
+    "cut",
+    "namespace_pair",
+    "reconnect",
+    "set_connected",
+    "switched_namespaces",
+    "why_no_namespaces",
+]
 
 _CLONE_NEWNET = 0x40000000
 _COMMAND_SECONDS = 10
@@ -34,7 +42,7 @@ class Namespace:
     address: str
 
     @property
-    def within(self) -> tuple[str, ...]:
+    def command_prefix(self) -> tuple[str, ...]:
         """Return the prefix that runs a command in this namespace."""
         nsenter = shutil.which("nsenter")
         assert nsenter is not None, "util-linux has it"
@@ -58,19 +66,19 @@ class Namespace:
             os.close(own)
 
 
-def why_none() -> str:
+def why_no_namespaces() -> str:
     """Return why namespaces cannot be created here, or an empty string if they can."""
     if os.geteuid() != 0:
         return "network namespaces are made as root only"
     try:
-        with wired():
+        with namespace_pair():
             return ""
     except (OSError, subprocess.SubprocessError) as error:
         return f"network namespaces cannot be made here: {error}"
 
 
 @contextmanager
-def wired() -> Iterator[tuple[Namespace, Namespace]]:
+def namespace_pair() -> Iterator[tuple[Namespace, Namespace]]:
     """Create two connected namespaces, and remove them after the block."""
     prefix = f"orc-{os.getpid()}-{secrets.token_hex(3)}"
     namespaces = tuple(Namespace(f"{prefix}-{at}", f"{_NETWORK}.{at}") for at in (1, 2))
@@ -91,7 +99,7 @@ def wired() -> Iterator[tuple[Namespace, Namespace]]:
 
 
 @contextmanager
-def switched(number: int) -> Iterator[tuple[Namespace, ...]]:
+def switched_namespaces(number: int) -> Iterator[tuple[Namespace, ...]]:
     """Create ``number`` namespaces on a switch that has its own namespace. Remove all after the block."""
     prefix = f"orc-{os.getpid()}-{secrets.token_hex(3)}"
     switch = Namespace(f"{prefix}-s", "")
@@ -120,7 +128,7 @@ def cut(first: Namespace, second: Namespace, how: str = "unreachable") -> None:
     _ip("-n", second.name, "route", "add", how, f"{first.address}/32")
 
 
-def mend(first: Namespace, second: Namespace) -> None:
+def reconnect(first: Namespace, second: Namespace) -> None:
     """Restore the traffic that ``cut`` has blocked."""
     _ip("-n", first.name, "route", "delete", f"{second.address}/32")
     _ip("-n", second.name, "route", "delete", f"{first.address}/32")

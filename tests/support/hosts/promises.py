@@ -33,7 +33,7 @@ class Promise:
     def elapsed(self) -> float:
         return time.monotonic() - self._began
 
-    def kept(self, condition: Callable[[], T | None], describe: Callable[[], Any] = lambda: "") -> T:
+    def wait_for(self, condition: Callable[[], T | None], describe: Callable[[], Any] = lambda: "") -> T:
         """Wait for the condition and return its value. Fail if it is met too late or never."""
         found = wait_until(condition, self._seconds * _MARGIN - self.elapsed, describe)
         check_speed(self.elapsed, self._seconds, describe)

@@ -18,7 +18,7 @@ from pathlib import Path
 from services.sandbox.processes import spawn
 from tests.support.mysql.servers import wait_until
 
-__all__ = ["HOME", "Launcher", "SshHost", "host", "launched", "make_key", "why_none"]
+__all__ = ["HOME", "Launcher", "SshHost", "host", "make_key", "ssh_launcher", "why_no_ssh_hosts"]
 
 _TOOLS = ("sshd", "ssh", "ssh-keygen", "rsync", "unshare")
 _START_SECONDS = 10
@@ -28,7 +28,7 @@ HOME = Path("/mnt")
 _PATH = f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin"
 
 
-def why_none() -> str:
+def why_no_ssh_hosts() -> str:
     """Return why ssh hosts cannot be created here, or an empty string if they can."""
     if os.geteuid() != 0:
         return "hosts with an sshd of their own are made as root only"
@@ -152,7 +152,7 @@ def host(folder: Path, address: str, port: int, key: Path) -> Iterator[SshHost]:
 
 
 @contextmanager
-def launched(folder: Path, port: int, key: Path) -> Iterator[Launcher]:
+def ssh_launcher(folder: Path, port: int, key: Path) -> Iterator[Launcher]:
     """Provide the machine that runs ssh, with the key in root's home."""
     folder.mkdir()
     home = _home(folder, port)

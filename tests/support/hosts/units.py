@@ -19,7 +19,7 @@ from pathlib import Path
 
 from services.sandbox.processes import Process, spawn
 from tests.support.mysql.servers import wait_until
-from tests.support.nodes.node import Marked
+from tests.support.nodes.node import ProcessTracker
 
 __all__ = ["UNITS", "SupervisedUnit", "Unit", "environment_of"]
 
@@ -84,17 +84,22 @@ class SupervisedUnit:
     """A unit that is kept running until ``stop``."""
 
     def __init__(
-        self, unit: Unit, environment: Mapping[str, str], folder: Path, name: str, within: Sequence[str] = ()
+        self,
+        unit: Unit,
+        environment: Mapping[str, str],
+        folder: Path,
+        name: str,
+        command_prefix: Sequence[str] = (),
     ) -> None:
-        self._within = within
-        self.marked = Marked()
+        self._within = command_prefix
+        self.tracker = ProcessTracker()
         self.output = folder / f"{name}.log"
         self.restarts = 0
         self.spared: set[int] = set()  # pids that survive until ``stop``, as if outside the cgroup
         self._unit = unit
         self._folder = folder
         self._values = environment
-        self._environment = {**self.marked.environment, **environment}
+        self._environment = {**self.tracker.environment, **environment}
         self._main: subprocess.Popen[bytes] | None = None
         self._active = threading.Event()
         self._stop = threading.Event()
@@ -115,23 +120,23 @@ class SupervisedUnit:
         return Process.of(self._main.pid)
 
     @property
-    def said(self) -> str:
+    def log_text(self) -> str:
         return self.output.read_text(errors="replace") if self.output.exists() else ""
 
     def wait_active(self, seconds: float) -> None:
-        wait_until(lambda: self.is_active, seconds, lambda: self.said)
+        wait_until(lambda: self.is_active, seconds, lambda: self.log_text)
 
     def stop(self) -> None:
         """Stop the unit as ``systemctl stop`` does, and wait until all its processes are gone."""
         self._stop.set()
         if self._thread.is_alive():
             self._thread.join(_COMMAND_SECONDS)
-        self.marked.kill_all()
-        wait_until(lambda: not self.marked.processes(), 20, self.marked.processes)
+        self.tracker.kill_all()
+        wait_until(lambda: not self.tracker.processes(), 20, self.tracker.processes)
 
     def die(self) -> None:
         """Kill all processes at once without a restart, as if the host had failed."""
-        self.marked.kill_all()
+        self.tracker.kill_all()
         self.stop()
 
     def _supervise(self) -> None:
@@ -157,7 +162,7 @@ class SupervisedUnit:
             die_with_parent=True,
             environment=self._environment,
         )
-        self.marked.session = self._main.pid
+        self.tracker.session = self._main.pid
         return self._run("ExecStartPost")
 
     def _run(self, name: str, **more: str) -> bool:
@@ -195,7 +200,7 @@ class SupervisedUnit:
                 Process.of(pid).signal(signal.SIGKILL)
         self._main.wait(10)
         wait_until(lambda: not self._cgroup_pids(), 10, self._cgroup_pids)
-        self.marked.session = 0  # the session id may be reused
+        self.tracker.session = 0  # the session id may be reused
 
     def _cgroup_pids(self) -> set[int]:
-        return set(self.marked.processes()) - self.spared
+        return set(self.tracker.processes()) - self.spared

@@ -53,7 +53,7 @@ class Hung:
     """An endpoint that accepts connections but never replies. ``accepted_at`` lists their monotonic times."""
 
     def __init__(self) -> None:
-        self.dialled: list[float] = []
+        self.accepted_at: list[float] = []
         self._listener = socket.socket()
         self._listener.bind((_LOOPBACK, 0))
         self._listener.listen(64)
@@ -65,7 +65,7 @@ class Hung:
         with suppress(OSError):
             while True:
                 connection, _ = self._listener.accept()
-                self.dialled.append(time.monotonic())
+                self.accepted_at.append(time.monotonic())
                 self._held.append(connection)
 
     def close(self) -> None:

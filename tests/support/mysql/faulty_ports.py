@@ -73,14 +73,14 @@ class Proxy:
     def hold(self) -> None:
         self._requests_pass.clear()
 
-    def let_go(self) -> None:
+    def release(self) -> None:
         self._requests_pass.set()
 
     def cut(self) -> None:
         self._requests_pass.clear()
         self._replies_pass.clear()
 
-    def mend(self) -> None:
+    def reconnect(self) -> None:
         self._requests_pass.set()
         self._replies_pass.set()
 

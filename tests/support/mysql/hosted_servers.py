@@ -22,11 +22,11 @@ __all__ = ["HostedTopology"]
 class _HostedMysqld(Mysqld):
     """A server binary that starts on another host, through ``command_prefix``."""
 
-    within: tuple[str, ...] = ()
+    command_prefix: tuple[str, ...] = ()
 
     def spawn(self, arguments: Sequence[str], *, log: Path, directory: Path, die_with_parent: bool) -> Child:
         return spawn(
-            [*self.within, str(self.path), *arguments],
+            [*self.command_prefix, str(self.path), *arguments],
             log=log,
             directory=directory,
             die_with_parent=die_with_parent,
@@ -42,7 +42,7 @@ class _HostedServer(MySQLServer):
             settings=mysqld.settings,
             flavour=mysqld.flavour,
             system_tables=mysqld.system_tables,
-            within=host.within,
+            command_prefix=host.command_prefix,
         )
         super().__init__(hosted, *arguments, **named)
 

@@ -58,7 +58,7 @@ class ManyServers:
 
     # The probe's side
 
-    def works(self, keys: Iterable[InstanceKey]) -> None:
+    def advance_positions(self, keys: Iterable[InstanceKey]) -> None:
         """Advance the binary log positions and GTID sets of these servers, as a write load would."""
         for key in keys:
             instance = self.servers[key]

@@ -41,7 +41,7 @@ def replicate(topology, server, source):
     wait_until(lambda: channel(server)["Replica_IO_Running"] == "Yes")
 
 
-def locally(server, statement):
+def execute_unlogged(server, statement):
     """Run a statement without binary logging, even if the server is read-only."""
     if dialect(server).mariadb or server.variable("super_read_only") == "0":
         server.execute("SET sql_log_bin = 0", statement)

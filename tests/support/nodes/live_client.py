@@ -7,15 +7,15 @@ from collections.abc import Iterator
 
 from api.cli.client.commands import COMMANDS
 from services.sandbox.server import MySQLServer
-from tests.support.nodes.live_routes import asked, by_key
-from tests.support.nodes.node import Watched
+from tests.support.nodes.live_routes import run_client_in_process, sorted_keys
+from tests.support.nodes.node import WatchedCluster
 
 __all__ = [
     "CHANGING_COMMANDS",
     "REFUSED_COMMANDS",
-    "printed_by_readers",
-    "wrong_of_readers",
-    "wrong_of_refused",
+    "expected_read_outputs",
+    "read_command_mismatches",
+    "refusal_mismatches",
 ]
 
 Printed = tuple[tuple[str, ...], list[str]]
@@ -76,13 +76,13 @@ _STOPS = (("STOP", "IO"), ("STOP", "SQL"))
 _STARTS = (("START", "SQL"), ("START", "IO"))
 
 
-def printed_by_readers(watched: Watched) -> Iterator[Printed]:
+def expected_read_outputs(watched_cluster: WatchedCluster) -> Iterator[Printed]:
     """Yield the arguments of each read-only command, and the lines that it must print."""
-    topology = watched.topology
+    topology = watched_cluster.topology
     master, leaf = str(topology.master.key), str(topology.servers[-1].key)
-    replicas, all_keys = by_key(topology.replicas), by_key(topology.servers)
+    replicas, all_keys = sorted_keys(topology.replicas), sorted_keys(topology.servers)
     leaf_source = str(topology.replicas[-1].key) if topology.below else master
-    yield ("which-api",), [f"{watched.node.url}/api"]
+    yield ("which-api",), [f"{watched_cluster.node.url}/api"]
     yield ("api", "-P", "lb-check"), ['"OK"']
     yield ("discover", "-i", leaf), [leaf]
     yield ("async-discover", "-i", leaf), [":null"]
@@ -109,13 +109,13 @@ def printed_by_readers(watched: Watched) -> Iterator[Printed]:
         yield ("which-cluster-master", *hint), [master]
         yield ("which-cluster-instances", *hint), all_keys
     for command in ("which-cluster-osc-replicas", "which-cluster-osc-running-replicas"):
-        yield (command, "-i", leaf), _control_replicas(watched)
+        yield (command, "-i", leaf), _control_replicas(watched_cluster)
     yield ("all-clusters-masters",), [master]
     yield ("all-instances",), all_keys
     yield ("downtimed",), []
     yield ("downtimed", "-a", master), []
     yield ("dominant-dc",), [""]
-    yield ("replication-analysis",), _analysis(watched)
+    yield ("replication-analysis",), _analysis(watched_cluster)
     yield ("problems",), []
     yield ("which-gtid-errant", "-i", leaf), [""]
     yield ("can-replicate-from", "-i", leaf, "-d", master), [master]
@@ -126,14 +126,14 @@ def printed_by_readers(watched: Watched) -> Iterator[Printed]:
     yield ("check-global-recoveries",), ["enabled"]
     for command in ("topology", "topology-tabulated"):
         for hint in (("-a", master), ("-i", leaf)):
-            lines = str(watched.node.api(f"{command}/{master}")).splitlines()
+            lines = str(watched_cluster.node.api(f"{command}/{master}")).splitlines()
             assert len(lines) == len(all_keys)
             yield (command, *hint), lines
 
 
-def _control_replicas(watched: Watched) -> list[str]:
+def _control_replicas(watched_cluster: WatchedCluster) -> list[str]:
     """Return two direct replicas, those with replicas first, followed by the second-level replicas."""
-    topology = watched.topology
+    topology = watched_cluster.topology
 
     def rank(server: MySQLServer) -> tuple[bool, object]:
         return not (topology.below and server is topology.replicas[-1]), server.key
@@ -142,9 +142,9 @@ def _control_replicas(watched: Watched) -> list[str]:
     return [str(server.key) for server in (*first, *topology.below)]
 
 
-def _analysis(watched: Watched) -> list[str]:
+def _analysis(watched_cluster: WatchedCluster) -> list[str]:
     found = []
-    for entry in watched.node.api("replication-analysis"):
+    for entry in watched_cluster.node.api("replication-analysis"):
         key, code = entry["AnalyzedInstanceKey"], entry["Analysis"]
         label = entry["StructureAnalysis"][0] if code == "NoProblem" else code
         cluster = entry["ClusterDetails"]["ClusterName"]
@@ -152,23 +152,25 @@ def _analysis(watched: Watched) -> list[str]:
     return found
 
 
-def wrong_of_readers(watched: Watched) -> list[str]:
+def read_command_mismatches(watched_cluster: WatchedCluster) -> list[str]:
     """Return a line for each read-only command that prints unexpected output or does not exit with 0."""
     wrong = []
-    for words, lines in printed_by_readers(watched):
-        done = asked(watched, *words)
+    for words, lines in expected_read_outputs(watched_cluster):
+        done = run_client_in_process(watched_cluster, *words)
         if done != (0, lines, ""):
             wrong.append(f"{words}: wanted {lines}, got {done}")
     return wrong
 
 
-def wrong_of_refused(watched: Watched) -> list[str]:
+def refusal_mismatches(watched_cluster: WatchedCluster) -> list[str]:
     """Return a line for each of `REFUSED_COMMANDS` that does not exit with 1 and a reason on stderr."""
     assert set(REFUSED_COMMANDS) <= set(COMMANDS)
-    names = {"leaf": watched.topology.servers[-1].key, "master": watched.topology.master.key}
+    names = {"leaf": watched_cluster.topology.servers[-1].key, "master": watched_cluster.topology.master.key}
     wrong = []
     for command, options in REFUSED_COMMANDS.items():
-        status, stdout, stderr = asked(watched, command, *options.format(**names).split())
+        status, stdout, stderr = run_client_in_process(
+            watched_cluster, command, *options.format(**names).split()
+        )
         if (status, stdout) != (1, []) or not _REFUSAL.search(stderr) or stderr.count("\n") != 1:
             wrong.append(f"{command}: {status} {stdout} {stderr!r}")
     return wrong

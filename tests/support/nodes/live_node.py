@@ -32,7 +32,7 @@ from services.sandbox.topology import MySQLTopology
 from services.store.clusters import ClusterRecord
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
-from tests.support.changes.recovery_world import FakeMandate
+from tests.support.changes.recovery_harness import FakeMandate
 from tests.support.mysql.servers import wait_until_async
 
 __all__ = ["CLUSTER", "LiveNode", "live_node"]
@@ -60,7 +60,7 @@ class LiveNode:
         self.topology = topology
         self.master = master
         self.mandate = FakeMandate(term=1, seconds=1000.0)
-        self.said: list[str] = []
+        self.messages: list[str] = []
         self.promoted_to: list[InstanceKey] = []
         self.inventory = Inventory(inventory_policy(settings))
         self.coordinator = Coordinator(
@@ -116,10 +116,10 @@ class LiveNode:
             if instance.key in self._store_sync.clusters.deposed_keys:
                 self._spawn(self.deposed.answered(instance, self.mandate))
         if changes.affects_analysis:
-            self.judge()
-        self.look(*changes.poll_now)
+            self.analyze_now()
+        self.request_poll(*changes.poll_now)
 
-    def look(self, *keys: InstanceKey, burst: bool = True) -> None:
+    def request_poll(self, *keys: InstanceKey, burst: bool = True) -> None:
         for key in keys:
             if key in self._watchers:
                 self._watchers[key].check_now(burst=burst)
@@ -127,7 +127,7 @@ class LiveNode:
     async def _each_second(self) -> None:
         while True:
             await asyncio.sleep(1.0)
-            self.judge()
+            self.analyze_now()
             await self._store_sync.save_memberships()
             await self.coordinator.resume_open()
             if await self._store_sync.clusters.record_external_changes(
@@ -135,7 +135,7 @@ class LiveNode:
             ):
                 await self._synchronise()
 
-    def judge(self) -> None:
+    def analyze_now(self) -> None:
         for view in self.views():
             self.coordinator.consider(view)
             self.healing.consider(view, self.mandate)
@@ -166,7 +166,7 @@ class LiveNode:
     # The coordinator's observer interface
 
     def event(self, kind: str, message: str, instance: InstanceKey, cluster: str) -> None:
-        self.said.append(f"{kind}: {message}")
+        self.messages.append(f"{kind}: {message}")
 
     def promoted(self, cluster_id: str, failed: InstanceKey, successor: InstanceKey) -> None:
         self.promoted_to.append(successor)
@@ -179,15 +179,15 @@ class LiveNode:
     def changed(self, keys: tuple[InstanceKey, ...]) -> None:
         self.inventory.changed(keys, time.monotonic())
         self._spawn(self._synchronise())
-        self.look(*keys)
+        self.request_poll(*keys)
 
     def poll_again(self, key: InstanceKey) -> None:
-        self.look(key)
-        self.judge()
+        self.request_poll(key)
+        self.analyze_now()
 
     async def fresh_view_of(self, key: InstanceKey, others: tuple[InstanceKey, ...] = ()) -> ClusterView:
         began = time.monotonic()
-        self.look(*self.keys, burst=False)
+        self.request_poll(*self.keys, burst=False)
         with contextlib.suppress(AssertionError):
             await self.until(lambda: all(self.seen(polled).checked_at >= began for polled in self.keys), 2)
         views = self.views()
@@ -198,21 +198,21 @@ class LiveNode:
         )
 
     def identified(self, master: InstanceKey, message: str) -> None:
-        self.said.append(f"identified: {message}")
+        self.messages.append(f"identified: {message}")
 
     def witnessed(self, master: InstanceKey, failed: bool = True) -> None:
         self.inventory.evidence.witnessed(master, time.monotonic(), failed=failed)
-        self.judge()
+        self.analyze_now()
 
     # Queries for tests
 
     def seen(self, key: InstanceKey) -> Instance:
         return self.inventory.topology(time.monotonic()).instances[key]
 
-    def heard(self, part: str) -> list[str]:
-        return [line for line in self.said if part in line]
+    def messages_containing(self, part: str) -> list[str]:
+        return [line for line in self.messages if part in line]
 
-    def knows(self, key: InstanceKey) -> bool:
+    def has_polled(self, key: InstanceKey) -> bool:
         """Return whether the server's last poll succeeded, and its replica count matches the inventory."""
         instance = self.seen(key)
         replicas = [other for other in self.keys if self.seen(other).master_key == key]
@@ -222,7 +222,7 @@ class LiveNode:
         return await self.store.recoveries.page(RecoveryFilter(), now=utc_now())
 
     async def until(self, condition: Callable[[], object], seconds: float = 20) -> None:
-        await wait_until_async(condition, seconds, lambda: "\n".join(self.said))  # type: ignore[arg-type]
+        await wait_until_async(condition, seconds, lambda: "\n".join(self.messages))  # type: ignore[arg-type]
 
 
 def _renamed(seen: Observation, key: InstanceKey) -> Observation:
@@ -254,7 +254,7 @@ async def live_node(
     down = {server.key for server in topology.servers if not server.is_running}
     try:
         await node.start()
-        await node.until(lambda: all(node.knows(key) for key in node.keys if key not in down))
+        await node.until(lambda: all(node.has_polled(key) for key in node.keys if key not in down))
         yield node
     finally:
         with contextlib.suppress(asyncio.CancelledError):

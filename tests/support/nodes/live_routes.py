@@ -15,9 +15,9 @@ import jsonschema
 from api.cli.client.main import run
 from services.sandbox.server import MySQLServer
 from tests.support.mysql.servers import wait_until
-from tests.support.nodes.node import Node, Watched, orchestray
+from tests.support.nodes.node import Node, WatchedCluster, orchestray
 from tests.support.outside.orchestrator_routes import CHANGES, REFUSED, ROUTES, Route
-from tests.support.outside.orchestrator_shapes import misfits
+from tests.support.outside.orchestrator_shapes import shape_mismatches
 
 T = TypeVar("T")
 
@@ -52,11 +52,12 @@ class Reply:
         return json.loads(self.body)
 
 
-def get(watched: Watched, path: str, **headers: str) -> Reply:
+def get(watched_cluster: WatchedCluster, path: str, **headers: str) -> Reply:
     """Request ``/api/<path>``, with ``host/port`` for ``{master}``, ``{one}``, ``{two}`` and ``{leaf}``."""
-    target = f"/api/{filled(watched, path)}"
+    target = f"/api/{fill_path(watched_cluster, path)}"
     return _retry_until_leader(
-        lambda: Reply(watched.node, target, **headers), lambda reply: reply.body.decode(errors="replace")
+        lambda: Reply(watched_cluster.node, target, **headers),
+        lambda reply: reply.body.decode(errors="replace"),
     )
 
 
@@ -76,50 +77,50 @@ def _retry_until_leader(ask: Callable[[], T], text_of: Callable[[T], str]) -> T:
     return found[0]
 
 
-def filled(watched: Watched, path: str) -> str:
-    servers = dict(zip(("master", "one", "two", "leaf"), watched.topology.servers, strict=False))
+def fill_path(watched_cluster: WatchedCluster, path: str) -> str:
+    servers = dict(zip(("master", "one", "two", "leaf"), watched_cluster.topology.servers, strict=False))
     pairs = {name: f"{server.host}/{server.port}" for name, server in servers.items()}
-    cluster = watched.node.api("clusters")[0] if "{cluster}" in path else ""
+    cluster = watched_cluster.node.api("clusters")[0] if "{cluster}" in path else ""
     return path.format(**pairs, cluster=cluster, nobody=UNUSED_ADDRESS)
 
 
-def bare(watched: Watched, path: str, kind: str) -> Any:
+def get_bare(watched_cluster: WatchedCluster, path: str, kind: str) -> Any:
     """Return a reply that has no envelope, after checking that its shape is ``kind``."""
-    reply = get(watched, path)
+    reply = get(watched_cluster, path)
     assert (reply.status, reply.type) == (200, JSON), (path, reply.body)
-    assert misfits(reply.json, kind, path) == []
+    assert shape_mismatches(reply.json, kind, path) == []
     return reply.json
 
 
-def enveloped(watched: Watched, path: str, kind: str, code: str = "OK") -> Any:
+def get_details(watched_cluster: WatchedCluster, path: str, kind: str, code: str = "OK") -> Any:
     """Return the ``Details`` of an envelope, after checking its code and that their shape is ``kind``."""
-    reply = get(watched, path)
+    reply = get(watched_cluster, path)
     assert (reply.status, reply.type) == (200 if code == "OK" else 500, JSON), (path, reply.body)
     assert list(reply.json) == ["Code", "Message", "Details"]
     assert reply.json["Code"] == code
     assert isinstance(reply.json["Message"], str) and reply.json["Message"]
-    assert misfits(reply.json["Details"], kind, path) == []
+    assert shape_mismatches(reply.json["Details"], kind, path) == []
     return reply.json["Details"]
 
 
-def refused(watched: Watched, path: str, text: str, kind: str = "null") -> None:
+def assert_refused(watched_cluster: WatchedCluster, path: str, text: str, kind: str = "null") -> None:
     """Assert that the reply is an error envelope whose message contains the text."""
-    enveloped(watched, path, kind, "ERROR")
-    assert text in get(watched, path).json["Message"], get(watched, path).json["Message"]
+    get_details(watched_cluster, path, kind, "ERROR")
+    assert text in get(watched_cluster, path).json["Message"], get(watched_cluster, path).json["Message"]
 
 
 def key(server: MySQLServer) -> dict[str, Any]:
     return {"Hostname": server.host, "Port": server.port}
 
 
-def by_key(servers: Any) -> list[str]:
+def sorted_keys(servers: Any) -> list[str]:
     return [str(server_key) for server_key in sorted(server.key for server in servers)]
 
 
-def client(watched: Watched, *words: str) -> tuple[int, list[str], str]:
+def run_client(watched_cluster: WatchedCluster, *words: str) -> tuple[int, list[str], str]:
     """Run ``orchestray -c`` against the node, and return its exit status, stdout lines and stderr."""
     done = _retry_until_leader(
-        lambda: orchestray("-U", watched.node.url, "-c", *words), lambda done: done.stderr
+        lambda: orchestray("-U", watched_cluster.node.url, "-c", *words), lambda done: done.stderr
     )
     return done.returncode, done.stdout.splitlines(), done.stderr
 
@@ -130,17 +131,17 @@ def client(watched: Watched, *words: str) -> tuple[int, list[str], str]:
 _DOCUMENTS: dict[str, Any] = {}
 
 
-def openapi_document(watched: Watched) -> Any:
+def openapi_document(watched_cluster: WatchedCluster) -> Any:
     """Return ``/api/openapi.json``, which is cached for each node."""
-    url = watched.node.url
+    url = watched_cluster.node.url
     if url not in _DOCUMENTS:
-        _DOCUMENTS[url] = Reply(watched.node, "/api/openapi.json").json
+        _DOCUMENTS[url] = Reply(watched_cluster.node, "/api/openapi.json").json
     return _DOCUMENTS[url]
 
 
-def openapi_mismatches(watched: Watched, target: str, reply: Reply) -> list[str]:
+def openapi_mismatches(watched_cluster: WatchedCluster, target: str, reply: Reply) -> list[str]:
     """Return a line for each difference between a reply and the OpenAPI document."""
-    found = openapi_document(watched)
+    found = openapi_document(watched_cluster)
     path = target.partition("?")[0].rstrip("/")
     fits = [route for route in found["paths"] if re.fullmatch(re.sub(r"{\w+}", "[^/#?]+", route), path)]
     if not fits:
@@ -154,28 +155,34 @@ def openapi_mismatches(watched: Watched, target: str, reply: Reply) -> list[str]
     return [f"{template}: {error.json_path}: {error.message[:200]}" for error in errors]
 
 
-def misfits_of_group(watched: Watched, group: str) -> list[str]:
+def group_mismatches(watched_cluster: WatchedCluster, group: str) -> list[str]:
     """Check all routes of a group, except synonyms of those that change servers: a plan takes a second."""
     routes = (
         route
         for route in ROUTES
         if route.group == group and not (route.is_synonym and route.state == CHANGES)
     )
-    return [line for route in routes for line in misfits_of(watched, route)]
+    return [line for route in routes for line in route_mismatches(watched_cluster, route)]
 
 
-def misfits_of(watched: Watched, route: Route, *, is_for_real: bool = False) -> list[str]:
+def route_mismatches(
+    watched_cluster: WatchedCluster, route: Route, *, is_for_real: bool = False
+) -> list[str]:
     """Return a line for each difference between a route's reply and orchestrator's.
 
     A route that changes servers is requested as a dry run, unless ``is_for_real`` is set.
     """
     is_plan = route.state == CHANGES and not is_for_real
-    path = f"{route.asked}{'&' if '?' in route.asked else '?'}dry-run=true" if is_plan else route.asked
-    target = f"/api/{filled(watched, path)}"
-    reply = get(watched, path)
+    path = (
+        f"{route.request_path}{'&' if '?' in route.request_path else '?'}dry-run=true"
+        if is_plan
+        else route.request_path
+    )
+    target = f"/api/{fill_path(watched_cluster, path)}"
+    reply = get(watched_cluster, path)
     if reply.type != JSON:
         return [f"{target}: {reply.status} {reply.type} {reply.body[:80]!r}"]
-    wrong = openapi_mismatches(watched, target, reply)
+    wrong = openapi_mismatches(watched_cluster, target, reply)
     value = reply.json
     is_error = isinstance(value, dict) and value.get("Code") == "ERROR"
     is_expected = is_plan or is_error == (route.state == REFUSED or route.fails)
@@ -190,15 +197,15 @@ def misfits_of(watched: Watched, route: Route, *, is_for_real: bool = False) -> 
     if is_plan and not is_error:
         return wrong if value["Steps"] or value["Notes"] else [*wrong, f"{target}: an empty plan"]
     kind = "null" if route.state == REFUSED or (is_error and route.state == CHANGES) else route.kind
-    return [*wrong, *misfits(value, kind, target)]
+    return [*wrong, *shape_mismatches(value, kind, target)]
 
 
-def asked(watched: Watched, *words: str) -> tuple[int, list[str], str]:
+def run_client_in_process(watched_cluster: WatchedCluster, *words: str) -> tuple[int, list[str], str]:
     """Run the client like `run_client`, but in this process, which is ten times faster."""
 
     def run_it() -> tuple[int, list[str], str]:
         with redirect_stdout(io.StringIO()) as out, redirect_stderr(io.StringIO()) as err:
-            status = run(("-U", watched.node.url, "-c", *words))
+            status = run(("-U", watched_cluster.node.url, "-c", *words))
         return status, out.getvalue().splitlines(), err.getvalue()
 
     return _retry_until_leader(run_it, lambda done: done[2])

@@ -34,15 +34,15 @@ from tests.support.mysql.servers import Stage, short_directory, wait_until
 
 __all__ = [
     "ORCHESTRAY",
-    "Marked",
     "Node",
-    "Watched",
-    "ask",
+    "ProcessTracker",
+    "WatchedCluster",
+    "http_get",
     "key_of",
     "keys_of",
     "orchestray",
+    "run_watched_cluster",
     "settings_of",
-    "watching",
 ]
 
 ORCHESTRAY = str(Path(sys.executable).with_name("orchestray"))
@@ -53,7 +53,7 @@ _ACTORS = {"leader": "LeaderActor", "topology": "TopologyActor", "gateway": "Gat
 """The class of each kind of actor, which appears in the title of its process."""
 
 
-class Marked:
+class ProcessTracker:
     """Finds all descendants of a process, even orphans, by a mark in their environment.
 
     A process that overwrites its environment with its title, as Ray's agents do, is found by ``session``.
@@ -96,7 +96,9 @@ class Marked:
                 os.kill(pid, signal.SIGKILL)
 
 
-def ask(url: str, timeout_seconds: float = 20, headers: Mapping[str, str] | None = None) -> tuple[int, Any]:
+def http_get(
+    url: str, timeout_seconds: float = 20, headers: Mapping[str, str] | None = None
+) -> tuple[int, Any]:
     """Send a GET. Return the status and the body, as JSON or else as text. Raise OSError without a reply."""
     request = urllib.request.Request(url, headers=dict(headers or {}))
     try:
@@ -118,11 +120,11 @@ def orchestray(
     *words: str,
     environment: Mapping[str, str] | None = None,
     timeout_seconds: float = 60,
-    within: Sequence[str] = (),
+    command_prefix: Sequence[str] = (),
 ) -> subprocess.CompletedProcess[str]:
     """Run the ``orchestray`` command, and wait for it to exit."""
     return subprocess.run(
-        [*within, ORCHESTRAY, *words],
+        [*command_prefix, ORCHESTRAY, *words],
         env=dict(environment or os.environ),
         capture_output=True,
         text=True,
@@ -162,7 +164,7 @@ class Node:
         settings: Mapping[str, object] | None = None,
         *options: str,
         environment: Mapping[str, str] | None = None,
-        within: Sequence[str] = (),
+        command_prefix: Sequence[str] = (),
         program: Sequence[str] = (sys.executable, ORCHESTRAY),
     ) -> None:
         """Configure the node without starting it.
@@ -176,10 +178,10 @@ class Node:
         self.database = folder / "orchestray.db"
         self.output = folder / f"serve-{self.port}.log"
         self.http_password = str((settings or {}).get("HTTPAuthPassword", ""))
-        self.marked = Marked()
+        self.tracker = ProcessTracker()
         self._options = options
-        self.within, self._command = within, (*within, *program)
-        self._environment = {**self.marked.environment, **(environment or {})}
+        self.command_prefix, self._command = command_prefix, (*command_prefix, *program)
+        self._environment = {**self.tracker.environment, **(environment or {})}
         self._process: subprocess.Popen[bytes] | None = None
         self.release: Path | None = None
         """The folder of an earlier release, whose code the next start runs."""
@@ -228,8 +230,10 @@ class Node:
     def start(self) -> Node:
         """Start the node, and wait until it serves HTTP."""
         self.launch()
-        wait_until(lambda: self.exited or "serving http" in self.said, START_SECONDS, lambda: self.said)
-        assert not self.exited, f"serve ended with {self.exit_code}:\n{self.said}"
+        wait_until(
+            lambda: self.exited or "serving http" in self.log_text, START_SECONDS, lambda: self.log_text
+        )
+        assert not self.exited, f"serve ended with {self.exit_code}:\n{self.log_text}"
         return self
 
     @property
@@ -252,7 +256,7 @@ class Node:
         try:
             return self._process.wait(timeout_seconds)
         except subprocess.TimeoutExpired:
-            raise AssertionError(f"serve lives after {timeout_seconds} s:\n{self.said}") from None
+            raise AssertionError(f"serve lives after {timeout_seconds} s:\n{self.log_text}") from None
 
     def signal(self, number: signal.Signals) -> None:
         os.kill(self.pid, number)
@@ -268,25 +272,27 @@ class Node:
             with suppress(ProcessLookupError, AssertionError):
                 if not self.exited:
                     self.stop()
-            self.marked.kill_all()
+            self.tracker.kill_all()
             self._process.wait(10)
-            wait_until(self._kill_remains, 10, self.marked.processes)
+            wait_until(self._kill_remains, 10, self.tracker.processes)
 
     def _kill_remains(self) -> bool:
         """Kill processes that a dying raylet may still have started. Return whether none is left."""
-        self.marked.kill_all()
-        return not self.marked.processes()
+        self.tracker.kill_all()
+        return not self.tracker.processes()
 
     # Output and API
 
     @property
-    def said(self) -> str:
+    def log_text(self) -> str:
         """Return everything that the node has printed."""
         return self.output.read_text(errors="replace") if self.output.exists() else ""
 
-    def wait_said(self, pattern: str, timeout_seconds: float = 15) -> re.Match[str]:
+    def wait_for_log(self, pattern: str, timeout_seconds: float = 15) -> re.Match[str]:
         return wait_until(
-            lambda: re.search(pattern, self.said), timeout_seconds, lambda: f"{pattern} in:\n{self.said}"
+            lambda: re.search(pattern, self.log_text),
+            timeout_seconds,
+            lambda: f"{pattern} in:\n{self.log_text}",
         )
 
     def get(self, path: str, timeout_seconds: float = 20) -> tuple[int, Any]:
@@ -295,7 +301,7 @@ class Node:
         if self.settings.get("AuthenticationMethod") == "basic":
             pair = f"{self.settings['HTTPAuthUser']}:{self.http_password}"
             headers["Authorization"] = f"Basic {base64.b64encode(pair.encode()).decode()}"
-        return ask(f"{self.url}/api/{path}", timeout_seconds, headers)
+        return http_get(f"{self.url}/api/{path}", timeout_seconds, headers)
 
     def api(self, path: str, timeout_seconds: float = 20) -> Any:
         """Return the parsed body of ``/api/<path>``, or an envelope's ``Details``. Fail on an ERROR."""
@@ -306,7 +312,7 @@ class Node:
             return reply["Details"]
         return reply
 
-    def answers(self, path: str, timeout_seconds: float = 1) -> Any:
+    def try_api(self, path: str, timeout_seconds: float = 1) -> Any:
         """Like ``api``, but return None if the request fails, for use in wait conditions."""
         with suppress(OSError, AssertionError):
             return self.api(path, timeout_seconds)
@@ -314,11 +320,11 @@ class Node:
 
     def instances(self) -> dict[str, dict[str, Any]]:
         """Return the known instances by ``host:port``, or none while the node is unreachable."""
-        return {key_of(instance["Key"]): instance for instance in self.answers("all-instances", 5) or []}
+        return {key_of(instance["Key"]): instance for instance in self.try_api("all-instances", 5) or []}
 
     @property
     def leads(self) -> bool:
-        return self.answers("leader-check") == "OK"
+        return self.try_api("leader-check") == "OK"
 
     def wait_instances(
         self,
@@ -369,7 +375,7 @@ class Node:
             name: (key_of(instance["MasterKey"]), instance["LastCheckOutcome"], instance["Problems"])
             for name, instance in self.instances().items()
         }
-        return f"wanted {wanted}, known {known}; it said:\n{self.said}"
+        return f"wanted {wanted}, known {known}; it said:\n{self.log_text}"
 
     # Processes
 
@@ -377,7 +383,7 @@ class Node:
         """Return the running processes of one kind of actor."""
         actor_class = _ACTORS[kind]
         found = []
-        for pid, title in self.marked.processes().items():
+        for pid, title in self.tracker.processes().items():
             words = re.split(r"[:.\s(]", title.removeprefix("ray::"))
             if re.match(r"ray::\d+:\d+\)", title):  # during a call Ray cuts the name at its last dots
                 words.append("Probe")
@@ -391,7 +397,7 @@ class Node:
         return wait_until(
             lambda: found[0] if len(found := self.actors(kind)) == 1 else None,
             20,
-            lambda: f"one {kind}: {self.marked.processes()}",
+            lambda: f"one {kind}: {self.tracker.processes()}",
         )
 
     def probe_of(self, server: MySQLServer) -> Process:
@@ -406,19 +412,19 @@ class Node:
 
     def ray_process(self, part: str) -> Process:
         """Return the Ray process whose program name contains ``part``, such as gcs_server or raylet."""
-        pids = [pid for pid, title in self.marked.processes().items() if part in title.split(" ")[0]]
-        assert len(pids) == 1, (part, self.marked.processes())
+        pids = [pid for pid, title in self.tracker.processes().items() if part in title.split(" ")[0]]
+        assert len(pids) == 1, (part, self.tracker.processes())
         return Process.of(pids[0])
 
     def head_process(self) -> Process:
         """Return the parent of Ray's processes, which waits for them to exit."""
-        pids = [pid for pid, title in self.marked.processes().items() if "/processes/wait.py " in title]
-        assert len(pids) == 1, self.marked.processes()
+        pids = [pid for pid, title in self.tracker.processes().items() if "/processes/wait.py " in title]
+        assert len(pids) == 1, self.tracker.processes()
         return Process.of(pids[0])
 
 
 @dataclass(frozen=True)
-class Watched:
+class WatchedCluster:
     """A node and the topology that it monitors."""
 
     node: Node
@@ -426,14 +432,14 @@ class Watched:
 
 
 @contextmanager
-def watching(
+def run_watched_cluster(
     mysqld: Mysqld,
     spec: TopologySpec,
     *options: str,
     seed: Callable[[MySQLTopology], MySQLServer] = lambda topology: topology.master,
     known_as: Callable[[InstanceKey], str] = str,
     **settings: object,
-) -> Iterator[Watched]:
+) -> Iterator[WatchedCluster]:
     """Run a topology, and a node that has discovered all of it from one seed.
 
     ``known_as`` returns the name under which the node lists a server.
@@ -448,7 +454,7 @@ def watching(
         cleanups.callback(node.destroy)
         node.start()
         node.wait_instances(topology.servers, known_as=known_as)
-        yield Watched(node, topology)
+        yield WatchedCluster(node, topology)
 
 
 def _is_connected(pid: int, port: int) -> bool:

@@ -17,7 +17,7 @@ from typing import Any
 
 from services.host.ports import free_port
 
-__all__ = ["SECRET", "Member", "Setup"]
+__all__ = ["SECRET", "Member", "RaftMembers"]
 
 SECRET = "a secret of the test, long enough"
 
@@ -70,14 +70,14 @@ class Member:
             self.process = None
 
     @property
-    def lives(self) -> bool:
+    def is_running(self) -> bool:
         return self.process is not None
 
     def log(self) -> str:
         return (self._folder / f"{self.name}.log").read_text()
 
 
-class Setup:
+class RaftMembers:
     """A raft group, by default of a, b and c. ``more`` adds options to all members, and ``own`` to one."""
 
     def __init__(
@@ -122,7 +122,7 @@ class Setup:
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline:
             for member in self.members.values():
-                if member.lives and member.name not in besides and await member.ask("leadership"):
+                if member.is_running and member.name not in besides and await member.ask("leadership"):
                     return member
             await asyncio.sleep(0.01)
         raise AssertionError(
@@ -132,14 +132,14 @@ class Setup:
     def others(self, member: Member) -> list[Member]:
         return [other for other in self.members.values() if other is not member]
 
-    async def equal(self) -> None:
+    async def wait_in_sync(self) -> None:
         """Wait until all running members have applied the same commands."""
         await self.until(lambda states: len({json.dumps(state) for state in states}) == 1, "commands")
 
     async def until(self, holds: Callable[[list[Any]], bool], asked: str, seconds: float = 10) -> None:
         deadline = time.monotonic() + seconds
         while True:
-            replies = [await member.ask(asked) for member in self.members.values() if member.lives]
+            replies = [await member.ask(asked) for member in self.members.values() if member.is_running]
             if holds(replies):
                 return
             assert time.monotonic() < deadline, f"{asked}: {replies}"

@@ -44,7 +44,7 @@ class HostNode(Node):
 
     def __init__(self, folder: Path, settings: dict[str, object], host: Namespace) -> None:
         self.host = host
-        super().__init__(folder, settings, within=host.within)
+        super().__init__(folder, settings, command_prefix=host.command_prefix)
 
     def get(self, path: str, timeout_seconds: float = 20) -> tuple[int, Any]:
         with self.host.inside():
@@ -109,26 +109,26 @@ class RaftNodes:
         """
         for node in self.nodes:
             node.start()
-        wait_until(lambda: self.acting, 30, self.story)
+        wait_until(lambda: self.current_leader, 30, self.diagnostics)
         with ThreadPoolExecutor() as pool:
             list(pool.map(lambda node: node.wait_instances(self.topology.servers), self.nodes))
 
     def _kill_all(self) -> None:
-        for node in self.living:
-            node.marked.kill_all()
+        for node in self.running:
+            node.tracker.kill_all()
 
     @property
-    def living(self) -> list[Node]:
-        return [node for node in self.nodes if node.marked.processes()]
+    def running(self) -> list[Node]:
+        return [node for node in self.nodes if node.tracker.processes()]
 
     @property
-    def acting(self) -> Node | None:
+    def current_leader(self) -> Node | None:
         """Return the node that reports being the leader, or None unless exactly one does."""
-        found = [node for node in self.living if node.leads]
+        found = [node for node in self.running if node.leads]
         return found[0] if len(found) == 1 else None
 
     def leader(self, seconds: float = 20) -> Node:
-        return wait_until(lambda: self.acting, seconds, self.story)
+        return wait_until(lambda: self.current_leader, seconds, self.diagnostics)
 
     def others(self, *besides: Node) -> list[Node]:
         return [node for node in self.nodes if node not in besides]
@@ -139,13 +139,13 @@ class RaftNodes:
     @classmethod
     @contextmanager
     def started(cls, mysqld: Mysqld, *, replicas: int = 2, size: int = 3) -> Iterator[RaftNodes]:
-        with cls.made(mysqld, replicas=replicas, size=size) as nodes:
+        with cls.configured(mysqld, replicas=replicas, size=size) as nodes:
             nodes.start()
             yield nodes
 
     @classmethod
     @contextmanager
-    def made(cls, mysqld: Mysqld, *, replicas: int = 2, size: int = 3) -> Iterator[RaftNodes]:
+    def configured(cls, mysqld: Mysqld, *, replicas: int = 2, size: int = 3) -> Iterator[RaftNodes]:
         """Provide nodes with a running topology of their own during the block. The nodes are not started."""
         stage, folder = Stage(mysqld), short_directory()
         with ExitStack() as cleanups:
@@ -156,14 +156,14 @@ class RaftNodes:
     @staticmethod
     def kill(node: Node) -> None:
         """Send SIGKILL to all processes of a node, as if its host had failed."""
-        node.marked.kill_all()
+        node.tracker.kill_all()
         node.wait_exit(10)
-        wait_until(lambda: not node.marked.processes(), 10, node.marked.processes)
+        wait_until(lambda: not node.tracker.processes(), 10, node.tracker.processes)
 
-    def forget_state(self, node: Node) -> None:
+    def wipe_disk(self, node: Node) -> None:
         """Delete the data of a stopped node, as if its disk had been lost."""
-        assert not node.marked.processes()
+        assert not node.tracker.processes()
         empty_disk(node)
 
-    def story(self) -> str:
-        return "\n".join(f"--- {self.member(node)}\n{node.said}" for node in self.nodes)
+    def diagnostics(self) -> str:
+        return "\n".join(f"--- {self.member(node)}\n{node.log_text}" for node in self.nodes)

@@ -29,7 +29,7 @@ class RayCluster(Node):
     """A node whose Ray cluster has workers. Its ``url`` is that of the head's gateway."""
 
     def __init__(
-        self, folder: Path, settings: Mapping[str, object], address: str, within: Sequence[str]
+        self, folder: Path, settings: Mapping[str, object], address: str, command_prefix: Sequence[str]
     ) -> None:
         super().__init__(folder, settings)
         self.address = address
@@ -48,8 +48,10 @@ class RayCluster(Node):
             "/etc/orchestray": str(etc),
             "/var/lib/orchestray": str(folder / "lib"),
         }
-        self.head = self._supervised("orchestray-head", address, within, f"--dashboard-port={free_port()}")
-        self.marked = self.head.marked
+        self.head = self._supervised(
+            "orchestray-head", address, command_prefix, f"--dashboard-port={free_port()}"
+        )
+        self.tracker = self.head.tracker
         self.output = self.head.output
 
     @property
@@ -57,7 +59,9 @@ class RayCluster(Node):
         """Return the environment for processes that connect to this Ray cluster."""
         return environment_of(UNITS / "ray.env", self._paths)
 
-    def _supervised(self, name: str, address: str, within: Sequence[str], *options: str) -> SupervisedUnit:
+    def _supervised(
+        self, name: str, address: str, command_prefix: Sequence[str], *options: str
+    ) -> SupervisedUnit:
         environment = environment_of(
             UNITS / "ray.env",
             self._paths,
@@ -77,7 +81,7 @@ class RayCluster(Node):
         if address != self.address:  # on one host they would share Ray's folder
             paths["/var/lib/orchestray/ray"] = str(self.folder / address.rpartition(".")[2])
         unit = Unit(UNITS / f"{name}.service", dict(sorted(paths.items(), reverse=True)))
-        return SupervisedUnit(unit, environment, self.folder, f"{name}-{address}", within)
+        return SupervisedUnit(unit, environment, self.folder, f"{name}-{address}", command_prefix)
 
     def start(self) -> RayCluster:
         """Start the head, and wait until it serves."""
@@ -86,19 +90,19 @@ class RayCluster(Node):
 
     def head_process(self) -> Process:
         """Return the ``ray start --block`` process that the unit runs."""
-        pids = [pid for pid, title in self.marked.processes().items() if " start --head " in title]
-        assert len(pids) == 1, self.marked.processes()
+        pids = [pid for pid, title in self.tracker.processes().items() if " start --head " in title]
+        assert len(pids) == 1, self.tracker.processes()
         return Process.of(pids[0])
 
-    def add_worker(self, address: str, within: Sequence[str] = ()) -> SupervisedUnit:
-        worker = self._supervised("orchestray-worker", address, within)
+    def add_worker(self, address: str, command_prefix: Sequence[str] = ()) -> SupervisedUnit:
+        worker = self._supervised("orchestray-worker", address, command_prefix)
         self.workers[address] = worker
         return worker.start()
 
-    def story(self) -> str:
+    def diagnostics(self) -> str:
         """Return the units' latest output and the actors' warnings, for a failure report."""
         parts = [
-            f"--- {part.output.name}\n{part.said[-2000:]}" for part in (self.head, *self.workers.values())
+            f"--- {part.output.name}\n{part.log_text[-2000:]}" for part in (self.head, *self.workers.values())
         ]
         for log in sorted((self.folder / "lib" / "ray" / "session_latest" / "logs").glob("worker-*.err")):
             logged = [line for line in log.read_text(errors="replace").splitlines() if '"level"' in line]
@@ -117,12 +121,12 @@ class RayCluster(Node):
 
 @contextmanager
 def ray_cluster(
-    settings: Mapping[str, object], address: str = HEAD, within: Sequence[str] = ()
+    settings: Mapping[str, object], address: str = HEAD, command_prefix: Sequence[str] = ()
 ) -> Iterator[RayCluster]:
     """Provide a cluster that is configured but not started, and destroy it after the block."""
     folder = short_directory()
     with ExitStack() as cleanups:
         cleanups.callback(shutil.rmtree, folder, ignore_errors=True)
-        cluster = RayCluster(folder, settings, address, within)
+        cluster = RayCluster(folder, settings, address, command_prefix)
         cleanups.callback(cluster.destroy)
         yield cluster

@@ -31,7 +31,13 @@ def raft_command(node, *words):
 
 def offline_command(node, *words):
     """Run a command that works on the node's files, on its host, and return its output."""
-    done = orchestray(*map(str, words), "--config", str(node.config), timeout_seconds=120, within=node.within)
+    done = orchestray(
+        *map(str, words),
+        "--config",
+        str(node.config),
+        timeout_seconds=120,
+        command_prefix=node.command_prefix,
+    )
     assert done.returncode == 0, done.stderr
     return done.stdout
 
@@ -62,14 +68,16 @@ class Routine:
         return bool(self.nodes[0].settings.get("RaftEnabled"))
 
     def leader(self):
-        return wait_until(lambda: next((node for node in self.nodes if node.leads), None), 60, self.story)
+        return wait_until(
+            lambda: next((node for node in self.nodes if node.leads), None), 60, self.diagnostics
+        )
 
-    def story(self):
-        return "\n".join(f"--- {node.url}: {_health(node)}\n{node.said[-2500:]}" for node in self.nodes)
+    def diagnostics(self):
+        return "\n".join(f"--- {node.url}: {_health(node)}\n{node.log_text[-2500:]}" for node in self.nodes)
 
     def wait_healthy(self, *nodes):
         for node in nodes or self.nodes:
-            wait_until(lambda node=node: node.answers("health", 5), _HEALTHY_SECONDS, self.story)
+            wait_until(lambda node=node: node.try_api("health", 5), _HEALTHY_SECONDS, self.diagnostics)
 
     def stop(self, node):
         self.stopped.add(node)
@@ -94,7 +102,7 @@ class Routine:
     def replace(self, old, *, is_dead):
         if is_dead:
             self.stopped.add(old)
-            old.marked.kill_all()
+            old.tracker.kill_all()
         new = self._start_new_member()
         self._run_raft_command("replace", member_of(old), member_of(new), besides=old)
         self.nodes.append(new)
@@ -103,7 +111,7 @@ class Routine:
 
     def hand_over(self, to, asked):
         asked.api(f"raft-yield/{member_of(to)}")
-        wait_until(lambda: to.leads, 20, self.story)
+        wait_until(lambda: to.leads, 20, self.diagnostics)
 
     def _start_new_member(self):
         node, model = self._new_node(), self.nodes[0]
@@ -123,7 +131,7 @@ class Routine:
     def _run_raft_command(self, *words, besides=None):
         asked = next(node for node in self.nodes if node is not besides and node not in self.stopped)
         done = raft_command(asked, *words)
-        assert done.returncode == 0, f"raft {' '.join(words)}: {done.stderr}\n{self.story()}"
+        assert done.returncode == 0, f"raft {' '.join(words)}: {done.stderr}\n{self.diagnostics()}"
 
     # Disasters
 
@@ -143,7 +151,7 @@ class Routine:
         for node in self.nodes:
             if node is not survivor:
                 self.stopped.add(node)
-                node.marked.kill_all()
+                node.tracker.kill_all()
         self.stop(survivor)
         offline_command(survivor, "raft", "recover")
         self._restart_from(survivor)

@@ -55,9 +55,9 @@ class HAProxy:
         )
         try:
             wait_until(
-                lambda: not self._is_running or not is_free(self.port), _START_SECONDS, lambda: self.said
+                lambda: not self._is_running or not is_free(self.port), _START_SECONDS, lambda: self.log_text
             )
-            assert self._is_running, self.said
+            assert self._is_running, self.log_text
         except AssertionError:
             self.stop()
             raise
@@ -67,7 +67,7 @@ class HAProxy:
         return self._process.poll() is None
 
     @property
-    def said(self) -> str:
+    def log_text(self) -> str:
         return self._log.read_text(errors="replace") if self._log.exists() else ""
 
     def stop(self) -> None:

@@ -18,13 +18,13 @@ from services.mysql.connection import TlsFiles
 from services.sandbox.binaries import cache_directory
 from services.sandbox.processes import spawn
 from tests.support.mysql.servers import wait_until
-from tests.support.nodes.node import ask
+from tests.support.nodes.node import http_get
 
-__all__ = ["consul", "etcd", "served", "zookeeper"]
+__all__ = ["consul", "etcd", "running_server", "zookeeper"]
 
 
 @contextmanager
-def served(folder: Path, port: int, command: list[str]) -> Iterator[None]:
+def running_server(folder: Path, port: int, command: list[str]) -> Iterator[None]:
     log = folder / "server.log"
     process = spawn(command, log=log, directory=folder, die_with_parent=True, environment=dict(os.environ))
 
@@ -61,8 +61,8 @@ def consul(folder: Path, **more: object) -> Iterator[str]:
         json.dumps({"ports": {**ports, "dns": -1, "grpc": -1}, "disable_update_check": True, **more})
     )
     address = f"127.0.0.1:{ports['http']}"
-    with served(folder, ports["http"], [program, "agent", "-dev", f"-config-file={configuration}"]):
-        wait_until(lambda: ask(f"http://{address}/v1/status/leader")[1], 30)
+    with running_server(folder, ports["http"], [program, "agent", "-dev", f"-config-file={configuration}"]):
+        wait_until(lambda: http_get(f"http://{address}/v1/status/leader")[1], 30)
         yield address
 
 
@@ -82,7 +82,7 @@ def etcd(folder: Path, tls: TlsFiles | None = None) -> Iterator[str]:
         certificate, key, authority = astuple(tls)
         command += [f"--cert-file={certificate}", f"--key-file={key}", f"--trusted-ca-file={authority}"]
         command.append("--client-cert-auth")
-    with served(folder, port, command):
+    with running_server(folder, port, command):
         yield f"127.0.0.1:{port}"
 
 
@@ -107,6 +107,6 @@ def zookeeper(folder: Path, *, port: int = 0) -> Iterator[str]:
             return client.recv(100).startswith(b"Zookeeper version")
         return False
 
-    with served(folder, port, [java, "-cp", "/usr/share/java/*", main, str(configuration)]):
+    with running_server(folder, port, [java, "-cp", "/usr/share/java/*", main, str(configuration)]):
         wait_until(is_ready, 60)
         yield f"127.0.0.1:{port}"

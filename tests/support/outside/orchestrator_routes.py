@@ -31,7 +31,7 @@ class Route:
     """Either ``bare`` or ``env``, for a reply in an envelope."""
     kind: str
     state: str
-    asked: str
+    request_path: str
     """The path that a test requests; ``{leaf}``, ``{master}``, ``{cluster}`` and so on are filled in."""
     fails: bool
     """Whether the test's request must be refused with an ERROR."""
@@ -371,7 +371,7 @@ def _rows() -> Iterator[Route]:
                 old = _SYNONYMS[name]
                 yield Route(
                     group, path.replace(name, old, 1), form, kind, state,
-                    route.asked.replace(name, old, 1), route.fails, is_synonym=True,
+                    route.request_path.replace(name, old, 1), route.fails, is_synonym=True,
                 )  # fmt: skip
 
 

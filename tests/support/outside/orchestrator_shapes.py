@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any
 
-__all__ = ["ADDED_FIELDS", "SHAPES", "misfits", "names_of"]
+__all__ = ["ADDED_FIELDS", "SHAPES", "field_names", "shape_mismatches"]
 
 ADDED_FIELDS = {
     "Instance": "LastCheckPartialSuccess:bool BinlogCoordinatesStaleSeconds:number LastCheckOutcome:str "
@@ -222,28 +222,36 @@ _KINDS: Mapping[str, Callable[[Any], bool]] = {
 }
 
 
-def names_of(shape: str) -> list[str]:
+def field_names(shape: str) -> list[str]:
     """Return the field names of an object: orchestrator's, then those that orchestray adds."""
     return [field.partition(":")[0] for field in _fields(shape)]
 
 
-def misfits(value: Any, kind: str, path: str = "") -> list[str]:
+def shape_mismatches(value: Any, kind: str, path: str = "") -> list[str]:
     """Return a line for each field that is missing, unknown, of the wrong type or out of order."""
     if kind.endswith("?"):
-        return [] if value is None or value == "" else misfits(value, kind[:-1], path)
+        return [] if value is None or value == "" else shape_mismatches(value, kind[:-1], path)
     if kind.startswith("["):
         if not isinstance(value, list):
             return [f"{path}: no list: {value!r}"]
-        return [line for at, item in enumerate(value) for line in misfits(item, kind[1:-1], f"{path}[{at}]")]
+        return [
+            line
+            for at, item in enumerate(value)
+            for line in shape_mismatches(item, kind[1:-1], f"{path}[{at}]")
+        ]
     if kind.startswith("{") and len(kind) > 2:  # an object with arbitrary keys
         if not isinstance(value, dict):
             return [f"{path}: no object: {value!r}"]
-        return [line for name, item in value.items() for line in misfits(item, kind[1:-1], f"{path}.{name}")]
+        return [
+            line
+            for name, item in value.items()
+            for line in shape_mismatches(item, kind[1:-1], f"{path}.{name}")
+        ]
     if kind not in SHAPES:
         return [] if _KINDS[kind](value) else [f"{path}: {value!r} is not {kind}"]
     if not isinstance(value, dict):
         return [f"{path}: no object: {value!r}"]
-    names = names_of(kind)
+    names = field_names(kind)
     found = [f"{path}.{name}: missing" for name in names if name not in value]
     found += [f"{path}.{name}: unknown to orchestrator" for name in value if name not in names]
     if not found and list(value) != names:
@@ -251,7 +259,7 @@ def misfits(value: Any, kind: str, path: str = "") -> list[str]:
     for field in _fields(kind):
         name, _, inner = field.partition(":")
         if name in value:
-            found += misfits(value[name], inner, f"{path}.{name}")
+            found += shape_mismatches(value[name], inner, f"{path}.{name}")
     return found
 
 

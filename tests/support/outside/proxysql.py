@@ -75,8 +75,8 @@ class ProxySQLStandIn:
     def __init__(self, account: Account = ADMIN) -> None:
         self.account = account
         self.statements: list[str] = []
-        self.answers = threading.Event()
-        self.answers.set()
+        self.responsive = threading.Event()
+        self.responsive.set()
         self._changed = threading.Condition()
         self._tables = sqlite3.connect(":memory:", check_same_thread=False, isolation_level=None)
         for table, columns in _TABLES.items():
@@ -94,7 +94,7 @@ class ProxySQLStandIn:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.answers.set()
+        self.responsive.set()
         self._stopped.set()
         for thread in self._periodic:
             thread.join(_WAIT_SECONDS)
@@ -240,7 +240,7 @@ class ProxySQLStandIn:
 
     def _admin(self, caller: socket.socket) -> None:
         for statement in _statements(caller, ADMIN):
-            self.answers.wait(60)
+            self.responsive.wait(60)
             self.statements.append(statement)
             try:
                 reply = _result(*self.sql(" ".join(statement.split())))
@@ -380,7 +380,7 @@ class Clients:
         self.longest_pause = 0.0
         self.stop = threading.Event()
 
-    def go_on(self) -> None:
+    def wait_for_writes(self) -> None:
         """Wait until more than 40 further writes are acknowledged."""
         enough = len(self.acknowledged) + 40
         wait_until(lambda: len(self.acknowledged) > enough, 30, lambda: self.errors)

@@ -3,7 +3,7 @@
 import time
 
 from tests.support.backends.replicated_groups import WatchedGroup
-from tests.support.changes.by_hand import is_writable, rows_of
+from tests.support.changes.dba_actions import is_writable, rows_of
 from tests.support.changes.healing import Writers
 from tests.support.nodes.node import orchestray
 from tests.trials.topologies.walk import has_two_writers
@@ -12,8 +12,8 @@ from tests.trials.topologies.walk import has_two_writers
 class GroupSite(WatchedGroup):
     commands = ()
 
-    def __init__(self, walk, program, cleanup, note):
-        super().__init__(walk.topology, program, cleanup)
+    def __init__(self, walk, server_binary, cleanup, note):
+        super().__init__(walk.topology, server_binary, cleanup)
         self._note, self.servers = note, [*self.group.servers, self.replica]
         self.replica.options["read-only"] = "ON"
         master = self.master()
@@ -26,7 +26,7 @@ class GroupSite(WatchedGroup):
         assert not is_writable(self.replica), "the asynchronous replica is writable"
 
     def heal(self):
-        self.group.wait_whole()
+        self.group.wait_all_members()
         self.until(lambda: len(self.node.api("clusters")) == 1 and not self.node.api("problems"))
         self._await_replication()
         assert len(self.node.api("cluster/shop")) == len(self.servers)
@@ -39,7 +39,7 @@ class GroupSite(WatchedGroup):
         self._await_replication()
 
     def _kill(self, server):
-        self.group.wait_whole()
+        self.group.wait_all_members()
         server.kill()
         self._await_group_without(server)
         self.group.rejoin(server)
@@ -51,13 +51,13 @@ class GroupSite(WatchedGroup):
         self._kill(self.source())
 
     def remove_source(self):
-        self.group.wait_whole()
+        self.group.wait_all_members()
         with self.outside_group(source := self.source()):
             self._await_group_without(source)
 
     def restart_node(self):
         self.node.stop()
-        self._note(f"the node has stopped:\n{self.node.said}")
+        self._note(f"the node has stopped:\n{self.node.log_text}")
         self.node.start()
 
     def restart_replica(self):
@@ -81,7 +81,7 @@ class GroupSite(WatchedGroup):
         assert self.master() is new
 
     def check(self):
-        self._writers.resume()
+        self._writers.wait_for_write()
         self._writers.stop()
         acknowledged = self._writers.acknowledged
         self.until(lambda: len({frozenset(rows_of(server)) for server in self.servers}) == 1)

@@ -6,9 +6,9 @@ from contextlib import ExitStack, contextmanager, suppress
 import pymysql
 
 from services.sandbox.supervisor import STOPPED_FILE
-from tests.support.changes.by_hand import execute, is_writable, run
+from tests.support.changes.dba_actions import execute, is_writable, run_command
 from tests.support.changes.external_source import with_external_source
-from tests.support.changes.healing import healing
+from tests.support.changes.healing import self_healing_cluster
 from tests.trials.console import named_commands
 from tests.trials.topologies.walk import has_two_writers
 
@@ -19,20 +19,25 @@ _OUTAGE_SECONDS = 5
 
 
 class ReplicatedSite:
-    def __init__(self, walk, program, names, cleanup, note):
+    def __init__(self, walk, server_binary, names, cleanup, note):
         self._names, self._note = names, note
         self._is_standby, self._source, self._feeding = walk.topology == "standby", None, ExitStack()
         self.commands = []
         if walk.topology == "named hosts":
-            cluster, settings = cleanup.enter_context(healing(program)), {"InstancePollSeconds": 1}
+            cluster, settings = (
+                cleanup.enter_context(self_healing_cluster(server_binary)),
+                {"InstancePollSeconds": 1},
+            )
         else:
-            cluster, self._source = cleanup.enter_context(with_external_source(program, channel=walk.channel))
+            cluster, self._source = cleanup.enter_context(
+                with_external_source(server_binary, channel=walk.channel)
+            )
             settings = self._source.settings
         self._cluster, self.servers = cluster, cluster.servers
         self._use_names(walk.name)
         cleanup.callback(self._feeding.close)
         self._feed()
-        self.node = cluster.watch(
+        self.node = cluster.start_node(
             **settings, MySQLHostnameResolveMethod="none", ProbeActorsMax=1, RecoveryRetryMaxSeconds=4
         ).node
         cluster.supervise()
@@ -76,7 +81,7 @@ class ReplicatedSite:
         return (
             all(cluster.source_of(replica) == masters[0].port for replica in replicas)
             and not self.node.api("problems")
-            and (self._is_standby or (is_protected and cluster.acknowledging() == replicas))
+            and (self._is_standby or (is_protected and cluster.semi_sync_replicas() == replicas))
         )
 
     def _wait_with_advice(self, condition):
@@ -125,7 +130,7 @@ class ReplicatedSite:
         if self._is_standby:
             assert not self._cluster.writers.acknowledged, "the standby cluster acknowledged writes"
         else:
-            self._cluster.resume()
+            self._cluster.wait_for_write()
 
     def _await_successor(self, old):
         others = [server for server in self.servers if server is not old]
@@ -169,7 +174,7 @@ class ReplicatedSite:
     @contextmanager
     def _node_down(self):
         with self._cluster.node_down():
-            self._note(f"the node has stopped:\n{self.node.said}")
+            self._note(f"the node has stopped:\n{self.node.log_text}")
             yield
 
     def restart_master_unseen(self):
@@ -210,7 +215,7 @@ class ReplicatedSite:
         assert not self._run_client("promote-standby", "-i", master.key), "promoted beside a writable source"
         self._check_source()
         self._source.server.execute("SET GLOBAL read_only = 1")
-        run(self._cluster, "promote-standby", "-i", master.key)
+        run_command(self._cluster, "promote-standby", "-i", master.key)
         self._source, self._is_standby = None, False
 
     def _check_source(self):
@@ -221,5 +226,5 @@ class ReplicatedSite:
     def check(self):
         if self._source is not None:
             self._check_source()
-        self._cluster.check_data()
+        self._cluster.assert_no_data_loss()
         assert not has_two_writers(self._cluster.writers.acknowledged), "two servers acknowledged writes"

@@ -13,21 +13,21 @@ from tests.trials.verdict import Outcome, Verdict, Violation
 from tests.trials.walks.trial import WalkLog
 
 
-def run_topology_walk(walk, program, names, starting, logs, *, keep):
+def run_topology_walk(walk, server_binary, names, starting, logs, *, keep):
     walk_log = WalkLog()
     with ExitStack() as cleanup:
         try:
             with starting:
                 if walk.topology in GROUPS:
-                    site = GroupSite(walk, program, cleanup, walk_log.note)
+                    site = GroupSite(walk, server_binary, cleanup, walk_log.note)
                 else:
-                    site = ReplicatedSite(walk, program, names, cleanup, walk_log.note)
+                    site = ReplicatedSite(walk, server_binary, names, cleanup, walk_log.note)
         except Exception:
             return Verdict(Outcome.SETUP_ERROR, traceback.format_exc())
         verdict = _play(walk, site, walk_log)
         if keep or not verdict.passed:
             logs.mkdir(parents=True, exist_ok=True)
-            (logs / "walk.log").write_text("\n".join([str(walk), *walk_log.lines, site.node.said]))
+            (logs / "walk.log").write_text("\n".join([str(walk), *walk_log.lines, site.node.log_text]))
             (logs / "scenario.json").write_text(json.dumps(asdict(walk), indent=1))
             for server in site.servers:
                 (logs / f"{server.port}.err").write_text(server.log_tail(1000))

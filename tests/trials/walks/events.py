@@ -226,7 +226,7 @@ class Events:
         site, moments = self._site, []
 
         def is_ready() -> bool:
-            moments.append(self._operator.look())
+            moments.append(self._operator.observe())
             return has_been_sound(moments, is_managed=site.walk.is_managed)
 
         self.undo(everything=True)
@@ -237,11 +237,11 @@ class Events:
         if was_sound:
             within(
                 _REPLACEMENT_SECONDS,
-                lambda: is_replaced(master, self._operator.look()),
+                lambda: is_replaced(master, self._operator.observe()),
                 pause_seconds=0,
             )
-            site.seen.deaths.append(Death(master, tuple(moments), self._operator.look()))
-            if not is_replaced(master, site.seen.deaths[-1].after):
+            site.evidence.deaths.append(Death(master, tuple(moments), self._operator.observe()))
+            if not is_replaced(master, site.evidence.deaths[-1].after):
                 for text in self._operator.findings():
                     site.note(f"finding: {text}")
 

@@ -25,7 +25,7 @@ _EFFECT_SECONDS = 1.5  # a statement is logged before it is executed
 
 class Observer:
     def __init__(
-        self, cluster: Cluster, clients: WalkClients, seen: WalkEvidence, note: Callable[[str], None]
+        self, cluster: Cluster, clients: WalkClients, evidence: WalkEvidence, note: Callable[[str], None]
     ) -> None:
         self.master = cluster.master
         """The server that the DBA takes for the master, usually the one that was made writable last."""
@@ -37,7 +37,7 @@ class Observer:
         self.cloned_at = 0.0
         self.set_aside: dict[str, frozenset[int]] = {}
         """The rows of each member whose address a stranger has."""
-        self._cluster, self._clients, self._seen, self._note = cluster, clients, seen, note
+        self._cluster, self._clients, self._evidence, self._note = cluster, clients, evidence, note
         self._rows: dict[str, frozenset[int]] = dict.fromkeys(cluster.scenario.names, frozenset())
         self._sampled_at = dict.fromkeys(cluster.scenario.names, 0.0)
         self._locks = {name: threading.RLock() for name in cluster.scenario.names}
@@ -66,7 +66,7 @@ class Observer:
     # Who made a server writable
 
     def intervene(self, *names: str) -> None:
-        self._seen.interventions += [Intervention(time.monotonic(), name) for name in names]
+        self._evidence.interventions += [Intervention(time.monotonic(), name) for name in names]
 
     def promoted(self, name: str, by: str) -> None:
         """Record that the server is writable now."""
@@ -74,14 +74,14 @@ class Observer:
         with self._locks[name]:
             self._sample(name)
             promotion = Promotion(at, name, by, self._rows[name], self.cut_off | hung)
-        self._seen.promotions.append(promotion)
+        self._evidence.promotions.append(promotion)
         self.master = name
         self._clients.avoided.discard(name)
         self._note(f"{name} is made writable ({by}), with {len(promotion.rows)} rows")
 
     def followed(self, name: str) -> None:
         """Record that the DBA has chosen a writable server over the one that was made writable last."""
-        last = max(self._seen.promotions, key=lambda promotion: promotion.at, default=None)
+        last = max(self._evidence.promotions, key=lambda promotion: promotion.at, default=None)
         state = self.read_states().get(name)
         if last is not None and last.server != name and state is not None and state.writable:
             self.promoted(name, "DBA")
@@ -114,7 +114,7 @@ class Observer:
             write for write in self._clients.writes if write.server == name and write.sent > logged_at - 0.5
         )
         if first := min((write.sent for write in recent if write.acknowledged), default=0.0):
-            self._seen.promotions.append(Promotion(first, name, by, logged, self.cut_off))
+            self._evidence.promotions.append(Promotion(first, name, by, logged, self.cut_off))
             self._note(f"{name} was made writable ({by}), and went down after its first commits")
             return
         self._note(f"orchestray tried to make {name} writable, but it was never seen so")
@@ -138,7 +138,7 @@ class Observer:
         began, before = time.monotonic(), self._known_rows(name)
         self._rows[name], self._sampled_at[name] = rows.in_tables(self._cluster[name]), began
         if vanished := before - self._rows[name]:
-            self._seen.removals.append(Removal(began, name, vanished))
+            self._evidence.removals.append(Removal(began, name, vanished))
             self._note(f"{len(vanished)} rows have vanished from {name}")
 
     def _known_rows(self, name: str) -> frozenset[int]:
@@ -191,5 +191,5 @@ class Observer:
 
     def give_up(self, lost: frozenset[int], at: float) -> None:
         if lost:
-            self._seen.destructions.append(Destruction(at, lost))
+            self._evidence.destructions.append(Destruction(at, lost))
             self._note(f"the DBA's act destroys the last copy of {len(lost)} rows")

@@ -42,7 +42,7 @@ class Operator:
         self._site.note(f"{'stop' if cleanly else 'kill'} the node")
         self.is_node_up = False
         if not cleanly:
-            self._node.marked.kill_all()
+            self._node.tracker.kill_all()
         self._node.destroy()
 
     def start_node(self) -> None:
@@ -51,7 +51,7 @@ class Operator:
         self._site.note("start the node")
         self._node.start_again()
         give_cpu_share(self._node)
-        wait_until(lambda: self._node.leads, START_SECONDS, lambda: self._node.said)
+        wait_until(lambda: self._node.leads, START_SECONDS, lambda: self._node.log_text)
         self._site.note("the node leads")
         self.is_node_up = True
         while self._postponed:
@@ -109,7 +109,7 @@ class Operator:
 
     # Findings
 
-    def look(self) -> Moment:
+    def observe(self) -> Moment:
         """Watch the clients for a moment, and return the true state of the cluster."""
         site, since = self._site, time.monotonic()
         time.sleep(_WATCH_SECONDS)
@@ -150,7 +150,7 @@ class Operator:
     def hook_targets(self) -> set[str]:
         """Return the servers whose data a rebuild hook is replacing."""
         targets = set()
-        for pid, title in self._node.marked.processes().items() if self._site.is_mariadb else ():
+        for pid, title in self._node.tracker.processes().items() if self._site.is_mariadb else ():
             with suppress(OSError):
                 environment = Path(f"/proc/{pid}/environ").read_text() if EXAMPLE.name in title else ""
                 targets |= set(map(self._site.name_of, re.findall("ORC_REBUILD_HOST=([^\0]+)", environment)))
@@ -170,7 +170,7 @@ class Operator:
         return found + [f"last recovery: {error}" for error in last.get("AllErrors") or () if error]
 
     def _get_list(self, path: str) -> list[dict]:
-        return (self.is_node_up and self._node.answers(path, _API_SECONDS)) or []
+        return (self.is_node_up and self._node.try_api(path, _API_SECONDS)) or []
 
     def follow_advice(self, moment: Moment) -> list[Command]:
         """Run the commands that findings name until one succeeds, and return those that were run."""

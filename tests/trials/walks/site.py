@@ -46,9 +46,9 @@ class Site(Cluster):
     ) -> None:
         super().__init__(walk.cluster, mysqld, accounts, network, folder)
         self.walk, self.note, self.mysqld = walk, note, mysqld
-        self.seen = WalkEvidence(is_managed=walk.is_managed)
+        self.evidence = WalkEvidence(is_managed=walk.is_managed)
         self.clients = WalkClients(self, writes_unlogged=walk.schema == "binlog filter")
-        self.observer = Observer(self, self.clients, self.seen, note)
+        self.observer = Observer(self, self.clients, self.evidence, note)
         self.down: set[str] = set()
         self.cuts: list[tuple[str, str]] = []
         self.split_off: set[str] = set()
@@ -213,7 +213,7 @@ class Site(Cluster):
             self.observer.replaced_data(name, self._backup_rows)
         if not keeps_uuid:
             (server.data_directory / "auto.cnf").unlink(missing_ok=True)
-        if name != MASTER and any(promotion.server == name for promotion in self.seen.promotions):
+        if name != MASTER and any(promotion.server == name for promotion in self.evidence.promotions):
             self.renumber(name)  # its channel starts at once
         self.split_off.discard(name)
 

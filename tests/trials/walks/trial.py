@@ -91,7 +91,7 @@ class WalkTrial:
                 self._prepare()
                 self._play()
                 self._end()
-                verdict = judge_walk(_shifted(site.seen, self._walk_log.began))
+                verdict = judge_walk(_shifted(site.evidence, self._walk_log.began))
             except Exception as error:
                 site.note(traceback.format_exc())
                 verdict = Verdict(Outcome.SETUP_ERROR, self._operator.console.with_names(repr(error)))
@@ -101,7 +101,7 @@ class WalkTrial:
 
     def _prepare(self) -> None:
         self._operator.console.discover()
-        wait_until(lambda: self._is_healed(self._operator.look()), SETUP_SECONDS, "no protected writes")
+        wait_until(lambda: self._is_healed(self._operator.observe()), SETUP_SECONDS, "no protected writes")
         time.sleep(NOTICE_SECONDS)
 
     def _is_healed(self, moment: Moment) -> bool:
@@ -138,7 +138,7 @@ class WalkTrial:
         site, operator = self._site, self._operator
 
         def is_done() -> bool:
-            moment = operator.look()
+            moment = operator.observe()
             master = moment.states.get(site.observer.master)
             cannot_improve = moment.absent and master and master.writable and not site.cuts
             return self._is_healed(moment) or bool(cannot_improve) or not operator.is_node_up
@@ -151,7 +151,7 @@ class WalkTrial:
         if not is_due:
             self._await_healing()
         for _ in range(2):
-            moment = self._operator.look()
+            moment = self._operator.observe()
             if self._is_healed(moment) or moment.is_hindered:
                 return
             self._set_up_split_off_replica(moment)
@@ -170,22 +170,25 @@ class WalkTrial:
         return True
 
     def _end(self) -> None:
-        site, seen, operator = self._site, self._site.seen, self._operator
+        site, evidence, operator = self._site, self._site.evidence, self._operator
         site.note("THE EVENTS END")
         self._events.undo(everything=True)
         operator.start_node()
         site.boot_all(list(site.down))
         operator.forget_refusals()
-        seen.end = self._recover()
-        seen.findings = operator.findings()
-        site.note(f"in the end, committing: {', '.join(seen.end.committing) or 'none'}")
-        for line in (*(f"{name}: {state}" for name, state in seen.end.states.items()), *seen.findings):
+        evidence.end = self._recover()
+        evidence.findings = operator.findings()
+        site.note(f"in the end, committing: {', '.join(evidence.end.committing) or 'none'}")
+        for line in (
+            *(f"{name}: {state}" for name, state in evidence.end.states.items()),
+            *evidence.findings,
+        ):
             site.note(f"  {line}")
         site.clients.stop()
-        seen.writes = site.clients.writes
-        seen.surviving = site.observer.table_rows(site.servers)
+        evidence.writes = site.clients.writes
+        evidence.surviving = site.observer.table_rows(site.servers)
         site.observer.stop()
-        seen.saved = rows.in_saved_transactions(site.folder / "saved", site.mysqld)
+        evidence.saved = rows.in_saved_transactions(site.folder / "saved", site.mysqld)
 
     def _recover(self) -> Moment:
         """Wait for steady and protected writes. If they do not come, run the commands that findings name."""
@@ -193,7 +196,7 @@ class WalkTrial:
         began = progress_at = time.monotonic()
         rounds, absent = 0, frozenset()
         while True:
-            moment = operator.look()
+            moment = operator.observe()
             if absent - moment.absent:  # a command may have been refused only because that server was down
                 operator.forget_refusals()
             absent = moment.absent
@@ -208,7 +211,7 @@ class WalkTrial:
             elif moment.at > progress_at + _PATIENCE_SECONDS and rounds < _MAX_ROUNDS:
                 is_own_work = self._set_up_split_off_replica(moment)
                 commands = [] if is_own_work else operator.follow_advice(moment)
-                site.seen.commands += commands
+                site.evidence.commands += commands
                 if is_own_work or commands:
                     rounds, progress_at = rounds + 1, time.monotonic()
 
@@ -226,7 +229,9 @@ class WalkTrial:
             "walk.log": "\n".join([str(site.walk), addresses, named("\n".join(walk_log)), ""]),
             "node.log": named(output),
             "scenario.json": json.dumps(asdict(site.walk), indent=1),
-            "evidence.json": json.dumps(asdict(_shifted(site.seen, self._walk_log.began)), default=sorted),
+            "evidence.json": json.dumps(
+                asdict(_shifted(site.evidence, self._walk_log.began)), default=sorted
+            ),
             **{f"{name}.err": server.log_tail(1000) for name, server in site.servers.items()},
         }
         logs.mkdir(parents=True, exist_ok=True)

@@ -33,7 +33,7 @@ def test_a_gateway_catches_up_after_lost_or_late_pushes_and_restarts(seed: int) 
     for step in range(60):
         servers.now += rng.choice((0.1, 1.0, 7.0))
         some = rng.sample(servers.keys, 4)
-        servers.works(some)
+        servers.advance_positions(some)
         servers.poll(some)
         push = pushes.next()
         match rng.choice(("arrives",) * 4 + ("is lost", "is late", "gateway restarts", "topology restarts")):

@@ -12,7 +12,7 @@ from services.model.channel import NETWORK_ERRNOS
 from services.model.instance import CheckOutcome, ThreadState
 from services.model.topology.tree import ClusterIdentity
 from tests.support.messages import mentions
-from tests.unit.analysis.stories import (
+from tests.unit.analysis.builders import (
     APPLIER_STOPPED,
     CANNOT_CONNECT,
     DENIED,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from services.analysis import AnalysisPolicy
 from services.analysis.excluded_clusters import excluded_clusters_warning
 from services.model.topology.tree import TreePolicy, derive
-from tests.unit.analysis.stories import NOW, server
+from tests.unit.analysis.builders import NOW, server
 
 
 def test_the_warning_names_up_to_five_clusters_that_the_filters_exclude() -> None:

@@ -13,7 +13,7 @@ from services.model.instance import CheckOutcome, Instance, Observation, ThreadS
 from services.model.poll_reports import DeltaReport
 from services.model.topology.merging import merge, merge_difference
 from tests.support.messages import mentions
-from tests.unit.analysis.stories import (
+from tests.unit.analysis.builders import (
     APPLIER_STOPPED,
     CANNOT_CONNECT,
     DENIED,

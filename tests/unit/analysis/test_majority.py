@@ -18,7 +18,7 @@ from services.analysis import (
 from services.model.instance import CheckOutcome
 from services.model.topology.tree import TreePolicy, derive
 from tests.support.messages import mentions
-from tests.unit.analysis.stories import CANNOT_CONNECT, LOST, NOW, key, server
+from tests.unit.analysis.builders import CANNOT_CONNECT, LOST, NOW, key, server
 
 MEMBERS = "abcde"
 REFUSED, OK, SILENT = CheckOutcome.REFUSED, CheckOutcome.OK, CheckOutcome.SILENT

@@ -11,7 +11,7 @@ from services.analysis import AnalysisPolicy
 from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import CheckOutcome
 from services.model.topology.aliases import REBUILDING
-from tests.unit.analysis.stories import (
+from tests.unit.analysis.builders import (
     APPLIER_STOPPED,
     CANNOT_CONNECT,
     LOST,

@@ -9,7 +9,7 @@ import pytest
 from services.analysis import PROBLEMS, AnalysisCode, AnalysisPolicy, Emergency, RecoveryKind
 from services.model.instance import ThreadState
 from services.model.keys import InstanceKey
-from tests.unit.analysis.stories import (
+from tests.unit.analysis.builders import (
     APPLIER_STOPPED,
     CANNOT_CONNECT,
     LOST,

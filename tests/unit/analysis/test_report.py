@@ -12,7 +12,7 @@ from services.analysis.report import seconds_after_downtime
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance
 from services.model.topology.tree import ClusterIdentity
-from tests.unit.analysis.stories import (
+from tests.unit.analysis.builders import (
     CANNOT_CONNECT,
     LOST,
     NOW,

@@ -8,7 +8,7 @@ import pytest
 
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from tests.support.messages import mentions
-from tests.unit.analysis.stories import LOST, finding, server, structure
+from tests.unit.analysis.builders import LOST, finding, server, structure
 
 CODE = "SemiSyncNotLosslessStructureWarning"
 LOSSLESS = {

@@ -12,8 +12,8 @@ from services.model.records.cluster_record import Member, Membership, Role, Writ
 from services.model.records.durability_record import DurabilityRecord, Protection
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.tree import ClusterIdentity
-from tests.unit.analysis.stories import APPLIER_STOPPED, LOST, RECEIVER_STOPPED, findings, key, server
-from tests.unit.planning.stories import LOSSLESS
+from tests.unit.analysis.builders import APPLIER_STOPPED, LOST, RECEIVER_STOPPED, findings, key, server
+from tests.unit.planning.builders import LOSSLESS
 
 _UUID = "00000001-0000-0000-0000-000000000000"
 _IDENTITY = ClusterIdentity(id="one", master_key=key("m"), deposed=frozenset({key("old")}))

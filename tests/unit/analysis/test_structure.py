@@ -10,7 +10,7 @@ from services.analysis import AnalysisCode, AnalysisPolicy, ReplicationAnalysis,
 from services.model.keys import InstanceKey
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 from tests.support.messages import mentions
-from tests.unit.analysis.stories import (
+from tests.unit.analysis.builders import (
     CANNOT_CONNECT,
     LOST,
     NOW,
@@ -20,7 +20,7 @@ from tests.unit.analysis.stories import (
     server,
     structure,
 )
-from tests.unit.planning.stories import LOSSLESS
+from tests.unit.planning.builders import LOSSLESS
 
 NOT_LOGGING = {"log_replica_updates_enabled": False}
 

@@ -13,7 +13,7 @@ from services.config import ConfigurationError
 from services.model.request_errors import RefusedError, UnavailableError
 from services.model.topology.tree import Topology
 from services.node.events import EventLog
-from tests.support.outside.orchestrator_shapes import names_of
+from tests.support.outside.orchestrator_shapes import field_names
 from tests.unit.api.app_client import client_of, memory_node
 from tests.unit.api.memory_node import TOKEN, M, MemoryNode
 
@@ -53,7 +53,7 @@ async def test_health_has_orchestrators_fields_and_the_warnings(
         "RaftHealthyMembers": None,
         "Warnings": ["unknown key Foo"],
     }
-    assert list(reply.json()["Details"]) == names_of("HealthStatus")
+    assert list(reply.json()["Details"]) == field_names("HealthStatus")
 
 
 @pytest.mark.parametrize("path", ["health", "status"])

@@ -8,7 +8,7 @@ import httpx
 import pytest
 
 from services.leadership.raft.status import CANDIDATE, FOLLOWER, LEADER, SHUTDOWN, MemberStatus
-from tests.support.outside.orchestrator_shapes import misfits
+from tests.support.outside.orchestrator_shapes import shape_mismatches
 from tests.unit.api.memory_node import MemoryNode
 
 A, B, C = (f"{name}.example:10008" for name in "abc")
@@ -57,7 +57,7 @@ async def test_raft_read_routes_return_the_member_status(
 ) -> None:
     response = await http.get(f"/api/{path}")
     assert (response.status_code, response.json()) == (200, reply)
-    assert path != "raft-status" or misfits(response.json(), "RaftStatus") == []
+    assert path != "raft-status" or shape_mismatches(response.json(), "RaftStatus") == []
 
 
 @pytest.mark.parametrize(

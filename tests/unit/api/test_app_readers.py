@@ -14,7 +14,7 @@ from services.model.instance import CheckOutcome, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AuditEntry
 from services.model.request_errors import RefusedError
-from tests.support.outside.orchestrator_shapes import misfits
+from tests.support.outside.orchestrator_shapes import shape_mismatches
 from tests.unit.api.app_client import client_of
 from tests.unit.api.memory_node import ALONE, R1, R2, M, MemoryNode, fleet, settings
 
@@ -110,7 +110,7 @@ async def test_the_audit_is_paged_newest_first_and_can_be_filtered_by_server(
     assert await get_json(http, "audit") == [], "AuditToBackendDB is off"
     node.settings = settings()
     newest = await get_json(http, "audit")
-    assert misfits(newest, "[Audit]") == []
+    assert shape_mismatches(newest, "[Audit]") == []
     assert [row["Message"] for row in newest] == [str(number) for number in range(24, 4, -1)]
     assert await get_json(http, "audit/0") == newest
     assert [row["Message"] for row in await get_json(http, "audit/1")] == ["4", "3", "2", "1", "0"]
@@ -142,7 +142,7 @@ async def test_the_analysis_changelog_records_when_a_problem_ends(
     node.changelog.note(node.analysis, "2026-11-22T20:46:24Z")
     node.changelog.note((), "2026-11-22T20:46:25Z")
     changes = await get_json(http, "replication-analysis-changelog")
-    assert misfits(changes, "[Changelog]") == []
+    assert shape_mismatches(changes, "[Changelog]") == []
     assert changes
     assert changes[0]["Changelog"][-1] == "2026-11-22 20:46:25;NoProblem,"
 
@@ -160,14 +160,14 @@ async def test_internal_metrics_are_served_raw_and_aggregated(
     measured.query(0.001, 0.004, "")
     measured.flush(7, 0.25, 0.5)
     raw = await get_json(http, "discovery-metrics-raw/60")
-    assert misfits(raw, "[DiscoveryMetric]") == []
+    assert shape_mismatches(raw, "[DiscoveryMetric]") == []
     assert [metric["Err"] for metric in raw] == ["", "", "", "refused"]
     figures = await get_json(http, "discovery-metrics-aggregated/60")
-    assert misfits(figures, "AggregatedDiscoveryMetrics") == []
+    assert shape_mismatches(figures, "AggregatedDiscoveryMetrics") == []
     assert (figures["CountDistinctInstanceKeys"], figures["SuccessfulDiscoveries"]) == (2, 3)
     assert (figures["MedianTotalSeconds"], figures["FailedMaxInstanceSeconds"]) == (0.2, 2.0)
     queue = await get_json(http, "discovery-queue-metrics-raw/60")
-    assert misfits(queue, "[QueueMetric]") == []
+    assert shape_mismatches(queue, "[QueueMetric]") == []
     assert len(queue) == 60
     assert (await get_json(http, "discovery-queue-metrics-aggregated/DEFAULT/60"))["ActiveMaxEntries"] == 3
     assert (await get_json(http, "discovery-queue-metrics-aggregated/DEADINSTANCES/60"))[
@@ -178,7 +178,7 @@ async def test_internal_metrics_are_served_raw_and_aggregated(
     assert (query["WaitLatency"], query["ExecuteLatency"]) == (1_000_000, 4_000_000)
     assert (await get_json(http, "backend-query-metrics-aggregated/60"))["P95LatencySeconds"] == 0.004
     (flush,) = await get_json(http, "write-buffer-metrics-raw/60")
-    assert misfits(flush, "WriteMetric") == []
+    assert shape_mismatches(flush, "WriteMetric") == []
     assert (await get_json(http, "write-buffer-metrics-aggregated/60"))["CountInstances"] == 7
 
 

@@ -17,7 +17,7 @@ from services.model.keys import InstanceKey
 from services.model.records.recoveries import AnalysisEntry, FailureDetection, Recovery
 from services.store.errors import ClusterBlockedError
 from services.store.recoveries import RecoveryOutcome
-from tests.support.outside.orchestrator_shapes import names_of
+from tests.support.outside.orchestrator_shapes import field_names
 from tests.unit.api.app_client import client_of, memory_node
 from tests.unit.api.memory_node import ALONE, R1, R2, TOKEN, M, MemoryNode, fleet, settings
 
@@ -179,7 +179,7 @@ async def test_the_result_of_an_old_or_failed_recovery_is_not_reused(
 async def test_audit_recovery_returns_orchestrators_fields(node: MemoryNode, http: httpx.AsyncClient) -> None:
     stored = await store_recovery(node, UID)
     [found] = await get_list(http, "audit-recovery")
-    assert list(found) == names_of("Recovery")
+    assert list(found) == field_names("Recovery")
     analysis = found.pop("AnalysisEntry")
     assert found == {
         "Id": stored.id,
@@ -321,7 +321,7 @@ async def test_failure_detections_are_listed_and_filtered_by_id_or_alias(
     for path in ("", "/0", f"/id/{stored.id}", "/alias/orders", "/alias/orders/0"):
         [found] = await get_list(http, f"audit-failure-detection{path}")
         assert found["Id"] == stored.id
-    assert list(found) == names_of("Detection")
+    assert list(found) == field_names("Detection")
     assert (found["UID"], found["SuccessorKey"], found["AllErrors"]) == ("", None, None)
     assert (found["RecoveryType"], found["RelatedRecoveryId"]) == ("", 0)
     assert found["RecoveryStartTimestamp"] == found["AnalysisEntry"]["StartActivePeriod"] == START

@@ -29,7 +29,7 @@ from services.planning.failover.dead_master import plan_promotion
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.plan import RefusalCode
 from services.planning.step_kinds import StepKind
-from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, plan_of, replica
+from tests.unit.planning.builders import LOSSLESS, acknowledging, key, master, plan_of, replica
 
 UNFIT = PromotionPolicy(
     ignores=lambda server: server == key("b"),

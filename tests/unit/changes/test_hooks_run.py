@@ -17,7 +17,7 @@ from services.model.records.recoveries import AnalysisEntry, JournalEntry, Journ
 from services.store.recoveries import RecoveryOutcome
 from services.store.store import Store
 from tests.support.mysql.servers import wait_until_async
-from tests.unit.integrations.publish.samples import facts, promoted
+from tests.unit.integrations.publish.samples import failure_context, promotion_context
 
 
 class HookHarness:
@@ -59,7 +59,7 @@ class HookHarness:
         )
         recovery = Recovery(uid=uid, analysis_entry=entry, recovery_start_timestamp=at, term=1)
         recovery = await self.store.recoveries.begin(recovery, automatic=False)
-        hook_facts = promoted(recovery_uid=uid) if ok else facts(recovery_uid=uid)
+        hook_facts = promotion_context(recovery_uid=uid) if ok else failure_context(recovery_uid=uid)
         await self.store.journal.write(
             JournalEntry(
                 recovery_uid=uid,
@@ -136,13 +136,16 @@ async def test_hooks_of_two_recoveries_of_one_cluster_run_in_sequence(harness: H
         recovery = await harness.add_finished_recovery(uid)
         hooks.start(
             recovery,
-            promoted(recovery_uid=uid),
+            promotion_context(recovery_uid=uid),
             1,
             StoreJournal.for_ended_recovery(harness.store, uid, 1).note,
         )
     other = await harness.add_finished_recovery("3:c", cluster="c3", ok=False)
     hooks.start(
-        other, facts(recovery_uid="3:c"), 1, StoreJournal.for_ended_recovery(harness.store, "3:c", 1).note
+        other,
+        failure_context(recovery_uid="3:c"),
+        1,
+        StoreJournal.for_ended_recovery(harness.store, "3:c", 1).note,
     )
     await wait_until_async(lambda: harness.lines() == ["3:c {successorHost}"], 10, "another cluster's")
     harness.release_file.touch()
@@ -158,7 +161,7 @@ async def test_interrupted_hooks_are_run_again_in_the_next_term(harness: HookHar
     recovery = await harness.add_finished_recovery("1:a")
     hooks.start(
         recovery,
-        promoted(recovery_uid="1:a"),
+        promotion_context(recovery_uid="1:a"),
         1,
         StoreJournal.for_ended_recovery(harness.store, "1:a", 1).note,
     )

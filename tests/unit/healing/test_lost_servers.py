@@ -9,7 +9,7 @@ from services.healing.lost_servers import find_former_cluster
 from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.store.clusters import ClusterRecord
 from services.store.store import Store
-from tests.unit.analysis.stories import RECEIVER_STOPPED, key, server
+from tests.unit.analysis.builders import RECEIVER_STOPPED, key, server
 
 
 async def test_a_lost_replica_may_rejoin_after_its_source_has_changed(tmp_path: Path) -> None:

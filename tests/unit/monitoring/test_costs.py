@@ -45,7 +45,7 @@ def nothing_changes(fleet: ManyServers) -> None:
 
 
 def positions_advance(fleet: ManyServers) -> None:
-    fleet.works(fleet.keys[:PER_CLUSTER])
+    fleet.advance_positions(fleet.keys[:PER_CLUSTER])
     fleet.poll(fleet.keys[:PER_CLUSTER])
 
 

@@ -8,8 +8,8 @@ from services.analysis import AnalysisCode
 from services.model.instance import CheckOutcome, Observation, ThreadState
 from services.model.poll_reports import DeltaReport
 from services.monitoring.transport.report_delays import ReportDelays
+from tests.unit.planning.builders import key
 from tests.unit.planning.recorded_site import Site
-from tests.unit.planning.stories import key
 
 
 def report_late(site, name, seconds, **facts):

@@ -13,7 +13,7 @@ from services.monitoring.policy import InventoryPolicy
 from services.planning.plan import FailoverPlan
 from services.planning.semi_sync.commit_holders import absent_but_connected_replicas
 from services.recovery.stale_dump_threads import find_dump_threads
-from tests.unit.planning.stories import LOSSLESS, acknowledging, decide, key, master
+from tests.unit.planning.builders import LOSSLESS, acknowledging, decide, key, master
 
 
 class Polls:

@@ -11,7 +11,7 @@ from services.monitoring.policy import InventoryPolicy
 from services.monitoring.store_sync import StoreSync
 from services.store.store import Store
 from tests.support.mysql.servers import wait_until_async
-from tests.unit.leadership.replicated_store.members import alone
+from tests.unit.leadership.replicated_store.members import single_member
 from tests.unit.monitoring.test_store_sync import NEW, OLD, OTHER, master, observe, replica
 
 
@@ -29,7 +29,7 @@ async def _stored_servers(store: Store) -> dict[InstanceKey, bool]:
 
 
 async def test_followers_add_and_forget_servers_as_the_leader_does(tmp_path: Path) -> None:
-    async with alone(tmp_path) as member:
+    async with single_member(tmp_path) as member:
         inventory, leader_sync = await _node(member.store, acts=True)
         follower_inventory, follower_sync = await _node(member.local, acts=False)
         observe(inventory, master(), replica(NEW))
@@ -66,7 +66,7 @@ async def test_followers_add_and_forget_servers_as_the_leader_does(tmp_path: Pat
 
 
 async def test_a_new_leader_proposes_servers_that_only_it_has_discovered(tmp_path: Path) -> None:
-    async with alone(tmp_path) as member:
+    async with single_member(tmp_path) as member:
         inventory, store_sync = await _node(member.store, acts=False)
         observe(inventory, master(), replica(OTHER))
         await store_sync.identify(inventory.topology(1.0))

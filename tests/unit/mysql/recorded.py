@@ -12,7 +12,7 @@ from typing import Any
 from services.mysql.dialect import dialect_for
 from services.mysql.poll_queries import Topic, poll_queries
 
-__all__ = ["ORIGINS", "RDS_REPLICA_STATUS", "REAL", "SERVERS", "answers_of"]
+__all__ = ["ORIGINS", "RDS_REPLICA_STATUS", "REAL", "SERVERS", "recorded_results"]
 
 SERVERS = {
     "MySQL 5.7": ("5.7.44-log", "MySQL Community Server (GPL)"),
@@ -114,7 +114,7 @@ def _semi_sync(source: str, replica: str, *, counts: bool) -> tuple[list[Any], l
     return _rows(variables), _rows(status)
 
 
-def answers_of(server: str) -> dict[Topic, list[dict[str, Any]]]:
+def recorded_results(server: str) -> dict[Topic, list[dict[str, Any]]]:
     """Return the result rows of each poll query, omitting queries that are not sent to this server."""
     version, comment = SERVERS[server]
     dialect = dialect_for(version)

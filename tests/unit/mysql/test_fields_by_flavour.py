@@ -17,7 +17,7 @@ from services.model.reported_replica import ReportedReplica
 from services.mysql.dialect import dialect_for
 from services.mysql.instance_from_answers import DiscoveryPolicy, instance_from_poll, registered_replicas
 from services.mysql.poll_queries import Topic, poll_queries
-from tests.unit.mysql.recorded import ORIGINS, RDS_REPLICA_STATUS, SERVERS, answers_of
+from tests.unit.mysql.recorded import ORIGINS, RDS_REPLICA_STATUS, SERVERS, recorded_results
 
 MARIADB = frozenset(name for name in SERVERS if name.startswith("MariaDB"))
 MYSQL = frozenset(SERVERS) - MARIADB
@@ -116,7 +116,7 @@ KEY = InstanceKey("db7", 3306)
 
 
 def read_from(server: str) -> Instance:
-    return instance_from_poll(KEY, answers_of(server))
+    return instance_from_poll(KEY, recorded_results(server))
 
 
 @pytest.mark.parametrize("server", SERVERS)
@@ -173,7 +173,9 @@ def test_rarely_changing_values_are_queried_rarely(server: str) -> None:
 
 def test_configured_replication_credentials_count_as_available() -> None:
     policy = DiscoveryPolicy(has_credentials=True)
-    assert instance_from_poll(KEY, answers_of("MariaDB 10.11"), policy).replication_credentials_available
+    assert instance_from_poll(
+        KEY, recorded_results("MariaDB 10.11"), policy
+    ).replication_credentials_available
 
 
 @pytest.mark.parametrize(
@@ -192,7 +194,7 @@ def test_registered_replicas_are_read_with_the_column_names_of_each_version(
 
 
 def test_replicas_of_an_ignored_user_are_left_out() -> None:
-    answers = answers_of("MySQL 9.7")
+    answers = recorded_results("MySQL 9.7")
     assert instance_from_poll(KEY, answers).replicas == (InstanceKey("replica1", 3306),)
     answers[Topic.REGISTERED][0]["User"] = answers[Topic.DUMPS][0]["User"] = "cdc"
     policy = DiscoveryPolicy(ignored_users=("^cdc$",))
@@ -201,7 +203,7 @@ def test_replicas_of_an_ignored_user_are_left_out() -> None:
 
 @pytest.mark.parametrize("server", SERVERS)
 def test_a_group_with_several_primaries_is_reported_as_such(server: str) -> None:
-    answers = answers_of(server)
+    answers = recorded_results(server)
     for row in answers[Topic.PLUGINS]:
         if row["Variable_name"] == "group_replication_single_primary_mode":
             row["Value"] = "OFF"
@@ -226,14 +228,14 @@ def test_a_channel_that_assigns_gtids_to_anonymous_transactions_is_detected() ->
 
 
 def test_the_replica_status_of_amazon_rds_is_read() -> None:
-    answers = answers_of("MariaDB 11.8") | {Topic.CHANNELS: [RDS_REPLICA_STATUS]}
+    answers = recorded_results("MariaDB 11.8") | {Topic.CHANNELS: [RDS_REPLICA_STATUS]}
     instance = instance_from_poll(KEY, answers)
     assert instance.master_key == InstanceKey("10.0.0.5", 3306)
     assert (instance.replication_running, instance.replication_lag_seconds) == (True, 0)
 
 
 def test_a_pxc_strict_mode_that_refuses_the_recovery_lock_is_reported() -> None:
-    answers = answers_of("MySQL 8.4") | {Topic.GRANTS: []}
+    answers = recorded_results("MySQL 8.4") | {Topic.GRANTS: []}
     assert instance_from_poll(KEY, answers).lacking_privileges == ""
     for mode, is_reported in (("ENFORCING", True), ("MASTER", False), ("PERMISSIVE", False)):
         plugins = [*answers[Topic.PLUGINS], {"Variable_name": "pxc_strict_mode", "Value": mode}]

@@ -13,7 +13,7 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.mysql.instance_from_answers import Answers, DiscoveryPolicy, instance_from_poll
 from services.mysql.poll_queries import Topic
-from tests.unit.mysql.recorded import SERVERS, answers_of
+from tests.unit.mysql.recorded import SERVERS, recorded_results
 
 KEY = InstanceKey("a", 3306)
 _MAY_BE_EMPTY = {
@@ -26,7 +26,7 @@ _MAY_BE_EMPTY = {
     Topic.APPLIERS,
 }
 """Topics that may have no rows on any server."""
-_RECORDED = {server: answers_of(server) for server in SERVERS}
+_RECORDED = {server: recorded_results(server) for server in SERVERS}
 _CHANGES: tuple[tuple[Topic, dict[str, Any]], ...] = (
     (Topic.VARIABLES, {"server_id": 8}),
     (Topic.VARIABLES, {"read_only": 0, "gtid_executed": ""}),

@@ -5,14 +5,14 @@ from services.model.lossless import why_not_lossless
 from services.mysql.channel_options import parse_channel_options
 from services.mysql.dialect import dialect_for
 from services.planning.compatibility import ReplicationPolicy, why_settings_incompatible
-from tests.unit.planning import stories
+from tests.unit.planning import builders
 
 
 def test_innodb_binary_logs_are_ordered_and_never_lossless():
     early, late = BinlogCoordinates("binlog-000009.ibb", 700), BinlogCoordinates("binlog-000010.ibb", 0)
     assert early < late
     assert "binlog_storage_engine" in why_not_lossless(
-        stories.master(self_coordinates=late, **stories.LOSSLESS)
+        builders.master(self_coordinates=late, **builders.LOSSLESS)
     )
 
 
@@ -27,8 +27,8 @@ def test_the_applier_version_is_copied_only_to_servers_that_have_it():
 
 
 def test_a_replica_can_refuse_a_newer_source_despite_the_configuration():
-    source, policy = stories.master(version="26.7.0"), ReplicationPolicy(lower_version_allowed=True)
-    assert not why_settings_incompatible(stories.replica("a"), source, policy)
+    source, policy = builders.master(version="26.7.0"), ReplicationPolicy(lower_version_allowed=True)
+    assert not why_settings_incompatible(builders.replica("a"), source, policy)
     assert "is OFF" in why_settings_incompatible(
-        stories.replica("a", accepts_newer_source=False), source, policy
+        builders.replica("a", accepts_newer_source=False), source, policy
     )

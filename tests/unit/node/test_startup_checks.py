@@ -9,7 +9,7 @@ import pytest
 from api.cli.preflight import check_settings
 from services.config import ConfigurationError, Settings, from_mapping
 from services.host.ports import free_port
-from tests.unit.leadership.replicated_store.members import alone
+from tests.unit.leadership.replicated_store.members import single_member
 
 
 def settings(folder: Path, name: str) -> Settings:
@@ -25,7 +25,7 @@ def settings(folder: Path, name: str) -> Settings:
 
 
 async def test_one_error_names_all_data_files_that_belong_to_another_raft_member(tmp_path: Path) -> None:
-    async with alone(tmp_path) as member:
+    async with single_member(tmp_path) as member:
         former = member.name
     log = tmp_path / "0" / "raft.db"
     log.rename(log.with_name("orchestray-raft.db"))

@@ -17,7 +17,7 @@ from services.mysql.connection import Connection
 from services.recovery.coordinator import Coordinator
 from services.recovery.silent_master.witnesses import Witnesses
 from services.store.store import Store
-from tests.support.changes.recovery_world import FakeMandate
+from tests.support.changes.recovery_harness import FakeMandate
 from tests.support.mysql.servers import wait_until_async
 from tests.unit.recovery.test_preconditions import MASTER, REPLICA, view_of
 

@@ -16,8 +16,8 @@ from services.planning.operations.kinds import plan_operation
 from services.planning.operations.request import OperationPolicy, OperationRequest
 from services.planning.step_kinds import StepKind
 from services.planning.write_gate import WriteReason
-from tests.unit.planning import stories
-from tests.unit.planning.stories import key, transactions
+from tests.unit.planning import builders
+from tests.unit.planning.builders import key, transactions
 
 BOOTED = {"read_only": True, "started_at": 5000}
 DETACHED = {
@@ -40,9 +40,9 @@ class Site:
         self.now, self.down, self.identities = 100.0, set(), {}
         usual = {"started_at": 1000, "uptime_seconds": 5000, "sync_binlog": 1, "sync_relay_log": 1}
         self.servers = {
-            "m": stories.master(**usual | master),
+            "m": builders.master(**usual | master),
             **{
-                name: stories.replica(
+                name: builders.replica(
                     name, receiver_state=ThreadState.RUNNING, seconds_behind_master=0, **usual
                 )
                 for name in replicas

@@ -7,7 +7,7 @@ from typing import Any
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import Instance
 from services.planning.failover.ahead_replicas import find_ahead_replicas
-from tests.unit.planning.stories import LOSSLESS, key, master, replica
+from tests.unit.planning.builders import LOSSLESS, key, master, replica
 
 UNREACHABLE = {"is_last_check_valid": False}
 

@@ -34,16 +34,16 @@ from services.planning.step_kinds import StepKind
 from services.planning.step_options import RepointOptions
 from services.planning.write_gate import Condition, WriteReason
 from tests.support.messages import mentions
-from tests.unit.planning import stories
+from tests.unit.planning import builders
+from tests.unit.planning.builders import UUIDS, key, transactions
 from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site, makes_writable
-from tests.unit.planning.stories import UUIDS, key, transactions
 
 # pauses
 
 
 @pytest.mark.parametrize("pause", ["switch", "master", "replica"])
 def test_a_pause_restores_semi_sync_after_a_restart_but_not_after_a_dba_disabled_it(pause):
-    site = Site(**stories.LOSSLESS, semi_sync_master_clients=1)
+    site = Site(**builders.LOSSLESS, semi_sync_master_clients=1)
     record = DurabilityRecord(protection=Protection.PROTECTED, replicas=(key("a"), key("b")), started_at=1000)
     site.inventory.set_registered(key("m"), durability=record, is_downtimed=pause == "master")
     site.inventory.set_registered(key("a"), is_downtimed=pause == "replica")
@@ -69,7 +69,7 @@ def test_a_pause_restores_semi_sync_after_a_restart_but_not_after_a_dba_disabled
 
 
 def test_a_pause_protects_a_restarted_master_but_does_not_make_it_writable():
-    site = Site(**stories.LOSSLESS)
+    site = Site(**builders.LOSSLESS)
     record = DurabilityRecord(protection=Protection.PROTECTED, replicas=(key("a"),), started_at=1000)
     site.inventory.set_registered(key("m"), durability=record)
     site.set("a", semi_sync_replica_enabled=True, semi_sync_replica_status=True)
@@ -95,7 +95,7 @@ def test_a_read_only_root_that_is_not_the_recorded_master_is_left_alone():
 
 
 def test_the_record_survives_json_and_the_gtid_set_is_written_at_a_bounded_rate():
-    site = Site(**stories.LOSSLESS)
+    site = Site(**builders.LOSSLESS)
     tracker, record = site.inventory.memberships, site["m"].membership
     assert Membership.from_json(record.to_json()) == record and record.writes is WriteState.WRITABLE
     tracker.unsaved.clear()
@@ -322,7 +322,7 @@ def test_a_master_that_a_restore_has_made_a_replica_again_is_not_promoted():
 
 
 def test_a_replica_that_a_promotion_may_have_repointed_counts_in_the_next_failover():
-    site = Site("abc", **stories.LOSSLESS)
+    site = Site("abc", **builders.LOSSLESS)
     for name in "abc":
         site.set(name, semi_sync_replica_enabled=True, master_key=key("a" if name == "c" else "m"))
     site.down |= {"m", "a", "b"}
@@ -386,7 +386,7 @@ def test_trial_writes_on_a_detached_replica_of_a_standby_are_not_a_promotion(rep
 
 def test_a_server_never_seen_replicating_has_no_recorded_identity():
     site = Site("a")
-    site.servers["b"] = stories.replica("b", "m:1-2", receiver_state=ThreadState.STOPPED, last_io_errno=1236)
+    site.servers["b"] = builders.replica("b", "m:1-2", receiver_state=ThreadState.STOPPED, last_io_errno=1236)
     site.inventory.add(key("b"), site.now)
     site.poll()
     assert with_recorded_identity(site["b"], site["m"]) is None
@@ -410,7 +410,7 @@ def test_an_unrelated_server_briefly_at_the_masters_address_leaves_no_replica_di
 
 
 def test_the_successor_of_a_master_known_only_from_its_record_stays_lossless():
-    lossless = stories.master(**stories.LOSSLESS)
+    lossless = builders.master(**builders.LOSSLESS)
     record = Membership(
         members=(Member(key=lossless.key, role=Role.MASTER),),
         master=lossless.key,
@@ -418,19 +418,19 @@ def test_the_successor_of_a_master_known_only_from_its_record_stays_lossless():
         semi_sync=tuple(getattr(lossless, name) for name in SEMI_SYNC_FIELDS),
     )
     unpolled = Instance(key=lossless.key, membership=Membership.from_json(record.to_json()))
-    plan = stories.plan_of(unpolled, stories.acknowledging("a"), stories.acknowledging("b"))
-    assert stories.only_step(plan, StepKind.SEMI_SYNC_SOURCE).semi_sync == SemiSync.of(lossless)
+    plan = builders.plan_of(unpolled, builders.acknowledging("a"), builders.acknowledging("b"))
+    assert builders.only_step(plan, StepKind.SEMI_SYNC_SOURCE).semi_sync == SemiSync.of(lossless)
     assert (plan.acknowledging, plan.warning) == ((key("b"),), "")
 
-    stopped = stories.replica("c", "m:1-5", "m:6-8", applier_state=ThreadState.STOPPED)
-    plan = stories.plan_of(unpolled, stories.acknowledging("a"), stories.acknowledging("b"), stopped)
-    assert stories.shorten_gtids(plan.abandoned) == "m:6-8", "semi-sync may have lapsed after the backup"
+    stopped = builders.replica("c", "m:1-5", "m:6-8", applier_state=ThreadState.STOPPED)
+    plan = builders.plan_of(unpolled, builders.acknowledging("a"), builders.acknowledging("b"), stopped)
+    assert builders.shorten_gtids(plan.abandoned) == "m:6-8", "semi-sync may have lapsed after the backup"
     assert all(step.options != RepointOptions(discards_surplus=True) for step in plan.steps)
 
-    plan = stories.plan_of(unpolled, stories.acknowledging("a"))
+    plan = builders.plan_of(unpolled, builders.acknowledging("a"))
     assert all(step.semi_sync is None for step in plan.steps), "an old record must not block commits"
 
-    plan = stories.plan_of(unpolled, stories.replica("a"), stories.replica("b"))
+    plan = builders.plan_of(unpolled, builders.replica("a"), builders.replica("b"))
     assert all(step.semi_sync is None for step in plan.steps), "semi-sync was disabled after the backup"
 
 

@@ -15,7 +15,7 @@ from services.planning.operations.control_subject import ControlPolicy, Subject
 from services.planning.plan import Plan, Refusal
 from services.planning.step_options import DelayOptions, Threads
 from tests.support.messages import mentions
-from tests.unit.planning.stories import key, master, replica, transactions
+from tests.unit.planning.builders import key, master, replica, transactions
 
 RUNNING: dict[str, Any] = {
     "using_oracle_gtid": True,

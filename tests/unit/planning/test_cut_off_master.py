@@ -13,8 +13,8 @@ from services.model.instance import CheckOutcome
 from services.model.records.durability_record import DurabilityRecord, Protection
 from services.planning.semi_sync.policy_changes import due_plans
 from services.planning.step_kinds import StepKind
+from tests.unit.planning.builders import LOSSLESS, key
 from tests.unit.planning.recorded_site import DETACHED, Site
-from tests.unit.planning.stories import LOSSLESS, key
 
 CONTINUE = DurabilityPolicy(name="cross-zone", may_continue=True)
 

@@ -10,8 +10,8 @@ from services.planning.plan import Refusal
 from services.planning.rollback import plan_rollback
 from services.planning.step_kinds import StepKind
 from services.planning.write_gate import Condition, WriteReason
+from tests.unit.planning.builders import UUIDS, key
 from tests.unit.planning.recorded_site import BOOTED, Site, makes_writable
-from tests.unit.planning.stories import UUIDS, key
 
 CHANNEL = ExternalChannel(source=key("x"), user="feed", origins=(UUIDS["x"],))
 

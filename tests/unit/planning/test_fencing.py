@@ -7,7 +7,7 @@ import pytest
 from services.changes.journal.plans import decode_steps, encode_steps
 from services.planning.eligibility import PromotionPolicy
 from services.planning.step_kinds import StepKind
-from tests.unit.planning.stories import (
+from tests.unit.planning.builders import (
     LOSSLESS,
     acknowledging,
     key,

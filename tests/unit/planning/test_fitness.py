@@ -11,8 +11,7 @@ from services.planning.fitness import closed_warning, drawbacks, mismatches
 from services.planning.operations.takeover import TakeoverPolicy, plan_takeover
 from services.planning.plan import Refusal
 from services.planning.step_kinds import StepKind
-from tests.unit.planning.recorded_site import Site
-from tests.unit.planning.stories import (
+from tests.unit.planning.builders import (
     LOSSLESS,
     acknowledging,
     key,
@@ -23,6 +22,7 @@ from tests.unit.planning.stories import (
     reasons,
     replica,
 )
+from tests.unit.planning.recorded_site import Site
 
 
 def settings(**variables):

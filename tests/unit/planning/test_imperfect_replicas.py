@@ -10,7 +10,7 @@ from services.planning.failover.dead_master import plan_promotion
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.rehearsal import rehearse
 from services.planning.failover.replanning import can_skip_slow_replica
-from tests.unit.planning.stories import (
+from tests.unit.planning.builders import (
     LOSSLESS,
     acknowledging,
     key,

@@ -7,7 +7,7 @@ from dataclasses import replace
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.operations.moves import MoveRequest, plan_move
 from services.planning.plan import Plan, Refusal
-from tests.unit.planning.stories import key, master, replica
+from tests.unit.planning.builders import key, master, replica
 
 
 def test_move_up_to_a_master_of_a_newer_version_is_refused() -> None:

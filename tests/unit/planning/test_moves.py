@@ -14,7 +14,7 @@ from services.planning.operations.moves import MoveRequest, plan_move
 from services.planning.plan import Plan, Refusal
 from services.planning.rollback import plan_rollback
 from tests.support.messages import mentions
-from tests.unit.planning.stories import key, master, replica, transactions
+from tests.unit.planning.builders import key, master, replica, transactions
 
 POSITION: dict[str, Any] = {
     "using_oracle_gtid": False,

@@ -7,8 +7,8 @@ from services.model.instance import ThreadState
 from services.model.records.cluster_record import ClusterKind, WriteState
 from services.planning.cluster_record_updates import SETTLED_SECONDS
 from services.planning.write_gate import Condition
+from tests.unit.planning.builders import key
 from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site, makes_writable
-from tests.unit.planning.stories import key
 
 
 def site_with_dead_read_only_master():

@@ -20,7 +20,7 @@ from services.planning.failover.orphans import (
 from services.planning.operations.move_checks import Servers
 from services.planning.plan import Plan
 from tests.support.messages import mentions
-from tests.unit.planning.stories import key, master, replica
+from tests.unit.planning.builders import key, master, replica
 
 RUNNING: dict[str, Any] = {"receiver_state": ThreadState.RUNNING}
 DEAD: dict[str, Any] = {

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from services.model.instance import CheckOutcome
 from services.planning.semi_sync.commit_holders import may_be_out_of_order
-from tests.unit.planning.stories import acknowledging, key
+from tests.unit.planning.builders import acknowledging, key
 
 
 def test_only_overlapping_polls_of_an_unchanged_replica_may_be_out_of_order() -> None:

@@ -15,7 +15,7 @@ from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.candidates import Candidate, assess
 from services.planning.plan import FailoverPlan, Refusal
 from services.planning.step_kinds import StepKind
-from tests.unit.planning.stories import LOSSLESS, UUIDS, decide, key, master, replica
+from tests.unit.planning.builders import LOSSLESS, UUIDS, decide, key, master, replica
 
 _NAMES = ("a", "b", "c", "d")
 

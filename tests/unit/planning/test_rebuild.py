@@ -26,7 +26,7 @@ from services.planning.rejoin.delete_evidence import may_have_lost_relay_log, wh
 from services.planning.rejoin.rebuild import RebuildRequest, plan_rebuild
 from services.planning.rejoin.rejoin import RejoinRules
 from services.planning.step_kinds import StepKind
-from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, replica, transactions
+from tests.unit.planning.builders import LOSSLESS, acknowledging, key, master, replica, transactions
 
 
 def running(name, **facts):

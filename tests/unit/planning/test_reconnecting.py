@@ -6,8 +6,8 @@ from services.model.durability_policy import UNMANAGED, DurabilityPolicy
 from services.model.instance import ThreadState
 from services.model.records.durability_record import DurabilityRecord, Protection
 from services.planning.semi_sync.policy_changes import due_plans
+from tests.unit.planning.builders import LOSSLESS, key
 from tests.unit.planning.recorded_site import BOOTED, Site
-from tests.unit.planning.stories import LOSSLESS, key
 
 RETRYING = {"receiver_state": ThreadState.OTHER, "last_io_errno": 2003}
 

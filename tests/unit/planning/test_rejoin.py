@@ -17,7 +17,7 @@ from services.planning.operations.request import OperationPolicy, OperationReque
 from services.planning.plan import Plan, Refusal
 from services.planning.rejoin.rejoin import RejoinRules, plan_rejoin
 from tests.support.messages import mentions
-from tests.unit.planning.stories import LOSSLESS, UUIDS, key, master, replica, shorten_gtids, transactions
+from tests.unit.planning.builders import LOSSLESS, UUIDS, key, master, replica, shorten_gtids, transactions
 
 _MARIADB: dict[str, Any] = {"version": "10.11.6-MariaDB", "gtid_mode": "", "executed_gtid_set": ""}
 

@@ -19,8 +19,8 @@ from services.planning.rejoin.delete_evidence import (
 from services.planning.rejoin.delete_gate import Condition, DeleteFacts, delete_gate
 from services.planning.rejoin.rejoin import extra_transactions
 from services.planning.reused_gtids import update_orphaned_gtids
-from tests.unit.planning import stories
-from tests.unit.planning.stories import UUIDS, key, shorten_gtids, transactions
+from tests.unit.planning import builders
+from tests.unit.planning.builders import UUIDS, key, shorten_gtids, transactions
 from tests.unit.planning.test_write_gate import BOOTED, DETACHED, Site
 
 REFUSED = {"receiver_state": ThreadState.STOPPED, "last_io_errno": 13114}
@@ -138,8 +138,8 @@ def test_a_failed_mysql_master_that_is_promoted_again_hides_what_the_failover_lo
     site = Site()
     frozen = FrozenCluster(
         cluster_id="c",
-        failed=stories.master("m:1-3"),
-        reachable=(stories.replica("b", "m:1-3"),),
+        failed=builders.master("m:1-3"),
+        reachable=(builders.replica("b", "m:1-3"),),
         unreachable=(),
     )
     assert str(delete_facts(site, "a", frozen=frozen).reused) == f"{UUIDS['m']}:4-5"
@@ -158,8 +158,8 @@ def test_the_binary_logs_show_gtids_reused_before_the_first_poll(starts, found):
 
 @pytest.mark.parametrize("seen_at", [0.0, 99.0])
 def test_a_master_that_failed_unobserved_may_have_confirmed_its_commits(seen_at):
-    failed = stories.master(
-        started_at=1000, seen_at=seen_at, last_check_outcome=CheckOutcome.REFUSED, **stories.LOSSLESS
+    failed = builders.master(
+        started_at=1000, seen_at=seen_at, last_check_outcome=CheckOutcome.REFUSED, **builders.LOSSLESS
     )
     frozen = FrozenCluster(cluster_id="c", failed=failed, reachable=(), unreachable=())
     assert bool(why_commits_not_blocked(frozen, replace(failed, **BOOTED))) is not bool(seen_at)

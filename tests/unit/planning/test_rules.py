@@ -15,7 +15,7 @@ from services.planning.failover.rehearsal import rehearse
 from services.planning.plan import Cause, FailoverPlan, Refusal, RefusalCode, SemiSync
 from services.planning.step_kinds import StepKind
 from tests.support.messages import mentions
-from tests.unit.planning.stories import (
+from tests.unit.planning.builders import (
     LOSSLESS,
     UUIDS,
     acknowledging,

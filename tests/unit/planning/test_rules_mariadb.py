@@ -20,7 +20,7 @@ from services.planning.failover.rehearsal import rehearse
 from services.planning.plan import FailoverPlan, Refusal, RefusalCode
 from services.planning.step_kinds import StepKind
 from tests.support.messages import mentions
-from tests.unit.planning.stories import (
+from tests.unit.planning.builders import (
     DEFAULT_POLICY,
     LOSSLESS,
     decide,
@@ -32,8 +32,8 @@ from tests.unit.planning.stories import (
     refusal_of,
     steps,
 )
-from tests.unit.planning.stories import master as mysql_master
-from tests.unit.planning.stories import replica as mysql_replica
+from tests.unit.planning.builders import master as mysql_master
+from tests.unit.planning.builders import replica as mysql_replica
 
 _NUMBERS = {"m": 1, "a": 2, "b": 3, "c": 4}
 _MARIADB: dict[str, Any] = {

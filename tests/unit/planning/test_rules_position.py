@@ -11,7 +11,7 @@ from services.planning.failover.dead_master import plan_drain
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.plan import FailoverPlan, RefusalCode
 from services.planning.step_kinds import StepKind
-from tests.unit.planning.stories import (
+from tests.unit.planning.builders import (
     LOSSLESS,
     decide,
     key,
@@ -22,7 +22,7 @@ from tests.unit.planning.stories import (
     refusal_of,
     steps,
 )
-from tests.unit.planning.stories import replica as gtid_replica
+from tests.unit.planning.builders import replica as gtid_replica
 
 
 def at(text: str) -> BinlogCoordinates:

@@ -8,7 +8,7 @@ from services.planning.eligibility import PromotionPolicy
 from services.planning.plan import point_of_no_return
 from services.planning.step_kinds import StepKind
 from tests.support.messages import mentions
-from tests.unit.planning.stories import (
+from tests.unit.planning.builders import (
     LOSSLESS,
     acknowledging,
     key,

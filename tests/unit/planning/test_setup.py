@@ -6,7 +6,7 @@ from services.model.instance import ThreadState
 from services.planning.setup.boot import boot_notes, boot_risks
 from services.planning.setup.model import Action, ServerSetup, SetupGoal
 from services.planning.setup.plan import plan_setup, why_policy_would_block
-from tests.unit.planning.stories import LOSSLESS, key, master, replica
+from tests.unit.planning.builders import LOSSLESS, key, master, replica
 
 MYSQL = {
     "read_only": "OFF",

@@ -10,7 +10,7 @@ from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.rehearsal import rehearse
 from services.planning.failover.survival import predict_outages
 from tests.support.messages import mentions
-from tests.unit.planning.stories import LOSSLESS, master, replica
+from tests.unit.planning.builders import LOSSLESS, master, replica
 
 
 def outcomes(zones, acknowledging, **durability):

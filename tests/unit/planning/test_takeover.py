@@ -13,7 +13,7 @@ from services.model.topology.merging import as_promoted
 from services.planning.operations.takeover import END_TRANSACTIONS, TakeoverPolicy, plan_takeover
 from services.planning.plan import Plan, Refusal
 from tests.support.messages import mentions
-from tests.unit.planning.stories import LOSSLESS, UUIDS, key, master, plan_of, replica
+from tests.unit.planning.builders import LOSSLESS, UUIDS, key, master, plan_of, replica
 
 SEMI_SYNC_REPLICA = {"semi_sync_replica_enabled": True, "semi_sync_replica_status": True}
 AUTO_CHOICE = TakeoverPolicy(may_choose=True)

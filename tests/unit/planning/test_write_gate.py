@@ -26,9 +26,9 @@ from services.planning.semi_sync.policy_situation import has_other_writer
 from services.planning.step_kinds import StepKind
 from services.planning.write_gate import Condition, WriteReason
 from tests.support.paths import ROOT
-from tests.unit.planning import stories
+from tests.unit.planning import builders
+from tests.unit.planning.builders import LOSSLESS, UUIDS, key
 from tests.unit.planning.recorded_site import BOOTED, DETACHED, OTHER_UUID, Site, makes_writable
-from tests.unit.planning.stories import LOSSLESS, UUIDS, key
 
 
 def test_only_the_gate_creates_a_step_that_makes_a_server_writable():
@@ -153,7 +153,7 @@ def test_the_replica_of_a_detached_intermediate_master_is_not_made_writable():
     assert isinstance(plan, FailoverPlan) and not makes_writable(plan)
 
 
-@pytest.mark.parametrize("semi_sync", [{}, stories.LOSSLESS], ids=["asynchronous", "lossless"])
+@pytest.mark.parametrize("semi_sync", [{}, builders.LOSSLESS], ids=["asynchronous", "lossless"])
 def test_a_master_without_replicas_that_booted_read_only_has_a_finding(semi_sync):
     site = Site(replicas="", **{**semi_sync, "semi_sync_master_clients": 0})
     site.set("m", **BOOTED)
@@ -177,7 +177,7 @@ def test_a_deposed_master_is_reported_if_its_successor_has_no_replica():
 
 
 def test_a_restore_of_all_servers_does_not_block_later_failovers():
-    site = Site(replicas="a", **stories.LOSSLESS)
+    site = Site(replicas="a", **builders.LOSSLESS)
     site.set("a", semi_sync_replica_enabled=True, semi_sync_replica_status=True)
     site.set("a", **DETACHED)
     site.kill("m")
@@ -206,7 +206,7 @@ def test_an_unrelated_server_that_a_failover_replaced_is_not_the_recorded_server
 
 
 def test_a_replica_that_attached_and_rebooted_between_two_polls_may_have_lost_its_relay_log():
-    site = Site(replicas="a", **stories.LOSSLESS)
+    site = Site(replicas="a", **builders.LOSSLESS)
     attached = replace(site.servers["a"], semi_sync_replica_enabled=True, relay_log_recovery=True)
     site.set("a", **DETACHED)
     site.kill("m")
@@ -225,7 +225,7 @@ def test_a_replica_that_attached_and_rebooted_between_two_polls_may_have_lost_it
     ids=["empty", "snapshot", "another uuid"],
 )
 def test_a_master_that_has_lost_data_is_replaced_like_a_dead_master(returned):
-    site = Site(**stories.LOSSLESS)
+    site = Site(**builders.LOSSLESS)
     site.kill("m")
     site.set("m", **BOOTED, semi_sync_master_enabled=False, **returned)
     assert all(
@@ -235,8 +235,8 @@ def test_a_master_that_has_lost_data_is_replaced_like_a_dead_master(returned):
     )
     assert (site.finding().recovery, site.finding().actionable) == (RecoveryKind.LOST_DATA, True)
     plan = site.failover()
-    assert stories.only_step(plan, StepKind.DIAL_OLD_MASTER).options.has_lost_data
-    assert stories.only_step(plan, StepKind.SEMI_SYNC_SOURCE).semi_sync.wait_point == "AFTER_SYNC"
+    assert builders.only_step(plan, StepKind.DIAL_OLD_MASTER).options.has_lost_data
+    assert builders.only_step(plan, StepKind.SEMI_SYNC_SOURCE).semi_sync.wait_point == "AFTER_SYNC"
 
 
 def test_data_loss_on_the_master_is_detected_from_the_record_alone():
@@ -337,7 +337,7 @@ def test_an_empty_master_that_was_briefly_writable_is_not_made_writable_again():
 
 @pytest.mark.parametrize(("sync_relay_log", "is_refused"), [(1, False), (10_000, True)])
 def test_a_replica_that_restarted_with_the_master_may_have_lost_its_relay_log(sync_relay_log, is_refused):
-    site = Site(**stories.LOSSLESS)
+    site = Site(**builders.LOSSLESS)
     for name in "ab":
         site.set(name, semi_sync_replica_enabled=True, sync_relay_log=sync_relay_log)
     site.kill("m")

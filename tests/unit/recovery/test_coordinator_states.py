@@ -20,7 +20,7 @@ from services.recovery.coordinator import Coordinator
 from services.store.errors import StoreFullError
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
-from tests.support.changes.recovery_world import FakeMandate
+from tests.support.changes.recovery_harness import FakeMandate
 from tests.support.mysql.servers import wait_until_async
 from tests.unit.operations.test_operations import FakeObserver
 from tests.unit.recovery.test_preconditions import view_of

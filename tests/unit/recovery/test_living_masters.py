@@ -14,7 +14,7 @@ from services.planning.failover.dead_master import plan_freeze, prepend_read_onl
 from services.planning.step_kinds import StepKind
 from services.recovery import preconditions as module
 from services.recovery.preconditions import Preconditions
-from tests.unit.analysis.stories import CANNOT_CONNECT, NOW, key, server
+from tests.unit.analysis.builders import CANNOT_CONNECT, NOW, key, server
 from tests.unit.recovery.test_preconditions import Clock, checks_with, why_not
 
 CODE = "MasterCutOffFromReplicas"

@@ -26,7 +26,7 @@ from services.recovery.failover.outlook import (
     simulate_master_failure,
 )
 from services.recovery.failover.outlooks import OutlookCache
-from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, replica
+from tests.unit.planning.builders import LOSSLESS, acknowledging, key, master, replica
 
 NOW = 100.0
 SEEN: dict[str, Any] = {"last_check_outcome": CheckOutcome.OK, "checked_at": 99.0, "seen_at": 99.0}

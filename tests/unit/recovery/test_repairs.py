@@ -20,9 +20,9 @@ from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 from services.recovery.coordinator import Coordinator
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
-from tests.support.changes.recovery_world import FakeMandate
+from tests.support.changes.recovery_harness import FakeMandate
 from tests.unit.operations.test_operations import FakeObserver
-from tests.unit.planning.stories import key, master, replica
+from tests.unit.planning.builders import key, master, replica
 
 _WAITING: dict[str, Any] = {
     "semi_sync_master_enabled": True,

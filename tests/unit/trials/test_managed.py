@@ -87,7 +87,7 @@ def test_a_server_that_needs_a_dba_must_have_a_finding() -> None:
     assert [violation.rule for violation in verdict_for(evidence, "").violations] == ["healing"]
 
 
-@pytest.mark.parametrize(("expected", "seen"), VIOLATIONS)
+@pytest.mark.parametrize(("expected", "evidence"), VIOLATIONS)
 def test_each_violation_in_a_managed_trial_is_reported(expected: str, evidence: Evidence) -> None:
     found = [f"{violation.rule}: {violation.text}" for violation in verdict_for(evidence).violations]
     assert any(text.startswith(expected) for text in found), found

@@ -161,7 +161,7 @@ def takeover_to(odd: OddReplica, text: str = "", *, is_refused: bool = False) ->
 
 
 @pytest.mark.parametrize(
-    ("seen", "text"),
+    ("evidence", "text"),
     [
         (takeover_to(CLOSED, is_refused=True), ""),
         (takeover_to(WEAKER, "a has sync_binlog = 0"), ""),
@@ -180,7 +180,7 @@ def test_takeover_must_refuse_an_offline_replica_and_report_other_settings(
 
 
 @pytest.mark.parametrize(
-    ("seen", "text"),
+    ("evidence", "text"),
     [
         (Monitoring(undiscovered=["b"]), "b was not discovered"),
         (Monitoring(strangers=["cdc:3306"]), "cdc:3306 is listed"),

@@ -69,7 +69,7 @@ def with_shown_outage(seconds: float) -> Evidence:
 
 
 @pytest.mark.parametrize(
-    ("seen", "outcome"),
+    ("evidence", "outcome"),
     [
         (FAILOVER, Outcome.FAILED_OVER),
         (REFUSAL, Outcome.REFUSED),

@@ -130,13 +130,13 @@ VIOLATIONS = [
 ]
 
 
-@pytest.mark.parametrize("seen", ALLOWED.values(), ids=ALLOWED.keys())
+@pytest.mark.parametrize("evidence", ALLOWED.values(), ids=ALLOWED.keys())
 def test_a_walk_within_the_rules_has_no_violations(evidence: WalkEvidence) -> None:
     assert judge_walk(evidence).violations == ()
     assert judge_walk(evidence).outcome is Outcome.RECOVERED
 
 
-@pytest.mark.parametrize(("expected", "seen"), VIOLATIONS)
+@pytest.mark.parametrize(("expected", "evidence"), VIOLATIONS)
 def test_each_violation_is_reported_once_and_fails_the_walk(expected: str, evidence: WalkEvidence) -> None:
     (found,) = judge_walk(evidence).violations
     assert f"{found.rule}: {found.text}".startswith(expected)

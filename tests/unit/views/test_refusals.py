@@ -8,7 +8,7 @@ import pytest
 
 from services.model.keys import InstanceKey
 from services.views.words import ShortNames, describe_refusal, shorten_message
-from tests.unit.planning.stories import LOSSLESS, acknowledging, master, refusal_of, replica
+from tests.unit.planning.builders import LOSSLESS, acknowledging, master, refusal_of, replica
 
 NAMES = ShortNames([InstanceKey(name, 3306) for name in "mab"])
 

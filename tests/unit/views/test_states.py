@@ -22,7 +22,7 @@ from services.views.headline import ClusterHealth, build_headline
 from services.views.overview import ClusterLine, OverviewCache
 from tests.unit.api.app_client import memory_node
 from tests.unit.api.memory_node import NOW, R1, R2, M, MemoryNode, master, replica
-from tests.unit.planning.stories import LOSSLESS
+from tests.unit.planning.builders import LOSSLESS
 
 SEEN = {"last_seen_timestamp": "2026-11-22T20:46:24Z", "suggested_cluster_alias": "orders"}
 DEAD: dict[str, Any] = {"last_check_outcome": CheckOutcome.REFUSED, **SEEN}

@@ -24,7 +24,7 @@ from services.planning.plan import Cause, FailoverPlan, RefusalCode
 from services.planning.step_kinds import StepKind
 from services.views.timeline import build_timeline
 from services.views.words import ShortNames
-from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, replica
+from tests.unit.planning.builders import LOSSLESS, acknowledging, key, master, replica
 
 FAILED = master("m:1-5", **LOSSLESS)
 REPLICAS = (acknowledging("a", "m:1-5"), replica("b", "m:1-3"))

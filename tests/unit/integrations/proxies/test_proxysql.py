@@ -287,7 +287,7 @@ async def test_a_recovery_without_a_promotion_restores_the_writer(proxy, action:
 async def test_a_hung_proxy_does_not_block_other_proxies_and_catches_up(proxy) -> None:
     with ProxySQLStandIn() as hung:
         hung.fill(A, B)
-        hung.answers.clear()
+        hung.responsive.clear()
         async with running_leader(
             proxy, ORDERS, ProxySQLAdminAddress=f"{hung.address}, {proxy.address}"
         ) as leader:
@@ -300,7 +300,7 @@ async def test_a_hung_proxy_does_not_block_other_proxies_and_catches_up(proxy) -
             )
             await until(lambda: proxy.servers() == {B: "ONLINE"})
             await until(lambda: leader.proxysql.problems)
-            hung.answers.set()
+            hung.responsive.set()
             await until(lambda: hung.servers() == {B: "ONLINE"} and not leader.proxysql.problems)
 
 

@@ -7,7 +7,7 @@ from typing import Any
 from services.integrations.publish.hook_context import HookContext
 
 
-def facts(**changes: Any) -> HookContext:
+def failure_context(**changes: Any) -> HookContext:
     values: dict[str, Any] = {
         "failure_type": "DeadMaster",
         "instance_type": "master",
@@ -30,8 +30,8 @@ def facts(**changes: Any) -> HookContext:
     return HookContext(**{**values, **changes})
 
 
-def promoted(**changes: Any) -> HookContext:
-    return facts(
+def promotion_context(**changes: Any) -> HookContext:
+    return failure_context(
         **{
             "successor_host": "db2",
             "successor_port": 3306,

@@ -7,7 +7,7 @@ import pytest
 from services.config.hook_commands import PLACEHOLDERS
 from services.integrations.publish.hook_context import HookContext
 from services.integrations.publish.shell_text import substitute_placeholders
-from tests.unit.integrations.publish.samples import facts, promoted
+from tests.unit.integrations.publish.samples import failure_context, promotion_context
 
 VALUES = {
     "failureType": "DeadMaster",
@@ -75,30 +75,30 @@ def test_the_placeholders_match_orchestrators() -> None:
 
 @pytest.mark.parametrize("name", VALUES)
 def test_each_placeholder_has_its_value(name: str) -> None:
-    assert substitute_placeholders(f"<{{{name}}}>", promoted().variables()) == f"<{VALUES[name]}>"
+    assert substitute_placeholders(f"<{{{name}}}>", promotion_context().variables()) == f"<{VALUES[name]}>"
 
 
 def test_the_environment_has_all_of_orchestrators_variables() -> None:
     additions = {"ORC_COUNT_LOST_REPLICAS"}
-    assert set(facts().variables()) == ORCHESTRATOR_VARIABLES | additions
-    assert set(promoted().variables()) == ORCHESTRATOR_VARIABLES | additions | SUCCESSOR_VARIABLES
-    assert facts().variables()["ORC_IS_SUCCESSFUL"] == "false"
+    assert set(failure_context().variables()) == ORCHESTRATOR_VARIABLES | additions
+    assert set(promotion_context().variables()) == ORCHESTRATOR_VARIABLES | additions | SUCCESSOR_VARIABLES
+    assert failure_context().variables()["ORC_IS_SUCCESSFUL"] == "false"
 
 
 def test_unknown_successor_coordinates_are_omitted() -> None:
-    without = promoted(successor_binlog_coordinates="").variables()
+    without = promotion_context(successor_binlog_coordinates="").variables()
     assert "ORC_SUCCESSOR_BINLOG_COORDINATES" not in without
     assert substitute_placeholders("{successorBinlogCoordinates}", without) == "{successorBinlogCoordinates}"
 
 
 def test_successor_placeholders_are_not_replaced_without_a_successor() -> None:
     text = "to {successorHost}:{successorPort} ({successorAlias})"
-    assert substitute_placeholders(text, facts().variables()) == text
+    assert substitute_placeholders(text, failure_context().variables()) == text
 
 
 def test_a_context_survives_a_json_round_trip() -> None:
-    assert HookContext.from_json(promoted().to_json()) == promoted()
+    assert HookContext.from_json(promotion_context().to_json()) == promotion_context()
 
 
 def test_nul_characters_are_removed_from_values() -> None:
-    assert facts(failure_cluster_alias="a\0b").variables()["ORC_FAILURE_CLUSTER_ALIAS"] == "ab"
+    assert failure_context(failure_cluster_alias="a\0b").variables()["ORC_FAILURE_CLUSTER_ALIAS"] == "ab"

@@ -17,7 +17,7 @@ from services.config import from_mapping
 from services.integrations.publish.hooks import HookKind, HookPolicy, HookRunner
 from services.policies.recovery import hook_policy
 from tests.support.mysql.servers import wait_until, wait_until_async
-from tests.unit.integrations.publish.samples import facts, promoted
+from tests.unit.integrations.publish.samples import failure_context, promotion_context
 
 KIND = HookKind.POST_FAILOVER
 
@@ -34,7 +34,7 @@ def runner(*commands: str, **policy: Any) -> HookRunner:
 
 async def run(*commands: str, to_the_end: bool = True, **policy: Any) -> tuple[tuple[str, ...], MessageLog]:
     log = MessageLog()
-    work = runner(*commands, **policy).run(KIND, promoted(), log, to_the_end=to_the_end)
+    work = runner(*commands, **policy).run(KIND, promotion_context(), log, to_the_end=to_the_end)
     return await asyncio.wait_for(work, 30), log
 
 
@@ -60,7 +60,7 @@ async def test_post_take_master_hooks_get_only_the_two_servers() -> None:
     kind = HookKind.POST_TAKE_MASTER
     command = 'echo "$1 $2 $# $ORC_SUCCESSOR_HOST $ORC_FAILED_HOST ${ORC_FAILED_PORT-none}"'
     policy, log = HookPolicy(commands={kind: (command,)}), MessageLog()
-    assert await HookRunner(lambda: policy).run(kind, promoted(), log, to_the_end=True) == ()
+    assert await HookRunner(lambda: policy).run(kind, promotion_context(), log, to_the_end=True) == ()
     assert log[-1].endswith("output: db2:3306 db1:3306 2 db2:3306 db1:3306 none")
 
 
@@ -87,7 +87,7 @@ async def test_the_environment_has_every_variable_and_nothing_secret(monkeypatch
     ).settings
     log = MessageLog()
     hooks = HookRunner(lambda: hook_policy(settings))
-    assert await hooks.run(KIND, facts(), log, to_the_end=True) == ()
+    assert await hooks.run(KIND, failure_context(), log, to_the_end=True) == ()
     lines = log[1].partition("output: ")[2].splitlines()
     environment = dict(line.split("=", 1) for line in lines if "=" in line)
     assert environment["WEBHOOK"] == "https://hooks.example"
@@ -124,7 +124,7 @@ async def test_a_hook_that_is_stopped_early_can_clean_up(tmp_path: Path) -> None
     )
     log = MessageLog()
     work = asyncio.ensure_future(
-        hooks.run(KIND, promoted(), log, to_the_end=False, stop_reason=lambda: reasons[0])
+        hooks.run(KIND, promotion_context(), log, to_the_end=False, stop_reason=lambda: reasons[0])
     )
     await wait_until_async((tmp_path / "runs").exists, 10)
     reasons[0] = "ann cancelled the recovery"
@@ -183,7 +183,7 @@ async def test_an_asynchronous_hook_has_a_timeout_and_its_result_is_logged(tmp_p
         asynchronous_seconds=5,
     )
     began = time.monotonic()
-    assert await hooks.run(KIND, facts(), log, to_the_end=True) == ()
+    assert await hooks.run(KIND, failure_context(), log, to_the_end=True) == ()
     assert time.monotonic() - began < 3
     assert [line for line in log if "started in the background" in line] == log
     (tmp_path / "go").touch()
@@ -216,7 +216,7 @@ async def test_a_missing_interpreter_is_named_in_the_failure() -> None:
 async def test_a_hook_with_an_unquotable_value_is_refused_with_an_explanation() -> None:
     log = MessageLog()
     hooks = runner("ssh {failedHost} uptime")
-    failures = await hooks.run(KIND, facts(failed_host="$(reboot)"), log, to_the_end=True)
+    failures = await hooks.run(KIND, failure_context(failed_host="$(reboot)"), log, to_the_end=True)
     assert len(failures) == 1
     assert "the value of {failedHost} has characters that cannot be quoted" in failures[0]
     assert "use the environment variable ORC_FAILED_HOST" in log[0]

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from services.integrations.publish.shell_text import UnsafeValueError, substitute_placeholders
-from tests.unit.integrations.publish.samples import facts
+from tests.unit.integrations.publish.samples import failure_context
 
 SHELLS = ("bash", "dash")
 HOSTILE = (
@@ -52,7 +52,7 @@ HARD_TO_PARSE_CONTEXTS = (
 
 
 def run(command: str, value: str, shell: str, folder: Path) -> subprocess.CompletedProcess[bytes]:
-    variables = facts(failed_host=value).variables()
+    variables = failure_context(failed_host=value).variables()
     script = folder / "script"
     script.write_text(substitute_placeholders(command, variables, shell))
     return subprocess.run(
@@ -108,17 +108,19 @@ def test_a_hostile_value_is_not_executed_even_in_complex_quoting(
 )
 def test_a_hostile_value_is_refused_where_it_would_be_evaluated_as_code(command: str) -> None:
     with pytest.raises(UnsafeValueError, match="ORC_FAILED_HOST in a script"):
-        substitute_placeholders(command, facts(failed_host="x'; touch y; '").variables())
-    assert "db-1.example" in substitute_placeholders(command, facts(failed_host="db-1.example").variables())
+        substitute_placeholders(command, failure_context(failed_host="x'; touch y; '").variables())
+    assert "db-1.example" in substitute_placeholders(
+        command, failure_context(failed_host="db-1.example").variables()
+    )
 
 
 def test_the_built_in_failure_description_is_allowed_in_a_nested_command() -> None:
-    text = substitute_placeholders("ssh host 'logger {failureDescription}'", facts().variables())
+    text = substitute_placeholders("ssh host 'logger {failureDescription}'", failure_context().variables())
     assert text == ("ssh host 'logger The master cannot be reached and none of its replicas is replicating'")
 
 
 def test_a_non_shell_interpreter_gets_only_harmless_values() -> None:
-    variables = facts(failure_cluster_alias='x"+evil()+"').variables()
+    variables = failure_context(failure_cluster_alias='x"+evil()+"').variables()
     assert substitute_placeholders('print("{failedHost}")', variables, "/usr/bin/python3") == 'print("db1")'
     with pytest.raises(UnsafeValueError, match="for /usr/bin/python3"):
         substitute_placeholders('print("{failureClusterAlias}")', variables, "/usr/bin/python3")
@@ -147,9 +149,9 @@ def test_harmless_values_are_substituted_verbatim_as_in_orchestrator(command: st
     expected = command
     for placeholder, value in values.items():
         expected = expected.replace(placeholder, value)
-    assert substitute_placeholders(command, facts().variables()) == expected
+    assert substitute_placeholders(command, failure_context().variables()) == expected
 
 
 def test_shell_variables_and_unknown_words_are_left_alone() -> None:
     command = "echo ${failedHost} {unknown} {a,b} \\{failedHost} $((1+2))"
-    assert substitute_placeholders(command, facts().variables()) == command
+    assert substitute_placeholders(command, failure_context().variables()) == command

@@ -9,12 +9,12 @@ from services.leadership.consensus.learners import configuration_error
 from services.leadership.consensus.messages import Inquiry, InquiryReply, RequestVote, RequestVoteReply
 from services.leadership.consensus.state import LEARNER, HardState, Role
 from tests.simulation.disk import Disk
-from tests.simulation.table import Table
-from tests.simulation.world import World
+from tests.simulation.manual_cluster import ManualCluster
+from tests.simulation.world import RaftSimulation
 
 
-def empty_table(names: str = "abc") -> Table:
-    table = Table(Raft, names)
+def empty_table(names: str = "abc") -> ManualCluster:
+    table = ManualCluster(Raft, names)
     for name in names:
         table.disks[name] = Disk()
         table.restart(name)
@@ -22,18 +22,18 @@ def empty_table(names: str = "abc") -> Table:
     return table
 
 
-def lose_disk(table: Table, name: str) -> None:
+def lose_disk(table: ManualCluster, name: str) -> None:
     table.disks[name] = Disk()
     table.restart(name)
 
 
 def test_a_cluster_is_founded_by_all_its_members_together() -> None:
-    world = World(seed=1)
+    world = RaftSimulation(seed=1)
     world.crash("c")
     assert not world.run(5, until=lambda: bool(world.leaders()))
     world.start("c")
-    assert world.run(3, until=lambda: world.acting() is not None)
-    assert world.all_vote()
+    assert world.run(3, until=lambda: world.lease_holder() is not None)
+    assert world.all_are_voters()
 
 
 def test_no_election_starts_before_all_founding_members_can_vote() -> None:
@@ -43,7 +43,7 @@ def test_no_election_starts_before_all_founding_members_can_vote() -> None:
     assert table.disks["a"].hard == HardState(0, None, 0)
     table.pass_time(1)
     table.tick("a")
-    assert not [letter for letter in table.post if isinstance(letter.message, RequestVote)], (
+    assert not [letter for letter in table.in_flight if isinstance(letter.message, RequestVote)], (
         "b and c have no vote yet"
     )
     for name in "bc":
@@ -56,7 +56,7 @@ def test_no_election_starts_before_all_founding_members_can_vote() -> None:
 
 
 def test_an_empty_member_that_finds_a_running_cluster_becomes_a_learner() -> None:
-    table = Table(Raft)
+    table = ManualCluster(Raft)
     table.elect("a", "b", "c")
     lose_disk(table, "c")
     table.tick("c")
@@ -67,10 +67,10 @@ def test_an_empty_member_that_finds_a_running_cluster_becomes_a_learner() -> Non
 
 
 def test_a_learner_neither_votes_nor_counts_towards_a_commit() -> None:
-    table = Table(Raft)
+    table = ManualCluster(Raft)
     table.elect("a", "b", "c")
     lose_disk(table, "c")
-    table.burn()
+    table.drop_all_messages()
     entry = table.propose("a", b"x")
     table.exchange("a", "c")
     assert table.raft["c"].log.last_index == entry.index
@@ -85,30 +85,30 @@ def test_a_learner_neither_votes_nor_counts_towards_a_commit() -> None:
 
 
 def test_a_learner_that_has_caught_up_votes_again_from_the_next_term() -> None:
-    table = Table(Raft)
+    table = ManualCluster(Raft)
     table.elect("a", "b", "c")
-    table.beat("a", "b", "c")
+    table.send_heartbeat("a", "b", "c")
     lose_disk(table, "c")
-    table.beat("a", "b", "c")
+    table.send_heartbeat("a", "b", "c")
     table.tick("c")
     table.exchange(*"abc")
-    table.beat("a", "b", "c")
+    table.send_heartbeat("a", "b", "c")
     assert table.disks["c"].hard.votes_after == table.term("a") == 2
     entry = table.propose("a", b"x")
     table.exchange("a", "c")
     assert table.raft["a"].commit_index == entry.index, "it counts"
-    table.burn()
+    table.drop_all_messages()
     table.pass_time(1)
     table.elect("c", "b")
 
 
 def test_a_learner_waits_for_a_reply_from_every_member() -> None:
     """Before it lost its disk, the learner may have promised something to the unreachable member."""
-    table = Table(Raft, "abcde")
+    table = ManualCluster(Raft, "abcde")
     table.elect("a", *"bcde")
     lose_disk(table, "e")
     for _ in range(5):
-        table.beat("a", "b", "c", "e")
+        table.send_heartbeat("a", "b", "c", "e")
         table.tick("e")
         table.exchange(*"abce")
     assert table.raft["e"].log.last_index == table.raft["a"].log.last_index
@@ -116,7 +116,7 @@ def test_a_learner_waits_for_a_reply_from_every_member() -> None:
     assert table.raft["e"].is_learner
     table.tick("e")
     table.exchange(*"abcde")
-    table.beat("a", *"bcde")
+    table.send_heartbeat("a", *"bcde")
     assert not table.raft["e"].is_learner
 
 
@@ -130,14 +130,14 @@ def test_a_reply_to_an_inquiry_from_before_a_restart_is_ignored() -> None:
 
 def test_a_learner_needs_the_leaders_whole_log_as_of_the_leaders_reply() -> None:
     """A committed entries with C's acknowledgement, and only A's current log is sure to contain them."""
-    table = Table(Raft)
+    table = ManualCluster(Raft)
     table.elect("a", "b", "c")
-    table.beat("a", "b", "c")
+    table.send_heartbeat("a", "b", "c")
     lose_disk(table, "c")
-    table.burn()
+    table.drop_all_messages()
     for _ in range(3):
         table.propose("a", b"x")
-    table.burn()
+    table.drop_all_messages()
     table.tick("c")
     for peer in "ab":
         table.deliver("c", peer, Inquiry)
@@ -149,10 +149,10 @@ def test_a_learner_needs_the_leaders_whole_log_as_of_the_leaders_reply() -> None
 
 
 def test_a_learner_is_still_a_learner_after_a_restart() -> None:
-    table = Table(Raft)
+    table = ManualCluster(Raft)
     table.elect("a", "b", "c")
     lose_disk(table, "c")
-    table.beat("a", "b", "c")
+    table.send_heartbeat("a", "b", "c")
     table.restart("c")
     assert table.raft["c"].log.last_index > 0
     assert table.raft["c"].is_learner

@@ -96,7 +96,7 @@ async def start(
 
 
 @asynccontextmanager
-async def alone(folder: Path, backend: Backend | None = None) -> AsyncIterator[Member]:
+async def single_member(folder: Path, backend: Backend | None = None) -> AsyncIterator[Member]:
     """Run a single-member cluster, and yield the member once it is the leader."""
     member = await start(folder, [free_port()], backend=backend)
     try:

@@ -26,7 +26,7 @@ from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from tests.store.samples import MASTER, OTHER, REPLICA, T0, recovery
 from tests.support.mysql.servers import wait_until_async
-from tests.unit.leadership.replicated_store.members import alone, start, three_members
+from tests.unit.leadership.replicated_store.members import single_member, start, three_members
 
 LATER = "2026-11-22T21:00:00Z"
 A_YEAR_LATER = "2027-11-22T21:00:00Z"
@@ -180,7 +180,7 @@ async def test_a_new_log_is_seeded_from_the_first_leaders_store(tmp_path: Path) 
     await before.registrations.begin_downtime(DOWNTIME)
     await before.audit.add(AuditEntry(at=T0, type="t", message="long ago"))
     await before.close()
-    async with alone(tmp_path) as member:
+    async with single_member(tmp_path) as member:
         assert await member.store.registrations.downtimes(LATER) == (DOWNTIME,)
         await member.store.audit.add(AuditEntry(at=T0, type="t", message="now"))
         assert await _audit_entries(member.store) == [(2, "now"), (1, "long ago")]
@@ -189,7 +189,7 @@ async def test_a_new_log_is_seeded_from_the_first_leaders_store(tmp_path: Path) 
 async def test_an_entry_committed_during_a_snapshot_is_applied(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with alone(tmp_path) as member:
+    async with single_member(tmp_path) as member:
         applier = member.seat.node._applier
         snapshot = applier._machine.snapshot
         begun, ends = asyncio.Event(), asyncio.Event()

@@ -11,17 +11,17 @@ from itertools import pairwise
 from pathlib import Path
 
 from services.store.backend import Backend
-from tests.election.seat_process import Act, acts_in
-from tests.support.backends.stores import as_text
+from tests.election.seat_process import Act, read_acts
+from tests.support.backends.stores import encode_backend
 from tests.support.mysql.servers import wait_until
 
-__all__ = ["Seats"]
+__all__ = ["ElectionProcesses"]
 
 ROOT = Path(__file__).parents[3]
 PATIENCE = 30.0
 
 
-class Seats:
+class ElectionProcesses:
     """A set of election processes. Each uses ``backend``, unless it is started with another one."""
 
     def __init__(self, backend: Backend, folder: Path, *, length: float, renew: float) -> None:
@@ -35,7 +35,7 @@ class Seats:
         self, node: str, lock: str = "no-lock", length: float = 0.0, backend: Backend | None = None
     ) -> subprocess.Popen[str]:
         command = [sys.executable, "-W", "error", "-m", "tests.election.seat_process"]
-        store, length = as_text(backend or self.backend), length or self._length
+        store, length = encode_backend(backend or self.backend), length or self._length
         arguments = [store, str(self.log), node, lock, str(length), str(self._renew)]
         process = subprocess.Popen([*command, *arguments], cwd=ROOT, stdout=subprocess.PIPE, text=True)
         self.started.append(process)
@@ -44,7 +44,7 @@ class Seats:
         return process
 
     def acts(self) -> list[Act]:
-        return acts_in(self.log)
+        return read_acts(self.log)
 
     def await_act(self, condition: Callable[[Act], bool], patience_seconds: float = PATIENCE) -> Act:
         """Wait for the first logged action that meets the condition, and return it."""
@@ -54,7 +54,7 @@ class Seats:
             lambda: f"{self.acts()[-3:]} {self.describe()}",
         )
 
-    def lasts_until(self, term: int) -> float:
+    def last_deadline(self, term: int) -> float:
         return max(act.deadline for act in self.acts() if act.term == term)
 
     def kill_all(self) -> None:

@@ -20,7 +20,7 @@ from services.planning.semi_sync.repair import plan_semi_sync
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import SemiSyncOptions
 from tests.support.messages import mentions
-from tests.unit.planning.stories import DEFAULT_POLICY, LOSSLESS, key, master, plan_of, refusal_of, replica
+from tests.unit.planning.builders import DEFAULT_POLICY, LOSSLESS, key, master, plan_of, refusal_of, replica
 
 
 def servers(*instances: Instance) -> Servers:

@@ -19,9 +19,9 @@ from services.planning.plan import Plan
 from services.planning.step_kinds import StepKind
 from services.sandbox.topology import MySQLTopology
 from tests.conftest import MakeTopology
-from tests.support.changes.moving import Moves
-from tests.support.changes.operated import carry_out
-from tests.support.changes.recovery_world import World, login_of
+from tests.support.changes.operation_runner import run_operation
+from tests.support.changes.recovery_harness import RecoveryHarness, login_of
+from tests.support.changes.replica_moves import Moves
 from tests.support.mysql.servers import general_log, start_general_log, wait_until
 
 OTHER_CHANNEL = "aside".ljust(64, "_")
@@ -36,11 +36,11 @@ class _LeaderDiedError(BaseException):
 class MultiSourceCluster:
     """A cluster in which two of four replicas also replicate from an outside server, on ``OTHER_CHANNEL``."""
 
-    def __init__(self, world: World, other: MySQLTopology, main: str) -> None:
-        self.world = world
+    def __init__(self, harness: RecoveryHarness, other: MySQLTopology, main: str) -> None:
+        self.harness = harness
         self.other = other.master
-        self.replica = world.replicas[-1]
-        self.multi_source_replicas = world.replicas[2:]
+        self.replica = harness.replicas[-1]
+        self.multi_source_replicas = harness.replicas[2:]
         self.main = main
         self.dialect = dialect_for(str(self.replica.query("SELECT VERSION() AS version")[0]["version"]))
         # Discard the creation of the database that every topology starts with.
@@ -50,13 +50,13 @@ class MultiSourceCluster:
             replica
         ) in self.multi_source_replicas:  # semi-sync applies to all channels, and would break the other
             replica.execute(f"SET GLOBAL rpl_semi_sync_{side}_enabled = OFF")
-        account, change = other.accounts.replication, world.topology.flavour.change_source
+        account, change = other.accounts.replication, harness.topology.flavour.change_source
         to_other = change.format(
             host=self.other.host, port=self.other.port, user=account.user, password=account.password
         )
-        account = world.topology.accounts.replication
+        account = harness.topology.accounts.replication
         to_master = change.format(
-            host=world.master.host, port=world.master.port, user=account.user, password=account.password
+            host=harness.master.host, port=harness.master.port, user=account.user, password=account.password
         )
         for replica in self.multi_source_replicas:
             replica.execute(
@@ -120,43 +120,43 @@ def cluster(
 ) -> MultiSourceCluster:
     mysql = request.param == "mysql"
     make = make_topology if mysql else make_mariadb_topology
-    world = World(make(replicas=4))
-    world.create_table()
+    harness = RecoveryHarness(make(replicas=4))
+    harness.create_table()
     options = {} if mysql else {"gtid-domain-id": "7"}
     other = make(replicas=0, semi_sync=None, options=options)
-    return MultiSourceCluster(world, other, "" if request.param == "mariadb" else "main")
+    return MultiSourceCluster(harness, other, "" if request.param == "mariadb" else "main")
 
 
 async def test_failover_repoints_the_managed_channel_and_leaves_the_other_channel_running(
     cluster: MultiSourceCluster,
 ) -> None:
-    world = cluster.world
-    world.write(1, 2)
+    harness = cluster.harness
+    harness.write(1, 2)
     assert cluster.receives_from_other(1)
     cluster.restart_channels()
     start_general_log(cluster.replica)
     before = cluster.dump_thread_ids()
-    await world.look()
-    world.register(cluster.replica, promotion_rule="must")
-    world.master.kill()
-    outcome = await world.recover()
-    assert outcome.has_successor, (outcome, world.journal.said)
+    await harness.poll_all()
+    harness.register(cluster.replica, promotion_rule="must")
+    harness.master.kill()
+    outcome = await harness.recover()
+    assert outcome.has_successor, (outcome, harness.journal.messages)
     assert not outcome.failures
     assert outcome.successor not in {replica.key for replica in cluster.multi_source_replicas}, (
         "a multi-source replica must not be promoted"
     )
-    promoted = world.server(outcome.successor)
+    promoted = harness.server(outcome.successor)
     wait_until(lambda: cluster.is_channel_running(cluster.main), 10, cluster.channels)
     assert cluster.channels()[cluster.main]["Source_Port"] == promoted.port
     assert promoted.query("SHOW DATABASES LIKE 'beside'") == []
     promoted.execute("INSERT INTO app.t VALUES (3)")
-    wait_until(lambda: world.rows(cluster.replica) == {1, 2, 3}, 10)
+    wait_until(lambda: harness.rows(cluster.replica) == {1, 2, 3}, 10)
     _assert_other_channel_untouched(cluster, before)
 
 
 @pytest.mark.long
 async def test_relocate_changes_only_the_managed_channel(cluster: MultiSourceCluster) -> None:
-    moves = Moves(cluster.world.topology)
+    moves = Moves(cluster.harness.topology)
     start_general_log(cluster.replica)
     before = cluster.dump_thread_ids()
     plan = await moves.plan("relocate d a")
@@ -170,19 +170,19 @@ async def test_relocate_changes_only_the_managed_channel(cluster: MultiSourceClu
 
 @pytest.mark.long
 async def test_the_managed_channel_is_restored_if_no_replica_is_promoted(cluster: MultiSourceCluster) -> None:
-    world = cluster.world
-    world.write(1)
+    harness = cluster.harness
+    harness.write(1)
     start_general_log(cluster.replica)
     before, dump_threads = cluster.channels(), cluster.dump_thread_ids()
-    await world.look()
-    for server in world.replicas:
-        world.register(server, promotion_rule="must_not")
-    world.master.kill()
-    outcome = await world.recover(PromotionPolicy())
+    await harness.poll_all()
+    for server in harness.replicas:
+        harness.register(server, promotion_rule="must_not")
+    harness.master.kill()
+    outcome = await harness.recover(PromotionPolicy())
     assert outcome.refusal is not None, outcome
     after = cluster.channels()
     assert after.keys() == before.keys()
-    assert after[cluster.main]["Source_Port"] == world.master.port
+    assert after[cluster.main]["Source_Port"] == harness.master.port
     assert after[cluster.main]["Replica_IO_Running"] in ("Connecting", "Preparing")
     assert after[cluster.main]["Replica_SQL_Running"] == "Yes"
     _assert_other_channel_untouched(cluster, dump_threads)
@@ -193,14 +193,14 @@ async def test_a_later_term_restores_the_managed_channel_after_an_interrupted_fa
     cluster: MultiSourceCluster,
 ) -> None:
     """The journal has everything that the later term needs for this."""
-    world = cluster.world
-    world.write(1)
+    harness = cluster.harness
+    harness.write(1)
     dump_threads = cluster.dump_thread_ids()
-    await world.look()
-    await _interrupt_recovery(world)
+    await harness.poll_all()
+    await _interrupt_recovery(harness)
     start_general_log(cluster.replica)
-    world.mandate.term += 1
-    outcome = await world.resume(world.mandate)
+    harness.mandate.term += 1
+    outcome = await harness.resume(harness.mandate)
     assert not outcome.has_successor
     assert cluster.channels()[cluster.main]["Replica_IO_Running"] in ("Connecting", "Preparing")
     _assert_other_channel_untouched(cluster, dump_threads)
@@ -211,17 +211,17 @@ async def test_a_rollback_does_not_restore_a_channel_that_was_removed_meanwhile(
     cluster: MultiSourceCluster,
 ) -> None:
     """There is no channel left to start, which MySQL and MariaDB report with different errors."""
-    world = cluster.world
-    world.write(1)
-    await world.look()
-    await _interrupt_recovery(world)
+    harness = cluster.harness
+    harness.write(1)
+    await harness.poll_all()
+    await _interrupt_recovery(harness)
     main = cluster.dialect.with_channel_name(cluster.main)
     cluster.replica.execute(main.stop_replica, main.reset_replica_all)
-    world.mandate.term += 1
-    log_length = len(world.journal.said)
-    outcome = await world.resume(world.mandate)
+    harness.mandate.term += 1
+    log_length = len(harness.journal.messages)
+    outcome = await harness.resume(harness.mandate)
     assert not outcome.has_successor
-    assert world.journal.said[log_length:] == ["it was interrupted before a server was promoted"]
+    assert harness.journal.messages[log_length:] == ["it was interrupted before a server was promoted"]
     assert list(cluster.channels()) == [OTHER_CHANNEL]
     assert cluster.is_channel_running(OTHER_CHANNEL)
     assert cluster.receives_from_other(4711)
@@ -233,16 +233,16 @@ async def test_a_pending_stop_of_the_other_channel_is_not_attributed_to_the_mana
     cluster: MultiSourceCluster,
 ) -> None:
     """That STOP waits just as ours would, but proves nothing about the managed channel's IO thread."""
-    await cluster.world.look()
+    await cluster.harness.poll_all()
     other_channel = cluster.dialect.with_channel_name(OTHER_CHANNEL)
     cluster.other.pause()
     cluster.replica.execute(other_channel.stop_receiver, other_channel.start_receiver)
     wait_until(
         lambda: cluster.channels()[OTHER_CHANNEL]["Replica_IO_Running"] == "Connecting", 10, cluster.channels
     )
-    login, mandate = login_of(cluster.world.topology), cluster.world.mandate
+    login, mandate = login_of(cluster.harness.topology), cluster.harness.mandate
     ours = await FencedSession.open(cluster.replica.key, login, mandate)
-    ours.select_channel(cluster.world.seen[cluster.replica.key])
+    ours.select_channel(cluster.harness.seen[cluster.replica.key])
     theirs = await ours.second_session()
     theirs.dialect = other_channel
     taken_for_ours = []
@@ -263,8 +263,8 @@ async def test_a_pending_stop_of_the_other_channel_is_not_attributed_to_the_mana
 @pytest.mark.parametrize("cluster", ["mysql", "mariadb"], indirect=True)
 @pytest.mark.long
 async def test_replica_operations_affect_only_the_managed_channel(cluster: MultiSourceCluster) -> None:
-    world, replica = cluster.world, cluster.replica
-    world.write(1)
+    harness, replica = cluster.harness, cluster.replica
+    harness.write(1)
     assert cluster.receives_from_other(1)
     start_general_log(replica)
     before = cluster.dump_thread_ids()
@@ -272,24 +272,24 @@ async def test_replica_operations_affect_only_the_managed_channel(cluster: Multi
         ("stop-replica-nice", ""), ("start-replica", ""), ("restart-replica", ""), ("delay-replication", "1"),
         ("delay-replication", "0"), ("detach-replica", ""), ("reattach-replica", ""),
     ):  # fmt: skip
-        outcome = await carry_out(world, name, replica, argument)
+        outcome = await run_operation(harness, name, replica, argument)
         assert (outcome.error, outcome.failures) == ("", {}), name
     wait_until(lambda: cluster.is_channel_running(cluster.main), 10, cluster.channels)
-    world.write(2)
-    wait_until(lambda: world.rows(replica) == {1, 2}, 10)
+    harness.write(2)
+    wait_until(lambda: harness.rows(replica) == {1, 2}, 10)
     _assert_other_channel_untouched(cluster, before)
 
 
-async def _interrupt_recovery(world: World) -> None:
+async def _interrupt_recovery(harness: RecoveryHarness) -> None:
     """Kill the master, and make the Leader die after the recovery has stopped the IO threads."""
-    world.master.kill()
+    harness.master.kill()
 
     async def interrupted() -> None:
         raise _LeaderDiedError
 
-    world.journal.at(StepKind.SEMI_SYNC_SOURCE, JournalPhase.INTENT, interrupted)
+    harness.journal.at(StepKind.SEMI_SYNC_SOURCE, JournalPhase.INTENT, interrupted)
     with pytest.raises(_LeaderDiedError):
-        await world.recover()
+        await harness.recover()
 
 
 def _assert_other_channel_untouched(cluster: MultiSourceCluster, dump_threads: list[int]) -> None:

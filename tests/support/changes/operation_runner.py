@@ -17,20 +17,22 @@ from services.planning.operations.request import OperationPolicy, OperationReque
 from services.planning.operations.result import OperationResult
 from services.planning.plan import Plan
 from services.sandbox.server import MySQLServer
-from tests.support.changes.recovery_world import World
+from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.nodes.live_node import LiveNode, live_node
 
-__all__ = ["Operated", "carry_out", "operating"]
+__all__ = ["OperationRunner", "operation_runner", "run_operation"]
 
 
-async def carry_out(world: World, name: str, server: MySQLServer, argument: str = "") -> ChangeResult:
+async def run_operation(
+    harness: RecoveryHarness, name: str, server: MySQLServer, argument: str = ""
+) -> ChangeResult:
     """Plan and execute an operation on the servers of a `RecoveryHarness`, with its journal."""
-    await world.look()
-    seen = tuple(derive(world.seen.values(), [], TreePolicy(), 100.0).instances.values())
+    await harness.poll_all()
+    seen = tuple(derive(harness.seen.values(), [], TreePolicy(), 100.0).instances.values())
     request = OperationRequest(name=name, key=server.key, argument=argument)
     plan = plan_operation(request, seen, OperationPolicy())
     assert isinstance(plan, Plan), str(plan)
-    env = world.environment()
+    env = harness.environment()
     env.sessions.register_instances(seen)
     try:
         return await OperationRun(env).run(plan, seen)
@@ -38,7 +40,7 @@ async def carry_out(world: World, name: str, server: MySQLServer, argument: str 
         await env.sessions.close()
 
 
-class Operated:
+class OperationRunner:
     """Requests operations from a `LiveNode`."""
 
     def __init__(self, node: LiveNode) -> None:
@@ -67,7 +69,7 @@ class Operated:
     async def _view(self, key: InstanceKey, _others: tuple[InstanceKey, ...]) -> ClusterView:
         self.polls += 1
         began = time.monotonic()
-        self.node.look(*self.node.keys, burst=False)
+        self.node.request_poll(*self.node.keys, burst=False)
         await self.node.until(
             lambda: all(
                 instance.checked_at >= began or instance.may_be_waiting_for_ack
@@ -79,8 +81,8 @@ class Operated:
 
 
 @asynccontextmanager
-async def operating(topology, folder, **settings):
+async def operation_runner(topology, folder, **settings):
     """Yield an `OperationRunner` whose node monitors these servers and knows their replication account."""
     settings = {"ReplicationCredentialsQuery": topology.flavour.account_query, **settings}
     async with live_node(topology, folder, **settings) as node:
-        yield Operated(node)
+        yield OperationRunner(node)

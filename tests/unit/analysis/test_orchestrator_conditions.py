@@ -14,7 +14,7 @@ from typing import Any
 from services.analysis import AnalysisPolicy
 from services.analysis.facts import Facts, collect_facts
 from services.analysis.problems import match_problem
-from tests.unit.analysis.stories import server
+from tests.unit.analysis.builders import server
 
 SEMI = "semi_enabled and semi_status and wait > 0"
 

@@ -8,7 +8,7 @@ from services.host.ports import free_port
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.support.mysql.servers import wait_until
-from tests.support.nodes.node import watching
+from tests.support.nodes.node import run_watched_cluster
 
 
 @pytest.mark.long
@@ -25,7 +25,9 @@ def test_a_replica_with_a_wrong_report_port_is_listed_once_and_can_be_promoted(
         "DiscoverByShowSlaveHosts": True,
         "RecoverMasterClusterFilters": ["*"],
     }
-    with watching(program, spec, seed=lambda topology: topology.replicas[0], **settings) as watched:
+    with run_watched_cluster(
+        program, spec, seed=lambda topology: topology.replicas[0], **settings
+    ) as watched:
         node, topology = watched.node, watched.topology
         master, replica = topology.master, topology.replicas[0]
 

@@ -54,8 +54,8 @@ def test_a_node_imports_orchestrators_tables_at_its_first_start(
         before = content(connection)
 
     node.start()
-    node.wait_said("store: imported from orchestrator's tables: 2 servers, 1 promotion rules, 1 downtimes")
-    node.wait_said("store: not imported from orchestrator's tables: 1 acknowledged recoveries")
+    node.wait_for_log("store: imported from orchestrator's tables: 2 servers, 1 promotion rules, 1 downtimes")
+    node.wait_for_log("store: not imported from orchestrator's tables: 1 acknowledged recoveries")
     known = node.wait_instances(topology.servers)
     seen = known[str(replica.key)]
     assert (seen["IsDowntimed"], seen["DowntimeOwner"], seen["PromotionRule"]) == (True, "ann", "must_not")
@@ -68,7 +68,7 @@ def test_a_node_imports_orchestrators_tables_at_its_first_start(
 
     assert node.stop() == 0
     node.start()
-    assert "imported" not in node.said
+    assert "imported" not in node.log_text
     node.wait_instances(topology.servers)
 
 

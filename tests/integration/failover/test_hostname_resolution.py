@@ -9,21 +9,21 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.support.mysql.servers import wait_until
-from tests.support.nodes.node import Watched, key_of, watching
+from tests.support.nodes.node import WatchedCluster, key_of, run_watched_cluster
 
 
 @pytest.fixture
-def renamed(mysqld: Mysqld) -> Iterator[Watched]:
+def renamed(mysqld: Mysqld) -> Iterator[WatchedCluster]:
     """Yield servers that report themselves as localhost, but are discovered and replicate as 127.0.0.1."""
     spec = TopologySpec(replicas=2, options={"report-host": "localhost"})
     settings: dict[str, object] = {"MySQLHostnameResolveMethod": "@@report_host"}
     known_as = {"known_as": lambda key: f"localhost:{key.port}"}
-    with watching(mysqld, spec, **known_as, **settings) as watched:  # type: ignore[arg-type]
+    with run_watched_cluster(mysqld, spec, **known_as, **settings) as watched:  # type: ignore[arg-type]
         yield watched
 
 
 @pytest.mark.long
-def test_a_master_that_its_replicas_know_by_another_name_is_recovered(renamed: Watched) -> None:
+def test_a_master_that_its_replicas_know_by_another_name_is_recovered(renamed: WatchedCluster) -> None:
     node, topology = renamed.node, renamed.topology
     own = {server.port: f"localhost:{server.port}" for server in topology.servers}
     master = own[topology.master.port]
@@ -46,7 +46,7 @@ def test_a_master_that_its_replicas_know_by_another_name_is_recovered(renamed: W
         ]
         return writable[0] if len(writable) == 1 and writable[0] != master else ""
 
-    successor = wait_until(promoted, 20, lambda: str(node.api("audit-recovery")) + node.said[-3000:])
+    successor = wait_until(promoted, 20, lambda: str(node.api("audit-recovery")) + node.log_text[-3000:])
     (other,) = set(own.values()) - {master, successor}
 
     def follows() -> bool:
@@ -57,13 +57,13 @@ def test_a_master_that_its_replicas_know_by_another_name_is_recovered(renamed: W
 
 
 @pytest.fixture
-def plain(mysqld: Mysqld) -> Iterator[Watched]:
-    with watching(mysqld, TopologySpec(replicas=2)) as watched:
+def plain(mysqld: Mysqld) -> Iterator[WatchedCluster]:
+    with run_watched_cluster(mysqld, TopologySpec(replicas=2)) as watched:
         yield watched
 
 
 @pytest.mark.long
-def test_replicas_use_the_registered_hostname_without_duplicating_their_source(plain: Watched) -> None:
+def test_replicas_use_the_registered_hostname_without_duplicating_their_source(plain: WatchedCluster) -> None:
     node, topology = plain.node, plain.topology
     master = topology.master
     node.wait_settled(master, topology.replicas)

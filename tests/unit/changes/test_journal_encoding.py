@@ -14,8 +14,8 @@ from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.planning.plan import SemiSync
 from services.planning.step_kinds import StepKind
-from tests.support.changes.recovery_world import FakeMandate
-from tests.unit.planning.stories import LOSSLESS, acknowledging, key, master, plan_of, transactions
+from tests.support.changes.recovery_harness import FakeMandate
+from tests.unit.planning.builders import LOSSLESS, acknowledging, key, master, plan_of, transactions
 
 
 def test_plan_steps_survive_encoding_and_decoding() -> None:

@@ -11,8 +11,8 @@ from services.model.rejoin_state import rejoin_advice, why_gtid_state_incomplete
 from services.model.topology.aliases import REBUILDING
 from services.planning.rejoin.rebuild import is_master_again
 from services.planning.step_options import RepointOptions
-from tests.unit.planning import stories
-from tests.unit.planning.stories import LOSSLESS, key, transactions
+from tests.unit.planning import builders
+from tests.unit.planning.builders import LOSSLESS, key, transactions
 from tests.unit.planning.test_write_gate import BOOTED, Site
 
 UNFINISHED = {"is_downtimed": True, "downtime_reason": REBUILDING}
@@ -58,7 +58,7 @@ def test_an_empty_server_may_follow_an_empty_master(had, theirs, is_refused):
 
 @pytest.mark.parametrize("is_needed", [False, True])
 def test_the_advice_has_accept_loss_if_the_gate_needs_it(is_needed):
-    advice = rejoin_advice(stories.replica("a", "m:1-6", needs_accept_loss=is_needed), stories.master())
+    advice = rejoin_advice(builders.replica("a", "m:1-6", needs_accept_loss=is_needed), builders.master())
     assert ("-c rebuild -i a:3306 --confirm --accept-loss`" in advice) is is_needed
 
 
@@ -71,7 +71,7 @@ def test_a_replicas_extra_transactions_are_kept_if_the_master_has_lost_its_copy(
     site.set("b", sql_delay_seconds=3600, retrieved_gtid_set=transactions("m:1-6"))
     if has_lost_data:
         site.set("m", "m:1-2", **BOOTED)
-    plan = stories.plan_of(
+    plan = builders.plan_of(
         site["m"], *(replace(site[name], receiver_state=ThreadState.STOPPED) for name in "ab")
     )
     assert (

@@ -13,7 +13,7 @@ from services.config import settings_for_demo
 from services.config.cluster_settings import BY_CLUSTER
 from services.planning.step_kinds import StepKind
 from services.recovery.failover.outlook import simulate_master_failure
-from tests.support.changes.operated import operating
+from tests.support.changes.operation_runner import operation_runner
 from tests.support.mysql.replica_setup import dialect, reconfigure, replicate
 
 TAKEOVERS = ("graceful-master-takeover-auto", "force-master-failover")
@@ -32,17 +32,17 @@ def unchanged(_world):
     return ExitStack()
 
 
-def with_unfit_co_master(world):
-    replicate(world.topology, world.master, world.replicas[0])
-    reconfigure(world.replicas[0], dialect(world.master).change_options({"DELAY": "3600"}))
+def with_unfit_co_master(harness):
+    replicate(harness.topology, harness.master, harness.replicas[0])
+    reconfigure(harness.replicas[0], dialect(harness.master).change_options({"DELAY": "3600"}))
     return ExitStack()
 
 
-def with_backlog(world):
+def with_backlog(harness):
     locks = ExitStack()
-    for replica in world.replicas:
-        locks.push(world.block_applier(replica))
-    world.write(1)
+    for replica in harness.replicas:
+        locks.push(harness.block_applier(replica))
+    harness.write(1)
     return locks
 
 
@@ -107,10 +107,10 @@ async def recover(node):
     [pytest.param(case, id=case.key, marks=[pytest.mark.long] * bool(case.takeover)) for case in CASES],
 )
 async def test_a_promotion_setting_refuses_every_kind_of_promotion(make_cluster, tmp_path, case):
-    world = make_cluster(replicas=2 if case.takeover else 1)
-    master, scopes = world.master, ("", str(world.master.key))
-    with case.arrange(world) as arrangement:
-        async with operating(world.topology, tmp_path, **BASE) as operate:
+    harness = make_cluster(replicas=2 if case.takeover else 1)
+    master, scopes = harness.master, ("", str(harness.master.key))
+    with case.arrange(harness) as arrangement:
+        async with operation_runner(harness.topology, tmp_path, **BASE) as operate:
             node = operate.node
             await node.until(lambda: all(node.seen(key).region for key in node.keys))
             for scope in scopes:
@@ -132,22 +132,22 @@ async def test_a_promotion_setting_refuses_every_kind_of_promotion(make_cluster,
                     assert case.key in await refusal_of(
                         operate("force-master-failover", master, dry_run=dry_run)
                     )
-            assert not world.writable()
+            assert not harness.writable()
             arrangement.close()
             configure(node, case.key, case.value, "another-cluster")
-            assert [await recover(node)] == [server.key for server in world.writable()]
+            assert [await recover(node)] == [server.key for server in harness.writable()]
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("scope", ["", "*"], ids=["global", "per cluster"])
 async def test_disabling_apply_promotion_affects_failovers_but_not_takeovers(make_cluster, tmp_path, scope):
-    world = make_cluster(replicas=1)
-    first, second = world.topology.servers
-    async with operating(world.topology, tmp_path, **BASE) as operate:
+    harness = make_cluster(replicas=1)
+    first, second = harness.topology.servers
+    async with operation_runner(harness.topology, tmp_path, **BASE) as operate:
         configure(operate.node, APPLY, False, scope)
         await operate(TAKEOVERS[0], first)
-        assert world.writable() == [second]
+        assert harness.writable() == [second]
         second.kill()
         plan = (await operate("force-master-failover", second, dry_run=True)).plan
         assert StepKind.OPEN not in {step.kind for step in (*plan.steps, *rehearsal(operate.node).steps)}
-        assert await recover(operate.node) == first.key and not world.writable()
+        assert await recover(operate.node) == first.key and not harness.writable()

@@ -67,7 +67,7 @@ class Deployment:
         for file in (self.hook_began, self.hook_ends):
             file.unlink(missing_ok=True)
         replicas = [server for server in self.alive if server is not self.master]
-        wait_until(lambda: self.cluster.leads, HEAD_RESTART_SECONDS, self.cluster.story)
+        wait_until(lambda: self.cluster.leads, HEAD_RESTART_SECONDS, self.cluster.diagnostics)
         self.cluster.wait_settled(self.master, replicas, 60)
 
     def kill_master(self) -> None:
@@ -80,7 +80,7 @@ class Deployment:
         return False
 
     def events(self) -> str:
-        return str(self.cluster.answers("events?since=0", 5))
+        return str(self.cluster.try_api("events?since=0", 5))
 
     def writable(self) -> list[MySQLServer]:
         return [server for server in self.alive if server.variable("read_only") == "0"]
@@ -93,7 +93,9 @@ class Deployment:
 
     def wait_recovered(self, seconds: float) -> None:
         """Wait until one server is promoted and all others replicate from it, and record it as the master."""
-        (promoted,) = wait_until(self.writable, seconds, lambda: f"{self.events()} {self.cluster.story()}")
+        (promoted,) = wait_until(
+            self.writable, seconds, lambda: f"{self.events()} {self.cluster.diagnostics()}"
+        )
         self.cluster.wait_settled(promoted, [server for server in self.alive if server is not promoted], 60)
         assert self.writable() == [promoted]
         self.assert_fenced()
@@ -188,7 +190,7 @@ def test_a_leader_that_outlives_its_head_is_killed_by_the_new_leader(deployment:
     assert orphan.signal(signal.SIGSTOP)
     wait_until(lambda: not cluster.head.is_active, 20)
     deployment.hook_ends.touch()
-    wait_until(lambda: len(cluster.actors("leader")) == 2, HEAD_RESTART_SECONDS, cluster.marked.processes)
+    wait_until(lambda: len(cluster.actors("leader")) == 2, HEAD_RESTART_SECONDS, cluster.tracker.processes)
     doubled_at = time.monotonic()
     assert orphan.is_alive
     assert not deployment.writable()

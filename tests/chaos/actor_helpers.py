@@ -8,7 +8,7 @@ from typing import Any
 from services.sandbox.processes import Process
 from services.sandbox.server import MySQLServer
 from tests.support.hosts.promises import Promise
-from tests.support.nodes.node import Node, Watched
+from tests.support.nodes.node import Node, WatchedCluster
 
 __all__ = ["REPLACED_SECONDS", "assert_no_duplicate_actors", "kill", "persistent_state", "running_servers"]
 
@@ -35,16 +35,16 @@ def kill(victim: Process) -> Promise:
     return Promise(REPLACED_SECONDS)
 
 
-def running_servers(watched: Watched) -> list[MySQLServer]:
-    return [server for server in watched.topology.servers if server.is_running]
+def running_servers(watched_cluster: WatchedCluster) -> list[MySQLServer]:
+    return [server for server in watched_cluster.topology.servers if server.is_running]
 
 
-def assert_no_duplicate_actors(watched: Watched) -> None:
+def assert_no_duplicate_actors(watched_cluster: WatchedCluster) -> None:
     """Assert that each actor has exactly one process, and each server exactly one probe."""
-    node = watched.node
+    node = watched_cluster.node
     for kind in ("leader", "topology", "gateway"):
         node.actor(kind)
-    assert len({node.probe_of(server) for server in running_servers(watched)}) == len(
-        running_servers(watched)
+    assert len({node.probe_of(server) for server in running_servers(watched_cluster)}) == len(
+        running_servers(watched_cluster)
     )
-    assert len(node.actors("probe")) == len(watched.topology.servers), node.marked.processes()
+    assert len(node.actors("probe")) == len(watched_cluster.topology.servers), node.tracker.processes()

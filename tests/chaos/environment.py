@@ -96,7 +96,7 @@ class ChaosEnvironment:
 
     def _kill_nodes(self) -> None:
         for node in self.all_nodes:
-            node.marked.kill_all()
+            node.tracker.kill_all()
         for node in self.all_nodes:
             node.destroy()
 
@@ -225,7 +225,7 @@ class ChaosEnvironment:
             node.configure(
                 RaftEnabled=True,
                 RaftDataDir=str(folder / "raft"),
-                RaftBind=f"{host.address}:{_RAFT_PORT if host.within else free_port()}",
+                RaftBind=f"{host.address}:{_RAFT_PORT if host.command_prefix else free_port()}",
                 RaftSecret="the secret of raft in a test",
             )
         node.configure(HTTPAdvertise=node.url)

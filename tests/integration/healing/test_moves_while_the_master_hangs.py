@@ -8,7 +8,7 @@ from tests.integration.healing.test_unpolled_changes import (
     semi_sync_cluster,
     watch_lossless,
 )
-from tests.support.changes.by_hand import commit, execute, finding, rows_of, run
+from tests.support.changes.dba_actions import commit, execute, rows_of, run_command, wait_for_finding
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
@@ -22,13 +22,13 @@ def cluster(request):
 def test_the_master_is_replaced_after_an_operator_has_regrouped_its_replicas(cluster):
     master, upper, lower = cluster.servers
     rows = watch_lossless(cluster, master)
-    run(cluster, "disable-global-recoveries")
+    run_command(cluster, "disable-global-recoveries")
     master.pause()
-    finding(cluster, master, "sent nothing")
-    run(cluster, "relocate", "-i", lower.key, "-d", upper.key)
+    wait_for_finding(cluster, master, "sent nothing")
+    run_command(cluster, "relocate", "-i", lower.key, "-d", upper.key)
     await_polls(cluster, lower)
 
-    run(cluster, "enable-global-recoveries")
+    run_command(cluster, "enable-global-recoveries")
 
     assert rows_of(cluster.master([upper, lower])) == rows
 
@@ -39,7 +39,7 @@ def test_a_failover_that_is_rolled_back_after_a_move_succeeds_when_retried(clust
     fails_once = f"test -e {tmp_path}/once || {{ touch {tmp_path}/once; exit 1; }}"
     hooks = [fails_once] if interruption == "failed hook" else []
     rows = watch_lossless(cluster, master, InstancePollSeconds=2, FenceProcesses=hooks)
-    run(cluster, "register-candidate", "-i", preferred.key, "--promotion-rule", "prefer")
+    run_command(cluster, "register-candidate", "-i", preferred.key, "--promotion-rule", "prefer")
     # The lock keeps the preferred replica replicating from its sibling until a poll has seen that.
     with pymysql.connect(unix_socket=str(preferred.socket_path), user="root", ssl_disabled=True) as lock:
         lock.cursor().execute("LOCK TABLES app.written READ")

@@ -13,22 +13,26 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.topology.tree import TreePolicy, derive
 from services.planning.operations.takeover import TakeoverPolicy, plan_takeover
 from services.planning.plan import Plan
-from tests.support.changes.recovery_world import FakeMandate, World
+from tests.support.changes.recovery_harness import FakeMandate, RecoveryHarness
 
 __all__ = ["resume", "take_over"]
 
 
 async def take_over(
-    world: World, designated: InstanceKey = NO_KEY, *, master: InstanceKey = NO_KEY, argument: str = ""
+    harness: RecoveryHarness,
+    designated: InstanceKey = NO_KEY,
+    *,
+    master: InstanceKey = NO_KEY,
+    argument: str = "",
 ) -> ChangeResult:
     """Promote a replica in place of ``master``, by default the topology's original master."""
-    await world.look()
-    seen = _derived(world)
+    await harness.poll_all()
+    seen = _derived(harness)
     policy = TakeoverPolicy(may_choose=True)
-    key = world.master.key if master == NO_KEY else master
+    key = harness.master.key if master == NO_KEY else master
     plan = plan_takeover(seen[key], list(seen.values()), policy, designated, argument=argument)
     assert isinstance(plan, Plan), plan
-    env = _environment(world)
+    env = _environment(harness)
     try:
         await env.sessions.prepare(seen.values())
         return await asyncio.wait_for(OperationRun(env).run(plan, list(seen.values())), 30)
@@ -36,18 +40,18 @@ async def take_over(
         await env.sessions.close()
 
 
-async def resume(world: World, mandate: FakeMandate) -> ChangeResult:
+async def resume(harness: RecoveryHarness, mandate: FakeMandate) -> ChangeResult:
     """Resume the takeover from the journal, as the leader of a later term does."""
-    env = _environment(world, mandate)
+    env = _environment(harness, mandate)
     try:
-        return await asyncio.wait_for(OperationRun(env).resume(list(world.journal.entries)), 30)
+        return await asyncio.wait_for(OperationRun(env).resume(list(harness.journal.entries)), 30)
     finally:
         await env.sessions.close()
 
 
-def _derived(world: World) -> dict[InstanceKey, Instance]:
-    return dict(derive(world.seen.values(), [], TreePolicy(), 100.0).instances)
+def _derived(harness: RecoveryHarness) -> dict[InstanceKey, Instance]:
+    return dict(derive(harness.seen.values(), [], TreePolicy(), 100.0).instances)
 
 
-def _environment(world: World, mandate: FakeMandate | None = None) -> Environment:
-    return replace(world.environment(mandate), credentials_query=world.topology.flavour.account_query)
+def _environment(harness: RecoveryHarness, mandate: FakeMandate | None = None) -> Environment:
+    return replace(harness.environment(mandate), credentials_query=harness.topology.flavour.account_query)

@@ -15,7 +15,7 @@ from services.leadership.consensus.state import HardState, Role, Timing
 from tests.simulation.checker import Checker
 from tests.simulation.disk import Disk
 
-__all__ = ["Packet", "Table"]
+__all__ = ["ManualCluster", "Packet"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,14 +25,14 @@ class Packet:
     message: Message
 
 
-class Table:
+class ManualCluster:
     """All members start as voters in term 1, which had no leader. The invariants are checked at each step."""
 
     def __init__(self, core: type[Raft], names: str = "abc") -> None:
         self.core = core
         self.timing = Timing()
         self.now = 100.0
-        self.post: list[Packet] = []
+        self.in_flight: list[Packet] = []
         self.checker = Checker()
         self.names = names
         self.disks = {name: Disk() for name in names}
@@ -68,7 +68,7 @@ class Table:
         raft = self.raft[name]
         while ready := raft.ready():
             self.disks[name].write(ready.persist)
-            self.post += [Packet(name, envelope.to, envelope.message) for envelope in ready.messages]
+            self.in_flight += [Packet(name, envelope.to, envelope.message) for envelope in ready.messages]
             if ready.restore is not None:
                 self.state_at[name] = ready.restore.index
                 raft.applied(ready.restore.index)
@@ -93,35 +93,35 @@ class Table:
         """Remove and return the messages in flight from one member to another."""
         taken = [
             packet
-            for packet in self.post
+            for packet in self.in_flight
             if (packet.sender, packet.to) == (sender, to)
             and (kind is None or isinstance(packet.message, kind))
         ]
-        self.post = [packet for packet in self.post if packet not in taken]
+        self.in_flight = [packet for packet in self.in_flight if packet not in taken]
         return taken
 
-    def hand(self, packets: list[Packet]) -> None:
+    def deliver_packets(self, packets: list[Packet]) -> None:
         for packet in packets:
             self.raft[packet.to].step(packet.sender, packet.message, self.now)
             self.pump(packet.to)
 
     def deliver(self, sender: str, to: str, kind: type[Message] | None = None) -> None:
         """Deliver the messages that are in flight from one member to another."""
-        self.hand(self.take(sender, to, kind))
+        self.deliver_packets(self.take(sender, to, kind))
 
     def exchange(self, *names: str) -> None:
         """Deliver the messages between these members until there are no more. Time stands still."""
         for _ in range(100):
-            packets = [packet for packet in self.post if packet.sender in names and packet.to in names]
+            packets = [packet for packet in self.in_flight if packet.sender in names and packet.to in names]
             if not packets:
                 return
-            self.post = [packet for packet in self.post if packet not in packets]
-            self.hand(packets)
+            self.in_flight = [packet for packet in self.in_flight if packet not in packets]
+            self.deliver_packets(packets)
         raise AssertionError("they never stop talking")
 
-    def burn(self) -> None:
+    def drop_all_messages(self) -> None:
         """Drop all messages in flight."""
-        self.post = []
+        self.in_flight = []
 
     def elect(self, name: str, *voters: str) -> None:
         """Elect a member, with only ``voters`` taking part in the election."""
@@ -129,7 +129,7 @@ class Table:
         self.exchange(name, *voters)
         assert self.raft[name].role is Role.LEADER, f"{name} is {self.raft[name].role.value}"
 
-    def beat(self, leader: str, *followers: str) -> None:
+    def send_heartbeat(self, leader: str, *followers: str) -> None:
         """Send a heartbeat and deliver the replies."""
         self.pass_time(self.timing.heartbeat)
         self.tick(leader)

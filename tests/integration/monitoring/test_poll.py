@@ -22,9 +22,9 @@ from services.mysql.poll import PolledServer
 from services.mysql.poll_queries import PollQuery, Topic
 from services.sandbox.binaries import find_mysqld
 from tests.conftest import MakeTopology
-from tests.support.changes.recovery_world import login_of
+from tests.support.changes.recovery_harness import login_of
 from tests.support.mysql.servers import Stage, StandaloneServer, wait_until, wait_until_async
-from tests.unit.mysql.recorded import answers_of
+from tests.unit.mysql.recorded import recorded_results
 
 EAST, WEST = InstanceKey("127.0.0.2", 3307), InstanceKey("127.0.0.3", 3308)
 MYSQL, MARIADB = "mysql_server", "mariadb_server"
@@ -161,7 +161,7 @@ async def test_the_recorded_replies_have_only_columns_that_real_servers_return(
     try:
         async with polled(server) as found:
             await found.poll(timeout=5)
-            for topic, rows in answers_of(recorded).items():
+            for topic, rows in recorded_results(recorded).items():
                 real = found._answers.get(topic)
                 if real and topic is not Topic.GRANTS:
                     assert set(rows[0]) <= set(real[0]), topic

@@ -31,10 +31,10 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.flavours import MARIADB, MYSQL
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.changes.recovery_world import TIMING, FakeMandate, World, side_by_side
+from tests.support.changes.recovery_harness import TIMING, FakeMandate, RecoveryHarness, in_parallel
 from tests.support.mysql.servers import server_directory, wait_until
 
-__all__ = ["NAMES", "Moves", "ready_servers", "without_gtid"]
+__all__ = ["NAMES", "Moves", "running_topology", "without_gtid"]
 
 _WITHOUT_GTID = {
     "mysql": replace(
@@ -51,13 +51,13 @@ _MOVES = frozenset({StepKind.MOVE, StepKind.MOVE_BELOW, StepKind.MOVE_UP, StepKi
 _ROWS = count(1)
 
 
-def without_gtid(program: Mysqld) -> Mysqld:
+def without_gtid(server_binary: Mysqld) -> Mysqld:
     """Return a variant of the binary whose servers replicate by file and position."""
-    return replace(program, flavour=_WITHOUT_GTID[program.flavour.name])
+    return replace(server_binary, flavour=_WITHOUT_GTID[server_binary.flavour.name])
 
 
 @contextmanager
-def ready_servers(mysqld: Mysqld, spec: TopologySpec) -> Iterator[MySQLTopology]:
+def running_topology(mysqld: Mysqld, spec: TopologySpec) -> Iterator[MySQLTopology]:
     """Run one topology for all tests of a module. ``Moves.fresh`` resets it between tests."""
     topology = MySQLTopology(mysqld, server_directory(), spec, die_with_parent=True)
     try:
@@ -70,7 +70,7 @@ class Moves:
     """Runs move commands on a topology, and checks the resulting tree."""
 
     def __init__(self, topology: MySQLTopology) -> None:
-        self.world = World(topology, timing=replace(TIMING, connect_replica=2.0))
+        self.harness = RecoveryHarness(topology, timing=replace(TIMING, connect_replica=2.0))
         self.mariadb = topology.flavour.name == "mariadb"
         self.servers = dict(zip(NAMES, topology.servers, strict=False))
         self._names = {server.key: name for name, server in self.servers.items()}
@@ -82,15 +82,15 @@ class Moves:
             if not server.is_running:
                 server.start()
         moves = cls(topology)
-        side_by_side(moves._forget_source, topology.servers)
-        side_by_side(moves._empty, topology.servers)
+        in_parallel(moves._reset_replica, topology.servers)
+        in_parallel(moves._empty, topology.servers)
         for replica, source in topology.links():
             topology._replicate(replica, source)
         topology._await_replication()
-        moves.world.create_table()
+        moves.harness.create_table()
         return moves
 
-    def _forget_source(self, server: MySQLServer) -> None:
+    def _reset_replica(self, server: MySQLServer) -> None:
         word = "SLAVE" if self.mariadb else "REPLICA"
         server.execute(f"STOP {word}", f"RESET {word} ALL")
 
@@ -99,7 +99,7 @@ class Moves:
         server.execute(
             "SET SESSION sql_log_bin = 0",
             "SET GLOBAL read_only = 0",
-            f"ALTER USER '{self.world.topology.accounts.replication.user}'@'%' ACCOUNT UNLOCK",
+            f"ALTER USER '{self.harness.topology.accounts.replication.user}'@'%' ACCOUNT UNLOCK",
             "DROP DATABASE IF EXISTS app",
             *(reset if self.mariadb else ("RESET BINARY LOGS AND GTIDS",)),
         )
@@ -109,26 +109,26 @@ class Moves:
     async def plan(self, words: str, pattern: str = "") -> Plan | Refusal:
         """Plan a command such as ``"relocate c a"`` for the current state of the servers."""
         name, server, *other = words.split()
-        await self.look()
+        await self.poll_all()
         key = self.servers[other[0]].key if other else NO_KEY
         request = MoveRequest(name, self.servers[server].key, key, pattern)
         return plan_move(request, self.instances(), ReplicationPolicy())
 
-    async def look(self) -> None:
-        await self.world.look()
-        for server in self.world.topology.servers:
+    async def poll_all(self) -> None:
+        await self.harness.poll_all()
+        for server in self.harness.topology.servers:
             if not server.is_running:
                 dead = Observation(key=server.key, outcome=CheckOutcome.REFUSED, error="connection refused")
-                known = self.world.seen.get(server.key)
-                self.world.seen[server.key] = merge(known, dead, now=100.0, utc="2026-11-23T08:00:00Z")
+                known = self.harness.seen.get(server.key)
+                self.harness.seen[server.key] = merge(known, dead, now=100.0, utc="2026-11-23T08:00:00Z")
 
     def instances(self) -> list[Instance]:
-        return list(derive(self.world.seen.values(), [], TreePolicy(), 100.0).instances.values())
+        return list(derive(self.harness.seen.values(), [], TreePolicy(), 100.0).instances.values())
 
     def environment(self, mandate: FakeMandate | None = None) -> Environment:
-        account = self.world.topology.accounts.replication
+        account = self.harness.topology.accounts.replication
         query = f"SELECT '{account.user}' AS user, '{account.password}' AS password" if self.mariadb else ""
-        return replace(self.world.environment(mandate), credentials_query=query)
+        return replace(self.harness.environment(mandate), credentials_query=query)
 
     async def run(self, plan: Plan) -> ChangeResult:
         env = self.environment()
@@ -182,17 +182,17 @@ class Moves:
     def assert_sound(self, tree: str = "") -> None:
         """Assert that only the master is writable, and that a new write replicates to all running servers."""
         assert not tree or self.tree() == tree
-        master = self.world.master
-        assert self.world.writable() == [master]
+        master = self.harness.master
+        assert self.harness.writable() == [master]
         for name, _, _ in (link.partition(">") for link in self.tree().split()):
             wait_until(lambda name=name: self.replicates(name), describe=lambda name=name: self.channel(name))
         master.execute(f"INSERT INTO app.t VALUES ({next(_ROWS)})")
-        rows = self.world.rows(master)
-        for server in self.world.topology.servers:
+        rows = self.harness.rows(master)
+        for server in self.harness.topology.servers:
             if server.is_running:
                 wait_until(lambda server=server: self._rows(server) == rows, 10, f"rows of {server}")
 
     def _rows(self, server: MySQLServer) -> set[int]:
         with suppress(pymysql.MySQLError):  # the table may not have replicated yet
-            return self.world.rows(server)
+            return self.harness.rows(server)
         return set()

@@ -36,7 +36,7 @@ from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.changes.memory_cluster import MemoryCluster
 from tests.support.mysql.servers import server_directory, wait_until
 
-__all__ = ["FakeMandate", "MemoryJournal", "Shared", "World", "login_of", "side_by_side"]
+__all__ = ["FakeMandate", "MemoryJournal", "RecoveryHarness", "ReusableTopology", "in_parallel", "login_of"]
 
 Hook = Callable[[], Awaitable[None]]
 # A healthy server must not count as silent because other tests keep the machine busy.
@@ -80,7 +80,7 @@ class MemoryJournal:
 
     def __init__(self) -> None:
         self.entries: list[JournalEntry] = []
-        self.said: list[str] = []
+        self.messages: list[str] = []
         self._hooks: dict[tuple[str, str], Hook] = {}
 
     def at(self, kind: StepKind, phase: JournalPhase, hook: Hook) -> None:
@@ -95,7 +95,7 @@ class MemoryJournal:
         self.entries += entries
 
     async def note(self, message: str) -> None:
-        self.said.append(message)
+        self.messages.append(message)
 
     def order(self, kind: StepKind, phase: JournalPhase) -> int:
         """Return the index of the first entry of this kind and phase."""
@@ -114,12 +114,12 @@ def login_of(topology: MySQLTopology) -> Login:
     return Login(account.user, account.password)
 
 
-def side_by_side(work: Callable[[MySQLServer], Any], servers: Iterable[MySQLServer]) -> list[Any]:
+def in_parallel(work: Callable[[MySQLServer], Any], servers: Iterable[MySQLServer]) -> list[Any]:
     with ThreadPoolExecutor(max_workers=8) as pool:
         return list(pool.map(work, servers))
 
 
-class Shared:
+class ReusableTopology:
     """A topology that the tests of a module share. It is reset for each test, or replaced if that fails."""
 
     def __init__(self, mysqld: Mysqld, spec: TopologySpec) -> None:
@@ -150,9 +150,9 @@ def _reset(topology: MySQLTopology) -> None:
     for server in topology.servers:
         if server.is_running:
             server.resume()
-    side_by_side(lambda server: None if server.is_running else server.start(), topology.servers)
-    side_by_side(lambda server: _clean(server, is_master=server is topology.master), topology.servers)
-    side_by_side(lambda server: server.execute("RESET BINARY LOGS AND GTIDS"), topology.servers)
+    in_parallel(lambda server: None if server.is_running else server.start(), topology.servers)
+    in_parallel(lambda server: _clean(server, is_master=server is topology.master), topology.servers)
+    in_parallel(lambda server: server.execute("RESET BINARY LOGS AND GTIDS"), topology.servers)
     for replica, source in topology.links():
         topology._replicate(replica, source)
     topology._await_replication()
@@ -188,7 +188,7 @@ def _kill_statements(server: MySQLServer) -> list[str]:
 
 
 @dataclass
-class World:
+class RecoveryHarness:
     """Runs recoveries on a real topology, and holds the last polled state and the journal."""
 
     topology: MySQLTopology
@@ -230,7 +230,7 @@ class World:
         return {row["id"] for row in server.query("SELECT id FROM app.t")}
 
     def stop_appliers(self, *servers: MySQLServer) -> None:
-        side_by_side(lambda server: server.execute("STOP REPLICA SQL_THREAD"), servers or self.replicas)
+        in_parallel(lambda server: server.execute("STOP REPLICA SQL_THREAD"), servers or self.replicas)
 
     @staticmethod
     def block_applier(server: MySQLServer, lock: str = "LOCK TABLES app.t READ") -> ExitStack:
@@ -248,14 +248,14 @@ class World:
 
         self.journal.at(StepKind.DRAIN, JournalPhase.INTENT, release)
 
-    def only_receives(self, chosen: MySQLServer) -> None:
+    def replicate_only_to(self, chosen: MySQLServer) -> None:
         """Stop the IO thread of every replica except ``chosen``."""
         others = [server for server in self.replicas if server is not chosen]
-        side_by_side(lambda server: server.execute("STOP REPLICA IO_THREAD"), others)
+        in_parallel(lambda server: server.execute("STOP REPLICA IO_THREAD"), others)
 
     # Polling
 
-    async def look(self) -> None:
+    async def poll_all(self) -> None:
         """Poll every running server. A stopped server keeps its last polled state."""
         for server in self.topology.servers:
             if server.is_running:
@@ -358,7 +358,7 @@ class World:
                 assert state_of(server)["applies"] == "No", f"the SQL thread of {server} was started"
                 server.execute("START REPLICA SQL_THREAD")
         for server in others:
-            wait_until(lambda server=server: follows(server, promoted), describe=f"{server} follows")
+            wait_until(lambda server=server: replicates_from(server, promoted), describe=f"{server} follows")
         if rows:
             promoted.execute("INSERT INTO app.t VALUES (4711)")  # it accepts writes, semi-sync included
             expected = {*rows, 4711}
@@ -384,14 +384,14 @@ def state_of(server: MySQLServer) -> dict[str, object]:
     }
 
 
-def follows(server: MySQLServer, source: MySQLServer) -> bool:
+def replicates_from(server: MySQLServer, source: MySQLServer) -> bool:
     channels = [modern_columns(row) for row in server.query("SHOW REPLICA STATUS")]
     return [(c["Source_Port"], c["Replica_IO_Running"], c["Replica_SQL_Running"]) for c in channels] == [
         (source.port, "Yes", "Yes")
     ]
 
 
-def has_all(server: MySQLServer, executed: str) -> bool:
+def has_executed(server: MySQLServer, executed: str) -> bool:
     return GtidSet.parse(server.variable("gtid_executed")) >= GtidSet.parse(executed)
 
 

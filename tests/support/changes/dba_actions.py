@@ -61,7 +61,7 @@ def restore(server, *, keeps_uuid=True):
         (server.data_directory / "auto.cnf").unlink(missing_ok=True)
 
 
-def backed_up(cluster, servers):
+def back_up_servers(cluster, servers):
     master = cluster.servers[0]
     cluster.synchronise()
     for server in servers:
@@ -70,9 +70,9 @@ def backed_up(cluster, servers):
     cluster.until(lambda: all(cluster.source_of(server) for server in cluster.servers[1:]))
 
 
-def run(cluster, *command):
+def run_command(cluster, *command):
     done = cluster.client(*command)
-    assert done.returncode == 0, (done.stderr, cluster.story())
+    assert done.returncode == 0, (done.stderr, cluster.diagnostics())
     return done
 
 
@@ -87,9 +87,9 @@ def execute(server, *statements):
     server.execute(*map(server.flavour.to_dialect, statements))
 
 
-def run_advice(cluster, text, name):
-    return run(cluster, *re.search(f"`orchestray -c ({name} [^`]+)`", text)[1].split())
+def run_advised_command(cluster, text, name):
+    return run_command(cluster, *re.search(f"`orchestray -c ({name} [^`]+)`", text)[1].split())
 
 
-def finding(cluster, server, words):
+def wait_for_finding(cluster, server, words):
     return cluster.until(lambda: words in (text := cluster.findings(server)) and text)
