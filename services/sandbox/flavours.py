@@ -64,6 +64,7 @@ _LOW_MEMORY_SETTINGS: dict[str, str | None] = {
     "performance-schema": "OFF",
     "innodb-buffer-pool-size": "8M",
     "innodb-flush-method": "fsync",
+    "innodb-use-native-aio": "OFF",  # the default fs.aio-max-nr is too low for many servers on one host
 }
 
 MYSQL = Flavour(
@@ -115,7 +116,6 @@ MARIADB = Flavour(
         # With these settings, a server uses 70 MB of memory.
         **_LOW_MEMORY_SETTINGS,
         "innodb-log-file-size": "8M",
-        "innodb-use-native-aio": "OFF",
         "key-buffer-size": "1M",
         "aria-pagecache-buffer-size": "1M",
     },
@@ -166,7 +166,6 @@ _MYSQL_57 = replace(
         "master-info-repository": "TABLE",
         "relay-log-info-repository": "TABLE",
         "innodb-log-buffer-size": "1M",
-        "innodb-use-native-aio": "OFF",
     },
     change_source=_MYSQL_80.change_source.replace(" GET_MASTER_PUBLIC_KEY = 1,", ""),
     grants=tuple(privilege.name for privilege in MYSQL_57_PRIVILEGES),

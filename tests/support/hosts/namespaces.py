@@ -24,6 +24,7 @@ __all__ = [
     "cut",
     "namespace_pair",
     "reconnect",
+    "remove_namespaces_of_killed_runs",
     "set_connected",
     "switched_namespaces",
     "why_no_namespaces",
@@ -146,6 +147,14 @@ def set_connected(address: str, hosts: Sequence[Namespace], *, is_connected: boo
         f"port{number}",
         *(("master", "switch") if is_connected else ("nomaster",)),
     )
+
+
+def remove_namespaces_of_killed_runs() -> None:
+    """Remove the namespaces of test processes that no longer exist. A namespace's name contains the pid."""
+    for path in Path("/run/netns").glob("orc-*-*"):
+        pid = path.name.split("-")[1]
+        if pid.isdigit() and not Path(f"/proc/{pid}").exists() and os.geteuid() == 0:
+            _remove(Namespace(path.name, ""))
 
 
 def _remove(namespace: Namespace) -> None:

@@ -1,0 +1,99 @@
+"""Runs the default tests, or with --long all parts or the named ones. Other arguments go to pytest."""
+
+from __future__ import annotations
+
+import argparse
+import itertools
+import shutil
+import sys
+import time
+
+import pytest
+
+from tests.runner.parts import DEFAULT, PARTS, Part
+from tests.runner.progress import FAILURES
+from tests.runner.supervision import interrupt_on_signals, run_supervised
+from tests.support.hosts.namespaces import remove_namespaces_of_killed_runs
+from tests.support.mysql.servers import remove_folders_of_killed_runs
+from tests.support.paths import ROOT
+
+_PYTEST = (sys.executable, "-m", "pytest")
+_PREPARE = ROOT / "tests" / "runner" / "prepare"
+_PROGRESS = ROOT / "build" / "test-progress"
+# Most tests spend most of their time waiting, so there are more workers than cores.
+_PARALLEL = ("--numprocesses", "4", "--dist", "loadfile", "--no-loadscope-reorder")
+_INTERRUPTED = 130
+
+
+def main(arguments: list[str]) -> int:
+    parser = argparse.ArgumentParser(
+        "scripts/test",
+        usage="%(prog)s [--quick | --long [PART ...]] [--continue | PYTEST ARGUMENT ...]",
+        description=__doc__,
+        epilog=f"parts: {', '.join(PARTS)}",
+        allow_abbrev=False,
+    )
+    parser.add_argument("--quick", action="store_true", help="run only the fast unit tests")
+    parser.add_argument("--long", action="store_true", help="run all parts, or those that are named")
+    parser.add_argument(
+        "--continue", dest="resume", action="store_true", help="leave out what has passed in the previous run"
+    )
+    options, rest = parser.parse_known_args(arguments)
+    names = list(itertools.takewhile(PARTS.__contains__, rest)) if options.long else []
+    rest = rest[len(names) :]
+    if options.long and rest and rest[0].isalpha() and not (ROOT / rest[0]).exists():
+        parser.error(f"there is no part {rest[0]}; the parts are {', '.join(PARTS)}")
+    if options.resume and (options.quick or (rest and not names)):
+        parser.error("--continue works only on parts: use it alone, or with --long and the parts' names")
+    if options.quick:
+        lint = (sys.executable, "-m", "ruff", "check", "--quiet", ".")
+        selection = ("-m", "not long and not slow", "--numprocesses", "2", "tests/unit")
+        return run_supervised(lint) or run_supervised([*_PYTEST, "-q", *selection, *rest])
+    if status := run_supervised([str(_PREPARE), *(["--long"] if options.long else [])]):
+        return status
+    if rest and not names:
+        return run_supervised([*_PYTEST, *(() if options.long else ("-m", DEFAULT.marks)), *rest])
+    parts = [PARTS[name] for name in names or PARTS] if options.long else [DEFAULT]
+    return _run_parts(parts, rest, resume=options.resume)
+
+
+def _run_parts(parts: list[Part], pytest_arguments: list[str], *, resume: bool) -> int:
+    if not resume:
+        for part in parts:
+            shutil.rmtree(_PROGRESS / part.name, ignore_errors=True)
+    results = {part.name: "not finished" for part in parts}
+    try:
+        for part in parts:
+            print(f"Running part {part.name}", flush=True)
+            began = time.monotonic()
+            has_passed = _run_part(part, pytest_arguments)
+            minutes = f"in {(time.monotonic() - began) / 60:.1f} min"
+            log = (_PROGRESS / part.name / FAILURES).relative_to(ROOT)
+            results[part.name] = f"passed {minutes}" if has_passed else f"FAILED {minutes}: see {log}"
+    finally:
+        print("", *(f"{name:<14}{result}" for name, result in results.items()), sep="\n")
+        is_complete = all(result.startswith("passed") for result in results.values())
+        if not is_complete:
+            print("To run only the tests that have not passed, repeat the command with --continue.")
+    return 0 if is_complete else 1
+
+
+def _run_part(part: Part, pytest_arguments: list[str]) -> bool:
+    """Run the part's tests in parallel, and then those that need the machine to themselves."""
+    progress = ("-p", "tests.runner.progress", f"--progress={_PROGRESS / part.name}")
+    statuses = [
+        run_supervised([*_PYTEST, *progress, *part.paths, "-m", marks, *options, *pytest_arguments])
+        for marks, options in ((f"{part.marks} and not alone", _PARALLEL), (f"{part.marks} and alone", ()))
+    ]
+    return all(status in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED) for status in statuses)
+
+
+if __name__ == "__main__":
+    interrupt_on_signals()
+    try:
+        sys.exit(main(sys.argv[1:]))
+    except KeyboardInterrupt:
+        sys.exit(_INTERRUPTED)
+    finally:
+        remove_folders_of_killed_runs()
+        remove_namespaces_of_killed_runs()
