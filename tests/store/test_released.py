@@ -32,7 +32,12 @@ from services.store.store import Store
 
 RELEASED = Path(__file__).parents[1] / "data" / "released" / "291b2ca"
 RECORDED_AT = "2026-12-17T19:52:45Z"
-WRITTEN_AT = {"291b2ca": RECORDED_AT, "77a7177": "2026-12-25T06:17:23Z", "baea723": "2026-12-26T11:21:37Z"}
+WRITTEN_AT = {
+    "291b2ca": RECORDED_AT,
+    "77a7177": "2026-12-25T06:17:23Z",
+    "baea723": "2026-12-26T11:21:37Z",
+    "0fbb477": "2026-12-30T20:15:36Z",
+}
 VOLATILE_FIELDS = {
     *("Uptime", "LastSeenTimestamp", "IsLastCheckValid", "IsUpToDate", "IsRecentlyChecked"),
     *("SecondsSinceLastSeen", "ElapsedDowntime", "Problems", "LastDiscoveryLatency", "LastIOError"),
@@ -98,11 +103,16 @@ async def test_clusters_of_a_released_store_get_records_before_the_first_poll(
     assert record.writes is WriteState.WRITABLE and record.gtid_set
 
 
-@pytest.mark.parametrize("release", ["291b2ca"])
-async def test_recoveries_registrations_and_audit_of_a_released_store_are_unchanged(store: Store) -> None:
-    found = await store.recoveries.page(RecoveryFilter(), now=RECORDED_AT)
-    (recorded,), (recovery,) = recorded_reply("audit-recovery"), found
+@pytest.mark.parametrize("release", WRITTEN_AT)
+async def test_the_recovery_in_a_released_store_is_unchanged(store: Store, release: str) -> None:
+    (recorded,) = recorded_reply("audit-recovery", release)
+    (recovery,) = await store.recoveries.page(RecoveryFilter(), now=WRITTEN_AT[release])
     assert without_new_fields(recorded, json.loads(json.dumps(recovery_to_wire(recovery)))) == recorded
+
+
+@pytest.mark.parametrize("release", ["291b2ca"])
+async def test_the_journal_registrations_and_audit_of_a_released_store_are_unchanged(store: Store) -> None:
+    found = await store.recoveries.page(RecoveryFilter(), now=RECORDED_AT)
     assert len(await store.journal.steps(found[0].uid)) == 12
     assert len(await store.journal.entries(found[0].uid)) == 27
     assert len(await store.audit.page()) == 11
@@ -117,9 +127,7 @@ async def test_recoveries_registrations_and_audit_of_a_released_store_are_unchan
 
 @pytest.mark.parametrize("release", ["77a7177"])
 async def test_a_released_recovery_record_is_read_and_replayed(store: Store, release: str) -> None:
-    (recorded,) = recorded_reply("audit-recovery", release)
     (recovery,) = await store.recoveries.page(RecoveryFilter(), now=WRITTEN_AT[release])
-    assert without_new_fields(recorded, json.loads(json.dumps(recovery_to_wire(recovery)))) == recorded
     (decision,) = read_explanation(await store.journal.entries(recovery.uid)).decisions
     assert decision.candidate == recovery.successor_key
     # That release promoted a downtimed replica, which the current planner skips.

@@ -1,9 +1,13 @@
 """An older release monitors a real cluster, and this version fails it over from that release's store."""
 
+import os
+
 import pytest
 
+from services.version import VERSION
 from tests.support.changes.dba_actions import commit, is_writable, rows_of
 from tests.support.changes.healing import self_healing_cluster
+from tests.support.nodes.node import orchestray
 from tests.support.nodes.releases import RELEASES, check_out
 
 pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
@@ -12,11 +16,12 @@ pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_master_that_dies_during_the_upgrade_is_replaced(server_binary, release, tmp_path):
     older = {"PYTHONPATH": str(check_out(release, tmp_path))}
+    version = orchestray("--version", environment=os.environ | older).stdout
+    assert version and VERSION not in version, "PYTHONPATH does not select the release"
     with self_healing_cluster(server_binary, 3) as cluster:
         first = cluster.servers[0]
         node = cluster.start_node(environment=older, InstancePollSeconds=1, RejoinPolicy="none").node
-        assert "follow-promotion" not in str(node.get("openapi.json", 10)), "this is not the release"
-        has_policy = release == "baea723"
+        has_policy = RELEASES.index(release) >= RELEASES.index("baea723")
         if has_policy:
             cluster.wait_settled()
         first.kill()

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[3]
-RELEASES = ("291b2ca", "77a7177", "baea723")
+RELEASES = ("291b2ca", "77a7177", "baea723", "0fbb477")
 
 
 def check_out(commit, folder):
