@@ -17,32 +17,25 @@ from typing import Any
 import pytest
 
 from services.analysis import AnalysisCode
-from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError
 from services.changes.failover.deposed import fence_deposed
 from services.host.times import utc_now
 from services.leadership.election.lease_election import LeaseElection
 from services.model.instance import CheckOutcome
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.records.recoveries import FailureDetection, JournalEntry, JournalPhase, Recovery
+from services.model.records.recoveries import FailureDetection, JournalPhase, Recovery
 from services.mysql.connection import Connection
 from services.planning.step_kinds import StepKind
-from services.recovery.coordinator import Coordinator
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from services.store.clusters import ClusterRecord
 from services.store.recoveries import RecoveryFilter
-from services.store.store import Store
+from tests.integration.failover.coordinator_node import CoordinatorNode
 from tests.support.changes.leader_process import (
     CLUSTER,
-    FakeObserver,
     LeaderOptions,
-    actionable_view,
-    settings_of,
     view_of,
 )
 from tests.support.changes.recovery_harness import (
-    FakeMandate,
     RecoveryHarness,
     ReusableTopology,
     login_of,
@@ -60,58 +53,6 @@ def shared(mysqld: Mysqld) -> Iterator[ReusableTopology]:
     shared.stop()
 
 
-class CoordinatorNode:
-    """A coordinator with its own connection to a shared store, and the views that Topology would give it."""
-
-    def __init__(
-        self, harness: RecoveryHarness, order: LeaderOptions, store: Store, mandate: FakeMandate
-    ) -> None:
-        self.harness = harness
-        self.order = order
-        self.store = store
-        self.mandate = mandate
-        self.events = FakeObserver(order, store)
-        settings = settings_of(order)
-        self.coordinator = Coordinator(
-            store, lambda: settings, lambda: self.mandate, self.events, ("host", "token")
-        )
-
-    async def view(self) -> ClusterView:
-        return await actionable_view(self.order)
-
-    async def view_with_master_up(self) -> ClusterView:
-        return await view_of(self.order.seen, self.order.failed, self.order.login)
-
-    async def recover(self, view: ClusterView | None = None) -> InstanceKey:
-        view = view or await self.view()
-        finding = next(entry for entry in view.findings if entry.analyzed_instance_key == self.order.failed)
-        return await asyncio.wait_for(self.coordinator.recover_now(view, finding), 60)
-
-    def hold_before(self, kind: StepKind, phase: JournalPhase) -> tuple[asyncio.Event, asyncio.Event]:
-        """Pause the recovery before it journals this step and phase.
-
-        Return two events: the first is set when the recovery gets there, and setting the second resumes it.
-        """
-        reached, proceed = asyncio.Event(), asyncio.Event()
-        write = self.store.journal.write
-
-        async def write_after_pause(*entries: JournalEntry) -> None:
-            if not proceed.is_set() and any((e.kind, e.phase) == (kind.value, phase) for e in entries):
-                reached.set()
-                await asyncio.wait_for(proceed.wait(), 30)
-            await write(*entries)
-
-        self.store.journal.write = write_after_pause  # type: ignore[method-assign]
-        return reached, proceed
-
-    async def recoveries(self) -> tuple[Recovery, ...]:
-        return await self.store.recoveries.page(RecoveryFilter(), now=utc_now())
-
-    async def step_messages(self) -> list[str]:
-        found = await self.recoveries()
-        return [step.message for recovery in found for step in await self.store.journal.steps(recovery.uid)]
-
-
 @pytest.fixture
 async def harness(shared: ReusableTopology) -> RecoveryHarness:
     harness = RecoveryHarness(shared.topology())
@@ -124,23 +65,11 @@ async def harness(shared: ReusableTopology) -> RecoveryHarness:
 @pytest.fixture
 async def nodes(harness: RecoveryHarness, tmp_path: Path) -> AsyncIterator[list[CoordinatorNode]]:
     """Yield two nodes of one setup that share a store file, in which the cluster is already recorded."""
-    order = LeaderOptions(
-        database=tmp_path / "orchestray.db",
-        login=login_of(harness.topology),
-        failed=harness.master.key,
-        seen=tuple(harness.seen.values()),
-    )
-    created = []
-    for _ in range(2):
-        store = await Store.open(order.database)
-        created.append(CoordinatorNode(harness, order, store, FakeMandate(term=1)))
-    await created[0].store.clusters.create(ClusterRecord(id=CLUSTER, master_key=order.failed))
-    for node in created:
-        await node.coordinator.synchronise()
-    yield created
-    for node in created:
-        await node.coordinator.stop()
-        await node.store.close()
+    async with (
+        CoordinatorNode.running(harness, tmp_path) as first,
+        CoordinatorNode.running(harness, tmp_path) as second,
+    ):
+        yield [first, second]
 
 
 async def test_a_recovery_is_recorded_with_the_reasons_for_its_choice(

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
 from pathlib import Path
 
 import pymysql
@@ -13,21 +12,11 @@ import pytest
 
 from services.changes.failover.deposed import fence_deposed
 from services.host.times import utc_now
-from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet
-from services.recovery.coordinator import Coordinator
-from services.store.clusters import ClusterRecord
 from services.store.recoveries import RecoveryFilter
-from services.store.store import Store
 from tests.conftest import MakeTopology
-from tests.support.changes.leader_process import (
-    CLUSTER,
-    FakeObserver,
-    LeaderOptions,
-    actionable_view,
-    settings_of,
-)
-from tests.support.changes.recovery_harness import FakeMandate, RecoveryHarness, login_of
+from tests.integration.failover.coordinator_node import CoordinatorNode
+from tests.support.changes.recovery_harness import RecoveryHarness, login_of
 from tests.support.mysql.servers import connect, wait_until
 
 
@@ -53,40 +42,13 @@ class Writer(threading.Thread):
             return  # the master is dead
 
 
-@dataclass
-class CoordinatorNode:
-    harness: RecoveryHarness
-    store: Store
-    coordinator: Coordinator
-    mandate: FakeMandate
-    order: LeaderOptions
-
-    async def recover(self) -> InstanceKey:
-        view = await actionable_view(self.order)
-        finding = next(entry for entry in view.findings if entry.analyzed_instance_key == self.order.failed)
-        return await asyncio.wait_for(self.coordinator.recover_now(view, finding), 60)
-
-
 @pytest.fixture
 async def node(make_mariadb_topology: MakeTopology, tmp_path: Path) -> AsyncIterator[CoordinatorNode]:
     harness = RecoveryHarness(make_mariadb_topology())
     harness.create_table()
     await harness.poll_all()
-    order = LeaderOptions(
-        database=tmp_path / "orchestray.db",
-        login=login_of(harness.topology),
-        failed=harness.master.key,
-        seen=tuple(harness.seen.values()),
-    )
-    store, mandate, settings = await Store.open(order.database), FakeMandate(term=1), settings_of(order)
-    coordinator = Coordinator(
-        store, lambda: settings, lambda: mandate, FakeObserver(order, store), ("host", "token")
-    )
-    await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=order.failed))
-    await coordinator.synchronise()
-    yield CoordinatorNode(harness, store, coordinator, mandate, order)
-    await coordinator.stop()
-    await store.close()
+    async with CoordinatorNode.running(harness, tmp_path) as node:
+        yield node
 
 
 async def test_a_killed_master_is_replaced_without_losing_acknowledged_writes(node: CoordinatorNode) -> None:

@@ -6,8 +6,7 @@ Replication is asynchronous. The hook is the one in ``deploy/hooks``, used as do
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -15,22 +14,11 @@ import pytest
 
 from services.changes.errors import ChangeRefusedError
 from services.host.ports import free_port
-from services.host.times import utc_now
-from services.recovery.coordinator import Coordinator
 from services.sandbox.binaries import Mysqld, cache_directory, find_mariadbd
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from services.store.clusters import ClusterRecord
-from services.store.recoveries import RecoveryFilter
-from services.store.store import Store
-from tests.support.changes.leader_process import (
-    CLUSTER,
-    FakeObserver,
-    LeaderOptions,
-    actionable_view,
-    settings_of,
-)
-from tests.support.changes.recovery_harness import FakeMandate, RecoveryHarness, login_of, replicates_from
+from tests.integration.failover.coordinator_node import CoordinatorNode
+from tests.support.changes.recovery_harness import RecoveryHarness, replicates_from
 from tests.support.hosts import ssh_hosts
 from tests.support.mysql.client_programs import client_programs
 from tests.support.mysql.servers import Stage, remove_folders_of_killed_runs, wait_until
@@ -68,46 +56,14 @@ class BinlogScenario:
         programs = " ".join(f"{name}='{path}'" for name, path in self.programs.items())
         return f"{programs} {HOOK} {flags} {options} {source}"
 
-    @asynccontextmanager
-    async def coordinator(self, *pre_failover: str) -> AsyncIterator[Coordinator]:
-        order = LeaderOptions(
-            database=self.folder / "orchestray.db",
-            login=login_of(self.harness.topology),
-            failed=self.harness.master.key,
-            seen=tuple(self.harness.seen.values()),
-            settings=(("PreFailoverProcesses", list(pre_failover)),),
-        )
-        store, mandate, settings = await Store.open(order.database), FakeMandate(term=1), settings_of(order)
-        if not await store.clusters.load():
-            await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=order.failed))
-        coordinator = Coordinator(
-            store, lambda: settings, lambda: mandate, FakeObserver(order, store), ("host", "token")
-        )
-        await coordinator.synchronise()
-        self.order, self.store = order, store
-        try:
-            yield coordinator
-        finally:
-            await coordinator.stop()
-            await store.close()
-
     async def recover(self, *pre_failover: str) -> MySQLServer:
         """Run a recovery with these pre-failover hooks, and return the promoted server."""
-        async with self.coordinator(*pre_failover) as coordinator:
-            view = await actionable_view(self.order)
-            finding = next(
-                entry for entry in view.findings if entry.analyzed_instance_key == self.order.failed
-            )
+        hooks = list(pre_failover)
+        async with CoordinatorNode.running(self.harness, self.folder, PreFailoverProcesses=hooks) as node:
             try:
-                promoted = await asyncio.wait_for(coordinator.recover_now(view, finding), 90)
+                promoted = await node.recover(patience_seconds=90)
             finally:
-                found = await self.store.recoveries.page(RecoveryFilter(), now=utc_now())
-                steps = [
-                    step.message
-                    for recovery in found
-                    for step in await self.store.journal.steps(recovery.uid)
-                ]
-                print("\n".join(steps))
+                print("\n".join(await node.step_messages()))
         return self.harness.server(promoted)
 
 

@@ -22,20 +22,16 @@ from services.model.records.registrations import Downtime
 from services.model.topology.merging import merge
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 from services.planning.step_kinds import StepKind
-from services.recovery.coordinator import Coordinator
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from services.store.clusters import ClusterRecord
 from services.store.errors import ClusterBusyError
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
-from tests.integration.failover.test_coordinator import CoordinatorNode
+from tests.integration.failover.coordinator_node import CoordinatorNode
 from tests.support.changes.leader_process import CLUSTER, LeaderOptions, _observed
 from tests.support.changes.recovery_harness import (
-    FakeMandate,
     RecoveryHarness,
     ReusableTopology,
-    login_of,
     replicates_from,
     state_of,
 )
@@ -64,10 +60,8 @@ class ConfigurableNode(CoordinatorNode):
     """A coordinator whose settings can be changed, and which gets a fresh view when it asks for a poll."""
 
     def __init__(self, harness: RecoveryHarness, order: LeaderOptions, store: Store) -> None:
-        super().__init__(harness, order, store, FakeMandate(term=1))
+        super().__init__(harness, order, store)
         self.configure()
-        node = ("host", "token")
-        self.coordinator = Coordinator(store, lambda: self.settings, lambda: self.mandate, self.events, node)
         self.poll_times: list[float] = []
         self.began: float | None = None
         self.events.poll_again = self._poll_again  # type: ignore[method-assign]
@@ -118,19 +112,8 @@ class ConfigurableNode(CoordinatorNode):
 
 @pytest.fixture
 async def node(harness: RecoveryHarness, tmp_path: Path) -> AsyncIterator[ConfigurableNode]:
-    order = LeaderOptions(
-        database=tmp_path / "orchestray.db",
-        login=login_of(harness.topology),
-        failed=harness.master.key,
-        seen=tuple(harness.seen.values()),
-    )
-    store = await Store.open(order.database)
-    await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=order.failed))
-    node = ConfigurableNode(harness, order, store)
-    await node.coordinator.synchronise()
-    yield node
-    await node.coordinator.stop()
-    await store.close()
+    async with ConfigurableNode.running(harness, tmp_path) as node:
+        yield node
 
 
 # Hold-down

@@ -23,14 +23,12 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from services.store.clusters import ClusterRecord
 from services.store.store import Store
-from tests.integration.failover.test_coordinator import CoordinatorNode
+from tests.integration.failover.coordinator_node import CoordinatorNode, leader_options
 from tests.integration.failover.test_resumption import LeaderScenario
-from tests.support.changes.leader_process import CLUSTER, LeaderOptions
+from tests.support.changes.leader_process import CLUSTER
 from tests.support.changes.recovery_harness import (
-    FakeMandate,
     RecoveryHarness,
     ReusableTopology,
-    login_of,
     state_of,
 )
 from tests.support.mysql.servers import wait_until, wait_until_async
@@ -104,21 +102,16 @@ MakeHookedNode = Callable[..., HookedNode]
 @pytest.fixture
 async def hooked(harness: RecoveryHarness, tmp_path: Path) -> AsyncIterator[MakeHookedNode]:
     """Yield a factory that is called as ``hooked(lambda h: {"PreFailoverProcesses": […]})``."""
-    order = LeaderOptions(
-        database=tmp_path / "orchestray.db",
-        login=login_of(harness.topology),
-        failed=harness.master.key,
-        seen=tuple(harness.seen.values()),
-    )
+    order = leader_options(harness, tmp_path)
     store = await Store.open(order.database)
     await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=order.failed))
     created: list[CoordinatorNode] = []
 
     def make(hooks: Callable[[HookedNode], dict[str, Any]]) -> HookedNode:
         hooked = HookedNode(None, tmp_path)  # type: ignore[arg-type]
-        hooked.node = CoordinatorNode(harness, order, store, FakeMandate(term=1))
+        hooked.node = CoordinatorNode(harness, order, store)
         settings = tuple(hooks(hooked).items())
-        hooked.node = CoordinatorNode(harness, replace(order, settings=settings), store, FakeMandate(term=1))
+        hooked.node = CoordinatorNode(harness, replace(order, settings=settings), store)
         hooked.node.coordinator._preconditions.recoveries_enabled = True
         created.append(hooked.node)
         return hooked
@@ -204,7 +197,7 @@ async def test_detection_hooks_run_once_even_if_the_recovery_is_retried(
     await h.wait_for_line("pre")
     await wait_until_async(lambda: not h.node.coordinator.busy_clusters, 20)
     (h.folder / "go").touch()
-    other = CoordinatorNode(harness, h.node.order, h.node.store, FakeMandate(term=1))  # as after a restart
+    other = CoordinatorNode(harness, h.node.order, h.node.store)  # as after a restart
     other.coordinator._preconditions.recoveries_enabled = True
     other.coordinator.consider(view)
     await h.wait_for_line("post")
@@ -447,7 +440,7 @@ async def test_unsuccessful_failover_hooks_run_after_a_refusal_but_not_after_a_b
     view = await h.node.view()
     await h.node.recover(view)
     before = h.lines()
-    other = CoordinatorNode(harness, h.node.order, h.node.store, FakeMandate(term=1))
+    other = CoordinatorNode(harness, h.node.order, h.node.store)
     other.coordinator._preconditions.recoveries_enabled = True
     other.coordinator.consider(view)
     await wait_until_async(lambda: any("blocked" in line for line in other.events.messages), 20)
@@ -504,12 +497,7 @@ def scenario(shared: ReusableTopology, tmp_path: Path) -> LeaderScenario:
     harness.write(*range(1, 11))
     asyncio.run(harness.poll_all())
     harness.master.kill()
-    order = LeaderOptions(
-        database=tmp_path / "orchestray.db",
-        login=login_of(harness.topology),
-        failed=harness.master.key,
-        seen=tuple(harness.seen.values()),
-    )
+    order = leader_options(harness, tmp_path)
 
     async def record_cluster() -> None:
         store = await Store.open(order.database)

@@ -25,10 +25,9 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from services.store.clusters import ClusterRecord
 from services.store.errors import StoreFullError
-from services.store.store import Store
-from tests.integration.failover.test_coordinator import CoordinatorNode
-from tests.support.changes.leader_process import CLUSTER, LeaderOptions
-from tests.support.changes.recovery_harness import FakeMandate, RecoveryHarness, ReusableTopology, login_of
+from tests.integration.failover.coordinator_node import CoordinatorNode
+from tests.support.changes.leader_process import CLUSTER
+from tests.support.changes.recovery_harness import RecoveryHarness, ReusableTopology
 from tests.support.mysql.servers import wait_until_async
 
 
@@ -50,18 +49,10 @@ async def harness(shared: ReusableTopology) -> RecoveryHarness:
 
 @pytest.fixture
 async def node(harness: RecoveryHarness, tmp_path: Path) -> AsyncIterator[CoordinatorNode]:
-    order = LeaderOptions(
-        database=tmp_path / "orchestray.db",
-        login=login_of(harness.topology),
-        failed=harness.master.key,
-        seen=tuple(harness.seen.values()),
-        settings=(("InstancePollSeconds", 1),),
-    )
-    node = CoordinatorNode(harness, order, await Store.open(order.database), FakeMandate(term=1))
-    await node.coordinator.synchronise()
-    yield node
-    await node.coordinator.stop()
-    await node.store.close()
+    async with CoordinatorNode.running(
+        harness, tmp_path, records_cluster=False, InstancePollSeconds=1
+    ) as node:
+        yield node
 
 
 async def record_cluster(node: CoordinatorNode) -> None:

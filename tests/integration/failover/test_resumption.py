@@ -28,11 +28,11 @@ from services.sandbox.topology import TopologySpec
 from services.store.clusters import ClusterRecord
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
+from tests.integration.failover.coordinator_node import leader_options
 from tests.support.changes.leader_process import CLUSTER, LeaderOptions
 from tests.support.changes.recovery_harness import (
     RecoveryHarness,
     ReusableTopology,
-    login_of,
     replicates_from,
 )
 from tests.support.mysql.servers import wait_until
@@ -131,12 +131,7 @@ def scenario(shared: ReusableTopology, tmp_path: Path) -> LeaderScenario:
     harness.write(*ROWS)
     asyncio.run(harness.poll_all())
     harness.master.kill()
-    order = LeaderOptions(
-        database=tmp_path / "orchestray.db",
-        login=login_of(harness.topology),
-        failed=harness.master.key,
-        seen=tuple(harness.seen.values()),
-    )
+    order = leader_options(harness, tmp_path)
 
     async def record_cluster() -> None:
         store = await Store.open(order.database)

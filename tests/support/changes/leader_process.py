@@ -51,6 +51,7 @@ from services.planning.operations.request import OperationRequest
 from services.planning.rejoin.rejoin import REJOIN
 from services.recovery.coordinator import Coordinator
 from services.store.store import Store
+from tests.support.changes.coordinators import RecordingObserver, build_coordinator
 from tests.support.mysql.servers import wait_until_async
 
 CLUSTER = "cluster-of-the-test"
@@ -86,27 +87,15 @@ class Report:
     messages: list[str] = field(default_factory=list)
 
 
-class FakeObserver:
+class PollingObserver(RecordingObserver):
+    """An observer that polls the real servers when the coordinator asks for a fresh view."""
+
     def __init__(self, order: LeaderOptions, store: Store) -> None:
-        self.messages: list[str] = []
+        super().__init__()
         self._order = order
         self._store = store
         self.registered: dict[InstanceKey, str] = {}
         """The promotion rules that the Topology actor would know by now."""
-
-    def event(self, kind: str, message: str, instance: InstanceKey, cluster: str) -> None:
-        self.messages.append(f"{kind}: {message}")
-
-    def promoted(self, cluster_id: str, failed: InstanceKey, successor: InstanceKey) -> None:
-        self.messages.append(f"promoted: {successor} in place of {failed}")
-
-    def set_write_state(self, key: InstanceKey, is_writable: bool) -> None: ...
-
-    def changed(self, keys: tuple[InstanceKey, ...]) -> None:
-        pass
-
-    def poll_again(self, key: InstanceKey) -> None:
-        pass
 
     async def fresh_view_of(self, key: InstanceKey, others: tuple[InstanceKey, ...] = ()) -> ClusterView:
         now = time.monotonic()
@@ -133,12 +122,6 @@ class FakeObserver:
         found = (await self.fresh_view_of(key)).instance(key)
         assert found is not None
         return found
-
-    def identified(self, master: InstanceKey, message: str) -> None:
-        self.messages.append(f"identified: {message}")
-
-    def witnessed(self, master: InstanceKey, failed: bool = True) -> None:
-        self.messages.append(f"witnessed: {master}")
 
 
 class ElectionMandate:
@@ -264,13 +247,15 @@ async def lead(order: LeaderOptions) -> Report:
     election = LeaseElection(store.database, order.node_id, holds_node_lock=True)
     seat = asyncio.ensure_future(election.run())
     held = await wait_until_async(election.leadership, 20, "the lease is taken")
-    settings, events = settings_of(order), FakeObserver(order, store)
+    settings, events = settings_of(order), PollingObserver(order, store)
 
     def mandate() -> Mandate | None:
         now = election.leadership()
         return ElectionMandate(election, now.term) if now is not None else None
 
-    coordinator = Coordinator(store, lambda: settings, mandate, events, ("host", order.node_id))
+    coordinator = build_coordinator(
+        store, settings=lambda: settings, mandate=mandate, observer=events, node_id=order.node_id
+    )
     coordinator.elected()
     operator = OperationService(coordinator)
     install_stop_point(order, store)
@@ -321,7 +306,7 @@ async def _complete_open_recoveries(store: Store, coordinator: Coordinator) -> N
 async def _rejoin(
     order: LeaderOptions,
     deposed: ReturningServers,
-    events: FakeObserver,
+    events: PollingObserver,
     mandate: Callable[[], Mandate | None],
 ) -> None:
     """Fence the deposed master and make it a replica, as the leader does once it is reachable."""

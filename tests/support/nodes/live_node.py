@@ -27,11 +27,11 @@ from services.mysql.watcher import Watcher, WatchPolicy
 from services.operations.service import OperationService
 from services.planning.cluster_record_updates import stray_members
 from services.policies.polling import inventory_policy, login, watch_policy
-from services.recovery.coordinator import Coordinator
 from services.sandbox.topology import MySQLTopology
 from services.store.clusters import ClusterRecord
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
+from tests.support.changes.coordinators import build_coordinator
 from tests.support.changes.recovery_harness import FakeMandate
 from tests.support.mysql.servers import wait_until_async
 
@@ -63,8 +63,8 @@ class LiveNode:
         self.messages: list[str] = []
         self.promoted_to: list[InstanceKey] = []
         self.inventory = Inventory(inventory_policy(settings))
-        self.coordinator = Coordinator(
-            store, lambda: self.settings, lambda: self.mandate, self, ("host", "token")
+        self.coordinator = build_coordinator(
+            store, settings=lambda: self.settings, mandate=lambda: self.mandate, observer=self
         )
         self._reaches = reaches
         self._store_sync = StoreSync(store, self.inventory, self.event)

@@ -9,44 +9,18 @@ from pathlib import Path
 import pytest
 
 from services.changes.cluster_states import ClusterStates, State
-from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError, ClusterLockedError
 from services.config import settings_for_demo
 from services.model.keys import InstanceKey
 from services.mysql.connection import Connection
-from services.recovery.coordinator import Coordinator
 from services.recovery.silent_master.witnesses import Witnesses
 from services.store.store import Store
+from tests.support.changes.coordinators import RecordingObserver, build_coordinator
 from tests.support.changes.recovery_harness import FakeMandate
 from tests.support.mysql.servers import wait_until_async
 from tests.unit.recovery.test_preconditions import MASTER, REPLICA, view_of
 
 TAKEOVER = "graceful-master-takeover of db1:3306"
-
-
-class FakeObserver:
-    def __init__(self) -> None:
-        self.events: list[str] = []
-        self.polled: list[InstanceKey] = []
-
-    def event(self, kind: str, message: str, instance: InstanceKey, cluster: str) -> None:
-        self.events.append(message)
-
-    def poll_again(self, key: InstanceKey) -> None:
-        self.polled.append(key)
-
-    def promoted(self, cluster_id: str, failed: InstanceKey, successor: InstanceKey) -> None: ...
-
-    def set_write_state(self, key: InstanceKey, is_writable: bool) -> None: ...
-
-    def changed(self, keys: tuple[InstanceKey, ...]) -> None: ...
-
-    def witnessed(self, master: InstanceKey, failed: bool = True) -> None: ...
-
-    async def fresh_view_of(self, key: InstanceKey, others: tuple[InstanceKey, ...] = ()) -> ClusterView:
-        raise NotImplementedError
-
-    def identified(self, master: InstanceKey, message: str) -> None: ...
 
 
 @pytest.fixture(autouse=True)
@@ -69,10 +43,9 @@ async def store(tmp_path: Path) -> AsyncIterator[Store]:
     await store.close()
 
 
-async def test_a_recovery_waits_for_an_operation_that_holds_its_cluster(store: Store, tmp_path: Path) -> None:
-    settings = settings_for_demo(tmp_path / "o.db").settings
-    observer = FakeObserver()
-    coordinator = Coordinator(store, lambda: settings, FakeMandate, observer, ("host", "token"))
+async def test_a_recovery_waits_for_an_operation_that_holds_its_cluster(store: Store) -> None:
+    observer = RecordingObserver()
+    coordinator = build_coordinator(store, observer=observer)
     await coordinator.synchronise()
     view = view_of()
     with coordinator.runner.locks.hold("c1", TAKEOVER) as operation:
@@ -80,7 +53,8 @@ async def test_a_recovery_waits_for_an_operation_that_holds_its_cluster(store: S
         ((key, why),) = coordinator.consider(view)
         assert (key, why) == (MASTER, str(operation))
         assert why.startswith(f"held by {TAKEOVER} since ")
-        assert f"DeadMaster of {MASTER} is not recovered: {why}" in observer.events
+        expected = f": DeadMaster of {MASTER} is not recovered: {why}"
+        assert any(message.endswith(expected) for message in observer.messages)
         assert operation.stop_reason(), "the operation can end early"
         assert not coordinator.busy_clusters
         with (
@@ -102,12 +76,9 @@ async def test_a_recovery_waits_for_an_operation_that_holds_its_cluster(store: S
     await coordinator.stop()
 
 
-async def test_without_a_failure_the_end_of_an_operation_changes_nothing(
-    store: Store, tmp_path: Path
-) -> None:
-    settings = settings_for_demo(tmp_path / "o.db").settings
-    observer = FakeObserver()
-    coordinator = Coordinator(store, lambda: settings, FakeMandate, observer, ("host", "token"))
+async def test_without_a_failure_the_end_of_an_operation_changes_nothing(store: Store) -> None:
+    observer = RecordingObserver()
+    coordinator = build_coordinator(store, observer=observer)
     with pytest.raises(ZeroDivisionError), coordinator.runner.locks.hold("c1", TAKEOVER):
         raise ZeroDivisionError
     with coordinator.runner.locks.hold("c1", TAKEOVER):
@@ -119,7 +90,7 @@ async def test_a_witness_whose_test_has_just_ended_is_not_restored(
     store: Store, tmp_path: Path, connection_attempts: list[InstanceKey]
 ) -> None:
     settings = settings_for_demo(tmp_path / "o.db").settings
-    witnesses = Witnesses(store, lambda: settings, FakeMandate, FakeObserver(), ClusterStates())
+    witnesses = Witnesses(store, lambda: settings, FakeMandate, RecordingObserver(), ClusterStates())
     await store.witnesses.begin("c1", REPLICA, 60, term=7)
     left = await store.witnesses.open()
     await store.witnesses.end("c1")
@@ -133,7 +104,7 @@ async def test_a_witness_is_not_restored_during_a_recovery(
     """The recovery has stopped that IO thread. If restarted, it could acknowledge transactions."""
     settings = settings_for_demo(tmp_path / "o.db").settings
     states = ClusterStates()
-    witnesses = Witnesses(store, lambda: settings, FakeMandate, FakeObserver(), states)
+    witnesses = Witnesses(store, lambda: settings, FakeMandate, RecordingObserver(), states)
     await store.witnesses.begin("c1", REPLICA, 60, term=7)
     recovery = states.enter("c1", State.CONFIRMING)
     await witnesses.restore(await store.witnesses.open())

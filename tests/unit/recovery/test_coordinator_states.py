@@ -10,7 +10,6 @@ import pytest
 
 from services.changes.cluster_states import ClusterStates, Hold, State
 from services.changes.errors import ChangeRefusedError
-from services.config import settings_for_demo
 from services.host.times import utc_now
 from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
@@ -19,10 +18,8 @@ from services.mysql.errors import ConnectError
 from services.recovery.coordinator import Coordinator
 from services.store.errors import StoreFullError
 from services.store.recoveries import RecoveryFilter
-from services.store.store import Store
-from tests.support.changes.recovery_harness import FakeMandate
+from tests.support.changes.coordinators import running_coordinator
 from tests.support.mysql.servers import wait_until_async
-from tests.unit.operations.test_operations import FakeObserver
 from tests.unit.recovery.test_preconditions import view_of
 
 CONFIRMING, PREPARING, CHANGING = State.CONFIRMING, State.PREPARING, State.CHANGING
@@ -32,13 +29,10 @@ RESUMING, WATCHED = State.RESUMING, State.WATCHED
 class CoordinatorHarness:
     """A coordinator, with a record of the state transitions of its only cluster."""
 
-    def __init__(self, store: Store, folder: Path) -> None:
-        settings = settings_for_demo(folder / "o.db").settings
-        self.store = store
-        self.transitions: list[State] = []
-        self.coordinator = Coordinator(
-            store, lambda: settings, FakeMandate, FakeObserver(), ("host", "token")
-        )
+    def __init__(self, coordinator: Coordinator, transitions: list[State]) -> None:
+        self.coordinator = coordinator
+        self.store = coordinator.runner.store
+        self.transitions = transitions
 
     async def wait_until_idle(self) -> None:
         await wait_until_async(lambda: not self.coordinator.busy_clusters, 20)
@@ -55,29 +49,26 @@ async def harness(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncItera
         raise ConnectError(key, CheckOutcome.REFUSED, "no server runs in this test")
 
     monkeypatch.setattr(Connection, "open", refused)
-    store = await Store.open(tmp_path / "o.db")
-    harness = CoordinatorHarness(store, tmp_path)
+    transitions: list[State] = []
     enter, move_to, end = ClusterStates.enter, Hold.move_to, Hold.end
 
     def record_enter(self: ClusterStates, cluster: str, state: State) -> Hold:
-        harness.transitions.append(state)
+        transitions.append(state)
         return enter(self, cluster, state)
 
     def record_move(self: Hold, state: State) -> None:
-        harness.transitions.append(state)
+        transitions.append(state)
         move_to(self, state)
 
     def record_end(self: Hold) -> None:
-        harness.transitions.append(WATCHED)
+        transitions.append(WATCHED)
         end(self)
 
     monkeypatch.setattr(ClusterStates, "enter", record_enter)
     monkeypatch.setattr(Hold, "move_to", record_move)
     monkeypatch.setattr(Hold, "end", record_end)
-    await harness.coordinator.synchronise()
-    yield harness
-    await harness.coordinator.stop()
-    await store.close()
+    async with running_coordinator(tmp_path) as coordinator:
+        yield CoordinatorHarness(coordinator, transitions)
 
 
 def fail_once(monkeypatch: pytest.MonkeyPatch, target: Any, name: str, *, at_call: int = 1) -> None:

@@ -20,8 +20,7 @@ from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 from services.recovery.coordinator import Coordinator
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
-from tests.support.changes.recovery_harness import FakeMandate
-from tests.unit.operations.test_operations import FakeObserver
+from tests.support.changes.coordinators import RecordingObserver, build_coordinator
 from tests.unit.planning.builders import key, master, replica
 
 _WAITING: dict[str, Any] = {
@@ -60,10 +59,12 @@ def orphan(name: str, source: str) -> Instance:
     return replica(name, master_key=key(source), receiver_state=ThreadState.OTHER, last_io_errno=2003)
 
 
-async def coordinator_on(store: Store, tmp_path: Path, **settings: Any) -> tuple[Coordinator, FakeObserver]:
+async def coordinator_on(
+    store: Store, tmp_path: Path, **settings: Any
+) -> tuple[Coordinator, RecordingObserver]:
     loaded = settings_for_demo(tmp_path / "o.db", overrides=settings).settings
-    observer = FakeObserver()
-    coordinator = Coordinator(store, lambda: loaded, FakeMandate, observer, ("host", "token"))
+    observer = RecordingObserver()
+    coordinator = build_coordinator(store, settings=lambda: loaded, observer=observer)
     await coordinator.synchronise()
     return coordinator, observer
 
