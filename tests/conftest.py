@@ -26,7 +26,13 @@ from tests.support.mysql.servers import Stage, StandaloneServer, remove_folders_
 # A stray call would otherwise start a default Ray, without the guard against outside contact.
 os.environ["RAY_ENABLE_AUTO_CONNECT"] = "0"
 
-pytest.register_assert_rewrite("tests.support.changes.recovery_harness")  # report failed assertions in detail
+# Report the failed assertions of these modules in detail, as for test modules.
+pytest.register_assert_rewrite(
+    "tests.integration.api.check_command",
+    "tests.integration.failover.leader_scenario",
+    "tests.integration.healing.saved_files",
+    "tests.support.changes.recovery_harness",
+)
 
 # The duration of an example depends on the load of the machine, so it must not fail a test.
 hypothesis.settings.register_profile("no deadline", deadline=None)

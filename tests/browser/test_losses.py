@@ -3,7 +3,7 @@
 import pytest
 from playwright.sync_api import expect
 
-from tests.integration.api.test_runbook import SETTINGS, lose_five_rows
+from tests.support.changes.data_loss import SETTINGS, lose_five_rows
 from tests.support.changes.dba_actions import run_command
 from tests.support.changes.healing import self_healing_cluster
 

@@ -10,25 +10,13 @@ from urllib.parse import quote
 
 import pytest
 from axe_playwright_python.sync_playwright import Axe
-from playwright.sync_api import Locator, Page, expect
+from playwright.sync_api import Page, expect
 
 from services.sandbox.server import MySQLServer
 from tests.browser.conftest import ALIAS, OpenPage
+from tests.browser.page_actions import CONFIRM_DELAY_MS, card, confirm
 from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import WatchedCluster
-
-CONFIRM_DELAY_MS = 300
-"""The page accepts no confirmation until the user has had time to see the plan."""
-
-
-def card(page: Page, server: MySQLServer) -> Locator:
-    return page.locator(f'.card[data-id="{server.key}"]')
-
-
-def confirm(page: Page, verb: str) -> None:
-    page.get_by_role("dialog").get_by_role("button", name=verb, exact=True).hover()
-    page.wait_for_timeout(CONFIRM_DELAY_MS)
-    page.get_by_role("dialog").get_by_role("button", name=verb, exact=True).click()
 
 
 def source_of(live_cluster: WatchedCluster, server: MySQLServer) -> str:

@@ -22,19 +22,12 @@ from services.store.mysql_session import Session
 from services.store.schema import LEASE
 from services.store.store import Store
 from tests.store.samples import recovery
-
-
-class Clock:
-    def __init__(self) -> None:
-        self.now = 100.0
-
-    def __call__(self) -> float:
-        return self.now
+from tests.support.clock import FakeClock
 
 
 @pytest.fixture
-def clock() -> Clock:
-    return Clock()
+def clock() -> FakeClock:
+    return FakeClock()
 
 
 @pytest.fixture
@@ -44,11 +37,11 @@ async def store(backend: Backend) -> AsyncIterator[Store]:
     await opened.close()
 
 
-def make_election(store: Store, clock: Clock, node: str = "a", *, lock: bool = False) -> LeaseElection:
+def make_election(store: Store, clock: FakeClock, node: str = "a", *, lock: bool = False) -> LeaseElection:
     return LeaseElection(store.database, node, holds_node_lock=lock, clock=clock)
 
 
-async def test_leadership_expires_at_the_deadline_without_a_step(store: Store, clock: Clock) -> None:
+async def test_leadership_expires_at_the_deadline_without_a_step(store: Store, clock: FakeClock) -> None:
     a = make_election(store, clock)
     assert (a.leadership(), a.current_holder()) == (None, None)
     await a.step()
@@ -60,7 +53,7 @@ async def test_leadership_expires_at_the_deadline_without_a_step(store: Store, c
     assert a.leadership() is None
 
 
-async def test_the_leader_renews_its_lease_in_the_same_term(store: Store, clock: Clock) -> None:
+async def test_the_leader_renews_its_lease_in_the_same_term(store: Store, clock: FakeClock) -> None:
     a, b = make_election(store, clock, "a"), make_election(store, clock, "b")
     for _ in range(10):
         await a.step()
@@ -72,7 +65,7 @@ async def test_the_leader_renews_its_lease_in_the_same_term(store: Store, clock:
 
 
 async def test_only_a_late_renewal_reads_the_lease_first(
-    store: Store, clock: Clock, monkeypatch: pytest.MonkeyPatch
+    store: Store, clock: FakeClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     apart = store.database.apart
 
@@ -92,7 +85,7 @@ async def test_only_a_late_renewal_reads_the_lease_first(
     assert (a.leadership(), a.last_error) == (None, "read")
 
 
-async def test_a_former_leader_accepts_the_node_that_took_over(store: Store, clock: Clock) -> None:
+async def test_a_former_leader_accepts_the_node_that_took_over(store: Store, clock: FakeClock) -> None:
     a, b = make_election(store, clock, "a"), make_election(store, clock, "b")
     await a.step()
     await b.step()
@@ -108,7 +101,7 @@ async def test_a_former_leader_accepts_the_node_that_took_over(store: Store, clo
 
 
 async def test_a_restarted_node_takes_its_old_lease_at_once_only_with_the_node_lock(
-    store: Store, clock: Clock
+    store: Store, clock: FakeClock
 ) -> None:
     await make_election(store, clock).step()
     without = make_election(store, clock, lock=False)
@@ -124,7 +117,7 @@ async def test_a_restarted_node_takes_its_old_lease_at_once_only_with_the_node_l
 
 
 async def test_a_release_ends_leadership_and_lets_another_node_start_the_next_term(
-    store: Store, clock: Clock
+    store: Store, clock: FakeClock
 ) -> None:
     a, b = make_election(store, clock, "a"), make_election(store, clock, "b")
     await a.step()
@@ -137,7 +130,7 @@ async def test_a_release_ends_leadership_and_lets_another_node_start_the_next_te
     assert b.leadership() is not None, "a former leader cannot release the new lease"
 
 
-async def test_terms_keep_increasing_if_the_lease_row_is_deleted(store: Store, clock: Clock) -> None:
+async def test_terms_keep_increasing_if_the_lease_row_is_deleted(store: Store, clock: FakeClock) -> None:
     a, b = make_election(store, clock, "a"), make_election(store, clock, "b")
     await a.step()
     await b.step()
@@ -168,7 +161,7 @@ def locked_by_another_connection(backend: Backend) -> Iterator[Callable[[], None
 
 
 async def test_an_unresponsive_store_is_reported_and_lets_the_lease_expire(
-    backend: Backend, store: Store, clock: Clock
+    backend: Backend, store: Store, clock: FakeClock
 ) -> None:
     a = LeaseElection(store.database, "a", length=1.0, renew=0.1, clock=clock)
     await a.step()
@@ -188,7 +181,7 @@ async def test_an_unresponsive_store_is_reported_and_lets_the_lease_expire(
 
 
 async def test_only_repeated_write_conflicts_are_reported(
-    store: Store, clock: Clock, monkeypatch: pytest.MonkeyPatch
+    store: Store, clock: FakeClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """On a multi-primary backend, one conflict is normal, but constant conflicts make the store unusable."""
     a = LeaseElection(store.database, "a", length=3.0, renew=1.0, clock=clock)
@@ -231,7 +224,7 @@ async def test_a_follower_checks_the_lease_more_often_than_the_renewal_interval(
     assert 0.4 < boottime() - began < 1.5
 
 
-async def test_the_store_refuses_writes_from_an_older_term(store: Store, clock: Clock) -> None:
+async def test_the_store_refuses_writes_from_an_older_term(store: Store, clock: FakeClock) -> None:
     await make_election(store, clock).step()
     await make_election(store, clock, lock=True).step()
     with pytest.raises(StaleTermError, match="term 1 is over: a leader was elected in term 2"):
@@ -253,7 +246,7 @@ def test_the_lease_clock_is_clock_boottime() -> None:
 # A newer term is found on a monitored server
 
 
-async def test_a_newer_term_on_a_server_ends_leadership_at_once(store: Store, clock: Clock) -> None:
+async def test_a_newer_term_on_a_server_ends_leadership_at_once(store: Store, clock: FakeClock) -> None:
     """This store still has our lease, so the other leader uses a different store. We must stand aside."""
     a, b = make_election(store, clock), make_election(store, clock, "b")
     await a.step()
@@ -276,7 +269,7 @@ async def test_a_newer_term_on_a_server_ends_leadership_at_once(store: Store, cl
 
 
 async def test_a_leader_replaced_through_the_same_store_need_not_stand_aside(
-    store: Store, clock: Clock
+    store: Store, clock: FakeClock
 ) -> None:
     """After a pause, the node finds its successor's term on a server before it reads the lease."""
     a, b = make_election(store, clock), make_election(store, clock, "b")
@@ -292,7 +285,9 @@ async def test_a_leader_replaced_through_the_same_store_need_not_stand_aside(
     assert a.leadership() is not None
 
 
-async def test_a_report_that_an_earlier_term_was_superseded_is_ignored(store: Store, clock: Clock) -> None:
+async def test_a_report_that_an_earlier_term_was_superseded_is_ignored(
+    store: Store, clock: FakeClock
+) -> None:
     a = make_election(store, clock)
     await a.step()
     await a.release()
@@ -304,7 +299,7 @@ async def test_a_report_that_an_earlier_term_was_superseded_is_ignored(store: St
 
 
 async def test_a_renewal_in_progress_does_not_restore_a_superseded_leadership(
-    store: Store, clock: Clock
+    store: Store, clock: FakeClock
 ) -> None:
     a = make_election(store, clock)
     await a.step()
@@ -319,7 +314,7 @@ async def test_a_renewal_in_progress_does_not_restore_a_superseded_leadership(
 
 @pytest.mark.parametrize("given_up", ["released", "superseded"])
 async def test_a_late_reply_to_a_renewal_does_not_restore_leadership_that_was_given_up(
-    store: Store, clock: Clock, monkeypatch: pytest.MonkeyPatch, given_up: str
+    store: Store, clock: FakeClock, monkeypatch: pytest.MonkeyPatch, given_up: str
 ) -> None:
     a, b = make_election(store, clock, "a"), make_election(store, clock, "b")
     await a.step()

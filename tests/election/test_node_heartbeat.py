@@ -10,18 +10,20 @@ import pytest
 from services.leadership.election.node_heartbeat import GONE_SECONDS, NodeHeartbeat
 from services.store.nodes import NodeRow
 from services.store.store import Store
-from tests.election.test_lease_election import Clock
+from tests.support.clock import FakeClock
 
 ME = NodeRow(node_id="me", host="m", token="t1", uri="http://m", version="1", backend="b")
 OTHER = replace(ME, node_id="it", host="i", token="t2", uri="http://i")
 
 
 @pytest.fixture
-def clock() -> Clock:
-    return Clock()
+def clock() -> FakeClock:
+    return FakeClock()
 
 
-async def test_nodes_see_each_other_and_a_long_inactive_node_is_removed(tmp_path: Path, clock: Clock) -> None:
+async def test_nodes_see_each_other_and_a_long_inactive_node_is_removed(
+    tmp_path: Path, clock: FakeClock
+) -> None:
     store = await Store.open(tmp_path / "x.db")
     try:
         me, other = (NodeHeartbeat(store.nodes, row, clock=clock) for row in (ME, OTHER))
@@ -49,7 +51,7 @@ async def test_nodes_see_each_other_and_a_long_inactive_node_is_removed(tmp_path
 
 
 async def test_a_store_failure_is_reported_and_no_other_node_counts_as_alive(
-    tmp_path: Path, clock: Clock
+    tmp_path: Path, clock: FakeClock
 ) -> None:
     store = await Store.open(tmp_path / "x.db")
     me, other = (NodeHeartbeat(store.nodes, row, clock=clock) for row in (ME, OTHER))

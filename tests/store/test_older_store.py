@@ -10,7 +10,7 @@ from services.store.mysql import GUARD_TABLE
 from services.store.store import Store
 from tests.support.backends.stores import empty_backend
 from tests.support.mysql.servers import StandaloneServer, wait_until_async
-from tests.unit.monitoring.test_store_sync import NEW, OLD, OTHER, master, observe, replica, store_instances
+from tests.unit.monitoring.stored_cluster import NEW, OLD, OTHER, master, observe, replica, store_instances
 
 
 async def test_a_node_does_not_forget_servers_that_are_missing_from_an_older_store(

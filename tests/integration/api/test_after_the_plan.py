@@ -6,7 +6,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from services.sandbox.topology import TopologySpec
-from tests.integration.api.test_check import check
+from tests.integration.api.check_command import check
 from tests.support.changes.dba_actions import is_writable, rows_of, run_command, stays_read_only
 from tests.support.changes.healing import SelfHealingCluster
 from tests.support.mysql.servers import Stage

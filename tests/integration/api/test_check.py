@@ -9,20 +9,9 @@ import pytest
 
 from services.host.ports import free_port
 from services.sandbox.topology import TopologySpec
+from tests.integration.api.check_command import check
 from tests.support.mysql.servers import wait_until
-from tests.support.nodes.node import orchestray, settings_of
-
-
-def check(tmp_path, settings: dict, *arguments: str) -> tuple[int, str]:
-    file = tmp_path / "orchestray.json"
-    file.write_text(
-        json.dumps({"BackendDB": "sqlite", "SQLite3DataFile": str(tmp_path / "s.db"), **settings})
-    )
-    file.chmod(0o600)
-    done = orchestray("check", "--config", str(file), *arguments)
-    assert done.stderr == ""
-    assert [path.name for path in tmp_path.iterdir()] == [file.name]
-    return done.returncode, done.stdout
+from tests.support.nodes.node import settings_of
 
 
 @pytest.mark.parametrize("flavour", ["stage", "mariadb_stage"])

@@ -9,7 +9,7 @@ import pytest
 
 from services.sandbox.binaries import find_mariadbd, find_mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec, new_folder
-from tests.integration.api.test_check import check
+from tests.integration.api.check_command import check
 from tests.support.mysql.servers import wait_until
 from tests.support.mysql.writing_client import writing
 from tests.support.nodes.node import settings_of

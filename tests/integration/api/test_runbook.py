@@ -8,11 +8,11 @@ from contextlib import ExitStack, suppress
 import pymysql
 import pytest
 
+from tests.support.changes.data_loss import SETTINGS, lose_five_rows
 from tests.support.changes.dba_actions import (
     back_up_servers,
     commit,
     detach,
-    execute,
     is_writable,
     restore,
     rows_of,
@@ -29,7 +29,6 @@ from tests.support.paths import ROOT
 pytestmark = pytest.mark.timeout(300)
 ROWS = re.findall(r"^\| (`.+?) \| .+ \| (.+) \|$", (ROOT / "docs/runbook.md").read_text(), re.MULTILINE)
 TESTED = {"no acting node"}  # it has no command; tests/integration/raft/test_three_nodes.py produces it
-SETTINGS = {"InstancePollSeconds": 1, "RejoinPolicy": "report", "ClusterNameToAlias": {".": "shop"}}
 UNMANAGED = SETTINGS | {"DurabilityPolicy": "unmanaged"}
 
 
@@ -57,20 +56,6 @@ def cluster(server_binary):
 
 def test_every_row_has_a_test():
     assert len(ROWS) == len(TESTED)
-
-
-def lose_five_rows(cluster):
-    """Leave only a replica that lacks five acknowledged rows, and wait for the refusal."""
-    master, holder, behind = cluster.servers
-    execute(behind, "STOP REPLICA IO_THREAD")
-    rows = commit(master, 2)
-    cluster.node.api(f"refresh/{master.host}/{master.port}")
-    rows |= commit(master, 3)
-    holder.kill()
-    master.kill()
-    execute(behind, "START REPLICA IO_THREAD")
-    cluster.node.wait_for_log("refused \\(rule", 40)
-    return rows
 
 
 @runbook_row("`refused`")

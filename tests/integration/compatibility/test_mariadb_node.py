@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import json
-import threading
 from collections.abc import Iterator
 from pathlib import Path
 
-import pymysql
 import pytest
 
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
-from services.sandbox.topology import MySQLTopology, TopologySpec
+from services.sandbox.topology import TopologySpec
 from tests.integration.api.registrations import check_all_registrations
-from tests.support.mysql.servers import connect, wait_until
+from tests.support.mysql.servers import wait_until
+from tests.support.mysql.writing_client import MasterWriter
 from tests.support.nodes.live_client import read_command_mismatches, refusal_mismatches
 from tests.support.nodes.live_routes import group_mismatches
 from tests.support.nodes.node import WatchedCluster, key_of, orchestray, run_watched_cluster
@@ -28,25 +27,6 @@ def watched_cluster(mariadbd: Mysqld) -> Iterator[WatchedCluster]:
     spec = TopologySpec(semi_sync="lossless")
     with run_watched_cluster(mariadbd, spec, seed=lambda topology: topology.replicas[0]) as watched_cluster:
         yield watched_cluster
-
-
-class Writer(threading.Thread):
-    """A client that inserts rows until it fails. ``acknowledged`` lists the rows whose commit returned."""
-
-    def __init__(self, topology: MySQLTopology) -> None:
-        super().__init__(daemon=True)
-        self._topology = topology
-        self.acknowledged: list[int] = []
-
-    def run(self) -> None:
-        try:
-            account = self._topology.accounts.application
-            with connect(self._topology.master, account) as session, session.cursor() as cursor:
-                for row in range(1, 1_000_000):
-                    cursor.execute(f"INSERT INTO app.t VALUES ({row})")
-                    self.acknowledged.append(row)
-        except (pymysql.MySQLError, OSError):
-            return  # the master is dead
 
 
 def _writable(servers: tuple[MySQLServer, ...]) -> list[MySQLServer]:
@@ -127,7 +107,7 @@ def test_a_killed_master_is_replaced_without_losing_acknowledged_writes(expendab
     node, topology = expendable.node, expendable.topology
     topology.master.execute("CREATE TABLE app.t (id INT PRIMARY KEY)")
     node.wait_settled(topology.master, topology.replicas)
-    writer = Writer(topology)
+    writer = MasterWriter(topology)
     writer.start()
     wait_until(lambda: len(writer.acknowledged) > 200, 30)
     topology.master.kill()

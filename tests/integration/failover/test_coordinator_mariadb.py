@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -18,28 +17,7 @@ from tests.conftest import MakeTopology
 from tests.integration.failover.coordinator_node import CoordinatorNode
 from tests.support.changes.recovery_harness import RecoveryHarness, login_of
 from tests.support.mysql.servers import connect, wait_until
-
-
-class Writer(threading.Thread):
-    """A client that inserts rows until it fails. ``acknowledged`` lists the rows whose commit returned."""
-
-    def __init__(self, harness: RecoveryHarness) -> None:
-        super().__init__(daemon=True)
-        self._world = harness
-        self.acknowledged: list[int] = []
-
-    def run(self) -> None:
-        topology = self._world.topology
-        try:
-            with (
-                connect(topology.master, topology.accounts.application) as session,
-                session.cursor() as cursor,
-            ):
-                for row in range(1, 1_000_000):
-                    cursor.execute(f"INSERT INTO app.t VALUES ({row})")
-                    self.acknowledged.append(row)
-        except (pymysql.MySQLError, OSError):
-            return  # the master is dead
+from tests.support.mysql.writing_client import MasterWriter
 
 
 @pytest.fixture
@@ -53,7 +31,7 @@ async def node(make_mariadb_topology: MakeTopology, tmp_path: Path) -> AsyncIter
 
 async def test_a_killed_master_is_replaced_without_losing_acknowledged_writes(node: CoordinatorNode) -> None:
     harness = node.harness
-    writer = Writer(harness)
+    writer = MasterWriter(harness.topology)
     writer.start()
     await asyncio.to_thread(wait_until, lambda: len(writer.acknowledged) > 200, 30)
     harness.master.kill()

@@ -24,7 +24,7 @@ from services.sandbox.topology import TopologySpec
 from services.store.clusters import ClusterRecord
 from services.store.store import Store
 from tests.integration.failover.coordinator_node import CoordinatorNode, leader_options
-from tests.integration.failover.test_resumption import LeaderScenario
+from tests.integration.failover.leader_scenario import LeaderScenario
 from tests.support.changes.leader_process import CLUSTER
 from tests.support.changes.recovery_harness import (
     RecoveryHarness,

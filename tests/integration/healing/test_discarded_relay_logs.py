@@ -6,13 +6,6 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.integration.healing.test_unpolled_changes import (
-    ENABLE_SEMI_SYNC_REPLICA,
-    await_polls,
-    semi_sync_cluster,
-    wait_for_refusal,
-    watch_lossless,
-)
 from tests.support.changes.dba_actions import (
     commit,
     detach,
@@ -21,6 +14,13 @@ from tests.support.changes.dba_actions import (
     rows_of,
     run_advised_command,
     stays_read_only,
+)
+from tests.support.changes.unmanaged import (
+    ENABLE_SEMI_SYNC_REPLICA,
+    await_polls,
+    semi_sync_cluster,
+    wait_for_refusal,
+    watch_lossless,
 )
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]

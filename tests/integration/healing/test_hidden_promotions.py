@@ -2,21 +2,13 @@
 
 import pytest
 
-from tests.integration.healing.test_restored_members import ENABLE_LOSSLESS_SEMI_SYNC, UNMANAGED, reinstall
-from tests.integration.healing.test_unpolled_changes import (
-    ENABLE_SEMI_SYNC_REPLICA,
-    await_polls,
-    detach_replica_with_last_commits,
-    semi_sync_cluster,
-    wait_for_refusal,
-    watch_lossless,
-)
 from tests.support.changes.dba_actions import (
     back_up_servers,
     commit,
     detach,
     execute,
     is_writable,
+    reinstall,
     restore,
     rows_of,
     run_advised_command,
@@ -24,6 +16,16 @@ from tests.support.changes.dba_actions import (
     wait_for_finding,
 )
 from tests.support.changes.healing import self_healing_cluster
+from tests.support.changes.unmanaged import (
+    ENABLE_LOSSLESS_SEMI_SYNC,
+    ENABLE_SEMI_SYNC_REPLICA,
+    UNMANAGED,
+    await_polls,
+    detach_replica_with_last_commits,
+    semi_sync_cluster,
+    wait_for_refusal,
+    watch_lossless,
+)
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 

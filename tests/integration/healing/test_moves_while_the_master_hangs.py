@@ -3,12 +3,8 @@
 import pymysql
 import pytest
 
-from tests.integration.healing.test_unpolled_changes import (
-    await_polls,
-    semi_sync_cluster,
-    watch_lossless,
-)
 from tests.support.changes.dba_actions import commit, execute, rows_of, run_command, wait_for_finding
+from tests.support.changes.unmanaged import await_polls, semi_sync_cluster, watch_lossless
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 

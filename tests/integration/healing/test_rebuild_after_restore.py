@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from tests.integration.healing.test_saved_transactions import run_documented_commands
+from tests.integration.healing.saved_files import run_documented_commands
 from tests.support.changes.healing import self_healing_cluster
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]

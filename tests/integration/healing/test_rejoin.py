@@ -9,11 +9,11 @@ import pytest
 
 from services.changes.errors import ChangeRefusedError
 from services.planning.operations.request import OperationRequest
-from services.sandbox.server import MySQLServer
 from tests.conftest import MakeTopology
+from tests.integration.healing.rejoin_steps import fail_over, rejoin_settings
 from tests.support.changes.recovery_harness import RecoveryHarness, replicates_from
 from tests.support.mysql.servers import wait_until
-from tests.support.nodes.live_node import LiveNode, live_node
+from tests.support.nodes.live_node import live_node
 
 FLAVOURS = pytest.mark.parametrize("flavour", ["mysql", "mariadb"])
 
@@ -26,23 +26,6 @@ def make_world(flavour: str, request: pytest.FixtureRequest) -> RecoveryHarness:
     harness.create_table()
     harness.write(1)
     return harness
-
-
-def rejoin_settings(harness: RecoveryHarness, policy: str) -> dict[str, object]:
-    account = harness.topology.accounts.replication
-    return {
-        "RejoinPolicy": policy,
-        "InstancePollSeconds": 1,
-        "ReplicationCredentialsQuery": f"SELECT '{account.user}' AS user, '{account.password}' AS password",
-    }
-
-
-async def fail_over(node: LiveNode, harness: RecoveryHarness) -> MySQLServer:
-    """Kill the master, wait for the failover to finish, and return the new master."""
-    harness.master.kill()
-    await node.until(lambda: node.promoted_to)
-    await node.until(lambda: not node.coordinator.busy_clusters)
-    return harness.server(node.promoted_to[0])
 
 
 @FLAVOURS

@@ -1,14 +1,11 @@
 """Restores and reinstalls after which the topology looks healthy, or the wrong server looks like a master."""
 
-import shutil
 import subprocess
 
 import pymysql
 import pytest
 
-from services.sandbox.accounts import account_statements
 from services.sandbox.flavours import MARIADB
-from services.sandbox.template import copy_template
 from tests.support.changes.dba_actions import (
     back_up_servers,
     commit,
@@ -17,39 +14,19 @@ from tests.support.changes.dba_actions import (
     follow,
     is_writable,
     purge_logs,
+    reinstall,
     restore,
     rows_of,
     run_advised_command,
     run_command,
     stays_read_only,
+    take_over,
     wait_for_finding,
 )
 from tests.support.changes.healing import self_healing_cluster
+from tests.support.changes.unmanaged import ENABLE_LOSSLESS_SEMI_SYNC, UNMANAGED
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
-
-UNMANAGED = {"InstancePollSeconds": 1, "RejoinPolicy": "report", "DurabilityPolicy": "unmanaged"}
-ENABLE_LOSSLESS_SEMI_SYNC = (
-    "SET GLOBAL rpl_semi_sync_source_timeout = 4294967295",
-    "SET GLOBAL rpl_semi_sync_source_wait_point = 'AFTER_SYNC'",
-    "SET GLOBAL rpl_semi_sync_source_enabled = 1",
-)
-
-
-def reinstall(cluster, server, server_binary):
-    server.kill()
-    shutil.rmtree(server.data_directory)
-    copy_template(server_binary, server.data_directory)
-    server.start()
-    flavour, accounts = server.flavour, cluster.topology.accounts
-    grants = (*flavour.grants, *flavour.healing_grants)
-    statements = account_statements(accounts, grants, flavour.reads, table=MARIADB.account_table)
-    server.execute("SET GLOBAL read_only = 0", *statements, "SET GLOBAL read_only = 1")
-
-
-def take_over(cluster, old, new):
-    run_command(cluster, "graceful-master-takeover-auto", "-i", old.key, "-d", new.key)
-    cluster.until(lambda: cluster.source_of(old) == new.port)
 
 
 def test_an_empty_source_of_a_restored_master_is_not_proposed_as_master_or_donor(server_binary):

@@ -2,8 +2,6 @@
 
 import pytest
 
-from tests.integration.healing.test_restored_members import UNMANAGED
-from tests.integration.healing.test_unpolled_changes import await_polls
 from tests.support.changes.dba_actions import (
     commit,
     detach,
@@ -12,6 +10,7 @@ from tests.support.changes.dba_actions import (
     wait_for_finding,
 )
 from tests.support.changes.healing import self_healing_cluster
+from tests.support.changes.unmanaged import UNMANAGED, await_polls
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 

@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -17,6 +16,7 @@ from services.model.records.recoveries import DeposedMaster
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
+from tests.integration.operations.conflicting_rows import channel, insert_conflicting_rows, rows, write
 from tests.support.changes.operation_runner import OperationRunner
 from tests.support.changes.recovery_harness import ReusableTopology, replicates_from
 from tests.support.mysql.servers import wait_until, wait_until_async
@@ -44,21 +44,8 @@ def executed_gtids(server: MySQLServer) -> GtidSet:
     return GtidSet.parse(server.variable("gtid_executed"))
 
 
-def channel(server: MySQLServer) -> dict[str, Any]:
-    (row,) = server.query("SHOW REPLICA STATUS")
-    return row
-
-
 def retrieved_gtids(server: MySQLServer) -> GtidSet:
     return GtidSet.parse(channel(server)["Retrieved_Gtid_Set"])
-
-
-def rows(server: MySQLServer) -> dict[int, str]:
-    return {row["id"]: row["text"] for row in server.query("SELECT id, text FROM app.t")}
-
-
-def write(master: MySQLServer, *numbers: int) -> None:
-    master.execute(*(f"INSERT INTO app.t VALUES ({number}, 'master')" for number in numbers))
 
 
 async def test_stop_replica_nice_applies_the_relay_log_before_stopping(operate: OperationRunner) -> None:
@@ -195,17 +182,6 @@ async def test_gtid_is_disabled_and_enabled_without_a_gap(operate: OperationRunn
     assert channel(replica)["Auto_Position"] == 1
     write(master, 2)
     wait_until(lambda: replicates_from(replica, master) and rows(replica) == rows(master))
-
-
-def insert_conflicting_rows(server: MySQLServer, *numbers: int) -> None:
-    """Insert unlogged rows on a replica that will cause duplicate-key errors in its SQL thread."""
-    inserts = (f"INSERT INTO app.t VALUES ({number}, 'replica')" for number in numbers)
-    server.execute(
-        "SET SESSION sql_log_bin = 0",
-        "SET GLOBAL super_read_only = 0",
-        *inserts,
-        "SET GLOBAL super_read_only = 1",
-    )
 
 
 async def test_exactly_the_transaction_that_failed_is_skipped(operate: OperationRunner) -> None:

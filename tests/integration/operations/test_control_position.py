@@ -10,7 +10,7 @@ import pytest
 from services.changes.errors import ChangeRefusedError
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.integration.operations.test_control import channel, insert_conflicting_rows, rows, write
+from tests.integration.operations.conflicting_rows import channel, insert_conflicting_rows, rows, write
 from tests.support.changes.operation_runner import OperationRunner
 from tests.support.changes.recovery_harness import replicates_from
 from tests.support.changes.replica_moves import without_gtid

@@ -9,7 +9,7 @@ import pytest
 
 from services.sandbox.accounts import Account
 from services.sandbox.binaries import Mysqld
-from tests.integration.repairs.test_intermediate import SETTINGS, wait_for_recoveries
+from tests.integration.repairs.repair_steps import SETTINGS, wait_for_recoveries
 from tests.support.backends.group_replication import GroupReplication
 from tests.support.mysql.servers import StandaloneServer, wait_until
 from tests.support.nodes.live_node import live_node

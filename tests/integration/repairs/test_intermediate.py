@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -12,8 +11,9 @@ from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from services.store.errors import StoreFullError
+from tests.integration.repairs.repair_steps import SETTINGS, source_names, wait_for_recoveries
 from tests.support.changes.replica_moves import Moves, running_topology, without_gtid
-from tests.support.nodes.live_node import LiveNode, live_node
+from tests.support.nodes.live_node import live_node
 
 _SPEC = TopologySpec(replicas=2, below_last=2, replica_net_timeout=4)
 
@@ -23,32 +23,6 @@ def by_gtid(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
     program = request.getfixturevalue("mysqld" if request.param == "mysql" else "mariadbd")
     with running_topology(program, _SPEC) as topology:
         yield topology
-
-
-async def wait_for_recoveries(node: LiveNode, times: int = 1) -> None:
-    """Wait until ``times`` recoveries have ended."""
-    ended = 0
-
-    async def count_ended() -> None:
-        nonlocal ended
-        ended = sum(bool(recovery.recovery_end_timestamp) for recovery in await node.recoveries())
-
-    def have_ended() -> bool:
-        node._spawn(count_ended())
-        return ended >= times
-
-    await node.until(have_ended, 40)
-
-
-def source_names(moves: Moves, *names: str) -> list[str]:
-    sources = dict(link.split(">") for link in moves.tree().split())
-    return [sources[name] for name in names]
-
-
-SETTINGS: dict[str, Any] = {
-    "RecoverIntermediateMasterClusterFilters": ["*"],
-    "RecoveryPeriodBlockSeconds": 600,
-}
 
 
 async def test_replicas_of_a_dead_intermediate_master_move_to_its_sibling(

@@ -9,7 +9,7 @@ import pytest
 
 from services.host.times import utc_now
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.integration.repairs.test_intermediate import SETTINGS, source_names, wait_for_recoveries
+from tests.integration.repairs.repair_steps import SETTINGS, source_names, wait_for_recoveries
 from tests.support.changes.replica_moves import Moves, running_topology
 from tests.support.mysql.servers import wait_until_async
 from tests.support.nodes.live_node import live_node

@@ -4,6 +4,10 @@ import re
 import shutil
 import time
 
+from services.sandbox.accounts import account_statements
+from services.sandbox.flavours import MARIADB
+from services.sandbox.template import copy_template
+
 WATCH_SECONDS = 8  # more than a poll interval
 
 
@@ -93,3 +97,19 @@ def run_advised_command(cluster, text, name):
 
 def wait_for_finding(cluster, server, words):
     return cluster.until(lambda: words in (text := cluster.findings(server)) and text)
+
+
+def reinstall(cluster, server, server_binary):
+    server.kill()
+    shutil.rmtree(server.data_directory)
+    copy_template(server_binary, server.data_directory)
+    server.start()
+    flavour, accounts = server.flavour, cluster.topology.accounts
+    grants = (*flavour.grants, *flavour.healing_grants)
+    statements = account_statements(accounts, grants, flavour.reads, table=MARIADB.account_table)
+    server.execute("SET GLOBAL read_only = 0", *statements, "SET GLOBAL read_only = 1")
+
+
+def take_over(cluster, old, new):
+    run_command(cluster, "graceful-master-takeover-auto", "-i", old.key, "-d", new.key)
+    cluster.until(lambda: cluster.source_of(old) == new.port)

@@ -1,4 +1,4 @@
-"""A client that keeps writing to whichever server is writable, and records the acknowledged writes."""
+"""Clients that keep writing during a failure, and record the acknowledged writes."""
 
 from __future__ import annotations
 
@@ -14,9 +14,10 @@ import pymysql
 
 from services.sandbox.accounts import Account
 from services.sandbox.server import MySQLServer
+from services.sandbox.topology import MySQLTopology
 from tests.support.mysql.servers import connect
 
-__all__ = ["TABLE", "WritingClient", "writing"]
+__all__ = ["TABLE", "MasterWriter", "WritingClient", "writing"]
 
 TABLE = "CREATE TABLE app.acknowledged (id BIGINT PRIMARY KEY)"
 _REPLY_SECONDS = 20.0
@@ -24,7 +25,7 @@ _PAUSE_SECONDS = 0.005
 
 
 class WritingClient:
-    """A writing thread. ``acknowledged`` maps each server's port to the rows whose INSERT succeeded there."""
+    """Writes to whichever server is writable. ``acknowledged`` maps each port to the rows committed there."""
 
     def __init__(
         self, servers: Sequence[MySQLServer], account: Account, *, pause_seconds: float = _PAUSE_SECONDS
@@ -95,3 +96,22 @@ def writing(servers: Sequence[MySQLServer], account: Account) -> Iterator[Writin
         yield client
     finally:
         client.stop()
+
+
+class MasterWriter(threading.Thread):
+    """Writes to the master until it fails. ``acknowledged`` lists the rows whose commit returned."""
+
+    def __init__(self, topology: MySQLTopology) -> None:
+        super().__init__(daemon=True)
+        self._topology = topology
+        self.acknowledged: list[int] = []
+
+    def run(self) -> None:
+        try:
+            account = self._topology.accounts.application
+            with connect(self._topology.master, account) as session, session.cursor() as cursor:
+                for row in range(1, 1_000_000):
+                    cursor.execute(f"INSERT INTO app.t VALUES ({row})")
+                    self.acknowledged.append(row)
+        except (pymysql.MySQLError, OSError):
+            return  # the master is dead

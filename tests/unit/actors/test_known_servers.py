@@ -14,7 +14,7 @@ from services.model.poll_reports import FullReport
 from services.monitoring.store_sync import StoreSync
 from services.store.store import Store
 from tests.support.mysql.servers import wait_until_async
-from tests.unit.actors.test_findings import MASTER, REPLICA, inventory_with, replica
+from tests.unit.actors.findings_harness import MASTER, REPLICA, inventory_with, replica
 
 REFUSED = Observation(key=MASTER, outcome=CheckOutcome.REFUSED)
 DISCONNECTED = replica(receiver_state=ThreadState.OTHER, last_io_errno=2003)

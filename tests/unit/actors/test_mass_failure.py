@@ -7,7 +7,7 @@ from actors.topology import findings
 from services.model.cluster import ClusterIdentity
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.keys import InstanceKey
-from tests.unit.actors.test_findings import UTC, FindingsHarness, inventory_with
+from tests.unit.actors.findings_harness import UTC, FindingsHarness, inventory_with
 
 CLUSTERS = range(100)
 

@@ -17,6 +17,7 @@ from services.host.clock import boot_id
 from services.leadership.raft.status import CANDIDATE, FOLLOWER, MemberStatus
 from services.node.status import LeaderInfo
 from services.store.nodes import NodeRow
+from tests.support.clock import FakeClock
 
 SECOND = NodeRow(
     node_id="host-2:/y:1", host="host-2", token="t2", uri="http://host-2:3000", version="9", backend="db:3306"
@@ -24,16 +25,9 @@ SECOND = NodeRow(
 THIRD = NodeRow(node_id="host-3:/z:1", host="host-3", token="t3", uri="", version="9", backend="db:3306")
 
 
-class Clock:
-    now = 100.0
-
-    def __call__(self) -> float:
-        return self.now
-
-
 @pytest.fixture
-def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
-    clock = Clock()
+def clock(monkeypatch: pytest.MonkeyPatch) -> FakeClock:
+    clock = FakeClock()
     monkeypatch.setattr(node_status, "boottime", clock)
     return clock
 
@@ -47,7 +41,7 @@ def make_tracker(folder: Path, **settings: object) -> tuple[StatusTracker, NodeS
     return StatusTracker(spec, lambda: configuration, LeaderClock()), spec
 
 
-def test_the_node_is_the_leader_until_the_reported_deadline(tmp_path: Path, clock: Clock) -> None:
+def test_the_node_is_the_leader_until_the_reported_deadline(tmp_path: Path, clock: FakeClock) -> None:
     tracker, spec = make_tracker(tmp_path)
     assert not tracker.acts
     tracker.update(Lead(term=4, deadline=103.0, boot=boot_id(), holder=spec.node_id, holder_term=4))
@@ -63,7 +57,7 @@ def test_the_node_is_the_leader_until_the_reported_deadline(tmp_path: Path, cloc
 
 
 def test_a_follower_shows_the_leader_and_other_nodes_until_the_report_is_stale(
-    tmp_path: Path, clock: Clock
+    tmp_path: Path, clock: FakeClock
 ) -> None:
     tracker, spec = make_tracker(tmp_path)
     tracker.update(
@@ -89,7 +83,7 @@ def test_a_follower_shows_the_leader_and_other_nodes_until_the_report_is_stale(
 
 
 def test_another_nodes_first_seen_time_is_kept_while_that_node_is_up(
-    tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, clock: FakeClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     tracker, _ = make_tracker(tmp_path)
     seen: list[Any] = []
@@ -105,21 +99,21 @@ def test_another_nodes_first_seen_time_is_kept_while_that_node_is_up(
     ]
 
 
-def test_problems_make_the_node_unhealthy_and_are_listed(tmp_path: Path, clock: Clock) -> None:
+def test_problems_make_the_node_unhealthy_and_are_listed(tmp_path: Path, clock: FakeClock) -> None:
     tracker, _ = make_tracker(tmp_path)
     tracker.update(Lead(error="the store does not work"))
     status = tracker.status(["the topology is silent"])
     assert (status.healthy, status.error) == (False, "the topology is silent; the store does not work")
 
 
-def test_a_warning_does_not_make_the_node_unhealthy(tmp_path: Path, clock: Clock) -> None:
+def test_a_warning_does_not_make_the_node_unhealthy(tmp_path: Path, clock: FakeClock) -> None:
     tracker, _ = make_tracker(tmp_path)
     tracker.update(Lead())
     status = tracker.status([], ("db-1:3306 was not polled",))
     assert (status.healthy, status.warnings[-1]) == (True, "db-1:3306 was not polled")
 
 
-def test_with_raft_nodes_are_identified_by_their_raft_address(tmp_path: Path, clock: Clock) -> None:
+def test_with_raft_nodes_are_identified_by_their_raft_address(tmp_path: Path, clock: FakeClock) -> None:
     tracker, _ = make_tracker(
         tmp_path,
         RaftEnabled=True,
@@ -149,7 +143,7 @@ def test_with_raft_nodes_are_identified_by_their_raft_address(tmp_path: Path, cl
     assert (raft.state, raft.leader) == ("Shutdown", "")
 
 
-def test_a_problem_with_several_sources_is_shown_once(tmp_path: Path, clock: Clock) -> None:
+def test_a_problem_with_several_sources_is_shown_once(tmp_path: Path, clock: FakeClock) -> None:
     tracker, _ = make_tracker(tmp_path)
     full = "no room for the store"
     tracker.update(Lead(error=full))
@@ -159,7 +153,7 @@ def test_a_problem_with_several_sources_is_shown_once(tmp_path: Path, clock: Clo
 
 
 def test_five_seconds_without_a_leader_make_the_node_unhealthy_with_the_reason(
-    tmp_path: Path, clock: Clock
+    tmp_path: Path, clock: FakeClock
 ) -> None:
     """The delay keeps a normal election from being reported as a fault."""
     tracker, _ = make_tracker(
@@ -187,7 +181,7 @@ def test_five_seconds_without_a_leader_make_the_node_unhealthy_with_the_reason(
     assert tracker.status([]).healthy
 
 
-def test_no_active_lease_holder_makes_the_node_unhealthy(tmp_path: Path, clock: Clock) -> None:
+def test_no_active_lease_holder_makes_the_node_unhealthy(tmp_path: Path, clock: FakeClock) -> None:
     tracker, spec = make_tracker(tmp_path)
     for _ in range(6):
         clock.now += 1.0

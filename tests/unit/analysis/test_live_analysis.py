@@ -12,7 +12,7 @@ from services.analysis.live_analysis import LiveAnalysis
 from services.model.coordinates import NO_COORDINATES
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
-from tests.unit.model.test_live_topology import KEYS, RandomFleet
+from tests.unit.model.random_fleet import KEYS, RandomFleet
 
 POLICIES = (
     AnalysisPolicy(),

@@ -11,7 +11,7 @@ from services.model.channel import Channel
 from services.model.instance import CheckOutcome
 from services.model.topology.lookup import find_cluster
 from services.model.topology.tree import ClusterIdentity, Topology, TreePolicy, derive
-from tests.unit.model.test_tree import NOW, key, server, tree
+from tests.unit.model.builders import NOW, key, server, tree
 
 
 def identity(cluster: str, master: str, alias: str = "", **facts: Any) -> ClusterIdentity:

@@ -15,7 +15,7 @@ from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy
 from services.monitoring.store_sync import StoreSync
 from services.store.store import Store
-from tests.unit.monitoring.test_store_sync import UTC, master, replica
+from tests.unit.monitoring.stored_cluster import UTC, master, replica
 
 A, A2, B, B2 = (InstanceKey(name, 3306) for name in ("a1", "a2", "b1", "b2"))
 

@@ -18,7 +18,7 @@ from services.monitoring.policy import InventoryPolicy
 from services.monitoring.store_sync import StoreSync
 from services.store.clusters import ClusterRecord
 from services.store.store import Store
-from tests.unit.monitoring.test_store_sync import CLUSTER, NEW, OLD, OTHER, UTC, master, replica
+from tests.unit.monitoring.stored_cluster import CLUSTER, NEW, OLD, OTHER, UTC, master, replica
 
 
 class StoreSyncNode:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from services.model.keys import InstanceKey
 from services.monitoring.fast_polling import FastPollSelector
-from tests.unit.monitoring.test_inventory import MASTER, REPLICA, failed, inventory_with, master, replica
+from tests.unit.monitoring.observations import MASTER, REPLICA, failed, inventory_with, master, replica
 
 UTC = "2026-11-22T20:46:24Z"
 

@@ -9,7 +9,7 @@ from services.model.keys import InstanceKey
 from services.mysql.instance_from_answers import DiscoveryPolicy, _replica_fields
 from services.mysql.poll_queries import Topic
 from services.planning.semi_sync.commit_holders import clients_of
-from tests.unit.monitoring.test_inventory import MASTER, UTC, failed, inventory_with, ok
+from tests.unit.monitoring.observations import MASTER, UTC, failed, inventory_with, ok
 
 FLAVOURS = pytest.mark.parametrize("version", ["8.4.0", "10.11.9-MariaDB"])
 UNREACHABLE = CheckOutcome.UNREACHABLE

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from tests.unit.monitoring.test_inventory import MASTER, REPLICA, UTC, failed, inventory_with, master, replica
+from tests.unit.monitoring.observations import MASTER, REPLICA, UTC, failed, inventory_with, master, replica
 
 _LONGEST_INTERVAL = 60.0
 

@@ -12,7 +12,7 @@ from services.monitoring.store_sync import StoreSync
 from services.store.store import Store
 from tests.support.mysql.servers import wait_until_async
 from tests.unit.leadership.replicated_store.members import single_member
-from tests.unit.monitoring.test_store_sync import NEW, OLD, OTHER, master, observe, replica
+from tests.unit.monitoring.stored_cluster import NEW, OLD, OTHER, master, observe, replica
 
 
 async def _node(store: Store, *, acts: bool) -> tuple[Inventory, StoreSync]:

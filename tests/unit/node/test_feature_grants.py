@@ -7,7 +7,7 @@ import pytest
 from services.mysql.privileges import missing_feature_privileges
 from services.node.health_warnings import collect_warnings
 from tests.unit.api.memory_node import settings
-from tests.unit.monitoring.test_inventory import inventory_with, master, replica
+from tests.unit.monitoring.observations import inventory_with, master, replica
 
 REBUILD = {"RejoinPolicy": "rebuild"}
 HOOK = {**REBUILD, "RebuildProcesses": ["copy"]}

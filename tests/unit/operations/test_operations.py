@@ -18,7 +18,7 @@ from services.store.store import Store
 from tests.support.changes.coordinators import RecordingObserver, build_coordinator
 from tests.support.changes.recovery_harness import FakeMandate
 from tests.support.mysql.servers import wait_until_async
-from tests.unit.recovery.test_preconditions import MASTER, REPLICA, view_of
+from tests.unit.recovery.builders import MASTER, REPLICA, view_of
 
 TAKEOVER = "graceful-master-takeover of db1:3306"
 

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
+from services.model.coordinates import BinlogCoordinates
 from services.model.gtid import GtidSet
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
@@ -155,3 +156,15 @@ def stage_summaries(plan: FailoverPlan) -> list[str]:
         )
         lines.setdefault(step.stage, []).append(f"{step.kind.value} {step.instance.hostname}{of}{holding}")
     return [", ".join(stage) for _, stage in sorted(lines.items())]
+
+
+SEMI_SYNC_REPLICA = {"semi_sync_replica_enabled": True, "semi_sync_replica_status": True}
+
+
+def healthy_replica(name: str, **facts: Any) -> Instance:
+    usual = {
+        "receiver_state": ThreadState.RUNNING,
+        "replication_lag_seconds": 0,
+        "read_coordinates": BinlogCoordinates("binlog.000001", 4),
+    }
+    return replica(name, **{**usual, **facts})

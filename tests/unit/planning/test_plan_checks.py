@@ -12,8 +12,7 @@ from services.planning.operations.request import OperationPolicy, OperationReque
 from services.planning.plan import Plan, Refusal
 from services.planning.step_kinds import StepKind
 from tests.support.messages import mentions
-from tests.unit.planning.builders import LOSSLESS, key, master
-from tests.unit.planning.test_takeover import SEMI_SYNC_REPLICA, healthy_replica
+from tests.unit.planning.builders import LOSSLESS, SEMI_SYNC_REPLICA, healthy_replica, key, master
 
 ONE_SEMI_SYNC_REPLICA = (
     master(**LOSSLESS),

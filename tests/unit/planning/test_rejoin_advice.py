@@ -13,7 +13,7 @@ from services.planning.rejoin.rebuild import is_master_again
 from services.planning.step_options import RepointOptions
 from tests.unit.planning import builders
 from tests.unit.planning.builders import LOSSLESS, key, transactions
-from tests.unit.planning.test_write_gate import BOOTED, Site
+from tests.unit.planning.recorded_site import BOOTED, Site
 
 UNFINISHED = {"is_downtimed": True, "downtime_reason": REBUILDING}
 

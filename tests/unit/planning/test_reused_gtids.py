@@ -21,7 +21,7 @@ from services.planning.rejoin.rejoin import extra_transactions
 from services.planning.reused_gtids import update_orphaned_gtids
 from tests.unit.planning import builders
 from tests.unit.planning.builders import UUIDS, key, shorten_gtids, transactions
-from tests.unit.planning.test_write_gate import BOOTED, DETACHED, Site
+from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site
 
 REFUSED = {"receiver_state": ThreadState.STOPPED, "last_io_errno": 13114}
 

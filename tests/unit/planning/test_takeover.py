@@ -6,26 +6,24 @@ from typing import Any
 
 import pytest
 
-from services.model.coordinates import BinlogCoordinates
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.topology.merging import as_promoted
 from services.planning.operations.takeover import END_TRANSACTIONS, TakeoverPolicy, plan_takeover
 from services.planning.plan import Plan, Refusal
 from tests.support.messages import mentions
-from tests.unit.planning.builders import LOSSLESS, UUIDS, key, master, plan_of, replica
+from tests.unit.planning.builders import (
+    LOSSLESS,
+    SEMI_SYNC_REPLICA,
+    UUIDS,
+    healthy_replica,
+    key,
+    master,
+    plan_of,
+    replica,
+)
 
-SEMI_SYNC_REPLICA = {"semi_sync_replica_enabled": True, "semi_sync_replica_status": True}
 AUTO_CHOICE = TakeoverPolicy(may_choose=True)
-
-
-def healthy_replica(name: str, **facts: Any) -> Instance:
-    usual = {
-        "receiver_state": ThreadState.RUNNING,
-        "replication_lag_seconds": 0,
-        "read_coordinates": BinlogCoordinates("binlog.000001", 4),
-    }
-    return replica(name, **{**usual, **facts})
 
 
 def takeover_plan(

@@ -20,7 +20,7 @@ from services.store.errors import StoreFullError
 from services.store.recoveries import RecoveryFilter
 from tests.support.changes.coordinators import running_coordinator
 from tests.support.mysql.servers import wait_until_async
-from tests.unit.recovery.test_preconditions import view_of
+from tests.unit.recovery.builders import view_of
 
 CONFIRMING, PREPARING, CHANGING = State.CONFIRMING, State.PREPARING, State.CHANGING
 RESUMING, WATCHED = State.RESUMING, State.WATCHED

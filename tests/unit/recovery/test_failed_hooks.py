@@ -12,7 +12,7 @@ from services.host.times import utc_now
 from services.integrations.publish.hooks import HookKind, HookPolicy
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
-from tests.unit.changes.test_hooks_run import HookHarness
+from tests.unit.changes.hook_harness import HookHarness
 
 
 @pytest.fixture

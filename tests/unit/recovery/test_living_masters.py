@@ -14,16 +14,17 @@ from services.planning.failover.dead_master import plan_freeze, prepend_read_onl
 from services.planning.step_kinds import StepKind
 from services.recovery import preconditions as module
 from services.recovery.preconditions import Preconditions
+from tests.support.clock import FakeClock
 from tests.unit.analysis.builders import CANNOT_CONNECT, NOW, key, server
-from tests.unit.recovery.test_preconditions import Clock, checks_with, why_not
+from tests.unit.recovery.builders import checks_with, why_not
 
 CODE = "MasterCutOffFromReplicas"
 WANTED = {"ReplaceLivingMasterAfterSeconds": {CODE: 5}}
 
 
 @pytest.fixture
-def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
-    clock = Clock()
+def clock(monkeypatch: pytest.MonkeyPatch) -> FakeClock:
+    clock = FakeClock(1000.0)
     monkeypatch.setattr(module, "time", clock)
     return clock
 
@@ -44,25 +45,25 @@ def _view(*servers: Instance) -> ClusterView:
     return ClusterView(cluster=cluster, instances=topology.instances_of(cluster), findings=findings)
 
 
-def why_not_after(checks: Preconditions, clock: Clock, seconds: float) -> str:
+def why_not_after(checks: Preconditions, clock: FakeClock, seconds: float) -> str:
     clock.now += seconds
     return why_not(checks, cut_off_view())
 
 
-def test_an_unconfigured_failure_is_only_reported(clock: Clock) -> None:
+def test_an_unconfigured_failure_is_only_reported(clock: FakeClock) -> None:
     assert f'add "{CODE}" to ReplaceLivingMasterAfterSeconds' in why_not_after(checks_with(), clock, 99)
     other = checks_with(ReplaceLivingMasterAfterSeconds={"MasterWithStuckCommits": 1})
     assert "only reported" in why_not_after(other, clock, 99)
 
 
-def test_the_failure_must_last_for_the_configured_time(clock: Clock) -> None:
+def test_the_failure_must_last_for_the_configured_time(clock: FakeClock) -> None:
     checks = checks_with(**WANTED)
     assert "has not lasted 5 s yet" in why_not_after(checks, clock, 0)
     assert "has not lasted 5 s yet" in why_not_after(checks, clock, 4)
     assert why_not_after(checks, clock, 1) == ""
 
 
-def test_only_one_replacement_is_attempted_per_failure(clock: Clock) -> None:
+def test_only_one_replacement_is_attempted_per_failure(clock: FakeClock) -> None:
     checks, view = checks_with(**WANTED), cut_off_view()
     why_not(checks, view)
     assert why_not_after(checks, clock, 5) == ""
@@ -73,7 +74,7 @@ def test_only_one_replacement_is_attempted_per_failure(clock: Clock) -> None:
     assert why_not_after(checks, clock, 5) == ""
 
 
-def test_a_master_with_transactions_that_no_replica_has_is_not_replaced(clock: Clock) -> None:
+def test_a_master_with_transactions_that_no_replica_has_is_not_replaced(clock: FakeClock) -> None:
     checks = checks_with(**WANTED)
     why_not(checks, cut_off_view())
     clock.now += 5

@@ -6,87 +6,36 @@ from dataclasses import replace
 
 import pytest
 
-from services.analysis import AnalysisCode, AnalysisPolicy, analyze
+from services.analysis import AnalysisCode
 from services.changes.cluster_view import ClusterView
 from services.changes.reasons import downtimed
 from services.config import from_mapping
 from services.model.coordinates import BinlogCoordinates
-from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.registrations import RecoveriesDisabled
-from services.model.topology.tree import LOST_IN_RECOVERY, ClusterIdentity, TreePolicy, derive
+from services.model.topology.tree import LOST_IN_RECOVERY
 from services.recovery import preconditions as module
 from services.recovery.preconditions import Preconditions
-
-MASTER, REPLICA = InstanceKey("db1", 3306), InstanceKey("db2", 3306)
-
-
-class Clock:
-    def __init__(self) -> None:
-        self.now = 1000.0
-
-    def monotonic(self) -> float:
-        return self.now
+from tests.support.clock import FakeClock
+from tests.unit.recovery.builders import MASTER, REPLICA, checks_with, view_of, why_not
 
 
 @pytest.fixture
-def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
-    clock = Clock()
+def clock(monkeypatch: pytest.MonkeyPatch) -> FakeClock:
+    clock = FakeClock(1000.0)
     monkeypatch.setattr(module, "time", clock)
     return clock
 
 
-def view_of(**changes: object) -> ClusterView:
-    dead = Instance(
-        key=MASTER,
-        last_check_outcome=CheckOutcome.REFUSED,
-        checked_at=99.0,
-        seen_at=90.0,
-        replicas=(REPLICA,),
-    )
-    replica = Instance(
-        key=REPLICA,
-        master_key=MASTER,
-        using_oracle_gtid=True,
-        receiver_state=ThreadState.OTHER,
-        applier_state=ThreadState.RUNNING,
-        last_io_errno=2003,
-        last_check_outcome=CheckOutcome.OK,
-        checked_at=99.0,
-        seen_at=99.0,
-    )
-    identity = ClusterIdentity(id="c1", master_key=MASTER)
-    replica = replace(replica, **changes)  # type: ignore[arg-type]
-    topology = derive([dead, replica], [identity], TreePolicy(), 100.0)
-    [cluster] = topology.clusters
-    findings = tuple(
-        f for f in analyze(topology, AnalysisPolicy(), 100.0) if f.analyzed_instance_key == MASTER
-    )
-    return ClusterView(cluster=cluster, instances=topology.instances_of(cluster), findings=findings)
-
-
-def checks_with(**settings: object) -> Preconditions:
-    values = {"BackendDB": "sqlite", "SQLite3DataFile": "/tmp/x.db", "RecoverMasterClusterFilters": ["*"]}
-    loaded = from_mapping({**values, **settings})
-    checks = Preconditions(lambda: loaded.settings)
-    checks.recoveries_enabled = True
-    return checks
-
-
-def why_not(checks: Preconditions, view: ClusterView) -> str:
-    why = checks.why_not(view, view.findings[0])
-    return str(why) if why is not None else ""
-
-
-def test_a_dead_master_is_recovered_if_the_filters_match_its_cluster(clock: Clock) -> None:
+def test_a_dead_master_is_recovered_if_the_filters_match_its_cluster(clock: FakeClock) -> None:
     assert why_not(checks_with(), view_of()) == ""
 
 
-def test_without_filters_nothing_is_recovered(clock: Clock) -> None:
+def test_without_filters_nothing_is_recovered(clock: FakeClock) -> None:
     assert "RecoverMasterClusterFilters" in why_not(checks_with(RecoverMasterClusterFilters=[]), view_of())
 
 
-def test_no_recovery_starts_while_recoveries_are_disabled_or_the_switch_is_unread(clock: Clock) -> None:
+def test_no_recovery_starts_while_recoveries_are_disabled_or_the_switch_is_unread(clock: FakeClock) -> None:
     checks = checks_with()
     checks.recoveries_enabled = False
     assert why_not(checks, view_of()).endswith("`orchestray -c enable-global-recoveries`")
@@ -94,7 +43,7 @@ def test_no_recovery_starts_while_recoveries_are_disabled_or_the_switch_is_unrea
     assert "has not been read yet" in why_not(checks, view_of())
 
 
-def test_recoveries_may_be_off_for_one_cluster(clock: Clock) -> None:
+def test_recoveries_may_be_off_for_one_cluster(clock: FakeClock) -> None:
     checks = checks_with()
     checks.recoveries_off = (RecoveriesDisabled(cluster_id="another", owner="ann"),)
     assert why_not(checks, view_of()) == ""
@@ -105,7 +54,7 @@ def test_recoveries_may_be_off_for_one_cluster(clock: Clock) -> None:
     assert checks.why_not_prepare(view_of()) == "its recoveries are disabled"
 
 
-def test_a_fragment_is_not_recovered(clock: Clock) -> None:
+def test_a_fragment_is_not_recovered(clock: FakeClock) -> None:
     view = view_of()
     fragment = replace(view, cluster=replace(view.cluster, is_fragment=True))
     assert "fragment" in why_not(checks_with(), fragment)
@@ -117,7 +66,7 @@ def rechecked_at(view: ClusterView, at: float) -> ClusterView:
     return replace(view, instances=instances)
 
 
-def test_hold_down_counts_from_the_first_detection_of_the_current_failure(clock: Clock) -> None:
+def test_hold_down_counts_from_the_first_detection_of_the_current_failure(clock: FakeClock) -> None:
     checks = checks_with(FailureHoldDownMilliseconds=2000)
     assert "FailureHoldDownMilliseconds" in why_not(checks, view_of())
     clock.now += 1.9
@@ -129,13 +78,13 @@ def test_hold_down_counts_from_the_first_detection_of_the_current_failure(clock:
     assert why_not(checks, rechecked_at(view_of(), clock.now)) == ""
 
 
-def test_without_a_hold_down_no_newer_evidence_is_needed(clock: Clock) -> None:
+def test_without_a_hold_down_no_newer_evidence_is_needed(clock: FakeClock) -> None:
     checks = checks_with()
     assert checks.hold_down_remaining(view_of(), view_of().findings[0]) is None
     assert why_not(checks, view_of()) == ""
 
 
-def test_hold_down_ends_only_with_polls_made_after_it_elapsed(clock: Clock) -> None:
+def test_hold_down_ends_only_with_polls_made_after_it_elapsed(clock: FakeClock) -> None:
     checks = checks_with(FailureHoldDownMilliseconds=2000)
     view = rechecked_at(view_of(), clock.now)
     why_not(checks, view)
@@ -151,7 +100,7 @@ def test_hold_down_ends_only_with_polls_made_after_it_elapsed(clock: Clock) -> N
     assert why_not(checks, rechecked_at(view, clock.now)) == ""
 
 
-def test_hold_down_continues_when_the_code_changes_to_another_recoverable_one(clock: Clock) -> None:
+def test_hold_down_continues_when_the_code_changes_to_another_recoverable_one(clock: FakeClock) -> None:
     checks = checks_with(FailureHoldDownMilliseconds=2000)
     why_not(checks, view_of())
     clock.now += 1.0
@@ -161,7 +110,7 @@ def test_hold_down_continues_when_the_code_changes_to_another_recoverable_one(cl
     assert why_not(checks, rechecked_at(view_of(), clock.now)) == ""
 
 
-def test_hold_down_restarts_after_a_gap_in_which_the_failure_may_have_ended(clock: Clock) -> None:
+def test_hold_down_restarts_after_a_gap_in_which_the_failure_may_have_ended(clock: FakeClock) -> None:
     checks = checks_with(FailureHoldDownMilliseconds=20_000)
     for _ in range(4):
         why_not(checks, view_of())
@@ -172,7 +121,7 @@ def test_hold_down_restarts_after_a_gap_in_which_the_failure_may_have_ended(cloc
     assert checks.hold_down_remaining(view_of(), view_of().findings[0]) == 20.0
 
 
-def test_hold_down_restarts_with_a_new_term_but_not_on_acknowledgement(clock: Clock) -> None:
+def test_hold_down_restarts_with_a_new_term_but_not_on_acknowledgement(clock: FakeClock) -> None:
     checks = checks_with(FailureHoldDownMilliseconds=2000)
     why_not(checks, view_of())
     clock.now += 1.5
@@ -184,7 +133,7 @@ def test_hold_down_restarts_with_a_new_term_but_not_on_acknowledgement(clock: Cl
     assert checks.hold_down_remaining(view_of(), view_of().findings[0]) == 2.0
 
 
-def test_a_clusters_hold_down_overrides_the_global_one(clock: Clock) -> None:
+def test_a_clusters_hold_down_overrides_the_global_one(clock: FakeClock) -> None:
     by_cluster = {"db1:3306": 500, "*": 9000}
     checks = checks_with(FailureHoldDownMilliseconds=2000, FailureHoldDownMillisecondsByCluster=by_cluster)
     why_not(checks, view_of())
@@ -196,7 +145,7 @@ DOWNTIMED = (
 )
 
 
-def test_a_downtimed_failure_is_recovered_once_the_downtime_ends(clock: Clock) -> None:
+def test_a_downtimed_failure_is_recovered_once_the_downtime_ends(clock: FakeClock) -> None:
     checks = checks_with(FailureHoldDownMilliseconds=2000)
     down = replace(view_of().findings[0], skippable_due_to_downtime=True)
     assert why_not(checks, replace(view_of(), findings=(down,))) == DOWNTIMED
@@ -221,7 +170,7 @@ def test_no_witness_is_used_for_a_master_in_downtime_or_maintenance(
     assert checks_with().why_not_prepare(replace(view, instances=tuple(instances))) == reason
 
 
-def test_a_configuration_change_clears_an_earlier_refusal(clock: Clock) -> None:
+def test_a_configuration_change_clears_an_earlier_refusal(clock: FakeClock) -> None:
     values = {"BackendDB": "sqlite", "SQLite3DataFile": "/tmp/x.db", "RecoverMasterClusterFilters": ["*"]}
     in_force = [from_mapping(values).settings]
     checks = Preconditions(lambda: in_force[-1])
@@ -253,7 +202,7 @@ def test_a_configuration_change_clears_an_earlier_refusal(clock: Clock) -> None:
     ],
 )
 def test_each_form_of_cluster_filter_matches_by_name_or_alias(
-    clock: Clock, filters: list[str], matches: bool
+    clock: FakeClock, filters: list[str], matches: bool
 ) -> None:
     view = view_of()
     shop = replace(view, cluster=replace(view.cluster, alias="shop"))
@@ -261,7 +210,7 @@ def test_each_form_of_cluster_filter_matches_by_name_or_alias(
     assert (why == "") is matches
 
 
-def test_a_blocked_recovery_is_retried_when_the_block_ends(clock: Clock) -> None:
+def test_a_blocked_recovery_is_retried_when_the_block_ends(clock: FakeClock) -> None:
     checks = checks_with()
     for _ in range(4):
         checks.failed("c1")
@@ -272,7 +221,7 @@ def test_a_blocked_recovery_is_retried_when_the_block_ends(clock: Clock) -> None
     assert why_not(checks, view_of()) == ""
 
 
-def test_retries_back_off_exponentially_up_to_the_maximum(clock: Clock) -> None:
+def test_retries_back_off_exponentially_up_to_the_maximum(clock: FakeClock) -> None:
     checks = checks_with(RecoveryRetryMaxSeconds=3)
     for pause in (1.0, 2.0, 3.0, 3.0):
         checks.failed("c1")
@@ -286,7 +235,7 @@ def test_retries_back_off_exponentially_up_to_the_maximum(clock: Clock) -> None:
     assert why_not(checks, view_of()) == ""
 
 
-def test_a_refusal_stands_until_something_changes(clock: Clock) -> None:
+def test_a_refusal_stands_until_something_changes(clock: FakeClock) -> None:
     checks = checks_with()
     checks.failed("c1")
     checks.refused(view_of())
@@ -295,7 +244,7 @@ def test_a_refusal_stands_until_something_changes(clock: Clock) -> None:
     assert why_not(checks, view_of(executed_gtid_set="more")) == ""
 
 
-def test_io_threads_restarted_by_a_refused_attempt_do_not_trigger_a_retry(clock: Clock) -> None:
+def test_io_threads_restarted_by_a_refused_attempt_do_not_trigger_a_retry(clock: FakeClock) -> None:
     checks = checks_with()
     checks.failed("c1")
     checks.refused(view_of(promotion_rule="must_not"))
@@ -322,7 +271,7 @@ def test_a_recovery_waits_for_servers_that_have_not_been_polled_yet() -> None:
     assert why_not(checks_with(), view) == f"{REPLICA} has not been polled yet"
 
 
-def test_a_replica_that_was_seen_ahead_is_given_time_to_come_back(clock: Clock) -> None:
+def test_a_replica_that_was_seen_ahead_is_given_time_to_come_back(clock: FakeClock) -> None:
     """After a power failure, the first replica to return may not be the most advanced one."""
     other = InstanceKey("db3", 3306)
     uuid = "00000001-0000-0000-0000-000000000000"

@@ -11,7 +11,7 @@ from services.model.keys import InstanceKey
 from services.model.records.recoveries import AnalysisEntry, Recovery
 from services.recovery.reason_events import ReasonEvents
 from tests.support.mysql.servers import wait_until_async
-from tests.unit.recovery.test_preconditions import MASTER, REPLICA, view_of
+from tests.unit.recovery.builders import MASTER, REPLICA, view_of
 
 FILTER, DOWNTIME = (
     NoRecoveryReason("filter", "no filter matches", "add one"),

@@ -11,7 +11,7 @@ from tests.trials.evidence import Evidence, State, Write
 from tests.trials.managed import as_managed, judge_managed, left_to_dba
 from tests.trials.scenario import Condition, Fault, scenario_of
 from tests.trials.verdict import Outcome, Verdict
-from tests.unit.trials.test_verdict import (
+from tests.unit.trials.failover_evidence import (
     AFTER,
     BEFORE,
     FAILOVER,

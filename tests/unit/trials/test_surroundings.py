@@ -26,8 +26,8 @@ from tests.trials.scenario import (
 )
 from tests.trials.surroundings import with_surroundings
 from tests.trials.verdict import Outcome, Verdict, judge, with_monitoring
-from tests.unit.trials import test_operations as takeover
-from tests.unit.trials.test_verdict import (
+from tests.unit.trials import takeover_evidence as takeover
+from tests.unit.trials.failover_evidence import (
     AFTER,
     BEFORE,
     FAILOVER,

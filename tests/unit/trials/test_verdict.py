@@ -8,37 +8,25 @@ from typing import Any
 import pytest
 
 from tests.trials.console import named_command
-from tests.trials.evidence import Command, Evidence, Recovery, Rehearsal, State, Write
+from tests.trials.evidence import Command, Evidence, Rehearsal, State, Write
 from tests.trials.oracle import Duty, expect
-from tests.trials.scenario import Condition, Fault, Replica, Scenario, SecondFailure
+from tests.trials.scenario import Condition, Fault, SecondFailure
 from tests.trials.verdict import Outcome, Verdict, judge
+from tests.unit.trials.failover_evidence import (
+    AFTER,
+    BEFORE,
+    FAILOVER,
+    PROMOTION,
+    REPLICA_OF_M,
+    WRITABLE,
+    WRITES,
+    scenario,
+)
 
-WRITABLE = State(writable=True, lossless=True)
-REPLICA_OF_M = State(source="m", io_running=True, sql_running=True, acknowledges=True)
-REPLICA_OF_A = replace(REPLICA_OF_M, source="a")
-BEFORE = {"m": WRITABLE, "a": REPLICA_OF_M, "b": REPLICA_OF_M, "c": REPLICA_OF_M}
-AFTER = {"a": WRITABLE, "b": REPLICA_OF_A, "c": REPLICA_OF_A}
 ASYNC = {"before": BEFORE | {"m": State(writable=True)}, "rehearsal": Rehearsal(successor="a")}
-WRITES = [Write("m", 1, -1, -0.9), Write("a", 2, 6, 6.1), Write("a", 3, 8, 8.1)]
-PROMOTION = Recovery(failed="m", successor="a", successful=True)
 FORCE = Command(5, "orchestray -c force-master-failover -i m --accept-loss")
 
 
-def scenario(c: Condition = Condition.HEALTHY, fault: Fault = Fault.KILL, **more: Any) -> Scenario:
-    replicas = (Replica("a"), Replica("b"), Replica("c", c))
-    return Scenario(name="t", flavour="mysql", durability="lossless", replicas=replicas, fault=fault, **more)
-
-
-FAILOVER = Evidence(
-    scenario=scenario(idle=True),
-    rehearsal=Rehearsal(successor="a", lossless=True),
-    before=BEFORE,
-    unaided=AFTER,
-    after=AFTER,
-    master="a",
-    writes=WRITES,
-    recoveries=[PROMOTION],
-)
 REFUSAL = replace(
     FAILOVER,
     scenario=scenario(fault=Fault.ISOLATED_WITH_VICTIM, victim="c"),

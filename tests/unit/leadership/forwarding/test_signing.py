@@ -18,6 +18,7 @@ from services.leadership.forwarding.signing import (
     sign,
     verify,
 )
+from tests.support.clock import FakeClock
 
 SECRET = Secret("s" * 32)
 CLAIMS = Claims(
@@ -96,15 +97,8 @@ def test_a_name_digest_distinguishes_nodes_without_revealing_their_names() -> No
 # challenges
 
 
-class Clock:
-    now = 100.0
-
-    def __call__(self) -> float:
-        return self.now
-
-
 def test_a_challenge_can_be_redeemed_only_once() -> None:
-    challenges = Challenges(Clock())
+    challenges = Challenges(FakeClock())
     first, second = challenges.issue(), challenges.issue()
     assert first != second
     assert challenges.redeem(second)
@@ -114,7 +108,7 @@ def test_a_challenge_can_be_redeemed_only_once() -> None:
 
 
 def test_a_challenge_expires_and_is_forgotten_only_then() -> None:
-    clock = Clock()
+    clock = FakeClock()
     challenges = Challenges(clock)
     early, late = challenges.issue(), challenges.issue()
     assert challenges.redeem(early)
@@ -129,9 +123,9 @@ def test_a_challenge_expires_and_is_forgotten_only_then() -> None:
 
 @pytest.mark.parametrize("text", ["", "1-2-3", "x" * 10_000, "100000-" + "0" * 32 + "-" + "0" * 64])
 def test_a_challenge_that_was_never_issued_is_refused(text: str) -> None:
-    assert not Challenges(Clock()).redeem(text)
+    assert not Challenges(FakeClock()).redeem(text)
 
 
 def test_a_challenge_from_another_process_is_refused() -> None:
-    clock = Clock()
+    clock = FakeClock()
     assert not Challenges(clock).redeem(Challenges(clock).issue())
