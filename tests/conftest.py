@@ -21,7 +21,8 @@ from services.sandbox.errors import BinaryNotFoundError
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from services.store.sqlite import SQLiteDatabase
 from tests.support.backends.pairs import WITH_PAIR, Pair
-from tests.support.mysql.servers import Stage, StandaloneServer, remove_folders_of_killed_runs
+from tests.support.folders import remove_folders_of_killed_runs
+from tests.support.mysql.servers import Stage, StandaloneServer
 
 # A stray call would otherwise start a default Ray, without the guard against outside contact.
 os.environ["RAY_ENABLE_AUTO_CONNECT"] = "0"
@@ -29,6 +30,7 @@ os.environ["RAY_ENABLE_AUTO_CONNECT"] = "0"
 # Report the failed assertions of these modules in detail, as for test modules.
 pytest.register_assert_rewrite(
     "tests.integration.api.check_command",
+    "tests.integration.deployment.leftovers",
     "tests.integration.failover.leader_scenario",
     "tests.integration.healing.saved_files",
     "tests.support.changes.recovery_harness",

@@ -13,10 +13,10 @@ from collections.abc import Callable, Iterator
 from scripts.benchmarks.comparison import Figures
 from services.sandbox.binaries import Mysqld, find_mariadbd, find_mysqld
 from services.sandbox.topology import TopologySpec
-from tests.support.mysql.servers import wait_until
 from tests.support.mysql.writing_client import TABLE
 from tests.support.nodes.node import run_watched_cluster
 from tests.support.outside.proxysql import ADMIN, WRITERS, Clients, ProxySQLStandIn, writing_through
+from tests.support.waiting import wait_until
 
 _CLIENTS = 4
 

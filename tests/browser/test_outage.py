@@ -10,8 +10,8 @@ from playwright.sync_api import expect
 from services.sandbox.topology import TopologySpec
 from tests.browser.conftest import ALIAS, name_cluster
 from tests.browser.page_actions import card, confirm
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import http_get, run_watched_cluster
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(300)
 

@@ -15,8 +15,8 @@ from playwright.sync_api import Page, expect
 from services.sandbox.server import MySQLServer
 from tests.browser.conftest import ALIAS, OpenPage
 from tests.browser.page_actions import CONFIRM_DELAY_MS, card, confirm
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import WatchedCluster
+from tests.support.waiting import wait_until
 
 
 def source_of(live_cluster: WatchedCluster, server: MySQLServer) -> str:

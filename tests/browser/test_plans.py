@@ -10,8 +10,8 @@ from playwright.sync_api import Locator, Page, expect
 
 from services.sandbox.server import MySQLServer
 from tests.browser.conftest import ALIAS, OpenPage
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import WatchedCluster
+from tests.support.waiting import wait_until
 
 HOSTILE = "<img src=x onerror=document.title='hacked'>"
 

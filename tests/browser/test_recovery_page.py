@@ -11,8 +11,8 @@ from playwright.sync_api import expect
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.browser.conftest import ALIAS, OpenPage, name_cluster
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import WatchedCluster, run_watched_cluster
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 

@@ -37,7 +37,7 @@ from tests.chaos.plan import rounds
 from tests.chaos.registrar import Registrar
 from tests.chaos.report import as_text, summary
 from tests.chaos.workers import run_workers
-from tests.support.mysql.servers import remove_folders_of_killed_runs, short_directory
+from tests.support.folders import remove_folders_of_killed_runs, short_directory
 from tests.support.nodes.releases import RELEASES, check_out
 
 _ROLES_SECONDS = 60.0

@@ -12,8 +12,8 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.chaos.actor_helpers import assert_no_duplicate_actors, persistent_state
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import WatchedCluster, run_watched_cluster
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture(scope="package")

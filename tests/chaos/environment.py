@@ -22,7 +22,7 @@ from tests.chaos.history import Election, FaultPeriod, History, ProcessEvent, re
 from tests.chaos.hosted import HostedTopology
 from tests.chaos.network import Network
 from tests.chaos.node import ChaosNode
-from tests.support.mysql.servers import server_directory
+from tests.support.folders import server_directory
 from tests.support.mysql.writing_client import TABLE, WritingClient
 from tests.support.nodes.node import settings_of
 from tests.support.nodes.routine import Routine, member_of

@@ -8,8 +8,8 @@ from pathlib import Path
 
 from services.sandbox.processes import Process
 from tests.chaos.network import Host
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import Node
+from tests.support.waiting import wait_until
 
 __all__ = ["ChaosNode"]
 

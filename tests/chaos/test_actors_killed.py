@@ -7,8 +7,8 @@ import signal
 import pytest
 
 from tests.chaos.actor_helpers import kill
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import WatchedCluster
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.alone
 

@@ -9,8 +9,8 @@ import pytest
 
 from services.sandbox.server import MySQLServer
 from tests.chaos.actor_helpers import assert_no_duplicate_actors, kill
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import Node, WatchedCluster, key_of
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.alone
 

@@ -9,8 +9,8 @@ import pytest
 from services.sandbox.processes import Process
 from tests.chaos.actor_helpers import assert_no_duplicate_actors
 from tests.support.hosts.promises import Promise
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import WatchedCluster
+from tests.support.waiting import wait_until
 
 REPLACED_SECONDS = 10
 PROBE_REPLACED_SECONDS = 20

@@ -21,9 +21,11 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.mysql.servers import Stage, general_log, start_general_log, wait_until
+from tests.support.mysql.general_log import general_log, start_general_log
+from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import settings_of
 from tests.support.nodes.ray_cluster import RayCluster, ray_cluster
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(400)]
 

@@ -15,9 +15,10 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.mysql.servers import connect, wait_until
+from tests.support.mysql.servers import connect
 from tests.support.mysql.writing_client import WritingClient, writing
 from tests.support.nodes.node import WatchedCluster, run_watched_cluster
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 

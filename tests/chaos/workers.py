@@ -17,9 +17,10 @@ from services.sandbox.flavours import MARIADB
 from services.sandbox.kinds import find_server_binary
 from services.sandbox.processes import Process
 from tests.chaos.network import networked
-from tests.support.mysql.servers import server_directory, wait_until
+from tests.support.folders import server_directory
 from tests.support.nodes.node import http_get, settings_of
 from tests.support.nodes.ray_cluster import ray_cluster
+from tests.support.waiting import wait_until
 from tests.trials.console import give_cpu_share
 from tests.trials.scenario import MASTER, Fault, Replica, Scenario
 from tests.trials.walks.operating import Operator

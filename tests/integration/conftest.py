@@ -11,7 +11,7 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.support.changes.recovery_harness import RecoveryHarness
-from tests.support.mysql.servers import short_directory
+from tests.support.folders import short_directory
 from tests.support.nodes.node import Node, WatchedCluster, run_watched_cluster
 
 MakeNode = Callable[..., Node]

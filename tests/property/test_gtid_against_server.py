@@ -14,8 +14,9 @@ from hypothesis import strategies as st
 
 from services.model.gtid import MAX_GNO, GtidSet, GtidSyntaxError
 from services.sandbox.binaries import Mysqld
+from tests.support.folders import short_directory
 from tests.support.mysql.gtid_texts import UUIDS, Sample, samples
-from tests.support.mysql.servers import StandaloneServer, short_directory
+from tests.support.mysql.servers import StandaloneServer
 
 pytestmark = pytest.mark.timeout(180)
 

@@ -13,8 +13,8 @@ import pytest
 from tests.runner.parts import DEFAULT, PARTS, Part
 from tests.runner.progress import FAILURES
 from tests.runner.supervision import interrupt_on_signals, run_supervised
+from tests.support.folders import remove_folders_of_killed_runs
 from tests.support.hosts.namespaces import remove_namespaces_of_killed_runs
-from tests.support.mysql.servers import remove_folders_of_killed_runs
 from tests.support.paths import ROOT
 
 _PYTEST = (sys.executable, "-m", "pytest")

@@ -8,7 +8,8 @@ import textwrap
 from pathlib import Path
 
 from services.model.keys import InstanceKey
-from services.model.records.recoveries import AnalysisEntry, FailureDetection, Recovery
+from services.model.records.recoveries import AnalysisEntry, AuditEntry, FailureDetection, Recovery
+from services.store.store import Store
 
 MASTER, REPLICA, OTHER = (InstanceKey(name, 3306) for name in ("m.example", "r.example", "::1"))
 T0 = "2026-11-22T20:00:00Z"
@@ -72,3 +73,12 @@ def start_python_process(program: str, *arguments: str) -> subprocess.Popen[str]
         stderr=subprocess.PIPE,
         text=True,
     )
+
+
+def audit_entry(kind: str = "x") -> AuditEntry:
+    return AuditEntry(at=T0, type=kind, instance=MASTER, message="é")
+
+
+async def audit_log(store: Store) -> list[tuple[str, InstanceKey, str]]:
+    """Return the audit log, oldest entry first."""
+    return [(row.type, row.instance, row.message) for row in reversed(await store.audit.page())]

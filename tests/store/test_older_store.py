@@ -9,7 +9,8 @@ from services.monitoring.store_sync import StoreSync
 from services.store.mysql import GUARD_TABLE
 from services.store.store import Store
 from tests.support.backends.stores import empty_backend
-from tests.support.mysql.servers import StandaloneServer, wait_until_async
+from tests.support.mysql.servers import StandaloneServer
+from tests.support.waiting import wait_until_async
 from tests.unit.monitoring.stored_cluster import NEW, OLD, OTHER, master, observe, replica, store_instances
 
 

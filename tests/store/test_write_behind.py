@@ -17,7 +17,7 @@ from services.store.backend import Backend, SQLiteBackend
 from services.store.instances import KnownInstance
 from services.store.store import Store
 from services.store.write_behind import WriteBehind
-from tests.support.mysql.servers import wait_until_async
+from tests.support.waiting import wait_until_async
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 
 import pymysql
 
-from tests.support.mysql.servers import wait_until
+from tests.support.waiting import wait_until
 from tests.trials.cluster import SETUP_SECONDS, TABLES, Cluster
 from tests.trials.evidence import Write
 

@@ -18,7 +18,7 @@ from services.sandbox.flavours import MARIADB
 from tests.chaos.hosted import on_host
 from tests.chaos.network import Host, Network
 from tests.support.hosts.namespaces import Namespace
-from tests.support.mysql.servers import wait_until
+from tests.support.waiting import wait_until
 from tests.trials.evidence import State
 from tests.trials.scenario import MASTER, NODE, Scenario
 from tests.trials.server_settings import TrialServer, option_of, ordinary_session

@@ -13,8 +13,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import Node, key_of, keys_of, orchestray
+from tests.support.waiting import wait_until
 from tests.trials.cluster import SETUP_SECONDS, Cluster
 from tests.trials.evidence import Recovery, Rehearsal
 from tests.trials.operations import Reply

@@ -9,7 +9,7 @@ from contextlib import suppress
 
 import pymysql
 
-from tests.support.mysql.servers import wait_until
+from tests.support.waiting import wait_until
 from tests.trials.clients import Clients
 from tests.trials.cluster import SETUP_SECONDS, Cluster
 from tests.trials.preparation import bulk_insert

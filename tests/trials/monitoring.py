@@ -8,7 +8,7 @@ from contextlib import ExitStack, suppress
 import pymysql
 from pymysql.constants import ER
 
-from tests.support.mysql.servers import wait_until
+from tests.support.waiting import wait_until
 from tests.trials.cluster import SETUP_SECONDS, Cluster
 from tests.trials.console import Console
 from tests.trials.evidence import Monitoring

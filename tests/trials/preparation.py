@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from contextlib import ExitStack
 
-from tests.support.mysql.servers import wait_until
+from tests.support.waiting import wait_until
 from tests.trials.clients import Clients
 from tests.trials.cluster import SETUP_SECONDS, TABLES, Cluster
 from tests.trials.console import Console

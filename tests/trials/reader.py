@@ -10,7 +10,7 @@ import pymysql
 from pymysql.constants import COMMAND
 
 from services.sandbox.accounts import Account
-from tests.support.mysql.servers import wait_until
+from tests.support.waiting import wait_until
 from tests.trials.cluster import SETUP_SECONDS, Cluster
 from tests.trials.scenario import MASTER, Reader
 

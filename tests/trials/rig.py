@@ -18,8 +18,8 @@ from services.sandbox.kinds import find_server_binary
 from tests.chaos.network import networked
 from tests.chaos.node import ChaosNode
 from tests.support.changes.healing import copy_hook
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import settings_of
+from tests.support.waiting import wait_until
 from tests.trials import managed
 from tests.trials.cluster import SETUP_SECONDS, Cluster
 from tests.trials.console import Console, give_cpu_share

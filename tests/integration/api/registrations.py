@@ -12,9 +12,9 @@ from contextlib import closing
 from typing import Any
 
 from services.sandbox.server import MySQLServer
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.live_routes import get, get_bare, get_details, key, run_client
 from tests.support.nodes.node import Node, WatchedCluster, keys_of
+from tests.support.waiting import wait_until
 
 __all__ = ["check_all_registrations", "check_registrations_reach_all_nodes"]
 

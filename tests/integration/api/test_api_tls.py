@@ -12,8 +12,8 @@ import pytest
 
 from services.leadership.raft.config import TlsFiles
 from tests.support.hosts.certificates import Authority
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import Node, orchestray
+from tests.support.waiting import wait_until
 
 
 def _https_status(node: Node, path: str, authority: Path, caller: TlsFiles | None = None) -> int:

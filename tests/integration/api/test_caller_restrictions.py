@@ -14,9 +14,10 @@ from typing import Any
 
 import pytest
 
+from tests.support.folders import short_directory
 from tests.support.hosts.namespaces import Namespace, namespace_pair, why_no_namespaces
-from tests.support.mysql.servers import short_directory, wait_until
 from tests.support.nodes.node import Node, http_get
+from tests.support.waiting import wait_until
 
 CHANGES = [
     "discover/127.0.0.1/1", "async-discover/127.0.0.1/1", "refresh/127.0.0.1/1", "forget/127.0.0.1/1",

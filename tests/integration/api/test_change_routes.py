@@ -18,8 +18,8 @@ from api.cli.client.http import Api
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.recovery_harness import replicates_from
-from tests.support.mysql.servers import connect, wait_until
+from tests.support.mysql.server_state import replicates_from
+from tests.support.mysql.servers import connect
 from tests.support.nodes.live_client import CHANGING_COMMANDS
 from tests.support.nodes.live_routes import (
     fill_path,
@@ -33,6 +33,7 @@ from tests.support.nodes.live_routes import (
 from tests.support.nodes.node import WatchedCluster, key_of, run_watched_cluster
 from tests.support.outside.orchestrator_routes import CHANGES, ROUTES, Route
 from tests.support.outside.orchestrator_shapes import shape_mismatches
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(240)
 

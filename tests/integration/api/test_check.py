@@ -10,8 +10,8 @@ import pytest
 from services.host.ports import free_port
 from services.sandbox.topology import TopologySpec
 from tests.integration.api.check_command import check
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import settings_of
+from tests.support.waiting import wait_until
 
 
 @pytest.mark.parametrize("flavour", ["stage", "mariadb_stage"])

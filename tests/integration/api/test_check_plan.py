@@ -10,9 +10,9 @@ import pytest
 from services.sandbox.binaries import find_mariadbd, find_mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec, new_folder
 from tests.integration.api.check_command import check
-from tests.support.mysql.servers import wait_until
 from tests.support.mysql.writing_client import writing
 from tests.support.nodes.node import settings_of
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(600)  # includes the download of the server
 _STEP = re.compile(r"^    \d+\. (?:on (.+?): )?(.+)\n((?: {9}.+\n)*)", re.MULTILINE)

@@ -7,7 +7,6 @@ import re
 from api.cli.client.commands import COMMANDS
 from api.cli.client.commands.composed import COMPOSED
 from services.sandbox.server import MySQLServer
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.live_client import (
     CHANGING_COMMANDS,
     REFUSED_COMMANDS,
@@ -17,6 +16,7 @@ from tests.support.nodes.live_client import (
 )  # fmt: skip
 from tests.support.nodes.live_routes import get_bare, run_client, run_client_in_process
 from tests.support.nodes.node import WatchedCluster
+from tests.support.waiting import wait_until
 
 _RAFT_COMMANDS = ("raft-leader", "raft-health", "raft-leader-hostname", "raft-elect-leader")
 _TESTED_ELSEWHERE = {  # in test_routes_recovery_live, test_change_routes and registrations

@@ -23,8 +23,8 @@ from services.config import KEYS
 from services.host.ports import free_port
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import ORCHESTRAY, Node, WatchedCluster, orchestray, run_watched_cluster
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(240)
 

@@ -9,9 +9,9 @@ import pytest
 
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.fuzzing import fuzz
 from tests.support.nodes.node import WatchedCluster, run_watched_cluster
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 

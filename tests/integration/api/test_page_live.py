@@ -13,9 +13,9 @@ import pytest
 
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.event_stream import EventStream
 from tests.support.nodes.node import Node, run_watched_cluster
+from tests.support.waiting import wait_until
 
 
 def post(node: Node, path: str, **headers: str) -> dict[str, Any]:

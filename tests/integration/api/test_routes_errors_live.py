@@ -8,7 +8,6 @@ from contextlib import suppress
 
 import pytest
 
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.live_routes import (
     Reply,
     assert_refused,
@@ -19,6 +18,7 @@ from tests.support.nodes.live_routes import (
     sorted_keys,
 )  # fmt: skip
 from tests.support.nodes.node import WatchedCluster
+from tests.support.waiting import wait_until
 
 # Invalid requests
 

@@ -12,7 +12,6 @@ import pytest
 
 from services.sandbox.server import MySQLServer
 from tests.integration.api.registrations import check_all_registrations
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.live_routes import (
     JSON,
     NOT_FOUND,
@@ -30,6 +29,7 @@ from tests.support.nodes.live_routes import (
 from tests.support.nodes.node import WatchedCluster, key_of, keys_of
 from tests.support.outside.orchestrator_routes import REFUSED, ROUTES, counts
 from tests.support.outside.orchestrator_shapes import field_names
+from tests.support.waiting import wait_until
 
 # HTTP transport
 

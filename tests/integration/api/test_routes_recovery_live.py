@@ -11,7 +11,6 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.live_routes import (
     get_bare,
     get_details,
@@ -21,6 +20,7 @@ from tests.support.nodes.live_routes import (
 )  # fmt: skip
 from tests.support.nodes.node import WatchedCluster, key_of, keys_of, run_watched_cluster
 from tests.support.outside.orchestrator_shapes import field_names, shape_mismatches
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture(scope="module")

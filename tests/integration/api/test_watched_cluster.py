@@ -16,8 +16,8 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.support.hosts.promises import check_speed
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import WatchedCluster
+from tests.support.waiting import wait_until
 
 
 def dashboard_actors(watched_cluster: WatchedCluster, token: str) -> str:

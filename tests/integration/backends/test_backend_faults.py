@@ -14,10 +14,12 @@ from tests.chaos.network import Host
 from tests.support.backends.leader_handover import mysql_settings
 from tests.support.backends.pairs import Pair
 from tests.support.backends.synchronous import running_setup_or_skip
+from tests.support.folders import short_directory
 from tests.support.hosts.distant_hosts import distant_namespaces
 from tests.support.hosts.namespaces import why_no_namespaces
-from tests.support.mysql.servers import Stage, short_directory, wait_until
+from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import Node, orchestray, settings_of
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 

@@ -14,9 +14,11 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.backends.pairs import Pair
-from tests.support.mysql.servers import Stage, StandaloneServer, short_directory, wait_until
+from tests.support.folders import short_directory
+from tests.support.mysql.servers import Stage, StandaloneServer
 from tests.support.nodes.node import Node, key_of, keys_of, settings_of
 from tests.support.outside.documented_haproxy import HAProxy
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 

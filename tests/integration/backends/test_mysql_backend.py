@@ -31,13 +31,9 @@ from services.store.schema import SETTINGS
 from services.store.store import Store
 from services.store.warm_up import warm_up
 from tests.support.backends.stores import backend_on
-from tests.support.mysql.servers import (
-    Stage,
-    StandaloneServer,
-    general_log,
-    start_general_log,
-    wait_until_async,
-)
+from tests.support.mysql.general_log import general_log, start_general_log
+from tests.support.mysql.servers import Stage, StandaloneServer
+from tests.support.waiting import wait_until_async
 
 LIMIT = 1.0
 SLACK = 1.0

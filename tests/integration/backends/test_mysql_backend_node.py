@@ -7,8 +7,9 @@ import pytest
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.integration.conftest import MakeNode
 from tests.support.hosts.promises import Promise
-from tests.support.mysql.servers import Stage, StandaloneServer, wait_until
+from tests.support.mysql.servers import Stage, StandaloneServer
 from tests.support.nodes.node import Node, settings_of
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 

@@ -3,7 +3,7 @@
 import pymysql
 
 from tests.support.backends.leader_handover import running_shared_store
-from tests.support.mysql.servers import wait_until
+from tests.support.waiting import wait_until
 
 
 def test_new_connections_stay_with_the_second_server_when_the_first_returns(mariadbd):

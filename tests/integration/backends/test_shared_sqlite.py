@@ -13,9 +13,11 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.integration.api.registrations import check_registrations_reach_all_nodes
+from tests.support.folders import short_directory
 from tests.support.hosts.promises import Promise
-from tests.support.mysql.servers import Stage, short_directory, wait_until
+from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import Node, key_of, orchestray, settings_of
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 

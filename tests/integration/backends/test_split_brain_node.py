@@ -10,8 +10,10 @@ import pytest
 from services.leadership.election.lease_election import ASIDE_SECONDS
 from services.sandbox.topology import TopologySpec
 from tests.integration.conftest import MakeNode
-from tests.support.mysql.servers import Stage, general_log, start_general_log, wait_until
+from tests.support.mysql.general_log import general_log, start_general_log
+from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import settings_of
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 

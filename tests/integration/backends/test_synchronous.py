@@ -36,7 +36,8 @@ from tests.support.backends.clusters import SIZE
 from tests.support.backends.election_processes import ElectionProcesses
 from tests.support.backends.galera import Galera
 from tests.support.backends.synchronous import SETUPS, SynchronousSetup, running_setup_or_skip, skip_or_fail
-from tests.support.mysql.servers import StandaloneServer, wait_until, wait_until_async
+from tests.support.mysql.servers import StandaloneServer
+from tests.support.waiting import wait_until, wait_until_async
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 

@@ -14,8 +14,9 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.support.backends.leader_handover import kill_leader, nodes_on, wait_for_leader
 from tests.support.backends.synchronous import SynchronousSetup, running_setup_or_skip
-from tests.support.mysql.servers import Stage, wait_until
+from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import key_of, settings_of
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 

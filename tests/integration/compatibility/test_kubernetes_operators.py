@@ -25,10 +25,12 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.processes import spawn
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
+from tests.support.folders import short_directory
 from tests.support.hosts.promises import Promise
-from tests.support.mysql.servers import Stage, short_directory, wait_until
+from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import ORCHESTRAY, Node, http_get
 from tests.support.paths import ROOT
+from tests.support.waiting import wait_until
 
 FILES = ROOT / "tests" / "data" / "orchestrator"
 ORCHESTRATOR = str(Path(ORCHESTRAY).with_name("orchestrator"))

@@ -12,12 +12,12 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
 from tests.integration.api.registrations import check_all_registrations
-from tests.support.mysql.servers import wait_until
 from tests.support.mysql.writing_client import MasterWriter
 from tests.support.nodes.live_client import read_command_mismatches, refusal_mismatches
 from tests.support.nodes.live_routes import group_mismatches
 from tests.support.nodes.node import WatchedCluster, key_of, orchestray, run_watched_cluster
 from tests.support.outside.orchestrator_routes import ROUTES
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 

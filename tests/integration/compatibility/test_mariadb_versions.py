@@ -23,7 +23,8 @@ from services.mysql.poll_queries import Topic
 from services.sandbox.binaries import Mysqld, cache_directory, find_mariadbd
 from services.sandbox.topology import TopologySpec
 from tests.support.changes.recovery_harness import RecoveryHarness
-from tests.support.mysql.servers import Stage, StandaloneServer, remove_folders_of_killed_runs
+from tests.support.folders import remove_folders_of_killed_runs
+from tests.support.mysql.servers import Stage, StandaloneServer
 from tests.unit.mysql.recorded import recorded_results
 
 VERSIONS = ("10.5", "11.8")

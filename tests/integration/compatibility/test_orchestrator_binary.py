@@ -15,8 +15,8 @@ import pytest
 from api.cli import orchestrator
 from api.cli.client.commands.composed import COMPOSED
 from services.sandbox.topology import TopologySpec
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import ORCHESTRAY, orchestray, settings_of
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 

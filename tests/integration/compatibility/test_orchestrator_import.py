@@ -10,10 +10,11 @@ from sqlalchemy import NullPool, create_engine
 from services.host.ports import free_port
 from services.sandbox.topology import TopologySpec
 from tests.integration.conftest import MakeNode
-from tests.support.mysql.servers import Stage, wait_until
+from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import orchestray, settings_of
 from tests.support.nodes.raft_nodes import raft_settings
 from tests.support.outside.orchestrator_store import content, make_tables
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 

@@ -9,10 +9,10 @@ from types import SimpleNamespace
 import pytest
 
 from tests.support.changes.operation_runner import operation_runner
-from tests.support.changes.recovery_harness import replicates_from
 from tests.support.mysql.replica_setup import dialect
-from tests.support.mysql.servers import wait_until
+from tests.support.mysql.server_state import replicates_from
 from tests.support.nodes.releases import ROOT, check_out
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 

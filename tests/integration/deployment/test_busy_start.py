@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.hosts.busy import busy_machine
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import Node
+from tests.support.waiting import wait_until
 
 MakeNode = Callable[..., Node]
 

@@ -18,8 +18,8 @@ from pathlib import Path
 import pytest
 
 from actors.processes.launch import RAYLET_VARIABLE, WORKER_VARIABLE
-from tests.support.mysql.servers import wait_until
 from tests.support.paths import ROOT
+from tests.support.waiting import wait_until
 
 WORKER = """
 import json, os, sys

@@ -14,9 +14,10 @@ from pathlib import Path
 import pytest
 
 from tests.integration.conftest import MakeNode
-from tests.support.mysql.servers import short_directory, wait_until
+from tests.support.folders import short_directory
 from tests.support.nodes.node import http_get
 from tests.support.paths import ROOT
+from tests.support.waiting import wait_until
 
 NAMES = ("actors", "api", "services")
 

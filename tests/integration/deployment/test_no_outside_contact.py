@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 
 from tests.support.hosts.namespaces import namespace_pair, why_no_namespaces
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes import oldest_ray
 from tests.support.nodes.node import Node
 from tests.support.nodes.ray_cluster import ray_cluster
 from tests.support.paths import ROOT
+from tests.support.waiting import wait_until
 
 _DESTINATION = re.compile(r'_port=htons\((\d+)\)[^"]*"(?:::ffff:)?([^"]+)"')
 _DNS_PORT = "53"

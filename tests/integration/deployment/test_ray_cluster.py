@@ -22,9 +22,10 @@ from services.sandbox.processes import Process
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.hosts.certificates import Authority
 from tests.support.hosts.promises import Promise
-from tests.support.mysql.servers import Stage, wait_until
+from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import http_get, settings_of
 from tests.support.nodes.ray_cluster import RayCluster, ray_cluster
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.alone, pytest.mark.timeout(400)]
 

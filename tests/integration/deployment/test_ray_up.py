@@ -25,6 +25,7 @@ from services.host.ports import free_port
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
+from tests.support.folders import short_directory
 from tests.support.hosts.ssh_hosts import (
     HOME,
     Launcher,
@@ -34,9 +35,10 @@ from tests.support.hosts.ssh_hosts import (
     ssh_launcher,
     why_no_ssh_hosts,
 )
-from tests.support.mysql.servers import Stage, short_directory, wait_until
+from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import http_get, key_of, settings_of
 from tests.support.paths import ROOT
+from tests.support.waiting import wait_until
 
 FILE = ROOT / "cluster.yaml"
 HEAD, WORKER = "127.0.0.21", "127.0.0.22"

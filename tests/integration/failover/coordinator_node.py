@@ -16,6 +16,7 @@ from services.store.clusters import ClusterRecord
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from tests.support.changes.coordinators import build_coordinator
+from tests.support.changes.fakes import FakeMandate
 from tests.support.changes.leader_process import (
     CLUSTER,
     LeaderOptions,
@@ -24,11 +25,7 @@ from tests.support.changes.leader_process import (
     settings_of,
     view_of,
 )
-from tests.support.changes.recovery_harness import (
-    FakeMandate,
-    RecoveryHarness,
-    login_of,
-)
+from tests.support.changes.recovery_harness import RecoveryHarness, login_of
 
 
 def leader_options(harness: RecoveryHarness, folder: Path, **settings: object) -> LeaderOptions:

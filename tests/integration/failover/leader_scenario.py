@@ -19,12 +19,10 @@ from services.sandbox.server import MySQLServer
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from tests.support.changes.leader_process import LeaderOptions
-from tests.support.changes.recovery_harness import (
-    RecoveryHarness,
-    replicates_from,
-)
-from tests.support.mysql.servers import wait_until
+from tests.support.changes.recovery_harness import RecoveryHarness
+from tests.support.mysql.server_state import replicates_from
 from tests.support.paths import ROOT
+from tests.support.waiting import wait_until
 
 ROWS = set(range(1, 11))
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from services.mysql.dialect import dialect_for
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import key_of, settings_of
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 

@@ -11,9 +11,10 @@ import pytest
 from services.changes.steps.applier_progress import Progress
 from services.mysql.session import FencedSession
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.changes.recovery_harness import FakeMandate, RecoveryHarness, login_of
+from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.recovery_harness import RecoveryHarness, login_of
 from tests.support.changes.replica_moves import Moves, running_topology
-from tests.support.mysql.servers import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 

@@ -35,15 +35,12 @@ from tests.support.changes.leader_process import (
     LeaderOptions,
     view_of,
 )
-from tests.support.changes.recovery_harness import (
-    RecoveryHarness,
-    ReusableTopology,
-    login_of,
-    replicates_from,
-    state_of,
-)
-from tests.support.mysql.servers import connect, wait_until, wait_until_async
+from tests.support.changes.recovery_harness import RecoveryHarness, login_of
+from tests.support.mysql.reusable_topology import ReusableTopology
+from tests.support.mysql.server_state import replicates_from, state_of
+from tests.support.mysql.servers import connect
 from tests.support.paths import ROOT
+from tests.support.waiting import wait_until, wait_until_async
 
 
 @pytest.fixture(scope="module")

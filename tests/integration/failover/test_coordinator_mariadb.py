@@ -16,8 +16,9 @@ from services.store.recoveries import RecoveryFilter
 from tests.conftest import MakeTopology
 from tests.integration.failover.coordinator_node import CoordinatorNode
 from tests.support.changes.recovery_harness import RecoveryHarness, login_of
-from tests.support.mysql.servers import connect, wait_until
+from tests.support.mysql.servers import connect
 from tests.support.mysql.writing_client import MasterWriter
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture

@@ -18,11 +18,14 @@ from services.sandbox.binaries import Mysqld, cache_directory, find_mariadbd
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
 from tests.integration.failover.coordinator_node import CoordinatorNode
-from tests.support.changes.recovery_harness import RecoveryHarness, replicates_from
+from tests.support.changes.recovery_harness import RecoveryHarness
+from tests.support.folders import remove_folders_of_killed_runs
 from tests.support.hosts import ssh_hosts
 from tests.support.mysql.client_programs import client_programs
-from tests.support.mysql.servers import Stage, remove_folders_of_killed_runs, wait_until
+from tests.support.mysql.server_state import replicates_from
+from tests.support.mysql.servers import Stage
 from tests.support.paths import ROOT
+from tests.support.waiting import wait_until
 
 HOOK = ROOT / "deploy" / "hooks" / "apply-missing-binlogs"
 

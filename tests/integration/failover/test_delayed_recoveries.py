@@ -29,13 +29,10 @@ from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from tests.integration.failover.coordinator_node import CoordinatorNode
 from tests.support.changes.leader_process import CLUSTER, LeaderOptions, _observed
-from tests.support.changes.recovery_harness import (
-    RecoveryHarness,
-    ReusableTopology,
-    replicates_from,
-    state_of,
-)
-from tests.support.mysql.servers import wait_until, wait_until_async
+from tests.support.changes.recovery_harness import RecoveryHarness
+from tests.support.mysql.reusable_topology import ReusableTopology
+from tests.support.mysql.server_state import replicates_from, state_of
+from tests.support.waiting import wait_until, wait_until_async
 
 pytestmark = pytest.mark.long
 

@@ -14,7 +14,7 @@ from tests.support.changes.dba_actions import (
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.changes.unmanaged import UNMANAGED, await_polls, wait_for_refusal
-from tests.support.mysql.servers import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(200)]
 

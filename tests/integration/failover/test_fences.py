@@ -19,23 +19,18 @@ from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalPhase
 from services.mysql.connection import Login, Row
 from services.mysql.errors import LostError, StatementError
-from services.mysql.literals import quoted_host
 from services.mysql.session import FencedSession, MandateOverError, NewerTermError
 from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from tests.conftest import MakeTopology
+from tests.support.changes.fakes import FakeMandate
 from tests.support.changes.paused_leader import STATEMENT
-from tests.support.changes.recovery_harness import FakeMandate, RecoveryHarness
+from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.mysql.faulty_ports import Proxy
-from tests.support.mysql.servers import (
-    Stage,
-    StandaloneServer,
-    general_log,
-    start_general_log,
-    wait_until,
-    wait_until_async,
-)
+from tests.support.mysql.general_log import general_log, start_general_log
+from tests.support.mysql.servers import Stage, StandaloneServer
 from tests.support.paths import ROOT
+from tests.support.waiting import wait_until, wait_until_async
 
 pytestmark = pytest.mark.long
 
@@ -487,9 +482,3 @@ async def test_a_candidate_that_dies_while_it_is_made_writable_is_not_the_succes
     assert not outcome.has_successor
     assert any("now refuses connections" in line for line in harness.journal.messages)
     assert harness.writable() == []
-
-
-@pytest.mark.parametrize("name", ["a'b", "a b", "", "a;b", "a\nb", "x" * 256])
-def test_an_invalid_host_name_is_rejected_by_quoting(name: str) -> None:
-    with pytest.raises(ValueError, match="is not a host name"):
-        quoted_host(name)

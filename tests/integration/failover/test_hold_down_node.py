@@ -11,9 +11,9 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.recovery_harness import replicates_from
-from tests.support.mysql.servers import wait_until
+from tests.support.mysql.server_state import replicates_from
 from tests.support.nodes.node import WatchedCluster, key_of, run_watched_cluster
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(300)]  # the node's start counts
 HOLD_SECONDS = 5

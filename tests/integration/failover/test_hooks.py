@@ -26,12 +26,10 @@ from services.store.store import Store
 from tests.integration.failover.coordinator_node import CoordinatorNode, leader_options
 from tests.integration.failover.leader_scenario import LeaderScenario
 from tests.support.changes.leader_process import CLUSTER
-from tests.support.changes.recovery_harness import (
-    RecoveryHarness,
-    ReusableTopology,
-    state_of,
-)
-from tests.support.mysql.servers import wait_until, wait_until_async
+from tests.support.changes.recovery_harness import RecoveryHarness
+from tests.support.mysql.reusable_topology import ReusableTopology
+from tests.support.mysql.server_state import state_of
+from tests.support.waiting import wait_until, wait_until_async
 
 _PROBE_SCRIPT = """
 import os, sys

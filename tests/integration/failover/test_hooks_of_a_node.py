@@ -9,8 +9,8 @@ import pytest
 
 from tests.conftest import MakeTopology
 from tests.integration.conftest import MakeNode
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import settings_of
+from tests.support.waiting import wait_until
 
 _DUMP_PROCESS_STATE = (
     "env >{folder}/env; ls -l /proc/self/fd >{folder}/fds; grep ^Sig /proc/self/status >{folder}/signals; "

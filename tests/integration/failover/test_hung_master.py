@@ -18,13 +18,12 @@ from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.recovery_harness import (
-    FakeMandate,
-    RecoveryHarness,
-    ReusableTopology,
-    replicates_from,
-)
-from tests.support.mysql.servers import connect, wait_until
+from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.recovery_harness import RecoveryHarness
+from tests.support.mysql.reusable_topology import ReusableTopology
+from tests.support.mysql.server_state import replicates_from
+from tests.support.mysql.servers import connect
+from tests.support.waiting import wait_until
 
 _KILLING = "SELECT 1 FROM information_schema.processlist WHERE STATE LIKE 'Killing %'"
 

@@ -20,7 +20,7 @@ from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.rehearsal import rehearse
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
-from tests.support.changes.recovery_harness import login_of, replicates_from
+from tests.support.changes.recovery_harness import login_of
 from tests.support.mysql.replica_setup import (
     channel,
     delay,
@@ -29,7 +29,8 @@ from tests.support.mysql.replica_setup import (
     semi_sync,
     stop_acknowledging,
 )
-from tests.support.mysql.servers import wait_until
+from tests.support.mysql.server_state import replicates_from
+from tests.support.waiting import wait_until
 
 FORCED = PromotionPolicy(forced=True)
 

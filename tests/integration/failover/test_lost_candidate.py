@@ -9,9 +9,10 @@ from services.changes.failover import interrupted_promotion
 from services.changes.step_errors import RecoveryInterruptedError
 from services.mysql.session import FencedSession
 from services.planning.eligibility import PromotionPolicy
-from tests.support.changes.recovery_harness import FakeMandate, RecoveryHarness
+from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.mysql.bad_servers import fill_backlog
-from tests.support.mysql.servers import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 

@@ -6,8 +6,8 @@ import pytest
 
 from tests.conftest import MakeTopology
 from tests.integration.conftest import MakeNode
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import Node, key_of, orchestray, settings_of
+from tests.support.waiting import wait_until
 
 
 def reasons(node: Node) -> str:

@@ -13,11 +13,12 @@ from sqlalchemy import NullPool, create_engine
 from services.host.times import add_seconds, utc_now
 from services.sandbox.topology import TopologySpec
 from tests.support.mysql.replica_setup import replicate, stop_acknowledging
-from tests.support.mysql.servers import Stage, wait_until
+from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import http_get, key_of, orchestray, settings_of
 from tests.support.outside.key_value_servers import consul
 from tests.support.outside.orchestrator_store import make_tables
 from tests.support.outside.proxysql import ADMIN, WRITERS, ProxySQLStandIn
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(240)
 

@@ -20,16 +20,12 @@ from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.memory_cluster import MemoryCluster
-from tests.support.changes.recovery_harness import (
-    FakeMandate,
-    RecoveryHarness,
-    ReusableTopology,
-    in_parallel,
-    replicates_from,
-    state_of,
-)
-from tests.support.mysql.servers import connect, wait_until
+from tests.support.changes.fakes import FakeMandate, MemoryCluster
+from tests.support.changes.recovery_harness import RecoveryHarness
+from tests.support.mysql.reusable_topology import ReusableTopology, in_parallel
+from tests.support.mysql.server_state import replicates_from, state_of
+from tests.support.mysql.servers import connect
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 

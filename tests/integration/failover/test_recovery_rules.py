@@ -21,15 +21,14 @@ from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.recovery_harness import (
-    FakeMandate,
-    RecoveryHarness,
-    ReusableTopology,
-    replicates_from,
-    state_of,
-)
+from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.changes.recovery_rules import await_received, restart_master_during_recovery
-from tests.support.mysql.servers import connect, general_log, start_general_log, wait_until
+from tests.support.mysql.general_log import general_log, start_general_log
+from tests.support.mysql.reusable_topology import ReusableTopology
+from tests.support.mysql.server_state import replicates_from, state_of
+from tests.support.mysql.servers import connect
+from tests.support.waiting import wait_until
 
 _UNINSTALL_SEMI_SYNC_SOURCE = (
     "SET GLOBAL super_read_only = 0",

@@ -18,16 +18,13 @@ from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.recovery_harness import (
-    FakeMandate,
-    RecoveryHarness,
-    ReusableTopology,
-    has_executed,
-    login_of,
-    state_of,
-)
+from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.recovery_harness import RecoveryHarness, login_of
 from tests.support.changes.recovery_rules import await_received, is_mariadb, restart_master_during_recovery
-from tests.support.mysql.servers import connect, wait_until
+from tests.support.mysql.reusable_topology import ReusableTopology
+from tests.support.mysql.server_state import has_executed, state_of
+from tests.support.mysql.servers import connect
+from tests.support.waiting import wait_until
 
 _LONG_ON_MARIADB = pytest.mark.parametrize(
     "harness", ["mysql", pytest.param("mariadb", marks=pytest.mark.long)], indirect=True

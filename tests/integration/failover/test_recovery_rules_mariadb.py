@@ -28,15 +28,13 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.sandbox.server import MySQLServer
 from tests.conftest import MakeTopology
-from tests.support.changes.recovery_harness import (
-    FakeMandate,
-    RecoveryHarness,
-    login_of,
-    replicates_from,
-    state_of,
-)
+from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.recovery_harness import RecoveryHarness, login_of
 from tests.support.changes.recovery_rules import await_received, restart_master_during_recovery
-from tests.support.mysql.servers import connect, general_log, start_general_log, wait_until
+from tests.support.mysql.general_log import general_log, start_general_log
+from tests.support.mysql.server_state import replicates_from, state_of
+from tests.support.mysql.servers import connect
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture

@@ -18,8 +18,11 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.flavours import MYSQL
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.recovery_harness import FakeMandate, RecoveryHarness, replicates_from, state_of
-from tests.support.mysql.servers import Stage, wait_until
+from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.recovery_harness import RecoveryHarness
+from tests.support.mysql.server_state import replicates_from, state_of
+from tests.support.mysql.servers import Stage
+from tests.support.waiting import wait_until
 
 _NO_GTID = replace(
     MYSQL,

@@ -7,8 +7,8 @@ import re
 
 import pytest
 
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import orchestray, settings_of
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 

@@ -27,8 +27,9 @@ from services.store.clusters import ClusterRecord
 from services.store.errors import StoreFullError
 from tests.integration.failover.coordinator_node import CoordinatorNode
 from tests.support.changes.leader_process import CLUSTER
-from tests.support.changes.recovery_harness import RecoveryHarness, ReusableTopology
-from tests.support.mysql.servers import wait_until_async
+from tests.support.changes.recovery_harness import RecoveryHarness
+from tests.support.mysql.reusable_topology import ReusableTopology
+from tests.support.waiting import wait_until_async
 
 
 @pytest.fixture(scope="module")

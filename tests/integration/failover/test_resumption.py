@@ -25,11 +25,9 @@ from services.store.store import Store
 from tests.integration.failover.coordinator_node import leader_options
 from tests.integration.failover.leader_scenario import ROWS, LeaderScenario
 from tests.support.changes.leader_process import CLUSTER
-from tests.support.changes.recovery_harness import (
-    RecoveryHarness,
-    ReusableTopology,
-)
-from tests.support.mysql.servers import wait_until
+from tests.support.changes.recovery_harness import RecoveryHarness
+from tests.support.mysql.reusable_topology import ReusableTopology
+from tests.support.waiting import wait_until
 
 _WRITES = 11
 """The number of store writes in a normal recovery: one before each of its six stages, and one each for the

@@ -11,8 +11,8 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.support.hosts.promises import Promise
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.many_clusters import ManyClusters, many_clusters
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(240)
 

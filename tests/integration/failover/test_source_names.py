@@ -14,8 +14,10 @@ from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.recovery_harness import RecoveryHarness, ReusableTopology, replicates_from
-from tests.support.mysql.servers import wait_until
+from tests.support.changes.recovery_harness import RecoveryHarness
+from tests.support.mysql.reusable_topology import ReusableTopology
+from tests.support.mysql.server_state import replicates_from
+from tests.support.waiting import wait_until
 
 NAME = "localhost"
 UNREACHABLE_HOST = "127.0.0.77"

@@ -8,8 +8,10 @@ from services.changes.sessions import Sessions
 from services.mysql.connection import Login
 from services.mysql.standby import StandbyConnections
 from services.planning.timing import Timing
-from tests.support.changes.recovery_harness import RecoveryHarness, replicates_from
-from tests.support.mysql.servers import general_log, start_general_log, wait_until_async
+from tests.support.changes.recovery_harness import RecoveryHarness
+from tests.support.mysql.general_log import general_log, start_general_log
+from tests.support.mysql.server_state import replicates_from
+from tests.support.waiting import wait_until_async
 
 
 class FixedMandate:

@@ -12,10 +12,12 @@ from services.planning.fitness import drawbacks, is_closed, mismatches
 from tests.support.changes.dba_actions import run_command
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.changes.operation_runner import operation_runner
-from tests.support.changes.recovery_harness import RecoveryHarness, login_of, replicates_from
+from tests.support.changes.recovery_harness import RecoveryHarness, login_of
 from tests.support.changes.recovery_rules import await_received
-from tests.support.mysql.servers import connect, wait_until
+from tests.support.mysql.server_state import replicates_from
+from tests.support.mysql.servers import connect
 from tests.support.nodes.node import http_get
+from tests.support.waiting import wait_until
 
 
 def write_blocking_variable(server):

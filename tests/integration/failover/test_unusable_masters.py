@@ -26,12 +26,15 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.conftest import MakeTopology
-from tests.support.changes.recovery_harness import FakeMandate, RecoveryHarness, replicates_from
+from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.hosts.namespaces import cut, switched_namespaces, why_no_namespaces
 from tests.support.mysql.full_disk import Writers, small_disk, why_no_disk
 from tests.support.mysql.hosted_servers import HostedTopology
-from tests.support.mysql.servers import connect, wait_until
+from tests.support.mysql.server_state import replicates_from
+from tests.support.mysql.servers import connect
 from tests.support.nodes.live_node import LiveNode, live_node
+from tests.support.waiting import wait_until
 
 QUICK = {"StuckCommitSeconds": 2, "InstancePollSeconds": 1, "MySQLDiscoveryReadTimeoutSeconds": 3}
 

@@ -14,7 +14,8 @@ from services.mysql.binlog_clients import ClientTracker
 from services.mysql.connection import Login
 from services.sandbox.binaries import find_mariadbd, find_mysqld
 from tests.support.changes.healing import self_healing_cluster
-from tests.support.mysql.servers import Stage, wait_until
+from tests.support.mysql.servers import Stage
+from tests.support.waiting import wait_until
 
 BINLOG_OPTIONS = {"log-bin": "binlog", "binlog-format": "ROW", "server-id": "1"}
 GTID_OPTIONS = {"gtid-mode": "ON", "enforce-gtid-consistency": "ON"}

@@ -26,16 +26,14 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.conftest import MakeTopology
-from tests.support.changes.recovery_harness import (
-    FakeMandate,
-    RecoveryHarness,
-    ReusableTopology,
-    login_of,
-    replicates_from,
-)
+from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.recovery_harness import RecoveryHarness, login_of
 from tests.support.mysql.faulty_ports import Proxy
-from tests.support.mysql.servers import connect, wait_until
+from tests.support.mysql.reusable_topology import ReusableTopology
+from tests.support.mysql.server_state import replicates_from
+from tests.support.mysql.servers import connect
 from tests.support.nodes.live_node import LiveNode, live_node
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture(scope="module")

@@ -15,7 +15,8 @@ from services.planning.operations.request import OperationRequest
 from services.sandbox.server import MySQLServer
 from tests.conftest import MakeTopology
 from tests.integration.healing.rejoin_steps import fail_over, rejoin_settings
-from tests.support.changes.recovery_harness import RecoveryHarness, replicates_from
+from tests.support.changes.recovery_harness import RecoveryHarness
+from tests.support.mysql.server_state import replicates_from
 from tests.support.nodes.live_node import LiveNode, live_node
 
 

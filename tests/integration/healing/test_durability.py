@@ -9,7 +9,7 @@ import pytest
 from tests.support.changes.dba_actions import execute
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.hosts.promises import check_speed
-from tests.support.mysql.servers import general_log, start_general_log
+from tests.support.mysql.general_log import general_log, start_general_log
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.timeout(180)

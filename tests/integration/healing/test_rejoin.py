@@ -11,9 +11,10 @@ from services.changes.errors import ChangeRefusedError
 from services.planning.operations.request import OperationRequest
 from tests.conftest import MakeTopology
 from tests.integration.healing.rejoin_steps import fail_over, rejoin_settings
-from tests.support.changes.recovery_harness import RecoveryHarness, replicates_from
-from tests.support.mysql.servers import wait_until
+from tests.support.changes.recovery_harness import RecoveryHarness
+from tests.support.mysql.server_state import replicates_from
 from tests.support.nodes.live_node import live_node
+from tests.support.waiting import wait_until
 
 FLAVOURS = pytest.mark.parametrize("flavour", ["mysql", "mariadb"])
 

@@ -27,9 +27,11 @@ from services.store.clusters import ClusterRecord
 from services.store.recoveries import RecoveryOutcome
 from services.store.store import Store
 from tests.support.changes.leader_process import CLUSTER, LeaderOptions
-from tests.support.changes.recovery_harness import RecoveryHarness, login_of, replicates_from
-from tests.support.mysql.servers import short_directory, wait_until
+from tests.support.changes.recovery_harness import RecoveryHarness, login_of
+from tests.support.folders import short_directory
+from tests.support.mysql.server_state import replicates_from
 from tests.support.paths import ROOT
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(240)
 

@@ -9,10 +9,10 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.recovery_harness import replicates_from
-from tests.support.mysql.servers import wait_until
+from tests.support.mysql.server_state import replicates_from
 from tests.support.nodes.live_routes import run_client
 from tests.support.nodes.node import key_of, run_watched_cluster
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(120)
 

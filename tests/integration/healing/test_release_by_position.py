@@ -9,7 +9,7 @@ from services.planning.operations.control_subject import step
 from services.planning.plan import Plan, in_sequence
 from services.planning.step_kinds import StepKind
 from tests.support.changes.recovery_harness import RecoveryHarness
-from tests.support.mysql.servers import wait_until, wait_until_async
+from tests.support.waiting import wait_until, wait_until_async
 
 pytestmark = pytest.mark.long
 

@@ -26,8 +26,9 @@ from services.leadership.forwarding.client import Target, request_challenge
 from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import ConnectError
-from tests.support.mysql.servers import StandaloneServer, wait_until_async
+from tests.support.mysql.servers import StandaloneServer
 from tests.support.outside.key_value_servers import zookeeper
+from tests.support.waiting import wait_until_async
 
 _CALLS = 40  # more than the threads of any name resolution pool
 

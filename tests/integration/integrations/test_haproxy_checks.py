@@ -19,7 +19,9 @@ from services.sandbox.binaries import Mysqld, cache_directory
 from services.sandbox.processes import spawn
 from tests.support.backends.galera import PROVIDER
 from tests.support.backends.haproxy import CONFIGURATION, why_no_haproxy
-from tests.support.mysql.servers import Stage, StandaloneServer, short_directory, wait_until
+from tests.support.folders import short_directory
+from tests.support.mysql.servers import Stage, StandaloneServer
+from tests.support.waiting import wait_until
 
 _CLIENTS = {
     "mysql": cache_directory() / "mysql" / "mysql",

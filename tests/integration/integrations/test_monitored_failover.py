@@ -19,10 +19,10 @@ from prometheus_client.parser import text_string_to_metric_families
 from services.host.ports import free_port
 from tests.conftest import MakeTopology
 from tests.integration.conftest import MakeNode
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import http_get, settings_of
 from tests.support.outside.key_value_servers import running_server
 from tests.support.paths import ROOT
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture

@@ -15,7 +15,6 @@ import pytest
 from services.host.ports import free_port
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.mysql.servers import wait_until
 from tests.support.mysql.writing_client import TABLE
 from tests.support.nodes.node import Node, orchestray, run_watched_cluster
 from tests.support.outside.documented_haproxy import HAProxy
@@ -28,6 +27,7 @@ from tests.support.outside.proxysql import (
     ProxySQLStandIn,
     writing_through,
 )
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 

@@ -30,9 +30,10 @@ from services.sandbox.topology import MySQLTopology
 from services.store.store import Store
 from tests.support.hosts.certificates import Authority
 from tests.support.hosts.promises import Promise
-from tests.support.mysql.servers import Stage, wait_until, wait_until_async
+from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import Node, http_get, settings_of
 from tests.support.outside.key_value_servers import consul, etcd, zookeeper
+from tests.support.waiting import wait_until, wait_until_async
 
 PAIRS = {"mysql/master/a": "db1:3306", "mysql/master/a/port": "3306", "mysql/master/a/ipv6": ""}
 

@@ -15,9 +15,10 @@ from services.sandbox.accounts import Accounts
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
+from tests.support.folders import short_directory
 from tests.support.mysql.bad_servers import Blackhole, Hung, closed_port
-from tests.support.mysql.servers import short_directory, wait_until
 from tests.support.nodes.node import Node, settings_of
+from tests.support.waiting import wait_until
 
 CLUSTERS, REPLICAS = 5, 6  # 35 servers of 70 MB
 CLOSED, UNREACHABLE, HUNG = 9, 8, 8

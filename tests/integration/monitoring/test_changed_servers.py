@@ -20,7 +20,8 @@ from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology
 from tests.conftest import MakeTopology
 from tests.support.mysql.faulty_ports import Proxy
-from tests.support.mysql.servers import Stage, StandaloneServer, wait_until, wait_until_async
+from tests.support.mysql.servers import Stage, StandaloneServer
+from tests.support.waiting import wait_until, wait_until_async
 
 POLICY = WatchPolicy(poll=0.25, heartbeat=0.2)
 

@@ -13,7 +13,8 @@ from services.mysql import classification
 from services.mysql.classification import Classifier, ClassifyingQueries
 from services.mysql.connection import Login
 from services.mysql.watcher import Watcher, WatchPolicy
-from tests.support.mysql.servers import StandaloneServer, wait_until_async
+from tests.support.mysql.servers import StandaloneServer
+from tests.support.waiting import wait_until_async
 
 QUICK = WatchPolicy(poll=0.2, heartbeat=0.5, connect_timeout=1.0, read_timeout=1.0)
 ALL = ClassifyingQueries(

@@ -16,8 +16,10 @@ import pytest
 from services.host.times import add_seconds, utc_now
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.support.mysql.servers import Stage, StandaloneServer, short_directory, wait_until
+from tests.support.folders import short_directory
+from tests.support.mysql.servers import Stage, StandaloneServer
 from tests.support.nodes.node import Node, key_of, run_watched_cluster, settings_of
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 

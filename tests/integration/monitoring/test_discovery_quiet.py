@@ -14,8 +14,8 @@ import pytest
 from services.sandbox.accounts import Accounts
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec
+from tests.support.folders import short_directory
 from tests.support.hosts.busy import busy_machine
-from tests.support.mysql.servers import short_directory
 from tests.support.nodes.node import Node
 
 MakeNode = Callable[..., Node]

@@ -7,8 +7,9 @@ import pytest
 from services.host.times import add_seconds, utc_now
 from services.sandbox.topology import TopologySpec
 from tests.integration.conftest import MakeNode
-from tests.support.mysql.servers import Stage, wait_until
+from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import settings_of
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(240)
 

@@ -19,7 +19,7 @@ from services.mysql.errors import ConnectError, StatementError
 from services.mysql.poll import PolledServer
 from services.sandbox.accounts import Accounts
 from services.sandbox.binaries import Mysqld
-from tests.support.mysql.servers import short_directory
+from tests.support.folders import short_directory
 
 
 @pytest.fixture

@@ -7,7 +7,8 @@ from services.mysql.connection import Login
 from services.mysql.poll_queries import PollQuery, Topic
 from services.mysql.watcher import Watcher, WatchPolicy
 from tests.conftest import MakeTopology
-from tests.support.mysql.servers import StandaloneServer, wait_until_async
+from tests.support.mysql.servers import StandaloneServer
+from tests.support.waiting import wait_until_async
 
 
 async def test_a_hanging_poll_is_reported_as_a_failed_check(

@@ -18,8 +18,9 @@ from services.mysql.server_identity import is_other_server, is_same_server, reso
 from services.mysql.watcher import Watcher, WatchPolicy
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.support.mysql.servers import StandaloneServer, wait_until, wait_until_async
+from tests.support.mysql.servers import StandaloneServer
 from tests.support.nodes.node import WatchedCluster, run_watched_cluster
+from tests.support.waiting import wait_until, wait_until_async
 
 QUICK = WatchPolicy(poll=0.2, heartbeat=0.5, connect_timeout=1.0, read_timeout=1.0)
 

@@ -23,7 +23,8 @@ from services.mysql.poll_queries import PollQuery, Topic
 from services.sandbox.binaries import find_mysqld
 from tests.conftest import MakeTopology
 from tests.support.changes.recovery_harness import login_of
-from tests.support.mysql.servers import Stage, StandaloneServer, wait_until, wait_until_async
+from tests.support.mysql.servers import Stage, StandaloneServer
+from tests.support.waiting import wait_until, wait_until_async
 from tests.unit.mysql.recorded import recorded_results
 
 EAST, WEST = InstanceKey("127.0.0.2", 3307), InstanceKey("127.0.0.3", 3308)

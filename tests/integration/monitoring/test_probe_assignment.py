@@ -16,11 +16,12 @@ from services.sandbox.accounts import Accounts
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
+from tests.support.folders import short_directory
 from tests.support.hosts.busy import busy_machine
 from tests.support.hosts.promises import Promise
-from tests.support.mysql.servers import short_directory, wait_until
 from tests.support.nodes.node import Node, settings_of
 from tests.support.paths import ROOT
+from tests.support.waiting import wait_until
 
 MakeNode = Callable[..., Node]
 

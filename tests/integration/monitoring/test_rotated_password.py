@@ -8,9 +8,10 @@ import pytest
 
 from services.sandbox.topology import TopologySpec
 from tests.integration.conftest import MakeNode
-from tests.support.mysql.servers import Stage, wait_until
+from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import http_get, settings_of
 from tests.support.nodes.raft_nodes import RaftNodes
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 

@@ -16,8 +16,9 @@ from services.mysql.privileges import SHOW_GRANTS, account_of
 from services.mysql.session import FencedSession
 from services.sandbox.binaries import find_mariadbd, find_mysqld
 from tests.support.changes.healing import self_healing_cluster
-from tests.support.mysql.servers import Stage, wait_until_async
+from tests.support.mysql.servers import Stage
 from tests.support.mysql.session_defaults import unusual_defaults
+from tests.support.waiting import wait_until_async
 
 pytestmark = pytest.mark.timeout(600)  # with the download of other versions
 LOGIN = Login("plain", "pw")

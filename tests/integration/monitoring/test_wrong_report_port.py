@@ -7,8 +7,8 @@ import pytest
 from services.host.ports import free_port
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import run_watched_cluster
+from tests.support.waiting import wait_until
 
 
 @pytest.mark.long

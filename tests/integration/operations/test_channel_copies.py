@@ -6,9 +6,9 @@ import pytest
 
 from services.mysql.dialect import modern_columns
 from tests.support.changes.operation_runner import operation_runner
-from tests.support.changes.recovery_harness import replicates_from
 from tests.support.mysql.replica_setup import channel, dialect, execute_unlogged
-from tests.support.mysql.servers import wait_until
+from tests.support.mysql.server_state import replicates_from
+from tests.support.waiting import wait_until
 
 _MYSQL = {
     "RETRY_COUNT": "17",

@@ -18,9 +18,10 @@ from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
 from tests.integration.operations.conflicting_rows import channel, insert_conflicting_rows, rows, write
 from tests.support.changes.operation_runner import OperationRunner
-from tests.support.changes.recovery_harness import ReusableTopology, replicates_from
-from tests.support.mysql.servers import wait_until, wait_until_async
+from tests.support.mysql.reusable_topology import ReusableTopology
+from tests.support.mysql.server_state import replicates_from
 from tests.support.nodes.live_node import CLUSTER, live_node
+from tests.support.waiting import wait_until, wait_until_async
 
 
 @pytest.fixture(scope="module")

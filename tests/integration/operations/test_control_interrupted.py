@@ -18,14 +18,12 @@ from services.mysql.session import FencedSession
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
+from tests.support.changes.fakes import FakeMandate
 from tests.support.changes.operation_runner import run_operation
-from tests.support.changes.recovery_harness import (
-    FakeMandate,
-    RecoveryHarness,
-    ReusableTopology,
-    replicates_from,
-)
-from tests.support.mysql.servers import wait_until
+from tests.support.changes.recovery_harness import RecoveryHarness
+from tests.support.mysql.reusable_topology import ReusableTopology
+from tests.support.mysql.server_state import replicates_from
+from tests.support.waiting import wait_until
 
 
 class _LeaderDiedError(BaseException):

@@ -12,10 +12,11 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.integration.operations.conflicting_rows import channel, insert_conflicting_rows, rows, write
 from tests.support.changes.operation_runner import OperationRunner
-from tests.support.changes.recovery_harness import replicates_from
 from tests.support.changes.replica_moves import without_gtid
-from tests.support.mysql.servers import Stage, wait_until
+from tests.support.mysql.server_state import replicates_from
+from tests.support.mysql.servers import Stage
 from tests.support.nodes.live_node import live_node
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture(scope="module")

@@ -8,7 +8,7 @@ import pytest
 from services.changes.errors import ChangeRefusedError
 from services.mysql.session import FencedSession
 from tests.support.changes.operation_runner import operation_runner
-from tests.support.changes.recovery_harness import replicates_from
+from tests.support.mysql.server_state import replicates_from
 from tests.support.mysql.writing_client import writing
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]

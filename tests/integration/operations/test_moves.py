@@ -9,9 +9,9 @@ import pytest
 from services.planning.plan import Plan, Refusal
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.changes.recovery_harness import in_parallel
 from tests.support.changes.replica_moves import Moves, running_topology, without_gtid
-from tests.support.mysql.servers import wait_until
+from tests.support.mysql.reusable_topology import in_parallel
+from tests.support.waiting import wait_until
 
 _SPEC = TopologySpec(replicas=4)
 

@@ -11,8 +11,8 @@ from services.planning.operations.moves import MOVES
 from services.planning.plan import Plan
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.changes.replica_moves import Moves, running_topology, without_gtid
-from tests.support.mysql.servers import wait_until
 from tests.support.mysql.writing_client import writing
+from tests.support.waiting import wait_until
 
 _WITHOUT_DESTINATION = frozenset(
     {

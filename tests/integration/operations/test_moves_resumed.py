@@ -14,7 +14,7 @@ from services.model.records.recoveries import JournalEntry
 from services.mysql.session import FencedSession
 from services.planning.plan import Plan
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.changes.recovery_harness import FakeMandate, MemoryJournal
+from tests.support.changes.fakes import FakeMandate, MemoryJournal
 from tests.support.changes.replica_moves import Moves, running_topology, without_gtid
 
 

@@ -22,7 +22,8 @@ from tests.conftest import MakeTopology
 from tests.support.changes.operation_runner import run_operation
 from tests.support.changes.recovery_harness import RecoveryHarness, login_of
 from tests.support.changes.replica_moves import Moves
-from tests.support.mysql.servers import general_log, start_general_log, wait_until
+from tests.support.mysql.general_log import general_log, start_general_log
+from tests.support.waiting import wait_until
 
 OTHER_CHANNEL = "aside".ljust(64, "_")
 """The name has the maximum length, so that SHOW PROCESSLIST truncates statements that contain it."""

@@ -12,9 +12,10 @@ from services.host.times import utc_now
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.support.changes.operation_runner import OperationRunner
-from tests.support.changes.recovery_harness import ReusableTopology, replicates_from
-from tests.support.mysql.servers import wait_until
+from tests.support.mysql.reusable_topology import ReusableTopology
+from tests.support.mysql.server_state import replicates_from
 from tests.support.nodes.live_node import live_node
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture(scope="module")

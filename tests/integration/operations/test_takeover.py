@@ -19,17 +19,16 @@ from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.recovery_harness import (
-    FakeMandate,
-    RecoveryHarness,
-    ReusableTopology,
-    replicates_from,
-)
+from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.changes.takeovers import resume, take_over
 from tests.support.hosts.promises import check_speed
 from tests.support.mysql.replica_setup import replicate
-from tests.support.mysql.servers import connect, wait_until
+from tests.support.mysql.reusable_topology import ReusableTopology
+from tests.support.mysql.server_state import replicates_from
+from tests.support.mysql.servers import connect
 from tests.support.mysql.writing_client import WritingClient, writing
+from tests.support.waiting import wait_until
 
 MAX_OUTAGE_SECONDS = 2.0
 """No failed takeover may leave a cluster without a writable server for this long."""

@@ -12,7 +12,6 @@ from services.model.records.recoveries import JournalPhase
 from services.planning.operations.takeover import END_TRANSACTIONS
 from services.planning.step_kinds import StepKind
 from tests.support.changes.operation_runner import operation_runner
-from tests.support.changes.recovery_harness import replicates_from
 from tests.support.changes.takeovers import take_over
 from tests.support.hosts.promises import check_speed
 from tests.support.mysql.replica_setup import (
@@ -23,8 +22,10 @@ from tests.support.mysql.replica_setup import (
     semi_sync,
     stop_acknowledging,
 )
-from tests.support.mysql.servers import connect, wait_until
+from tests.support.mysql.server_state import replicates_from
+from tests.support.mysql.servers import connect
 from tests.support.mysql.writing_client import writing
+from tests.support.waiting import wait_until
 
 TAKEOVER = "graceful-master-takeover-auto"
 

@@ -15,9 +15,10 @@ from services.model.records.recoveries import AnalysisEntry, Recovery
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.support.changes.operation_runner import OperationRunner
-from tests.support.changes.recovery_harness import ReusableTopology, replicates_from
-from tests.support.mysql.servers import wait_until, wait_until_async
+from tests.support.mysql.reusable_topology import ReusableTopology
+from tests.support.mysql.server_state import replicates_from
 from tests.support.nodes.live_node import live_node
+from tests.support.waiting import wait_until, wait_until_async
 
 _HOOK_SETTINGS = (
     "PreGracefulTakeoverProcesses",

@@ -13,11 +13,13 @@ from services.sandbox.accounts import Account
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.recovery_harness import RecoveryHarness, replicates_from
+from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.changes.takeovers import take_over
 from tests.support.hosts.promises import check_speed
-from tests.support.mysql.servers import Stage, connect, wait_until
+from tests.support.mysql.server_state import replicates_from
+from tests.support.mysql.servers import Stage, connect
 from tests.support.mysql.writing_client import WritingClient, writing
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture

@@ -9,11 +9,13 @@ import pytest
 from services.model.records.recoveries import JournalPhase
 from services.planning.step_kinds import StepKind
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.recovery_harness import RecoveryHarness, replicates_from
+from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.changes.replica_moves import without_gtid
 from tests.support.changes.takeovers import take_over
-from tests.support.mysql.servers import Stage, wait_until
+from tests.support.mysql.server_state import replicates_from
+from tests.support.mysql.servers import Stage
 from tests.support.mysql.writing_client import writing
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture(scope="module", params=["mysql", "mariadb"])

@@ -7,8 +7,9 @@ from collections.abc import Iterator
 import pytest
 
 from services.sandbox.binaries import Mysqld
-from tests.support.mysql.servers import StandaloneServer, wait_until
+from tests.support.mysql.servers import StandaloneServer
 from tests.support.nodes.raft_nodes import RaftNodes
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 

@@ -22,10 +22,11 @@ from typing import Any
 import pytest
 
 from services.sandbox.containers import connect_docker
+from tests.support.folders import short_directory
 from tests.support.hosts.docker_engine import engine
-from tests.support.mysql.servers import short_directory, wait_until
 from tests.support.nodes.node import http_get
 from tests.support.paths import ROOT
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 

@@ -18,10 +18,12 @@ import pytest
 from services.leadership.raft.config import TlsFiles
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
+from tests.support.folders import short_directory
 from tests.support.hosts.certificates import Authority
-from tests.support.mysql.servers import Stage, short_directory, wait_until
+from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import Node
 from tests.support.nodes.raft_nodes import RaftNodes
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 

@@ -6,9 +6,9 @@ import pytest
 
 from services.host.ports import free_port
 from services.sandbox.binaries import Mysqld
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import Node
 from tests.support.nodes.raft_nodes import RaftNodes, raft_settings
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 

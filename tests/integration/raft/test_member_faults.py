@@ -19,8 +19,8 @@ from services.leadership.raft.errors import RaftConfigurationError
 from services.model.keys import InstanceKey
 from tests.support.hosts.promises import check_speed
 from tests.support.mysql.faulty_ports import Proxy
-from tests.support.mysql.servers import wait_until_async
 from tests.support.nodes.raft_members import SECRET, Member, RaftMembers
+from tests.support.waiting import wait_until_async
 
 pytestmark = pytest.mark.alone  # elections are sensitive to timing
 

@@ -11,10 +11,12 @@ import pytest
 
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
+from tests.support.folders import short_directory
 from tests.support.hosts.promises import Promise
-from tests.support.mysql.servers import Stage, StandaloneServer, short_directory, wait_until
+from tests.support.mysql.servers import Stage, StandaloneServer
 from tests.support.nodes.node import Node, key_of
 from tests.support.nodes.raft_nodes import RaftNodes
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(300)]
 

@@ -19,9 +19,12 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.processes import Process
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.mysql.servers import Stage, general_log, short_directory, start_general_log, wait_until
+from tests.support.folders import short_directory
+from tests.support.mysql.general_log import general_log, start_general_log
+from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import Node
 from tests.support.nodes.raft_nodes import RaftNodes
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 

@@ -12,12 +12,13 @@ from contextlib import ExitStack
 import pytest
 
 from services.sandbox.topology import TopologySpec
+from tests.support.folders import short_directory
 from tests.support.hosts.certificates import Authority
 from tests.support.hosts.distant_hosts import distant_namespaces
 from tests.support.hosts.namespaces import why_no_namespaces
 from tests.support.mysql.hosted_servers import HostedTopology
-from tests.support.mysql.servers import short_directory, wait_until
 from tests.support.nodes.raft_nodes import RaftNodes
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(400)]
 

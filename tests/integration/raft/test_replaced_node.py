@@ -10,9 +10,9 @@ import pytest
 from services.host.ports import free_port
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import Node
 from tests.support.nodes.raft_nodes import RaftNodes, raft_settings
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(600)]
 

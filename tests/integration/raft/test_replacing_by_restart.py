@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.mysql.servers import wait_until_async
 from tests.support.nodes.raft_members import Member, RaftMembers
+from tests.support.waiting import wait_until_async
 
 
 @pytest.fixture

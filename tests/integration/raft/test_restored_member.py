@@ -10,8 +10,8 @@ from contextlib import closing
 import pytest
 
 from services.sandbox.binaries import Mysqld
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.raft_nodes import RaftNodes
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 

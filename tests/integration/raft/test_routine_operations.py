@@ -6,11 +6,11 @@ import pytest
 
 from services.sandbox.topology import TopologySpec
 from tests.support.backends.leader_handover import mysql_settings
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import orchestray, settings_of
 from tests.support.nodes.raft_nodes import RaftNodes
 from tests.support.nodes.releases import RELEASES, check_out
 from tests.support.nodes.routine import Routine, member_of, offline_command, raft_command
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from services.sandbox.binaries import Mysqld
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.raft_nodes import RaftNodes
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(240)
 

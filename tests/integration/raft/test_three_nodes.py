@@ -18,11 +18,13 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
 from tests.integration.api.registrations import check_registrations_reach_all_nodes
+from tests.support.folders import short_directory
 from tests.support.hosts.promises import Promise, check_speed
-from tests.support.mysql.servers import Stage, short_directory, wait_until
+from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import Node, http_get, key_of, orchestray
 from tests.support.nodes.raft_nodes import SECRET, RaftNodes
 from tests.support.outside.documented_haproxy import HAProxy
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.alone, pytest.mark.timeout(300)]
 

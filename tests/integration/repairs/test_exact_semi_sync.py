@@ -10,10 +10,10 @@ import pytest
 
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.changes.recovery_harness import in_parallel
 from tests.support.changes.replica_moves import running_topology
-from tests.support.mysql.servers import wait_until
+from tests.support.mysql.reusable_topology import in_parallel
 from tests.support.nodes.live_node import LiveNode, live_node
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture(params=["mysql", "mariadb"])

@@ -11,8 +11,9 @@ from services.sandbox.accounts import Account
 from services.sandbox.binaries import Mysqld
 from tests.integration.repairs.repair_steps import SETTINGS, wait_for_recoveries
 from tests.support.backends.group_replication import GroupReplication
-from tests.support.mysql.servers import StandaloneServer, wait_until
+from tests.support.mysql.servers import StandaloneServer
 from tests.support.nodes.live_node import live_node
+from tests.support.waiting import wait_until
 
 
 @dataclass(frozen=True)

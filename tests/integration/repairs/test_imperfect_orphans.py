@@ -9,8 +9,8 @@ import pytest
 from tests.conftest import MakeTopology
 from tests.integration.repairs.repair_steps import SETTINGS, source_names, wait_for_recoveries
 from tests.support.changes.replica_moves import Moves
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.live_node import live_node
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 

@@ -14,15 +14,10 @@ from services.sandbox.errors import SandboxError, ServerFailedError
 from services.sandbox.server import LONGEST_FOLDER, MySQLServer
 from services.sandbox.topology import TopologySpec
 from tests.conftest import MakeTopology
-from tests.support.mysql.servers import (
-    Stage,
-    StandaloneServer,
-    connect,
-    general_log,
-    short_directory,
-    start_general_log,
-    wait_until,
-)
+from tests.support.folders import short_directory
+from tests.support.mysql.general_log import general_log, start_general_log
+from tests.support.mysql.servers import Stage, StandaloneServer, connect
+from tests.support.waiting import wait_until
 
 _LOST_CONNECTION = 2013
 

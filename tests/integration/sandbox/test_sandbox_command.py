@@ -18,7 +18,8 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.processes import Process, spawn
 from services.sandbox.serve import start_for_serve
 from services.sandbox.topology import TopologySpec
-from tests.support.mysql.servers import short_directory, wait_until
+from tests.support.folders import short_directory
+from tests.support.waiting import wait_until
 
 
 def test_servers_die_with_the_process_that_started_them(mysqld: Mysqld) -> None:

@@ -19,8 +19,9 @@ from services.sandbox.containers import connect_docker, find_in_image
 from services.sandbox.errors import BinaryNotFoundError, ServerFailedError
 from services.sandbox.processes import Process
 from services.sandbox.topology import MySQLTopology, TopologySpec
+from tests.support.folders import short_directory
 from tests.support.hosts.docker_engine import engine, import_mysql_image
-from tests.support.mysql.servers import short_directory, wait_until
+from tests.support.waiting import wait_until
 
 _IMAGE = "orchestray-test-mysql:1"
 _START_SCRIPT = """

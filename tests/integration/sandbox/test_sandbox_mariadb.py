@@ -9,7 +9,9 @@ import pytest
 
 from services.sandbox.server import MySQLServer
 from tests.conftest import MakeTopology
-from tests.support.mysql.servers import Stage, connect, general_log, start_general_log, wait_until
+from tests.support.mysql.general_log import general_log, start_general_log
+from tests.support.mysql.servers import Stage, connect
+from tests.support.waiting import wait_until
 
 
 def _channel(server: MySQLServer) -> dict[str, object]:

@@ -17,9 +17,9 @@ from pathlib import Path
 import pytest
 
 from tests.integration.conftest import MakeNode
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import ORCHESTRAY, Node
 from tests.support.paths import ROOT
+from tests.support.waiting import wait_until
 
 DEFAULT_URL = "http://127.0.0.1:3000"
 STEP_SECONDS = 30

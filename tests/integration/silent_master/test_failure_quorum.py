@@ -22,7 +22,8 @@ from services.recovery.silent_master.member_views import FailureQuorum
 from services.recovery.silent_master.own_view import check_master, handle_quorum_query
 from services.sandbox.binaries import Mysqld
 from tests.support.mysql.faulty_ports import Proxy
-from tests.support.mysql.servers import Stage, StandaloneServer, wait_until_async
+from tests.support.mysql.servers import Stage, StandaloneServer
+from tests.support.waiting import wait_until_async
 
 CHECK_SECONDS, ASK_SECONDS = 0.3, 0.5
 SLACK = 0.4  # for a busy machine

@@ -17,12 +17,13 @@ import pytest
 
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
+from tests.support.folders import short_directory
 from tests.support.hosts.namespaces import Namespace, cut, reconnect, switched_namespaces, why_no_namespaces
 from tests.support.hosts.promises import Promise
 from tests.support.mysql.hosted_servers import HostedTopology
-from tests.support.mysql.servers import short_directory, wait_until
 from tests.support.nodes.node import Node, key_of
 from tests.support.nodes.raft_nodes import HostNode, RaftNodes
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(400)]
 

@@ -19,11 +19,12 @@ from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology
 from tests.conftest import MakeTopology
 from tests.support.changes.operation_runner import OperationRunner
-from tests.support.changes.recovery_harness import RecoveryHarness, replicates_from
+from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.hosts.partitions import Partition
-from tests.support.mysql.servers import wait_until_async
+from tests.support.mysql.server_state import replicates_from
 from tests.support.mysql.writing_client import writing
 from tests.support.nodes.live_node import LiveNode, live_node
+from tests.support.waiting import wait_until_async
 
 pytestmark = pytest.mark.long
 

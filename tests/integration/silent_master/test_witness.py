@@ -22,10 +22,12 @@ from services.recovery.silent_master.witnesses import Witnesses
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.changes.recovery_harness import RecoveryHarness, ReusableTopology, replicates_from
+from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.mysql.faulty_ports import Proxy
-from tests.support.mysql.servers import wait_until
+from tests.support.mysql.reusable_topology import ReusableTopology
+from tests.support.mysql.server_state import replicates_from
 from tests.support.nodes.live_node import CLUSTER, LiveNode, live_node
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture(scope="module")

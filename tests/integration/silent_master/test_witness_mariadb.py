@@ -9,8 +9,10 @@ from pathlib import Path
 from services.changes.failover.witness_receiver import WitnessVerdict, reconnect, watch
 from services.mysql.session import FencedSession
 from tests.conftest import MakeTopology
-from tests.support.changes.recovery_harness import FakeMandate, RecoveryHarness, login_of, replicates_from
+from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.recovery_harness import RecoveryHarness, login_of
 from tests.support.mysql.faulty_ports import Proxy
+from tests.support.mysql.server_state import replicates_from
 from tests.support.nodes.live_node import live_node
 
 

@@ -9,10 +9,10 @@ import pytest
 
 from services.sandbox.topology import TopologySpec
 from tests.support.changes.healing import SelfHealingCluster
+from tests.support.folders import short_directory
 from tests.support.hosts.namespaces import switched_namespaces, why_no_namespaces
 from tests.support.hosts.promises import check_speed
 from tests.support.mysql.hosted_servers import HostedTopology
-from tests.support.mysql.servers import short_directory
 from tests.support.nodes.raft_nodes import RaftNodes
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(600)]

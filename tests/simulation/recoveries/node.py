@@ -46,7 +46,7 @@ from tests.simulation.recoveries import polls
 from tests.simulation.recoveries.checker import Checker
 from tests.simulation.recoveries.servers import Server, Servers
 from tests.simulation.recoveries.steps import Steps
-from tests.support.changes.memory_cluster import MemoryCluster
+from tests.support.changes.fakes import MemoryCluster
 
 __all__ = ["Journal", "Mandate", "SimulatedNode"]
 

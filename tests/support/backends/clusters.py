@@ -15,7 +15,9 @@ from services.sandbox.processes import Child, spawn
 from services.sandbox.server import Options
 from services.store.backend import MySQLBackend
 from tests.support.backends.stores import backend_on
-from tests.support.mysql.servers import StandaloneServer, short_directory, wait_until
+from tests.support.folders import short_directory
+from tests.support.mysql.servers import StandaloneServer
+from tests.support.waiting import wait_until
 
 __all__ = ["LIBFAKETIME", "SIZE", "SynchronousCluster"]
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from services.store.backend import Backend
 from tests.election.seat_process import Act, read_acts
 from tests.support.backends.stores import encode_backend
-from tests.support.mysql.servers import wait_until
+from tests.support.waiting import wait_until
 
 __all__ = ["ElectionProcesses"]
 

@@ -13,7 +13,8 @@ from services.host.ports import LOOPBACK, free_port
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import Options
 from tests.support.backends.clusters import JOIN_SECONDS, LIBFAKETIME, SIZE, SynchronousCluster
-from tests.support.mysql.servers import StandaloneServer, wait_until
+from tests.support.mysql.servers import StandaloneServer
+from tests.support.waiting import wait_until
 
 __all__ = ["PROVIDER", "Galera"]
 

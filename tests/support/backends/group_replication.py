@@ -12,7 +12,8 @@ from services.model.gtid import GtidSet
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import Options
 from tests.support.backends.clusters import JOIN_SECONDS, SIZE, SynchronousCluster
-from tests.support.mysql.servers import StandaloneServer, wait_until
+from tests.support.mysql.servers import StandaloneServer
+from tests.support.waiting import wait_until
 
 __all__ = ["GroupReplication"]
 

@@ -15,7 +15,7 @@ from services.sandbox.binaries import cache_directory
 from services.sandbox.processes import spawn
 from services.store.backend import MySQLBackend
 from tests.support.backends.clusters import SynchronousCluster
-from tests.support.mysql.servers import wait_until
+from tests.support.waiting import wait_until
 
 __all__ = ["CONFIGURATION", "HAProxy", "why_no_haproxy"]
 

@@ -6,7 +6,8 @@ from typing import Any
 
 from services.store.mysql import GUARD_TABLE
 from services.store.schema import METADATA
-from tests.support.mysql.servers import Stage, StandaloneServer, wait_until
+from tests.support.mysql.servers import Stage, StandaloneServer
+from tests.support.waiting import wait_until
 
 __all__ = ["OPTIONS", "WITH_PAIR", "Pair"]
 

@@ -9,8 +9,10 @@ from services.mysql.dialect import modern_columns
 from services.sandbox.flavours import MARIADB, MYSQL
 from tests.support.backends.galera import Galera
 from tests.support.backends.group_replication import GroupReplication
-from tests.support.mysql.servers import StandaloneServer, short_directory, wait_until
+from tests.support.folders import short_directory
+from tests.support.mysql.servers import StandaloneServer
 from tests.support.nodes.node import Node, settings_of
+from tests.support.waiting import wait_until
 
 
 class LoggingGalera(Galera):

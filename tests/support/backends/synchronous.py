@@ -16,7 +16,7 @@ from tests.support.backends.clusters import SynchronousCluster
 from tests.support.backends.galera import PROVIDER, Galera
 from tests.support.backends.group_replication import GroupReplication
 from tests.support.backends.haproxy import HAProxy, why_no_haproxy
-from tests.support.mysql.servers import wait_until
+from tests.support.waiting import wait_until
 
 __all__ = [
     "SETUPS",

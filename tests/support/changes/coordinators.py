@@ -13,7 +13,7 @@ from services.model.keys import InstanceKey
 from services.mysql.session import Mandate
 from services.recovery.coordinator import Coordinator, Observer
 from services.store.store import Store
-from tests.support.changes.recovery_harness import FakeMandate
+from tests.support.changes.fakes import FakeMandate
 
 __all__ = ["RecordingObserver", "build_coordinator", "running_coordinator"]
 

@@ -17,8 +17,10 @@ import pymysql
 from services.mysql.dialect import modern_columns
 from services.sandbox.supervisor import STOPPED_FILE, Supervisor
 from services.sandbox.topology import TopologySpec
-from tests.support.mysql.servers import Stage, short_directory, wait_until
+from tests.support.folders import short_directory
+from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import Node, key_of, orchestray, settings_of
+from tests.support.waiting import wait_until
 
 EXAMPLE = Path(__file__).parents[3] / "deploy" / "mariadb-rebuild"
 ZONE_QUERY = "SELECT zone FROM app.zones WHERE port = @@port"

@@ -52,7 +52,7 @@ from services.planning.rejoin.rejoin import REJOIN
 from services.recovery.coordinator import Coordinator
 from services.store.store import Store
 from tests.support.changes.coordinators import RecordingObserver, build_coordinator
-from tests.support.mysql.servers import wait_until_async
+from tests.support.waiting import wait_until_async
 
 CLUSTER = "cluster-of-the-test"
 _RESUME_SECONDS = 30.0

@@ -17,7 +17,7 @@ from typing import Any
 from services.model.keys import InstanceKey
 from services.mysql.connection import Login
 from services.mysql.session import FencedSession
-from tests.support.changes.recovery_harness import FakeMandate
+from tests.support.changes.fakes import FakeMandate
 
 STATEMENT = "SET GLOBAL max_connections = 77"
 

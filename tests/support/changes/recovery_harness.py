@@ -1,4 +1,4 @@
-"""Run recoveries on real servers, and reset a topology between tests.
+"""Run recoveries on real servers, without a coordinator or a store.
 
 The journal is kept in memory, and lets a test intervene just before a chosen entry.
 """
@@ -6,185 +6,47 @@ The journal is kept in memory, and lets a test intervene just before a chosen en
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from collections.abc import Iterable
+from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from typing import Any
-
-import pymysql
 
 from services.changes.environment import Environment
 from services.changes.failover.dead_master import DeadMasterRecovery
 from services.changes.results import ChangeResult
 from services.changes.sessions import Sessions
-from services.model.gtid import GtidSet
 from services.model.instance import CheckOutcome, Instance, Observation
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.records.recoveries import JournalEntry, JournalPhase
+from services.model.records.recoveries import JournalPhase
 from services.model.topology.merging import merge
 from services.mysql.connection import Login
-from services.mysql.dialect import modern_columns
 from services.mysql.poll import PolledServer
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.frozen_cluster import indirect_replicas
 from services.planning.step_kinds import StepKind
 from services.planning.timing import Timing
-from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
-from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.changes.memory_cluster import MemoryCluster
-from tests.support.mysql.servers import server_directory, wait_until
+from services.sandbox.topology import MySQLTopology
+from tests.support.changes.fakes import FakeMandate, MemoryCluster, MemoryJournal
+from tests.support.mysql.reusable_topology import (
+    in_parallel,
+)
+from tests.support.mysql.server_state import (
+    replicates_from,
+    state_of,
+)
+from tests.support.waiting import wait_until
 
-__all__ = ["FakeMandate", "MemoryJournal", "RecoveryHarness", "ReusableTopology", "in_parallel", "login_of"]
+__all__ = ["RecoveryHarness", "login_of"]
 
-Hook = Callable[[], Awaitable[None]]
 # A healthy server must not count as silent because other tests keep the machine busy.
 TIMING = Timing(no_progress=1.0, dial=2.0, statement=3.0)
 """Recoveries give up on a stalled applier after 1 s, so that no test waits for the default of 10 s."""
-
-_SOURCE_SETTINGS = "rpl\\_semi\\_sync\\_%"
-_CLEAN = (
-    "SET SESSION sql_log_bin = 0",
-    "SET GLOBAL super_read_only = 0",
-    "SET GLOBAL read_only = 0",
-    "SET GLOBAL general_log = OFF",
-    "STOP REPLICA",
-    "RESET REPLICA ALL",
-    "DROP DATABASE IF EXISTS app",
-)
-
-
-class FakeMandate:
-    """A mandate to change servers, whose term and remaining time the test sets."""
-
-    def __init__(self, term: int = 7, seconds: float = 30.0) -> None:
-        self.setup = "test"
-        self.term = term
-        self.seconds = seconds
-
-    holder = "test"
-
-    def rivalled(self, where: InstanceKey) -> None:
-        self.superseded(where)
-
-    def superseded(self, where: InstanceKey) -> None:
-        return
-
-    def remaining_seconds(self) -> float:
-        return self.seconds
-
-
-class MemoryJournal:
-    """An in-memory journal that can run a test's hook just before an entry is written."""
-
-    def __init__(self) -> None:
-        self.entries: list[JournalEntry] = []
-        self.messages: list[str] = []
-        self._hooks: dict[tuple[str, str], Hook] = {}
-
-    def at(self, kind: StepKind, phase: JournalPhase, hook: Hook) -> None:
-        """Run ``hook``, once, when an entry of this kind and phase is about to be written."""
-        self._hooks[(kind.value, phase.value)] = hook
-
-    async def write(self, entries: Sequence[JournalEntry]) -> None:
-        for entry in entries:
-            hook = self._hooks.pop((entry.kind, entry.phase.value), None)
-            if hook is not None:
-                await hook()
-        self.entries += entries
-
-    async def note(self, message: str) -> None:
-        self.messages.append(message)
-
-    def order(self, kind: StepKind, phase: JournalPhase) -> int:
-        """Return the index of the first entry of this kind and phase."""
-        return next(
-            place
-            for place, entry in enumerate(self.entries)
-            if (entry.kind, entry.phase) == (kind.value, phase)
-        )
-
-    def kinds(self) -> list[str]:
-        return [entry.kind for entry in self.entries]
 
 
 def login_of(topology: MySQLTopology) -> Login:
     account = topology.accounts.orchestray
     return Login(account.user, account.password)
-
-
-def in_parallel(work: Callable[[MySQLServer], Any], servers: Iterable[MySQLServer]) -> list[Any]:
-    with ThreadPoolExecutor(max_workers=8) as pool:
-        return list(pool.map(work, servers))
-
-
-class ReusableTopology:
-    """A topology that the tests of a module share. It is reset for each test, or replaced if that fails."""
-
-    def __init__(self, mysqld: Mysqld, spec: TopologySpec) -> None:
-        self._mysqld = mysqld
-        self._spec = spec
-        self._topology: MySQLTopology | None = None
-
-    def topology(self) -> MySQLTopology:
-        """Return the topology in its initial state: all servers up, replicating, and with equal data."""
-        if self._topology is not None:
-            try:
-                _reset(self._topology)
-            except Exception as error:  # the last test may have left it in any state
-                print(f"the topology could not be put back, making a new one: {error!r}")
-                self.stop()
-        if self._topology is None:
-            made = MySQLTopology(self._mysqld, server_directory(), self._spec, die_with_parent=True)
-            self._topology = made.start()
-        return self._topology
-
-    def stop(self) -> None:
-        if self._topology is not None:
-            self._topology.stop()
-            self._topology = None
-
-
-def _reset(topology: MySQLTopology) -> None:
-    for server in topology.servers:
-        if server.is_running:
-            server.resume()
-    in_parallel(lambda server: None if server.is_running else server.start(), topology.servers)
-    in_parallel(lambda server: _clean(server, is_master=server is topology.master), topology.servers)
-    in_parallel(lambda server: server.execute("RESET BINARY LOGS AND GTIDS"), topology.servers)
-    for replica, source in topology.links():
-        topology._replicate(replica, source)
-    topology._await_replication()
-
-
-def _clean(server: MySQLServer, *, is_master: bool) -> None:
-    for statement in _kill_statements(server):
-        with suppress(pymysql.MySQLError):  # the connection may be gone already
-            server.execute(statement)
-    server.execute(*_CLEAN)
-    plugins = {row["Name"] for row in server.query("SHOW PLUGINS")}
-    if "semisync_source.so" in (server.options.get("plugin-load-add") or ""):
-        if "rpl_semi_sync_source" not in plugins:
-            server.execute("INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'")
-        server.execute(
-            "SET GLOBAL rpl_semi_sync_source_timeout = 18446744073709551615",
-            "SET GLOBAL rpl_semi_sync_source_wait_point = AFTER_SYNC",
-            "SET GLOBAL rpl_semi_sync_source_wait_for_replica_count = 1",
-            "SET GLOBAL rpl_semi_sync_source_wait_no_replica = ON",
-            "SET GLOBAL rpl_semi_sync_source_enabled = OFF",
-            f"SET GLOBAL rpl_semi_sync_source_enabled = {'ON' if is_master else 'OFF'}",
-            "SET GLOBAL rpl_semi_sync_replica_enabled = ON",
-        )
-
-
-def _kill_statements(server: MySQLServer) -> list[str]:
-    """Return a KILL for every other connection. Old dump threads would count as semi-sync clients."""
-    rows = server.query(
-        "SELECT ID AS id FROM information_schema.processlist WHERE ID <> CONNECTION_ID() "
-        "AND USER NOT IN ('system user', 'event_scheduler')"
-    )
-    return [f"KILL {row['id']}" for row in rows]
 
 
 @dataclass
@@ -368,36 +230,3 @@ class RecoveryHarness:
                     lambda server=server: self.rows(server) == expected, patience_seconds, f"rows of {server}"
                 )
         return promoted
-
-
-def state_of(server: MySQLServer) -> dict[str, object]:
-    channel = modern_columns((server.query("SHOW REPLICA STATUS") or [{}])[0])
-    variables = server.query(f"SHOW GLOBAL VARIABLES LIKE '{_SOURCE_SETTINGS}'")
-    return {
-        "read_only": server.variable("read_only"),
-        "super_read_only": server.query("SHOW GLOBAL VARIABLES LIKE 'super_read_only'"),
-        "source": (channel.get("Source_Host"), channel.get("Source_Port"), channel.get("Auto_Position")),
-        "by_gtid": channel.get("Using_Gtid"),  # MariaDB
-        "receives": channel.get("Replica_IO_Running") in ("Yes", "Connecting", "Preparing"),
-        "applies": channel.get("Replica_SQL_Running"),
-        **{row["Variable_name"]: row["Value"] for row in variables},
-    }
-
-
-def replicates_from(server: MySQLServer, source: MySQLServer) -> bool:
-    channels = [modern_columns(row) for row in server.query("SHOW REPLICA STATUS")]
-    return [(c["Source_Port"], c["Replica_IO_Running"], c["Replica_SQL_Running"]) for c in channels] == [
-        (source.port, "Yes", "Yes")
-    ]
-
-
-def has_executed(server: MySQLServer, executed: str) -> bool:
-    return GtidSet.parse(server.variable("gtid_executed")) >= GtidSet.parse(executed)
-
-
-def is_reachable(server: MySQLServer) -> bool:
-    try:
-        server.query("SELECT 1", timeout_seconds=1)
-    except (pymysql.MySQLError, OSError):
-        return False
-    return True

@@ -9,7 +9,7 @@ from services.model.records.recoveries import JournalPhase
 from services.planning.step_kinds import StepKind
 from services.sandbox.server import MySQLServer
 from tests.support.changes.recovery_harness import RecoveryHarness
-from tests.support.mysql.servers import wait_until
+from tests.support.waiting import wait_until
 
 __all__ = ["await_received", "is_mariadb", "restart_master_during_recovery"]
 

@@ -31,8 +31,11 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.flavours import MARIADB, MYSQL
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.changes.recovery_harness import TIMING, FakeMandate, RecoveryHarness, in_parallel
-from tests.support.mysql.servers import server_directory, wait_until
+from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.recovery_harness import TIMING, RecoveryHarness
+from tests.support.folders import server_directory
+from tests.support.mysql.reusable_topology import in_parallel
+from tests.support.waiting import wait_until
 
 __all__ = ["NAMES", "Moves", "running_topology", "without_gtid"]
 

@@ -13,7 +13,8 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.topology.tree import TreePolicy, derive
 from services.planning.operations.takeover import TakeoverPolicy, plan_takeover
 from services.planning.plan import Plan
-from tests.support.changes.recovery_harness import FakeMandate, RecoveryHarness
+from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.recovery_harness import RecoveryHarness
 
 __all__ = ["resume", "take_over"]
 

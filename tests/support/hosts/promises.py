@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from tests.support.mysql.servers import wait_until
+from tests.support.waiting import wait_until
 
 __all__ = ["Promise", "check_speed"]
 

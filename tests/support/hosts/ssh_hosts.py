@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from services.sandbox.processes import spawn
-from tests.support.mysql.servers import wait_until
+from tests.support.waiting import wait_until
 
 __all__ = ["HOME", "Launcher", "SshHost", "host", "make_key", "ssh_launcher", "why_no_ssh_hosts"]
 

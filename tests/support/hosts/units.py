@@ -18,8 +18,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from services.sandbox.processes import Process, spawn
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import ProcessTracker
+from tests.support.waiting import wait_until
 
 __all__ = ["UNITS", "SupervisedUnit", "Unit", "environment_of"]
 

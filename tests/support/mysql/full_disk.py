@@ -13,7 +13,8 @@ import pymysql
 
 from services.sandbox.accounts import Account
 from services.sandbox.server import MySQLServer
-from tests.support.mysql.servers import connect, short_directory
+from tests.support.folders import short_directory
+from tests.support.mysql.servers import connect
 
 __all__ = ["Writers", "small_disk", "why_no_disk"]
 

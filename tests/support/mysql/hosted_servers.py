@@ -12,8 +12,8 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.processes import Child, spawn
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
+from tests.support.folders import short_directory
 from tests.support.hosts.namespaces import Namespace
-from tests.support.mysql.servers import short_directory
 
 __all__ = ["HostedTopology"]
 

@@ -7,7 +7,7 @@ import uuid
 
 import pymysql
 
-from tests.support.mysql.servers import wait_until
+from tests.support.waiting import wait_until
 
 _COM_BINLOG_DUMP, _COM_REGISTER_REPLICA = 18, 21
 

@@ -1,7 +1,7 @@
 """Changes that a DBA makes to a server by hand, on either flavour."""
 
 from services.mysql.dialect import dialect_for, modern_columns
-from tests.support.mysql.servers import wait_until
+from tests.support.waiting import wait_until
 
 
 def dialect(server):

@@ -32,8 +32,8 @@ from services.store.clusters import ClusterRecord
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from tests.support.changes.coordinators import build_coordinator
-from tests.support.changes.recovery_harness import FakeMandate
-from tests.support.mysql.servers import wait_until_async
+from tests.support.changes.fakes import FakeMandate
+from tests.support.waiting import wait_until_async
 
 __all__ = ["CLUSTER", "LiveNode", "live_node"]
 

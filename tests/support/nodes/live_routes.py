@@ -14,10 +14,10 @@ import jsonschema
 
 from api.cli.client.main import run
 from services.sandbox.server import MySQLServer
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import Node, WatchedCluster, orchestray
 from tests.support.outside.orchestrator_routes import CHANGES, REFUSED, ROUTES, Route
 from tests.support.outside.orchestrator_shapes import shape_mismatches
+from tests.support.waiting import wait_until
 
 T = TypeVar("T")
 

@@ -16,7 +16,7 @@ from services.sandbox.accounts import Accounts
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.mysql.servers import short_directory
+from tests.support.folders import short_directory
 from tests.support.nodes.node import Node, settings_of
 
 __all__ = ["ManyClusters", "many_clusters"]

@@ -30,7 +30,9 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.processes import Process, spawn
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.mysql.servers import Stage, short_directory, wait_until
+from tests.support.folders import short_directory
+from tests.support.mysql.servers import Stage
+from tests.support.waiting import wait_until
 
 __all__ = [
     "ORCHESTRAY",

@@ -11,13 +11,14 @@ import subprocess
 import sys
 import time
 from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
 from services.host.ports import free_port
 
-__all__ = ["SECRET", "Member", "RaftMembers"]
+__all__ = ["SECRET", "Member", "RaftMembers", "running_members"]
 
 SECRET = "a secret of the test, long enough"
 
@@ -150,3 +151,15 @@ class RaftMembers:
             if member.process is not None:
                 member.signal(signal.SIGCONT)
             await member.kill()
+
+
+@asynccontextmanager
+async def running_members(folder: Path, **options: Any) -> AsyncIterator[RaftMembers]:
+    setup = RaftMembers(folder, **options)
+    await setup.start()
+    try:
+        await setup.leader()
+        await setup.until(lambda states: not any(state["is_learner"] for state in states), "state")
+        yield setup
+    finally:
+        await setup.stop()

@@ -13,10 +13,12 @@ from typing import Any
 from services.host.ports import free_port
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec
+from tests.support.folders import short_directory
 from tests.support.hosts.namespaces import Namespace
-from tests.support.mysql.servers import Stage, short_directory, wait_until
+from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import Node, settings_of
 from tests.support.nodes.routine import Routine, empty_disk, member_of
+from tests.support.waiting import wait_until
 
 __all__ = ["SECRET", "HostNode", "RaftNodes", "raft_settings"]
 

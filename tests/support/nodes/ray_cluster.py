@@ -14,8 +14,8 @@ from pathlib import Path
 
 from services.host.ports import free_port
 from services.sandbox.processes import Process
+from tests.support.folders import short_directory
 from tests.support.hosts.units import UNITS, SupervisedUnit, Unit, environment_of
-from tests.support.mysql.servers import short_directory
 from tests.support.nodes.node import Node
 
 __all__ = ["HEAD", "RayCluster", "ray_cluster"]

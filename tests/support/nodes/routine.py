@@ -9,8 +9,8 @@ from contextlib import contextmanager
 from itertools import pairwise
 
 from tests.support.hosts.certificates import Authority
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import orchestray
+from tests.support.waiting import wait_until
 
 _HEALTHY_SECONDS = 90
 _CHECK_SECONDS = 0.02

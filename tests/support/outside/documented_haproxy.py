@@ -11,7 +11,7 @@ import pytest
 
 from services.host.ports import free_port, is_free
 from services.sandbox.processes import spawn
-from tests.support.mysql.servers import wait_until
+from tests.support.waiting import wait_until
 
 __all__ = ["HAProxy", "documented_section"]
 

@@ -17,8 +17,8 @@ from services.host.ports import free_port
 from services.mysql.connection import TlsFiles
 from services.sandbox.binaries import cache_directory
 from services.sandbox.processes import spawn
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import http_get
+from tests.support.waiting import wait_until
 
 __all__ = ["consul", "etcd", "running_server", "zookeeper"]
 

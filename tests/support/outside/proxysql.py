@@ -23,7 +23,7 @@ import pymysql
 from scripts.benchmarks.responders import packets
 from services.model.keys import InstanceKey
 from services.sandbox.accounts import Account
-from tests.support.mysql.servers import wait_until
+from tests.support.waiting import wait_until
 
 __all__ = ["ADMIN", "READERS", "STICKY", "WRITERS", "Clients", "ProxySQLStandIn", "writing_through"]
 

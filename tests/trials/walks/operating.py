@@ -10,8 +10,8 @@ from pathlib import Path
 
 from tests.chaos.node import ChaosNode
 from tests.support.changes.healing import EXAMPLE
-from tests.support.mysql.servers import wait_until
 from tests.support.nodes.node import START_SECONDS, key_of
+from tests.support.waiting import wait_until
 from tests.trials.console import Console, give_cpu_share, named_commands
 from tests.trials.evidence import Command
 from tests.trials.walks import rows

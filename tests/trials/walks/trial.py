@@ -16,7 +16,7 @@ from typing import Any
 
 from tests.chaos.node import ChaosNode
 from tests.support.changes.healing import copy_hook
-from tests.support.mysql.servers import wait_until
+from tests.support.waiting import wait_until
 from tests.trials.cluster import SETUP_SECONDS
 from tests.trials.trial import within
 from tests.trials.verdict import Outcome, Verdict

@@ -13,7 +13,7 @@ from services.model.instance import CheckOutcome, Instance, Observation, ThreadS
 from services.model.poll_reports import FullReport
 from services.monitoring.store_sync import StoreSync
 from services.store.store import Store
-from tests.support.mysql.servers import wait_until_async
+from tests.support.waiting import wait_until_async
 from tests.unit.actors.findings_harness import MASTER, REPLICA, inventory_with, replica
 
 REFUSED = Observation(key=MASTER, outcome=CheckOutcome.REFUSED)

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import Any
 
 import httpx
 from fastapi import FastAPI
@@ -14,7 +15,7 @@ from api.app import create_app
 from services.store.store import Store
 from tests.unit.api.memory_node import MemoryNode, fleet, settings
 
-__all__ = ["client_of", "memory_node"]
+__all__ = ["client_of", "error_of", "get_json", "memory_node"]
 
 _EMPTY_STORE: list[bytes] = []
 """Caches the bytes of an empty store, because opening a copy is ten times faster than creating one."""
@@ -47,3 +48,15 @@ def client_of(
     app = served if isinstance(served, FastAPI) else create_app(served)
     transport = httpx.ASGITransport(app, raise_app_exceptions=False, client=(peer, 54321))
     return httpx.AsyncClient(transport=transport, base_url=base_url, headers={"user-agent": "curl/8"})
+
+
+async def get_json(http: httpx.AsyncClient, path: str) -> Any:
+    reply = await http.get(f"/api/{path}")
+    assert reply.status_code == 200, reply.text
+    return reply.json()
+
+
+async def error_of(http: httpx.AsyncClient, path: str) -> str:
+    reply = await http.get(f"/api/{path}")
+    assert (reply.status_code, reply.json()["Code"]) == (500, "ERROR")
+    return str(reply.json()["Message"])

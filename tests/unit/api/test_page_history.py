@@ -1,4 +1,4 @@
-"""Tests the web UI's routes for history, relocation targets and nodes."""
+"""Tests the web UI's routes for history."""
 
 from __future__ import annotations
 
@@ -7,11 +7,9 @@ from dataclasses import replace
 import httpx
 import pytest
 
-from services.host.times import utc_now
-from services.leadership.raft.status import FOLLOWER, MemberStatus
 from services.model.keys import NO_KEY
 from services.model.records.recoveries import AnalysisEntry, AuditEntry, FailureDetection, Recovery
-from tests.unit.api.memory_node import R1, R2, M, MemoryNode, fleet
+from tests.unit.api.memory_node import R1, R2, M, MemoryNode
 
 
 async def all_pages(http: httpx.AsyncClient, query: str = "") -> list[dict[str, object]]:
@@ -70,40 +68,6 @@ async def test_audit_entries_are_filtered_by_cluster_and_time(
     assert len(await all_pages(http, "text=%25")) == 0
     for query in ("from=yesterday", "kind=gossip", "before=x%2B1", "cluster=nowhere"):
         assert (await http.get(f"/api/v2/audit?{query}")).json()["Code"] == "ERROR"
-
-
-async def test_an_ineligible_relocation_target_has_a_reason(
-    node: MemoryNode, http: httpx.AsyncClient
-) -> None:
-    master, healthy, older = fleet()[:3]
-    node.set_instances([master, healthy, replace(older, version="8.0.42", is_downtimed=False)])
-    found = (await http.get(f"/api/v2/targets/{R2.hostname}/{R2.port}")).json()["Targets"]
-    actions = {
-        target["InstanceKey"]["Hostname"].partition(".")[0]: (target["Act"], target["Reason"])
-        for target in found
-    }
-    assert actions["orders-2"][0] == "no"
-    assert "orders-3:3307 has version 8.0.42, which is lower than 8.4.6 on orders-2" in actions["orders-2"][1]
-
-
-async def test_nodes_lists_raft_members_and_warns_if_quorum_is_at_risk(
-    node: MemoryNode, http: httpx.AsyncClient
-) -> None:
-    peers = ("orc-1:10008", "orc-2:10008", "orc-3:10008")
-    node.raft = MemberStatus(
-        bind=peers[0], advertise=peers[0], state=FOLLOWER, leader=peers[1], peers=peers, reached=peers[:2]
-    )
-    node.is_leader = False
-    node.leader_info = replace(node.leader_info, me=peers[0], node=peers[1], term=41)
-    await node.store.audit.add(
-        AuditEntry(at=utc_now(), type="leader", message="orc-2:10008 acts with term 41")
-    )
-    found = (await http.get("/api/v2/nodes")).json()
-    assert [(member["Name"], member["Acts"], member["Tone"]) for member in found["Nodes"]] == [
-        ("orc-1", False, "ok"), ("orc-2", True, "ok"), ("orc-3", False, "down"),
-    ]  # fmt: skip
-    assert (found["ActingNode"], found["Since"] != "", found["Terms"][0]["Node"]) == ("orc-2", True, "orc-2")
-    assert found["Detail"] == "orc-3 is unreachable. If one more node is lost, no leader can be elected."
 
 
 @pytest.mark.parametrize("page", ["0", "99999999999999999999", "x"])

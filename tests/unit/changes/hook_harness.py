@@ -11,7 +11,7 @@ from services.model.keys import InstanceKey
 from services.model.records.recoveries import AnalysisEntry, JournalEntry, JournalPhase, Recovery
 from services.store.recoveries import RecoveryOutcome
 from services.store.store import Store
-from tests.support.mysql.servers import wait_until_async
+from tests.support.waiting import wait_until_async
 from tests.unit.integrations.publish.samples import failure_context, promotion_context
 
 

@@ -22,8 +22,7 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.timing import Timing
 from services.store.errors import StaleTermError
-from tests.support.changes.memory_cluster import MemoryCluster
-from tests.support.changes.recovery_harness import FakeMandate
+from tests.support.changes.fakes import FakeMandate, MemoryCluster
 
 A, B = InstanceKey("a", 3306), InstanceKey("b", 3306)
 

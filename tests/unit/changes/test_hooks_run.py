@@ -10,7 +10,7 @@ import pytest
 
 from services.changes.journal.store_journal import StoreJournal
 from services.store.store import Store
-from tests.support.mysql.servers import wait_until_async
+from tests.support.waiting import wait_until_async
 from tests.unit.changes.hook_harness import HookHarness
 from tests.unit.integrations.publish.samples import failure_context, promotion_context
 

@@ -14,7 +14,7 @@ from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.planning.plan import SemiSync
 from services.planning.step_kinds import StepKind
-from tests.support.changes.recovery_harness import FakeMandate
+from tests.support.changes.fakes import FakeMandate
 from tests.unit.planning.builders import LOSSLESS, acknowledging, key, master, plan_of, transactions
 
 

@@ -14,7 +14,7 @@ import pytest
 
 from services.host import processor_time
 from services.host.processor_time import LoadAwareDeadline, is_process_hung
-from tests.support.mysql.servers import wait_until, wait_until_async
+from tests.support.waiting import wait_until, wait_until_async
 
 
 @contextmanager

@@ -18,7 +18,7 @@ from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy
 from services.monitoring.store_sync import StoreSync
 from services.store.store import Store
-from tests.support.mysql.servers import wait_until_async
+from tests.support.waiting import wait_until_async
 
 M, A = InstanceKey("m", 3306), InstanceKey("a", 3306)
 LOSSLESS: dict[str, Any] = {

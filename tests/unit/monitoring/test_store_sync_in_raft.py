@@ -10,7 +10,7 @@ from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy
 from services.monitoring.store_sync import StoreSync
 from services.store.store import Store
-from tests.support.mysql.servers import wait_until_async
+from tests.support.waiting import wait_until_async
 from tests.unit.leadership.replicated_store.members import single_member
 from tests.unit.monitoring.stored_cluster import NEW, OLD, OTHER, master, observe, replica
 

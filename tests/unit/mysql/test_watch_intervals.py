@@ -12,7 +12,7 @@ from services.host.ports import free_port
 from services.model.keys import InstanceKey
 from services.mysql.connection import Login
 from services.mysql.watcher import Watcher, WatchPolicy
-from tests.support.mysql.servers import wait_until_async
+from tests.support.waiting import wait_until_async
 
 
 def intervals(policy: WatchPolicy, failures: int) -> list[float]:

@@ -30,7 +30,7 @@ from services.node.incidents import IncidentReporter
 from services.recovery.detections import Detections
 from services.store.recoveries import RecoveryFilter, RecoveryOutcome
 from services.store.store import Store
-from tests.support.mysql.servers import wait_until_async
+from tests.support.waiting import wait_until_async
 
 A, B = InstanceKey("a", 3306), InstanceKey("b", 3306)
 ENTRY = AnalysisEntry(

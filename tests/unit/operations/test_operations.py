@@ -16,8 +16,8 @@ from services.mysql.connection import Connection
 from services.recovery.silent_master.witnesses import Witnesses
 from services.store.store import Store
 from tests.support.changes.coordinators import RecordingObserver, build_coordinator
-from tests.support.changes.recovery_harness import FakeMandate
-from tests.support.mysql.servers import wait_until_async
+from tests.support.changes.fakes import FakeMandate
+from tests.support.waiting import wait_until_async
 from tests.unit.recovery.builders import MASTER, REPLICA, view_of
 
 TAKEOVER = "graceful-master-takeover of db1:3306"

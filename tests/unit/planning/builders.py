@@ -15,9 +15,11 @@ from services.model.gtid import GtidSet
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
+from services.planning.compatibility import ReplicationPolicy
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_promotion
 from services.planning.failover.frozen_cluster import FrozenCluster
+from services.planning.operations.move_checks import Servers
 from services.planning.plan import FailoverPlan, Refusal, Step
 from services.planning.step_kinds import StepKind
 
@@ -168,3 +170,7 @@ def healthy_replica(name: str, **facts: Any) -> Instance:
         "read_coordinates": BinlogCoordinates("binlog.000001", 4),
     }
     return replica(name, **{**usual, **facts})
+
+
+def servers_of(*instances: Instance) -> Servers:
+    return Servers(instances, ReplicationPolicy())

@@ -1,15 +1,10 @@
-"""How the cluster record tracks a DBA's manual changes, and which actions continue during a pause."""
-
-from dataclasses import replace
+"""What the cluster record remembers about its members, across a DBA's changes and restores."""
 
 import pytest
 
 from services.analysis import AnalysisCode
-from services.analysis.lone_dead_masters import continuation_advice
-from services.model.durability_policy import DurabilityPolicy
-from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
+from services.model.instance import Instance, ThreadState
 from services.model.records.cluster_record import (
-    NO_MEMBERSHIP,
     SEMI_SYNC_FIELDS,
     ClusterKind,
     History,
@@ -18,80 +13,17 @@ from services.model.records.cluster_record import (
     Role,
     WriteState,
 )
-from services.model.records.durability_record import DurabilityRecord, Protection
-from services.monitoring.external_changes import Origin, tree_origin
-from services.planning.cluster_record_updates import SETTLED_SECONDS, stray_members
-from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.frozen_cluster import FrozenCluster
-from services.planning.failover.rehearsal import rehearse
-from services.planning.failover.succession import SuccessionCheck
-from services.planning.manual_promotions import find_manual_promotion, why_cannot_follow_promotion
+from services.planning.cluster_record_updates import SETTLED_SECONDS
+from services.planning.manual_promotions import find_manual_promotion
 from services.planning.plan import FailoverPlan, RefusalCode, SemiSync
 from services.planning.rejoin.delete_evidence import with_recorded_identity
-from services.planning.semi_sync.policy_changes import due_plans
-from services.planning.semi_sync.transitions import Transition
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import RepointOptions
 from services.planning.write_gate import Condition, WriteReason
 from tests.support.messages import mentions
 from tests.unit.planning import builders
 from tests.unit.planning.builders import UUIDS, key, transactions
-from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site, makes_writable
-
-# pauses
-
-
-@pytest.mark.parametrize("pause", ["switch", "master", "replica"])
-def test_a_pause_restores_semi_sync_after_a_restart_but_not_after_a_dba_disabled_it(pause):
-    site = Site(**builders.LOSSLESS, semi_sync_master_clients=1)
-    record = DurabilityRecord(protection=Protection.PROTECTED, replicas=(key("a"), key("b")), started_at=1000)
-    site.inventory.set_registered(key("m"), durability=record, is_downtimed=pause == "master")
-    site.inventory.set_registered(key("a"), is_downtimed=pause == "replica")
-    on, off = (
-        {"semi_sync_replica_enabled": enabled, "semi_sync_replica_status": enabled}
-        for enabled in (True, False)
-    )
-
-    def joins():
-        policy = DurabilityPolicy(name="lossless", is_paused=pause == "switch")
-        return any(plan.name == Transition.JOIN for plan in due_plans(site["m"], site.cluster[0], policy))
-
-    site.set("b", **on)
-    site.set("a", **on)
-    site.set("a", **off, started_at=5000)
-    assert joins()
-    site.inventory.set_registered(key("a"), maintenance="dba: upgrade")
-    assert not joins()
-    site.inventory.set_registered(key("a"), maintenance="")
-    site.set("a", **on)
-    site.set("a", **off)
-    assert not joins()
-
-
-def test_a_pause_protects_a_restarted_master_but_does_not_make_it_writable():
-    site = Site(**builders.LOSSLESS)
-    record = DurabilityRecord(protection=Protection.PROTECTED, replicas=(key("a"),), started_at=1000)
-    site.inventory.set_registered(key("m"), durability=record)
-    site.set("a", semi_sync_replica_enabled=True, semi_sync_replica_status=True)
-    site.set("m", **BOOTED, semi_sync_master_enabled=False)
-    (plan,) = due_plans(site["m"], site.cluster[0], DurabilityPolicy(name="lossless", is_paused=True))
-    assert plan.steps[-1].kind is StepKind.SEMI_SYNC_SOURCE
-    assert makes_writable(next(due_plans(site["m"], site.cluster[0], DurabilityPolicy(name="lossless"))))
-
-
-def test_the_downtime_of_a_lost_server_does_not_pause_its_protection_once_it_is_the_master():
-    site = Site()
-    site.inventory.set_registered(key("m"), is_downtimed=True, downtime_reason="lost-in-recovery")
-    assert next(due_plans(site["m"], site.cluster[0], DurabilityPolicy(name="lossless")), None)
-
-
-def test_a_read_only_root_that_is_not_the_recorded_master_is_left_alone():
-    site = Site()
-    root = replace(site["m"], read_only=True, membership=NO_MEMBERSHIP)
-    assert not list(due_plans(root, site.cluster[0], DurabilityPolicy(name="lossless")))
-
-
-# the record
+from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site
 
 
 def test_the_record_survives_json_and_the_gtid_set_is_written_at_a_bounded_rate():
@@ -218,123 +150,6 @@ def test_an_empty_server_at_the_address_of_a_replica_is_not_offered_as_a_master(
     assert mentions(advice, "m:3306", "separate cluster") and "-c set-writeable" not in advice
 
 
-# manual promotions
-
-
-def test_a_detached_read_only_member_does_not_prevent_following_a_promotion():
-    site = Site()
-    site.set("b", **DETACHED)
-    site.kill("m")
-    site.set("a", **DETACHED, read_only=False)
-    assert find_manual_promotion(site["m"], site.topology) == key("a")
-
-
-def test_a_master_repointed_to_a_writable_member_is_replaced_even_if_not_replicating():
-    site = Site("a")
-    site.set("a", **DETACHED, read_only=False)
-    site.set("m", read_only=True, master_key=key("a"), receiver_state=ThreadState.STOPPED)
-    assert find_manual_promotion(site["m"], site.topology) == key("a")
-
-
-@pytest.mark.parametrize("is_master_below", [True, False])
-@pytest.mark.parametrize(("executed", "successor"), [("m:1-5 c:1", key("a")), ("c:1-9", None)])
-def test_an_unrelated_server_at_a_members_address_does_not_succeed_the_master(
-    executed, successor, is_master_below
-):
-    site = Site()
-    site.set("m", **BOOTED)
-    site.set("a", executed, **DETACHED, read_only=False, server_uuid=UUIDS["c"], started_at=5000)
-    site.set("b", master_key=key("a"))
-    if is_master_below:
-        site.set("m", master_key=key("a"), receiver_state=ThreadState.STOPPED)
-    else:
-        site.kill("m")
-    assert find_manual_promotion(site["m"], site.topology) == successor
-
-
-@pytest.mark.parametrize(("delayed", "named"), [("a", "b"), ("b", "a")])
-def test_the_advice_for_a_lone_dead_master_prefers_an_undelayed_member(delayed, named):
-    site = Site()
-    site.set(delayed, sql_delay_seconds=3600)
-    site.kill("m")
-    for name in "ab":
-        site.set(name, master_key=replace(key("m"), hostname="//m"), receiver_state=ThreadState.STOPPED)
-    assert f"reset-replica -i {key(named)}" in continuation_advice(site["m"], site.topology)
-
-
-def test_the_master_that_takes_back_a_replica_does_not_succeed_a_split_off_server():
-    site = Site()
-    site.set("b", master_key=key("a"))
-    site.set("a", **DETACHED)
-    site.identify("a")
-    site.poll()
-    site.set("b", master_key=key("m"))
-    assert find_manual_promotion(site["a"], site.topology) is None
-
-
-@pytest.mark.parametrize(("executed", "successor"), [("m:1-5 c:1", key("c")), ("c:1-9", None)])
-def test_a_server_outside_the_record_succeeds_the_master_only_with_its_data(executed, successor):
-    site = Site("a")
-    site.servers["c"] = replace(site.servers["m"], key=key("c"), server_uuid=UUIDS["c"], server_id=99)
-    site.inventory.add(key("c"), site.now)
-    site.set("c", executed)
-    site.kill("m")
-    site.set("a", master_key=key("c"))
-    assert find_manual_promotion(site["m"], site.topology) == successor
-
-
-def test_an_operator_can_declare_a_promotion_once_the_old_master_takes_no_writes():
-    site = Site()
-
-    def why_not(old="m", new="a"):
-        return why_cannot_follow_promotion(site[old], site[new], site.topology)
-
-    assert "set-read-only" in why_not()
-    site.set("m", **BOOTED)
-    assert "is a replica" in why_not()
-    site.set("a", **DETACHED, read_only=False)
-    assert find_manual_promotion(site["m"], site.topology) is None  # b still follows m
-    assert f"follow-promotion -i {key('m')} -d {key('a')}" in " ".join(site.finding().reasons)
-    assert why_not() == ""
-    assert mentions(why_not(old="b"), "b:3306", "not the recorded")
-    assert "already" in why_not(new="m")
-    site.kill("a")
-    assert "unreachable" in why_not()
-
-
-def test_the_finding_for_a_read_only_ring_advises_reset_replica():
-    site = Site()
-    site.set("b", master_key=key("a"))
-    site.set("m", read_only=True, master_key=key("b"), receiver_state=ThreadState.RUNNING)
-    assert f"reset-replica -i {key('m')}" in " ".join(site.finding().reasons)
-
-
-def test_a_master_that_a_restore_has_made_a_replica_again_is_not_promoted():
-    site = Site("a")
-    site.set("a", "m:1-5 a:1-9", **DETACHED, read_only=False)
-    site.identify("a")
-    site.poll()
-    site.kill("m")
-    connecting = {"master_key": key("m"), "using_oracle_gtid": True, "applier_state": ThreadState.RUNNING}
-    site.set("a", "m:1-5", **BOOTED, **connecting, master_server_id=0)
-    frozen = FrozenCluster(cluster_id="m", failed=site["m"], reachable=(site["a"],), unreachable=())
-    assert key("a") in SuccessionCheck(frozen, PromotionPolicy()).policy.unfit
-
-
-def test_a_replica_that_a_promotion_may_have_repointed_counts_in_the_next_failover():
-    site = Site("abc", **builders.LOSSLESS)
-    for name in "abc":
-        site.set(name, semi_sync_replica_enabled=True, master_key=key("a" if name == "c" else "m"))
-    site.down |= {"m", "a", "b"}
-    site.inventory.promoted(key("a"), key("m"))
-    site.identify("a", "m")
-    site.poll()
-    cluster, replicas = site.topology.cluster_of(key("a")), site.topology.replicas_of(key("a"))
-    strays = stray_members(cluster, site.topology)
-    refusal = rehearse("m", site["a"], replicas, PromotionPolicy(), replicas, strays=strays).decided
-    assert refusal.cause.code is RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES and str(key("b")) in refusal.reason
-
-
 def test_the_old_source_of_a_restored_master_is_not_failed_over():
     site = Site()
     site.set("a", "m:1-5 a:1-9", **DETACHED, read_only=False)
@@ -375,15 +190,6 @@ def test_a_logical_restore_of_the_master_is_detected_by_error_1236_on_a_replica(
     assert site["m"].membership.member(key("a")).history is History.SAME
 
 
-@pytest.mark.parametrize("replicas", ["a", "ab"])
-def test_trial_writes_on_a_detached_replica_of_a_standby_are_not_a_promotion(replicas):
-    site = Site(replicas, read_only=True)
-    site.set("a", "m:1-5 a:1", **DETACHED, read_only=False)
-    site.kill("b")
-    assert find_manual_promotion(site["m"], site.topology) is None
-    assert tree_origin(site.topology, site["a"]) is not Origin.FAILOVER
-
-
 def test_a_server_never_seen_replicating_has_no_recorded_identity():
     site = Site("a")
     site.servers["b"] = builders.replica("b", "m:1-2", receiver_state=ThreadState.STOPPED, last_io_errno=1236)
@@ -391,13 +197,6 @@ def test_a_server_never_seen_replicating_has_no_recorded_identity():
     site.poll()
     assert with_recorded_identity(site["b"], site["m"]) is None
     assert with_recorded_identity(site["a"], site["m"]) is not None
-
-
-def test_the_replica_of_a_restored_member_reveals_its_promotion():
-    site = Site()
-    site.set("b", "m:1-5 a:1-2", master_key=key("a"))
-    site.set("m", **BOOTED)
-    assert site.failed_conditions() == {Condition.EXCLUSIVITY}
 
 
 def test_an_unrelated_server_briefly_at_the_masters_address_leaves_no_replica_diverged():
@@ -432,19 +231,6 @@ def test_the_successor_of_a_master_known_only_from_its_record_stays_lossless():
 
     plan = builders.plan_of(unpolled, builders.replica("a"), builders.replica("b"))
     assert all(step.semi_sync is None for step in plan.steps), "semi-sync was disabled after the backup"
-
-
-def test_a_poll_from_before_a_takeover_does_not_mark_the_old_master_as_promoted():
-    site = Site()
-    site.set("m", "m:1-9")
-    site.inventory.promoted(key("a"), key("m"))
-    site.identify("a", "m")
-    site.inventory.findings(site.now)
-    site.now += 1
-    refused = Observation(key=key("a"), outcome=CheckOutcome.REFUSED)
-    site.inventory.observe([refused], now=site.now, utc="2026-11-23T08:00:00Z")
-    site.inventory.findings(site.now)
-    assert not site["a"].membership.member(key("m")).was_promoted
 
 
 def test_the_successor_of_a_standby_is_recorded_as_its_read_only_master():

@@ -19,7 +19,7 @@ from services.recovery.coordinator import Coordinator
 from services.store.errors import StoreFullError
 from services.store.recoveries import RecoveryFilter
 from tests.support.changes.coordinators import running_coordinator
-from tests.support.mysql.servers import wait_until_async
+from tests.support.waiting import wait_until_async
 from tests.unit.recovery.builders import view_of
 
 CONFIRMING, PREPARING, CHANGING = State.CONFIRMING, State.PREPARING, State.CHANGING

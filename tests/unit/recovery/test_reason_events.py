@@ -10,7 +10,7 @@ from services.changes.wait_reports import WaitReporter
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AnalysisEntry, Recovery
 from services.recovery.reason_events import ReasonEvents
-from tests.support.mysql.servers import wait_until_async
+from tests.support.waiting import wait_until_async
 from tests.unit.recovery.builders import MASTER, REPLICA, view_of
 
 FILTER, DOWNTIME = (

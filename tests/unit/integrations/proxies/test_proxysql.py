@@ -14,8 +14,8 @@ from services.integrations.proxies.proxysql import ProxySQL
 from services.integrations.publish.current_masters import CurrentMasters
 from services.integrations.publish.masters import PublishedMaster
 from services.model.keys import InstanceKey
-from tests.support.mysql.servers import wait_until_async as until
 from tests.support.outside.proxysql import ADMIN, READERS, STICKY, WRITERS, ProxySQLStandIn
+from tests.support.waiting import wait_until_async as until
 
 A, B, C, X, Y = (InstanceKey("127.0.0.1", port) for port in range(1, 6))
 ORDERS = PublishedMaster(cluster_id="c1", alias="orders", key=A, names={A: A, B: B, C: C})

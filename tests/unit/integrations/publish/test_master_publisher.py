@@ -22,8 +22,8 @@ from services.model.keys import InstanceKey
 from services.model.topology.tree import Topology
 from services.policies.integrations import key_value_stores
 from tests.support.hosts.certificates import Authority
-from tests.support.mysql.servers import wait_until_async
 from tests.support.outside.consul import FakeConsul
+from tests.support.waiting import wait_until_async
 
 OLD, NEW = InstanceKey("127.0.0.1", 3306), InstanceKey("127.0.0.1", 3307)
 ORDERS = PublishedMaster(cluster_id="c1", alias="orders", key=OLD)

@@ -26,7 +26,7 @@ from services.integrations.publish.webhook_messages import (
     signed_headers,
 )
 from services.integrations.publish.webhooks import WebhookPolicy, Webhooks
-from tests.support.mysql.servers import wait_until_async
+from tests.support.waiting import wait_until_async
 
 DETECTED = Incident(
     id="detection-1", stage=Stage.DETECTED, at="2026-11-22T20:46:24Z", failure="DeadMaster", failed="a:3306",

@@ -14,7 +14,7 @@ from services.leadership.raft.config import Address, RaftConfig, TlsFiles
 from services.leadership.raft.errors import PeerError, RaftConfigurationError
 from services.leadership.raft.own_end import LocalEndpoint
 from tests.support.hosts.certificates import Authority
-from tests.support.mysql.servers import wait_until_async
+from tests.support.waiting import wait_until_async
 from tests.unit.leadership.raft.helpers import make_peers
 
 SECRET = "a secret of the test, long enough"

@@ -13,7 +13,7 @@ from services.leadership.consensus.messages import Message, TimeoutNow
 from services.leadership.raft import listener
 from services.leadership.raft.config import Address, RaftConfig
 from tests.support.hosts.certificates import Authority
-from tests.support.mysql.servers import wait_until_async
+from tests.support.waiting import wait_until_async
 from tests.unit.leadership.raft.helpers import make_peers
 
 

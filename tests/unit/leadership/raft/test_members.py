@@ -14,7 +14,7 @@ from services.leadership.raft.node import RaftNode
 from services.leadership.raft.recovery import recover
 from services.leadership.raft.running_members import require_cluster_down
 from tests.support.hosts.certificates import Authority
-from tests.support.mysql.servers import wait_until_async
+from tests.support.waiting import wait_until_async
 
 SECRET, NEXT_SECRET = "the secret of this test", "the next secret of this test"
 

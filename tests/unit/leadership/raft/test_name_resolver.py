@@ -16,7 +16,7 @@ from services.leadership.raft import name_resolver
 from services.leadership.raft.config import Address, RaftConfig
 from services.leadership.raft.errors import PeerError
 from services.leadership.raft.name_resolver import NameResolver
-from tests.support.mysql.servers import wait_until_async
+from tests.support.waiting import wait_until_async
 from tests.unit.leadership.raft.helpers import make_peers
 
 SECRET = "a secret of the test, long enough"

@@ -17,7 +17,7 @@ from services.leadership.consensus.state import LEARNER, HardState, Stored
 from services.leadership.raft.applier import Applier
 from services.leadership.raft.config import Address, RaftConfig
 from services.leadership.raft.node import RaftNode
-from tests.support.mysql.servers import wait_until_async
+from tests.support.waiting import wait_until_async
 
 
 class FakeStateMachine:

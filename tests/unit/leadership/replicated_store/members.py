@@ -16,7 +16,7 @@ from services.leadership.raft.config import Address, RaftConfig
 from services.leadership.replicated_store.store import make_replicated_store
 from services.store.backend import Backend, SQLiteBackend
 from services.store.store import Store
-from tests.support.mysql.servers import wait_until_async
+from tests.support.waiting import wait_until_async
 
 TIMING = Timing(heartbeat=0.02, election_min=0.1, election_max=0.2)
 

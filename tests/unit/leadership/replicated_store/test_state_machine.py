@@ -25,7 +25,7 @@ from services.store.instances import KnownInstance
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from tests.store.samples import MASTER, OTHER, REPLICA, T0, recovery
-from tests.support.mysql.servers import wait_until_async
+from tests.support.waiting import wait_until_async
 from tests.unit.leadership.replicated_store.members import single_member, start, three_members
 
 LATER = "2026-11-22T21:00:00Z"
