@@ -1,4 +1,7 @@
-"""Run by scripts/pictures, in namespaces of its own: starts servers and a node, and takes the pictures."""
+"""Start servers and a node, and take the screenshots for the documentation.
+
+Run this through scripts/pictures, which creates the private namespaces that it needs.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,7 @@ _QUALITY = 80
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("folder", nargs="?", type=Path, default=_FOLDER)
-    parser.add_argument("--only", default="", help="names of pictures, with commas between them")
+    parser.add_argument("--only", default="", help="comma-separated names of the pictures to take")
     options = parser.parse_args()
     options.folder.mkdir(parents=True, exist_ok=True)
     with ExitStack() as cleanups:

@@ -1,7 +1,8 @@
-"""scripts/bench endurance: kills the current master again and again, under write load, with no human step.
+"""Kill the master repeatedly under write load, and measure how fast the cluster heals without an operator.
 
-A supervisor restarts mysqld a second after its end and does nothing else. A round ends when the other two
-replicate from the new master and acknowledge. In the end, all must have every acknowledged write.
+A supervisor restarts each killed server after one second, and does nothing else. A round ends when the other
+two servers are semi-sync replicas of the new master. At the end, every server must have every acknowledged
+write.
 """
 
 from __future__ import annotations

@@ -1,18 +1,19 @@
-"""How long until the next node acts, with a lease.
+"""Measure how long a setup has no leader after its leader is killed.
 
-    scripts/bench leader SETUP [--rounds N] [--seats]
+Most setups start a store (a SQLite file, one server, a pair, or a synchronous cluster of three) and three
+nodes on loopback. Each round kills all processes of the leader with SIGKILL, and measures the time until
+another node returns 200 for /api/leader-check. On a synchronous store, a second series of rounds also kills
+the database server that the leader writes to.
 
-starts the store (one file, one server, a pair of servers, or three synchronous ones) and three nodes on
-loopback. Each round kills (SIGKILL) every process of the acting node; on a synchronous store as many rounds
-more kill the database server that it writes to as well. Counted is the time from the kill until another node
-answers 200 to ``/api/leader-check``. With ``--seats`` (synchronous stores) a node is its seat in the election
-alone, a process, and what counts is when another may act: for a machine that three nodes keep busy.
+With --seats, each node is replaced by a process that runs only the election, and the time ends when another
+process may lead. Use it with a synchronous store on a machine that three whole nodes would overload.
 
-``leader`` and ``node`` are about a single node, on SQLite: its Leader is killed, or the whole node, which is
-started again at once. Counted is the time until it acts in the next term.
+The setups "leader" and "node" use a single node on SQLite. They kill its Leader actor, or kill and restart
+the whole node, and measure the time until it leads in the next term.
 
-``raft`` kills nothing. It reports the longest time without a leader during each routine operation on three
-members: a rolling upgrade from the last release, adding, removing and replacing the leader, and rotations.
+The setup "raft" kills nothing. It reports the longest time without a leader during each routine operation on
+three members: a rolling upgrade from the last release, adding a member, removing and replacing the leader,
+and rotating the secret and the certificates.
 """
 
 from __future__ import annotations
@@ -203,7 +204,7 @@ def main() -> int:
     )
     parser.add_argument("setup", choices=sorted((*SETUPS, *SHARED, *SINGLE_NODE, "raft")))
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seats", action="store_true", help="the election alone")
+    parser.add_argument("--seats", action="store_true", help="run only the election, not whole nodes")
     options = parser.parse_args()
     if options.setup == "raft":
         print(json.dumps({"setup": "raft", **routine_gaps(options.rounds)}), flush=True)

@@ -1,7 +1,8 @@
-"""What the settings of the setup plan cost a write load: scripts/bench settings.
+"""Measure how much each setting of the setup plan slows down a write load.
 
-sysbench writes to a master with one replica, both on disk. The settings are added one after another, and each
-is compared with the state before it. Rounds repeat the whole series, so that a drift hits all states alike.
+sysbench writes to a master with one replica, both on disk. The settings are applied one at a time, and each
+result is compared with the previous one. Every round repeats the whole series, so that changes in the
+machine's speed affect all settings equally.
 """
 
 from __future__ import annotations
@@ -48,8 +49,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="scripts/bench settings", description=__doc__)
     parser.add_argument("--flavour", choices=("mysql", "mariadb"), default="mysql")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=int, default=10, help="of load for each state in each round")
-    parser.add_argument("--threads", type=int, default=16, help="sysbench clients")
+    parser.add_argument("--seconds", type=int, default=10, help="duration of each sysbench run")
+    parser.add_argument("--threads", type=int, default=16, help="number of sysbench clients")
     arguments = parser.parse_args()
     if min(arguments.rounds, arguments.seconds, arguments.threads) < 1:
         parser.error("--rounds, --seconds and --threads must be at least 1")

@@ -1,12 +1,13 @@
-"""scripts/bench takeover: how long no server takes writes while a living master is replaced.
+"""Measure how long writes pause during a planned takeover.
 
-A 1+3 topology with lossless semi-sync, and a client that writes to whichever server accepts. Each round has
-another replica take the master's place. Measured is the time between the last write that the old master
-acknowledged and the first one of the new master. Two more clients read ``read_only`` of both all the time,
-and a round in which both were open is reported. At the end every server must have every acknowledged write.
+The topology is a master and three replicas with lossless semi-sync. A client writes to whichever server is
+writable, and each round promotes another replica. The pause lasts from the last write that the old master
+acknowledges to the first write that the new master acknowledges. Two more clients poll read_only on both
+servers, and any round in which both were writable is reported. At the end, every server must have every
+acknowledged write.
 
-Beside it the limit, on the same servers without the service: a script for which all is prepared, and which
-only closes the old master, waits until the new one has executed the same, and opens that.
+As a lower bound, a minimal script does the same on the same servers without orchestray. With everything
+prepared, it only sets the old master read-only, waits for the new master to catch up, and makes it writable.
 """
 
 from __future__ import annotations
@@ -298,9 +299,11 @@ def run(flavour: str, rounds: int, round_trip_ms: float, *, limit: bool) -> Figu
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="scripts/bench takeover", description=__doc__)
-    parser.add_argument("--flavour", choices=("mysql", "mariadb"), action="append", help="both")
-    parser.add_argument("--no-limit", action="store_true", help="without the bare script")
-    parser.add_argument("--round-trip", type=float, default=0.0, metavar="MS", help="from node to servers")
+    parser.add_argument("--flavour", choices=("mysql", "mariadb"), action="append", help="default: both")
+    parser.add_argument("--no-limit", action="store_true", help="skip the minimal script")
+    parser.add_argument(
+        "--round-trip", type=float, default=0.0, metavar="MS", help="network latency between node and servers"
+    )
     arguments = parse_arguments(parser, rounds=20)
     flavours = arguments.flavour or ["mysql", "mariadb"]
     limit = not (arguments.no_limit or arguments.round_trip or arguments.against)
