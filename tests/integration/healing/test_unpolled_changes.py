@@ -1,15 +1,7 @@
-"""A DBA changes servers by hand, mostly while the node is down, and then follows the node's advice."""
-
-from contextlib import contextmanager
+"""A DBA changes servers by hand, mostly while the node is down, and the node must notice it later."""
 
 import pytest
 
-from tests.integration.healing.test_restored_members import (
-    ENABLE_LOSSLESS_SEMI_SYNC,
-    UNMANAGED,
-    reinstall,
-    take_over,
-)
 from tests.support.changes.dba_actions import (
     back_up_servers,
     commit,
@@ -17,69 +9,27 @@ from tests.support.changes.dba_actions import (
     execute,
     follow,
     is_writable,
+    reinstall,
     restore,
     rows_of,
     run_advised_command,
     run_command,
     stays_read_only,
+    take_over,
     wait_for_finding,
 )
 from tests.support.changes.healing import self_healing_cluster
+from tests.support.changes.unmanaged import (
+    ENABLE_SEMI_SYNC_REPLICA,
+    UNMANAGED,
+    await_polls,
+    detach_replica_with_last_commits,
+    semi_sync_cluster,
+    wait_for_refusal,
+    watch_lossless,
+)
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
-
-ENABLE_SEMI_SYNC_REPLICA = ("SET GLOBAL rpl_semi_sync_replica_enabled = 1", "STOP REPLICA", "START REPLICA")
-
-
-def wait_for_refusal(cluster, words):
-    return cluster.until(lambda: words in (text := str(cluster.node.api("audit-recovery"))) and text, 60)
-
-
-def watch_lossless(cluster, master, **settings):
-    """Enable lossless semi-sync, wait until the node has seen it, and return the rows on all servers."""
-    execute(master, *ENABLE_LOSSLESS_SEMI_SYNC)
-    rows = commit(master)
-    cluster.synchronise()
-    cluster.start_node(**UNMANAGED | settings).await_record(*cluster.servers)
-    cluster.until(lambda: cluster.rehearsal(master).get("Loss", {}).get("IsLossless"))
-    return rows
-
-
-@contextmanager
-def semi_sync_cluster(binary, *replicas, **shape):
-    """Yield a cluster in which every replica has semi-sync enabled."""
-    with self_healing_cluster(binary, *replicas, **shape) as cluster:
-        for replica in cluster.servers[1:]:
-            execute(replica, *ENABLE_SEMI_SYNC_REPLICA)
-        yield cluster
-
-
-@contextmanager
-def detach_replica_with_last_commits(cluster):
-    """With the node down, let only the last server acknowledge some rows, and detach it.
-
-    Yield the rows that all servers have, and all rows.
-    """
-    master, behind, holder = cluster.servers
-    earlier = watch_lossless(cluster, master)
-    with cluster.node_down():
-        follow(cluster, holder, master)
-        execute(behind, "STOP REPLICA IO_THREAD")
-        rows = earlier | commit(master)
-        cluster.until(lambda: rows_of(holder) == rows)
-        detach(holder)
-        yield earlier, rows
-
-
-def await_polls(cluster, *servers):
-    """Wait for several polls of each server, after which the cluster record shows its state."""
-    for _ in range(4):
-        before = {server: last_seen(cluster, server) for server in servers}
-        cluster.until(lambda before=before: all(last_seen(cluster, s) != seen for s, seen in before.items()))
-
-
-def last_seen(cluster, server):
-    return cluster.node.api(f"instance/{server.key.hostname}/{server.port}")["LastSeenTimestamp"]
 
 
 @pytest.mark.parametrize(
@@ -193,27 +143,6 @@ def test_the_replica_of_a_reinstalled_server_is_not_promoted_as_a_second_master(
         assert cluster.master() is new
 
 
-def test_the_advice_for_a_stopped_replica_and_for_a_failed_rebuild_works(mariadbd):
-    with self_healing_cluster(mariadbd, 1) as cluster:
-        master, replica = cluster.servers
-        cluster.start_node(**UNMANAGED, RebuildProcesses=["false"]).await_record(*cluster.servers)
-        execute(replica, "STOP REPLICA")
-        rows = commit(master)
-        run_advised_command(cluster, wait_for_finding(cluster, master, "-c start-replica"), "start-replica")
-        cluster.until(lambda: rows_of(replica) == rows)
-
-        run_command(cluster, "rebuild", "-i", replica.key, "--confirm")
-        cluster.node.wait_for_log(f"rebuild of {replica.key} was not done", 90)
-        follow(cluster, replica, master)
-        cluster.until(lambda: "-c end-downtime" in cluster.rehearsal(master).get("Refusal", ""))
-        master.kill()
-        advice = wait_for_refusal(cluster, "has an incomplete copy")
-
-        run_advised_command(cluster, advice, "untag")
-        run_advised_command(cluster, advice, "end-downtime")
-        assert rows_of(cluster.master()) == rows
-
-
 @pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
 def test_a_replica_that_was_promoted_and_then_restored_does_not_replace_the_master(request, flavour):
     with self_healing_cluster(request.getfixturevalue(flavour)) as cluster:
@@ -290,54 +219,6 @@ def test_a_failover_sees_that_a_detached_member_was_promoted_after_its_last_poll
         assert not is_writable(replica)
 
 
-def test_the_advice_for_a_reinstalled_replica_works_with_a_myisam_table(mysqld):
-    with self_healing_cluster(mysqld, 1) as cluster:
-        master, replica = cluster.servers
-        master.execute("CREATE TABLE app.legacy (id INT) ENGINE = MyISAM")
-        rows = commit(master)
-        cluster.start_node(InstancePollSeconds=1).wait_settled()
-        cluster.await_record(*cluster.servers)
-        with cluster.node_down():
-            master.restart()
-            reinstall(cluster, replica, mysqld)
-            replica.execute(
-                "SET GLOBAL read_only = 0", "SET sql_log_bin = 0", "DROP DATABASE IF EXISTS sandbox"
-            )
-        await_polls(cluster, master, replica)
-        replica.execute("SET GLOBAL read_only = 1")
-        assert "-c set-writeable" not in wait_for_finding(cluster, replica, "stays read-only")
-        cluster.supervise(replica)
-        with pytest.raises(AssertionError, match="non-InnoDB"):
-            run_advised_command(cluster, wait_for_finding(cluster, master, "has a new identity"), "rebuild")
-
-        run_advised_command(cluster, wait_for_finding(cluster, master, "--accept-loss"), "rebuild")
-
-        cluster.until(lambda: is_writable(master) and rows_of(replica) == rows, 100)
-
-
-@pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
-def test_the_advice_for_a_co_master_that_was_replaced_and_then_restored_works(request, flavour):
-    with self_healing_cluster(request.getfixturevalue(flavour), 1) as cluster:
-        master, other = cluster.servers
-        back_up_servers(cluster, [master])
-        follow(cluster, master, other)
-        other.execute("SET GLOBAL read_only = 0")
-        rows = commit(other)  # the restore loses none of the old master's own transactions
-        other.execute("SET GLOBAL read_only = 1")
-        master.execute("SET GLOBAL read_only = 0")
-        cluster.until(lambda: rows_of(master) == rows)
-        cluster.start_node(**UNMANAGED).await_record(*cluster.servers)
-        master.kill()
-        assert cluster.master([other]) is other
-        await_polls(cluster, other)
-        restore(master)
-        cluster.supervise(master)
-
-        run_advised_command(cluster, wait_for_finding(cluster, master, "was restored"), "rebuild")
-
-        cluster.until(lambda: cluster.source_of(master) == other.port and rows_of(master) == rows, 100)
-
-
 @pytest.mark.parametrize("flavour", ["mysqld", "mariadbd"])
 def test_evidence_of_a_promotion_still_counts_when_the_replica_that_has_it_goes_down(request, flavour):
     with self_healing_cluster(request.getfixturevalue(flavour), 3) as cluster:
@@ -379,25 +260,3 @@ def test_an_old_errant_write_of_a_reinstalled_member_is_not_mistaken_for_a_promo
             master.kill()
 
         assert cluster.master([intact]) is intact and rows_of(intact) == rows
-
-
-def test_the_advice_for_a_reinstalled_intermediate_master_moves_its_replica_first(mysqld):
-    with self_healing_cluster(mysqld, 1, below_last=1) as cluster:
-        master, middle, leaf = cluster.servers
-        rows = commit(master)
-        cluster.synchronise()
-        cluster.start_node(**UNMANAGED, RecoverIntermediateMasterClusterFilters=[]).await_record(
-            *cluster.servers
-        )
-        reinstall(cluster, middle, mysqld)
-        middle.execute("SET GLOBAL read_only = 0", "SET sql_log_bin = 0", "DROP DATABASE IF EXISTS sandbox")
-        middle.execute("SET GLOBAL read_only = 1")
-        await_polls(cluster, master, middle, leaf)
-        cluster.supervise(middle)
-        advice = wait_for_finding(cluster, master, "has a new identity")
-
-        run_advised_command(cluster, advice, "relocate-replicas")
-        run_advised_command(cluster, advice, "rebuild")
-
-        rows |= commit(master)
-        cluster.until(lambda: rows_of(middle) == rows_of(leaf) == rows, 100)

@@ -10,13 +10,16 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
+from services.model.coordinates import BinlogCoordinates
 from services.model.gtid import GtidSet
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
+from services.planning.compatibility import ReplicationPolicy
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_promotion
 from services.planning.failover.frozen_cluster import FrozenCluster
+from services.planning.operations.move_checks import Servers
 from services.planning.plan import FailoverPlan, Refusal, Step
 from services.planning.step_kinds import StepKind
 
@@ -155,3 +158,19 @@ def stage_summaries(plan: FailoverPlan) -> list[str]:
         )
         lines.setdefault(step.stage, []).append(f"{step.kind.value} {step.instance.hostname}{of}{holding}")
     return [", ".join(stage) for _, stage in sorted(lines.items())]
+
+
+SEMI_SYNC_REPLICA = {"semi_sync_replica_enabled": True, "semi_sync_replica_status": True}
+
+
+def healthy_replica(name: str, **facts: Any) -> Instance:
+    usual = {
+        "receiver_state": ThreadState.RUNNING,
+        "replication_lag_seconds": 0,
+        "read_coordinates": BinlogCoordinates("binlog.000001", 4),
+    }
+    return replica(name, **{**usual, **facts})
+
+
+def servers_of(*instances: Instance) -> Servers:
+    return Servers(instances, ReplicationPolicy())
