@@ -59,6 +59,8 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> object:
     class ByNode(LoadFileScheduling):
         def _split_scope(self, nodeid: str) -> str:
             file = nodeid.partition("::")[0]
+            if file.startswith("tests/simulation/"):
+                return nodeid  # these tests share nothing, and one file has most of the work
             if file.startswith("tests/browser/"):
                 return "the browser's node"
             return "the package's node" if file.endswith(_FILES_SHARING_A_NODE) else file

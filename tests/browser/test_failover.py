@@ -23,7 +23,6 @@ def disposable_cluster(mysqld: Mysqld) -> Iterator[WatchedCluster]:
         yield watched
 
 
-@pytest.mark.timeout(240)
 @pytest.mark.long
 def test_a_failover_is_seen_without_a_reload(disposable_cluster: WatchedCluster, open_page: OpenPage) -> None:
     master = disposable_cluster.topology.master

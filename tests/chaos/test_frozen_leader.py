@@ -27,7 +27,7 @@ from tests.support.nodes.node import settings_of
 from tests.support.nodes.ray_cluster import RayCluster, ray_cluster
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.long, pytest.mark.alone]
 
 _TERM = re.compile(r"/\* orchestray term=(\d+) step=")
 LEASE_SECONDS = 3

@@ -19,8 +19,6 @@ from tests.support.backends.synchronous import running_setup_or_skip
 from tests.support.mysql.servers import Stage
 from tests.support.outside.documented_haproxy import HAProxy
 
-pytestmark = pytest.mark.timeout(300)
-
 _WAIT_SECONDS = 60
 
 

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from services.model.mariadb_gtid import MAX_SEQUENCE, MariadbGtidSet
 from tests.support.mysql.servers import StandaloneServer
-
-pytestmark = pytest.mark.timeout(180)
 
 _IDS = st.one_of(st.integers(1, 4), st.integers(2**32 - 3, 2**32 - 1))
 _STATES = st.dictionaries(

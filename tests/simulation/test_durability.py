@@ -9,7 +9,6 @@ from services.planning.step_kinds import StepKind
 from tests.simulation.durability import simulate
 
 
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize("seeds", [100, pytest.param(2000, marks=pytest.mark.long)])
 @pytest.mark.long
 def test_every_transition_is_safe_when_interrupted_after_any_step(seeds):

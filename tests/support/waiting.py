@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import os
 import time
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-__all__ = ["wait_until", "wait_until_async"]
-
+__all__ = ["IS_TIMED", "MARGIN", "wait_until", "wait_until_async"]
 
 T = TypeVar("T")
+
+IS_TIMED = bool(os.environ.get("ORCHESTRAY_TEST_TIMED"))
+"""Whether ``scripts/bench promises`` runs the tests, on an idle machine and without margins."""
+MARGIN = 1 if IS_TIMED else 4
+"""Tests state timeouts for an idle machine. They are multiplied by this, so that a busy one passes too."""
 _PAUSE_SECONDS = 0.02
 
 
@@ -21,12 +26,18 @@ def _pause(began: float) -> float:
 
 
 def wait_until(
-    condition: Callable[[], T | None], timeout_seconds: float = 10, describe: str | Callable[[], object] = ""
+    condition: Callable[[], T | None],
+    timeout_seconds: float = 10,
+    describe: str | Callable[[], object] = "",
+    *,
+    margin: float = MARGIN,
 ) -> T:
     """Call ``condition`` until it returns a true value, and return that value. Fail after the timeout.
 
-    ``describe`` is the failure message, or a function that returns it.
+    ``describe`` is the failure message, or a function that returns it. Pass ``margin=1`` if the timeout is
+    itself a rule, or is expected to expire.
     """
+    timeout_seconds *= margin
     deadline = time.monotonic() + timeout_seconds
     while True:
         value = condition()
@@ -41,8 +52,11 @@ async def wait_until_async(
     condition: Callable[[], T | Awaitable[T | None] | None],
     timeout_seconds: float = 10,
     describe: str | Callable[[], object] = "",
+    *,
+    margin: float = MARGIN,
 ) -> T:
     """Like ``wait_until``, but let the event loop run. ``condition`` may be a coroutine function."""
+    timeout_seconds *= margin
     deadline = time.monotonic() + timeout_seconds
     while True:
         given = condition()

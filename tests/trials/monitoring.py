@@ -48,7 +48,7 @@ class MonitoringCheck:
             reader.start()
         console.call("discover", cluster.master)
         with suppress(AssertionError):
-            wait_until(lambda: not self._missing(), _DISCOVERY_SECONDS)
+            wait_until(lambda: not self._missing(), _DISCOVERY_SECONDS, margin=1)
         self.evidence.undiscovered = self._missing()
         console.discover()
 
@@ -64,7 +64,7 @@ class MonitoringCheck:
             return {key for key in listed if key.rpartition(":")[0] in self._hostnames}
 
         with suppress(AssertionError):
-            wait_until(lambda: not strangers(), 0 if self.evidence.strangers else _DROP_SECONDS)
+            wait_until(lambda: not strangers(), 0 if self.evidence.strangers else _DROP_SECONDS, margin=1)
         self.evidence.strangers = sorted({*self.evidence.strangers, *strangers()})
 
     def check_locks(self) -> None:

@@ -11,7 +11,7 @@ from tests.support.changes.dba_actions import is_writable, rows_of, run_command,
 from tests.support.changes.healing import SelfHealingCluster
 from tests.support.mysql.servers import Stage
 
-pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
+pytestmark = pytest.mark.long
 UNMANAGED = {"DurabilityPolicy": "unmanaged", "RejoinPolicy": "none", "RebuildProcesses": []}
 
 

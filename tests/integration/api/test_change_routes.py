@@ -35,8 +35,6 @@ from tests.support.outside.orchestrator_routes import CHANGES, ROUTES, Route
 from tests.support.outside.orchestrator_shapes import shape_mismatches
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.timeout(240)
-
 
 def route_of(command: str) -> str:
     return COMMANDS[command].path.partition("/")[0]

@@ -14,7 +14,6 @@ from tests.support.mysql.writing_client import writing
 from tests.support.nodes.node import settings_of
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.timeout(600)  # includes the download of the server
 _STEP = re.compile(r"^    \d+\. (?:on (.+?): )?(.+)\n((?: {9}.+\n)*)", re.MULTILINE)
 
 

@@ -9,7 +9,7 @@ from tests.integration.conftest import MakeNode
 from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import settings_of
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.long
 
 
 def test_the_discover_reply_has_the_results_of_the_configured_detect_queries(

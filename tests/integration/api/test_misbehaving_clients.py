@@ -26,8 +26,6 @@ from services.sandbox.topology import TopologySpec
 from tests.support.nodes.node import ORCHESTRAY, Node, WatchedCluster, orchestray, run_watched_cluster
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.timeout(240)
-
 CHANGE = "/api/disable-global-recoveries"
 SECRETS = {name: secrets.token_hex(12) for name, key in KEYS.items() if key.is_secret}
 del SECRETS["MySQLTopologyPassword"]

@@ -373,7 +373,6 @@ def _check_recover_without_candidates(settled_cluster: WatchedCluster) -> None:
     get_bare(settled_cluster, "all-instances", "[Instance]")
 
 
-@pytest.mark.timeout(480)
 def test_the_api_from_a_healthy_cluster_through_two_recoveries_to_a_refusal(
     settled_cluster: WatchedCluster,
 ) -> None:

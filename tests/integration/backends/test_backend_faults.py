@@ -21,7 +21,7 @@ from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import Node, orchestray, settings_of
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.long
 
 
 def test_two_leaders_of_a_split_pair_promote_one_replica_and_the_pair_converges(

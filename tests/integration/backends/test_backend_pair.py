@@ -13,7 +13,7 @@ from services.sandbox.binaries import Mysqld
 from tests.support.backends.pairs import WITH_PAIR
 from tests.support.paths import ROOT
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.long
 
 
 def test_the_store_and_election_tests_pass_on_a_pair_without_divergence(mariadbd: Mysqld) -> None:

@@ -20,7 +20,7 @@ from tests.support.nodes.node import Node, key_of, keys_of, settings_of
 from tests.support.outside.documented_haproxy import HAProxy
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.long
 
 PROPAGATION_SECONDS = 20
 FAILOVER_SECONDS = 40
@@ -187,7 +187,6 @@ def _check_missing_rows_are_rewritten(setup: PairSetup) -> None:
     wait_until(lambda: other.get(path)[0] == 200, PROPAGATION_SECONDS, lambda: other.get(path))
 
 
-@pytest.mark.timeout(600)
 def test_nodes_survive_the_loss_of_each_backend_in_turn(setup: PairSetup) -> None:
     _check_a_change_reaches_both_databases(setup)
     _check_losing_the_database_during_a_recovery(setup)

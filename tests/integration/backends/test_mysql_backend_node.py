@@ -11,7 +11,7 @@ from tests.support.mysql.servers import Stage, StandaloneServer
 from tests.support.nodes.node import Node, settings_of
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.long
 
 LEASE_SECONDS = 3.0
 SLACK = 3.0

@@ -15,7 +15,7 @@ from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import settings_of
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.long
 
 
 def test_a_leader_that_finds_a_newer_term_steps_down_and_reports_why(

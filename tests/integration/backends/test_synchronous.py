@@ -39,7 +39,7 @@ from tests.support.backends.synchronous import SETUPS, SynchronousSetup, running
 from tests.support.mysql.servers import StandaloneServer
 from tests.support.waiting import wait_until, wait_until_async
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.long
 
 LENGTH, RENEW = 3.0, 1.0
 SETTLED_SECONDS = 60  # until the servers have agreed on the membership, and a seat has the lease

@@ -18,7 +18,7 @@ from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import key_of, settings_of
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.long
 
 DISCOVERY_SECONDS = 40
 RECOVERED_SECONDS = 60

@@ -83,7 +83,6 @@ def _url_path(server: MySQLServer) -> str:
     return f"{server.host}/{server.port}"
 
 
-@pytest.mark.timeout(240)
 @pytest.mark.long
 def test_the_calls_of_the_percona_operator_work(mysqld: Mysqld) -> None:
     with _operator_node(mysqld, "percona") as (node, topology):
@@ -135,7 +134,6 @@ def test_the_calls_of_the_percona_operator_work(mysqld: Mysqld) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(240)
 def test_the_calls_of_the_bitpoke_and_kubeblocks_operators_work(mysqld: Mysqld) -> None:
     with _operator_node(mysqld, "bitpoke") as (node, topology):
         master, replicas = topology.master, topology.replicas

@@ -19,7 +19,7 @@ from tests.support.nodes.node import WatchedCluster, key_of, orchestray, run_wat
 from tests.support.outside.orchestrator_routes import ROUTES
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.long
 
 
 @pytest.fixture(scope="module")

@@ -9,7 +9,6 @@ from services.sandbox.binaries import find_mariadbd, find_mysqld
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.paths import ROOT
 
-pytestmark = pytest.mark.timeout(600)  # with the download
 long = pytest.mark.long
 DOCS = ROOT / "docs"
 

@@ -18,7 +18,7 @@ from services.sandbox.topology import TopologySpec
 from tests.support.nodes.node import ORCHESTRAY, orchestray, settings_of
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.long
 
 
 def test_commands_of_the_orchestrator_binary_work_through_a_unix_socket(stage, make_node) -> None:

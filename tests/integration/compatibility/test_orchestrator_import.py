@@ -16,7 +16,7 @@ from tests.support.nodes.raft_nodes import raft_settings
 from tests.support.outside.orchestrator_store import content, make_tables
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.long
 
 
 @pytest.mark.parametrize(

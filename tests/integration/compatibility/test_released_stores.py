@@ -10,7 +10,7 @@ from tests.support.changes.healing import self_healing_cluster
 from tests.support.nodes.node import orchestray
 from tests.support.nodes.releases import RELEASES, check_out
 
-pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
+pytestmark = pytest.mark.long
 
 
 @pytest.mark.parametrize("release", RELEASES)

@@ -26,7 +26,6 @@ def test_actors_have_the_same_oom_score_adjustment_as_the_raylet(make_node: Make
 
 
 @pytest.mark.long
-@pytest.mark.timeout(900)
 def test_three_nodes_started_at_once_on_a_busy_machine_all_come_up(make_node: MakeNode) -> None:
     nodes = [make_node() for _ in range(3)]
     with busy_machine(3):

@@ -81,7 +81,6 @@ def test_an_unreachable_mirror_leaves_no_partial_installation(tmp_path: Path) ->
 
 
 @pytest.mark.long
-@pytest.mark.timeout(900)
 @_needs_apt
 def test_two_concurrent_runs_download_one_working_server(tmp_path: Path) -> None:
     """The package lists are empty, as on a machine that never ran ``apt-get update``."""

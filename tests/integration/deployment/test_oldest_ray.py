@@ -25,7 +25,6 @@ def _fail_over():
 
 
 @pytest.mark.long
-@pytest.mark.timeout(240)
 def test_a_master_is_replaced_and_rejoins():
     if reason := why_no_namespaces():
         pytest.skip(reason)

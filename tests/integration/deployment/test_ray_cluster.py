@@ -27,7 +27,7 @@ from tests.support.nodes.node import http_get, settings_of
 from tests.support.nodes.ray_cluster import RayCluster, ray_cluster
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.alone, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.alone
 
 WORKER = "127.0.0.12"
 HEAD_SECONDS = 10

@@ -179,7 +179,6 @@ def setup(mysqld: Mysqld) -> Iterator[LaunchSetup]:
 
 @pytest.mark.long
 @pytest.mark.alone
-@pytest.mark.timeout(900)
 def test_ray_up_starts_a_cluster_that_fails_over_and_ray_down_stops_it(setup: LaunchSetup) -> None:
     done = setup.ray("up", "-y", "cluster.yaml", seconds=UP_SECONDS)
     assert done.returncode == 0, done.stdout

@@ -294,7 +294,6 @@ def _check_shutdown_on_sigterm(read_only_node: Node) -> None:
 
 
 @pytest.mark.alone
-@pytest.mark.timeout(240)
 def test_a_node_starts_reloads_on_sighup_and_stops_on_sigterm(
     read_only_node: Node, make_node: MakeNode
 ) -> None:

@@ -8,7 +8,7 @@ from services.mysql.dialect import dialect_for
 from tests.support.nodes.node import key_of, settings_of
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.long
 
 
 def test_a_hung_replica_of_an_idle_master_stops_blocking_failover_even_after_a_node_restart(

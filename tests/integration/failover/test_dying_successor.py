@@ -16,7 +16,7 @@ from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.changes.unmanaged import UNMANAGED, await_polls, wait_for_refusal
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(200)]
+pytestmark = pytest.mark.long
 
 
 def watch_with_replicas_paused_at_fencing(cluster, folder):

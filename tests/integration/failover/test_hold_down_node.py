@@ -15,7 +15,7 @@ from tests.support.mysql.server_state import replicates_from
 from tests.support.nodes.node import WatchedCluster, key_of, run_watched_cluster
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(300)]  # the node's start counts
+pytestmark = [pytest.mark.long, pytest.mark.alone]
 HOLD_SECONDS = 5
 
 

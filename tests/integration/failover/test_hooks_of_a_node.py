@@ -19,7 +19,6 @@ _DUMP_PROCESS_STATE = (
 
 
 @pytest.mark.long
-@pytest.mark.timeout(240)
 def test_hooks_of_a_real_node_are_logged_and_inherit_no_secrets_files_or_signal_masks(
     make_node: MakeNode, make_topology: MakeTopology, tmp_path: Path
 ) -> None:

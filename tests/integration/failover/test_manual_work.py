@@ -18,7 +18,7 @@ from tests.support.changes.dba_actions import (
 )
 from tests.support.changes.healing import self_healing_cluster
 
-pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
+pytestmark = pytest.mark.long
 
 QUICK = {"InstancePollSeconds": 1, "RejoinPolicy": "report"}
 

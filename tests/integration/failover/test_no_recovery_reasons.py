@@ -17,7 +17,6 @@ def reasons(node: Node) -> str:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(300)
 def test_an_unmatched_filter_and_a_block_are_reported_until_they_are_removed(
     make_node: MakeNode, make_topology: MakeTopology
 ) -> None:

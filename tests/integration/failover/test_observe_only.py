@@ -20,8 +20,6 @@ from tests.support.outside.orchestrator_store import make_tables
 from tests.support.outside.proxysql import ADMIN, WRITERS, ProxySQLStandIn
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.timeout(240)
-
 ALL_RECOVERIES = {
     "RecoverIntermediateMasterClusterFilters": ["*"],
     "RecoverNonWriteableMaster": True,

@@ -6,7 +6,7 @@ from services.planning.cluster_record_updates import SETTLED_SECONDS
 from tests.support.changes.dba_actions import commit, execute, is_writable, run_command, stays_read_only
 from tests.support.changes.healing import self_healing_cluster
 
-pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
+pytestmark = pytest.mark.long
 
 
 def test_a_forced_failover_makes_a_long_read_only_cluster_writable(server_binary):

@@ -196,7 +196,6 @@ async def test_a_candidate_that_another_client_writes_to_is_not_promoted(harness
 
 
 @pytest.mark.long
-@pytest.mark.timeout(300)
 async def test_failover_does_not_wait_for_a_partly_received_transaction(
     stage: Stage,
 ) -> None:

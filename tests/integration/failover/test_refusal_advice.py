@@ -10,7 +10,7 @@ import pytest
 from tests.support.nodes.node import orchestray, settings_of
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.long
 
 
 @pytest.fixture

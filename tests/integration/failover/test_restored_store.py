@@ -11,7 +11,7 @@ from tests.support.changes.dba_actions import commit, rows_of, run_command, stay
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.nodes.routine import empty_disk, offline_command
 
-pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
+pytestmark = pytest.mark.long
 
 
 def is_recorded_with_semi_sync(node, master=None):

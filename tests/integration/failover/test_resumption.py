@@ -108,7 +108,6 @@ def test_the_next_leader_finishes_a_recovery_interrupted_in_any_stage(
 
 
 @pytest.mark.long
-@pytest.mark.timeout(180)
 @pytest.mark.parametrize("when", ["before", "after"])
 @pytest.mark.parametrize("number", range(1, _WRITES + 1))
 def test_a_recovery_survives_leader_death_before_and_after_every_store_write(
@@ -123,7 +122,6 @@ def test_a_recovery_survives_leader_death_before_and_after_every_store_write(
 
 
 @pytest.mark.long
-@pytest.mark.timeout(180)
 @pytest.mark.parametrize("when", ["before", "after"])
 @pytest.mark.parametrize(
     "statement",

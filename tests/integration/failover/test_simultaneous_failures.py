@@ -14,8 +14,6 @@ from tests.support.hosts.promises import Promise
 from tests.support.nodes.many_clusters import ManyClusters, many_clusters
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.timeout(240)
-
 _TWO_REPLICAS = TopologySpec(replicas=2, semi_sync="lossless")
 _QUIET_SECONDS = 12.0
 

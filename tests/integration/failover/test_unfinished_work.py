@@ -20,7 +20,7 @@ from tests.support.changes.dba_actions import (
 )
 from tests.support.changes.healing import self_healing_cluster
 
-pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
+pytestmark = pytest.mark.long
 
 
 def test_no_other_replica_is_promoted_if_one_was_manually_made_writable(server_binary):

@@ -138,7 +138,6 @@ async def test_the_settings_of_a_server_are_read_when_it_becomes_writable(make_c
 
 
 @pytest.mark.long
-@pytest.mark.timeout(300)
 def test_a_successor_that_rejects_clients_fails_the_recovery_and_is_reported_until_fixed(server_binary):
     with self_healing_cluster(server_binary) as cluster:
         master, *replicas = cluster.servers

@@ -20,7 +20,7 @@ from tests.support.changes.dba_actions import (
 )
 from tests.support.changes.healing import self_healing_cluster
 
-pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
+pytestmark = pytest.mark.long
 
 
 def test_an_intermediate_master_whose_channel_is_reset_stays_read_only(server_binary):

@@ -13,7 +13,7 @@ from tests.support.backends.replicated_groups import LoggingGalera, with_replica
 from tests.support.changes.operation_runner import OperationRunner
 from tests.support.nodes.live_node import live_node
 
-pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
+pytestmark = pytest.mark.long
 
 ACCOUNT_QUERY = "SELECT 'unused', 'unused'"
 

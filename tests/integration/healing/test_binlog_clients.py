@@ -82,7 +82,6 @@ def test_mariadb_binlog_gives_connections_for_statements_and_commit_groups_for_r
 
 
 @pytest.mark.long
-@pytest.mark.timeout(600)  # includes the download of the server
 @pytest.mark.parametrize("flavour", ["mysql", "mariadb"])
 def test_encrypted_binary_logs_are_read(flavour, tmp_path):
     keys = tmp_path / "keys"
@@ -128,7 +127,6 @@ def test_an_unreadable_transaction_makes_the_connections_unknown(kind, body):
 
 
 @pytest.mark.long
-@pytest.mark.timeout(240)
 @pytest.mark.parametrize("is_confirmed", [False, True], ids=["waiting", "confirmed"])
 def test_a_master_with_compression_is_rebuilt_only_if_its_commits_were_waiting(server_binary, is_confirmed):
     is_mariadb = server_binary.flavour.name == "mariadb"

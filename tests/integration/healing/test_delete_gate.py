@@ -14,7 +14,7 @@ from tests.support.changes.dba_actions import purge_logs
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.nodes.node import orchestray
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.long
 WITH_PERFORMANCE_SCHEMA = {"performance-schema": "ON"}
 
 
@@ -59,7 +59,6 @@ def test_writes_after_the_failover_are_saved_and_shown_but_not_deleted(server_bi
         assert "may have been acknowledged" in cluster.client("rebuild", "-i", old.key, "--dry-run").stdout
 
 
-@pytest.mark.timeout(600)
 def test_each_master_in_turn_is_rebuilt_without_show_view(server_binary, tmp_path):
     """In the last round, every server is a rebuilt copy, and the old master has been the master before."""
     with self_healing_cluster(

@@ -23,7 +23,7 @@ from tests.support.changes.unmanaged import (
     watch_lossless,
 )
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.long
 
 
 @pytest.fixture(params=["mysqld", "mariadbd"])

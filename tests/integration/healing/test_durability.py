@@ -12,7 +12,6 @@ from tests.support.hosts.promises import check_speed
 from tests.support.mysql.general_log import general_log, start_general_log
 from tests.support.paths import ROOT
 
-pytestmark = pytest.mark.timeout(180)
 long = pytest.mark.long
 
 

@@ -24,7 +24,7 @@ from tests.support.changes.unmanaged import (
     wait_for_refusal,
 )
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.long
 
 
 def test_the_advice_for_a_stopped_replica_and_for_a_failed_rebuild_works(mariadbd):

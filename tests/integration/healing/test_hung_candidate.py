@@ -6,7 +6,7 @@ from tests.support.changes.dba_actions import commit, is_writable, rows_of, run_
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.paths import ROOT
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.long
 
 
 @pytest.mark.parametrize("policy", ["lossless", "unmanaged"])

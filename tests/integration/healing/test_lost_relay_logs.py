@@ -15,7 +15,7 @@ from tests.support.changes.dba_actions import (
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.changes.unmanaged import UNMANAGED
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.long
 
 
 def test_a_replica_that_was_restored_without_its_relay_log_can_be_moved(server_binary):

@@ -18,7 +18,7 @@ from tests.support.changes.dba_actions import (
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.changes.unmanaged import ENABLE_LOSSLESS_SEMI_SYNC, UNMANAGED
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.long
 
 
 def test_writes_from_before_semi_sync_was_disabled_stay_protected(server_binary):

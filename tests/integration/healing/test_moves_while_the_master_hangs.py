@@ -6,7 +6,7 @@ import pytest
 from tests.support.changes.dba_actions import commit, execute, rows_of, run_command, wait_for_finding
 from tests.support.changes.unmanaged import await_polls, semi_sync_cluster, watch_lossless
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.long
 
 
 @pytest.fixture(params=["mysqld", "mariadbd"])

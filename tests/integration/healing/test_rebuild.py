@@ -9,7 +9,6 @@ from services.sandbox.accounts import account_statements
 from services.sandbox.server import MySQLServer
 from tests.support.changes.healing import self_healing_cluster
 
-pytestmark = pytest.mark.timeout(180)
 long = pytest.mark.long
 WITH_PROGRESS = {"performance-schema": "ON"}
 

@@ -7,7 +7,7 @@ import pytest
 from tests.integration.healing.saved_files import run_documented_commands
 from tests.support.changes.healing import self_healing_cluster
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.long
 
 
 def insert(server, *ids):

@@ -20,7 +20,7 @@ from tests.support.changes.dba_actions import (
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.changes.unmanaged import UNMANAGED
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.long
 
 
 def test_a_rebuild_from_an_empty_master_needs_accept_loss(server_binary):

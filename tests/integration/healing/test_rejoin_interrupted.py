@@ -33,8 +33,6 @@ from tests.support.mysql.server_state import replicates_from
 from tests.support.paths import ROOT
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.timeout(240)
-
 _ROWS = count(1)
 _WRITES = 6
 """The store writes of an uninterrupted rejoin: request, each stage's intents, last outcomes, and end."""

@@ -14,8 +14,6 @@ from tests.support.nodes.live_routes import run_client
 from tests.support.nodes.node import key_of, run_watched_cluster
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.timeout(120)
-
 
 @pytest.mark.long
 def test_the_analysis_names_a_rejoin_command_that_works(mysqld: Mysqld) -> None:

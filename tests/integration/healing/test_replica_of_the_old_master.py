@@ -5,7 +5,7 @@ import pytest
 from tests.support.changes.dba_actions import commit, execute, rows_of
 from tests.support.changes.healing import self_healing_cluster
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.long
 
 
 @pytest.mark.parametrize("then", ["disabled", "restarted"])

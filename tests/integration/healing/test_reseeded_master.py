@@ -7,7 +7,7 @@ import pytest
 from tests.support.changes.dba_actions import commit, execute, rows_of, run_advised_command, wait_for_finding
 from tests.support.changes.healing import self_healing_cluster
 
-pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
+pytestmark = pytest.mark.long
 
 
 @pytest.mark.parametrize("keeps_logs", [True, False], ids=["snapshot", "backup without binary logs"])

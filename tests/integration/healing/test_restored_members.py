@@ -22,7 +22,7 @@ from tests.support.changes.dba_actions import (
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.changes.unmanaged import UNMANAGED
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.long
 
 
 def test_an_empty_source_of_a_restored_master_is_not_proposed_as_master_or_donor(server_binary):

@@ -14,7 +14,7 @@ from services.sandbox.binaries import find_mariadbd, find_mysqld
 from tests.integration.healing.saved_files import run_documented_commands
 from tests.support.changes.healing import self_healing_cluster
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]  # includes the download of the server
+pytestmark = pytest.mark.long
 
 
 def executed_gtids(server):

@@ -5,7 +5,7 @@ import pytest
 from tests.support.changes.dba_actions import commit, rows_of, run_advised_command, stays_read_only
 from tests.support.changes.healing import self_healing_cluster
 
-pytestmark = [pytest.mark.timeout(240), pytest.mark.long]
+pytestmark = pytest.mark.long
 
 
 def cut_power(cluster, replica, *also):

@@ -57,7 +57,6 @@ def _scrape_metrics(url: str) -> dict[tuple[str, ...], float]:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(240)
 def test_a_failover_appears_in_metrics_json_logs_and_webhooks(
     make_node: MakeNode, make_topology: MakeTopology, webhook_receiver: tuple[str, list[dict[str, Any]]]
 ) -> None:
@@ -90,7 +89,6 @@ def test_a_failover_appears_in_metrics_json_logs_and_webhooks(
 
 
 @pytest.mark.long
-@pytest.mark.timeout(240)
 @pytest.mark.skipif(not shutil.which("prometheus"), reason="Prometheus is not here")
 def test_each_panel_of_the_dashboard_has_data_in_a_failover(
     make_node: MakeNode, make_topology: MakeTopology, tmp_path: Path

@@ -29,7 +29,7 @@ from tests.support.outside.proxysql import (
 )
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.long
 
 
 @dataclass

@@ -19,7 +19,7 @@ from tests.support.outside.documented_haproxy import HAProxy
 from tests.support.outside.key_value_servers import consul, etcd
 from tests.support.outside.proxysql import ADMIN, READERS, WRITERS, ProxySQLStandIn
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.long
 
 
 class ReaderRouting:

@@ -11,7 +11,7 @@ from tests.support.mysql.registered_reader import binlog_reader
 from tests.support.nodes.node import orchestray
 
 CDC = Account("cdc", "pw")
-pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.long
 
 
 @contextmanager

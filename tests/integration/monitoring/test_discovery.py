@@ -21,7 +21,7 @@ from tests.support.mysql.servers import Stage, StandaloneServer
 from tests.support.nodes.node import Node, key_of, run_watched_cluster, settings_of
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.long
 
 _BINLOG_DUMP = 0x12
 READER, REPLICA = "127.0.0.3", "127.0.0.2"

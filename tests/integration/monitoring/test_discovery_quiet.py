@@ -80,7 +80,6 @@ def test_discovering_healthy_servers_reports_no_problem(
 
 
 @pytest.mark.long
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize("time_over", range(10))
 def test_repeated_discovery_of_healthy_servers_reports_no_problem(
     make_node: MakeNode, topologies: list[MySQLTopology], tmp_path: Path, time_over: int

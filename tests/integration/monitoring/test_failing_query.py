@@ -11,8 +11,6 @@ from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import settings_of
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.timeout(240)
-
 
 @pytest.mark.long
 def test_a_failing_query_is_logged_once_with_its_configuration_key(stage: Stage, make_node: MakeNode) -> None:

@@ -13,7 +13,7 @@ from tests.support.nodes.node import http_get, settings_of
 from tests.support.nodes.raft_nodes import RaftNodes
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.long
 
 
 def test_a_reload_reads_the_rotated_password(stage: Stage, make_node: MakeNode) -> None:

@@ -20,7 +20,6 @@ from tests.support.mysql.servers import Stage
 from tests.support.mysql.session_defaults import unusual_defaults
 from tests.support.waiting import wait_until_async
 
-pytestmark = pytest.mark.timeout(600)  # with the download of other versions
 LOGIN = Login("plain", "pw")
 
 

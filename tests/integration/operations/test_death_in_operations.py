@@ -11,7 +11,7 @@ from tests.support.changes.operation_runner import operation_runner
 from tests.support.mysql.server_state import replicates_from
 from tests.support.mysql.writing_client import writing
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.long
 
 
 @pytest.mark.parametrize(

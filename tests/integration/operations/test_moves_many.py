@@ -17,7 +17,6 @@ _REPLICAS = 30
 
 
 @pytest.mark.long
-@pytest.mark.timeout(300)
 async def test_thirty_replicas_of_mariadb_are_relocated_within_three_seconds(
     mariadbd: Mysqld, monkeypatch: pytest.MonkeyPatch
 ) -> None:

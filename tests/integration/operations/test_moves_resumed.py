@@ -104,7 +104,6 @@ async def test_an_interrupted_move_of_one_replica_is_completed(topology: MySQLTo
 
 
 @pytest.mark.long
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("after", [False, True], ids=["before", "after"])
 async def test_an_interrupted_take_master_is_completed(topology: MySQLTopology, after: bool) -> None:
     moves = Moves.fresh(topology)

@@ -7,7 +7,7 @@ import pytest
 from services.sandbox.binaries import find_mysqld
 from tests.support.changes.healing import self_healing_cluster
 
-pytestmark = [pytest.mark.timeout(120), pytest.mark.long]
+pytestmark = pytest.mark.long
 JOB = "ON SCHEDULE EVERY 1 SECOND {} DO INSERT INTO app.written VALUES (UUID_SHORT() % 1000000007, @@port)"
 ENABLED_EVENTS_QUERY = (
     "SELECT EVENT_NAME, DEFINER, CHARACTER_SET_CLIENT, COLLATION_CONNECTION, SQL_MODE, TIME_ZONE, "

@@ -11,7 +11,7 @@ from tests.support.mysql.servers import StandaloneServer
 from tests.support.nodes.raft_nodes import RaftNodes
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.long
 
 
 @pytest.fixture

@@ -28,7 +28,7 @@ from tests.support.nodes.node import http_get
 from tests.support.paths import ROOT
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.long
 
 _IMAGE = "orchestray-test-frame:1"
 _NOT_MOUNTED = ("/usr/sbin",)

@@ -25,7 +25,7 @@ from tests.support.nodes.node import Node
 from tests.support.nodes.raft_nodes import RaftNodes
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.long
 
 _DISK = "size=24m"
 
@@ -238,7 +238,6 @@ def _check_failover_while_the_leaders_disk_is_full(setup: RaftNodes, disks: Disk
     assert [server for server in topology.replicas if server.variable("read_only") == "0"] == [promoted]
 
 
-@pytest.mark.timeout(600)
 def test_members_survive_a_foreign_certificate_and_full_disks(
     setup: RaftNodes, folder: Path, disks: Disks
 ) -> None:

@@ -10,7 +10,7 @@ from tests.support.nodes.node import Node
 from tests.support.nodes.raft_nodes import RaftNodes, raft_settings
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.long
 
 
 def _all_agree_on_members(setup: RaftNodes, members: list[str]) -> bool:

@@ -18,7 +18,7 @@ from tests.support.nodes.node import Node, key_of
 from tests.support.nodes.raft_nodes import RaftNodes
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long, pytest.mark.alone]
 
 HANDED_OVER_SECONDS = 8.0
 """A call to the store times out after 5 s."""

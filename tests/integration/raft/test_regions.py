@@ -20,7 +20,7 @@ from tests.support.mysql.hosted_servers import HostedTopology
 from tests.support.nodes.raft_nodes import RaftNodes
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.long, pytest.mark.alone]
 
 
 @pytest.fixture(params=["mysqld", "mariadbd"])

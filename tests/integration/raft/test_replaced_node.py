@@ -14,7 +14,7 @@ from tests.support.nodes.node import Node
 from tests.support.nodes.raft_nodes import RaftNodes, raft_settings
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.long, pytest.mark.alone]
 
 
 def _assert_accepts_changes(setup: RaftNodes) -> None:

@@ -12,7 +12,7 @@ from tests.support.nodes.releases import RELEASES, check_out
 from tests.support.nodes.routine import Routine, member_of, offline_command, raft_command
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.long
 
 
 def fail_over(routine, topology):

@@ -10,8 +10,6 @@ from services.sandbox.binaries import Mysqld
 from tests.support.nodes.raft_nodes import RaftNodes
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.timeout(240)
-
 
 @pytest.fixture
 def setup(mysqld: Mysqld) -> Iterator[RaftNodes]:

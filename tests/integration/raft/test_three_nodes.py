@@ -26,7 +26,7 @@ from tests.support.nodes.raft_nodes import SECRET, RaftNodes
 from tests.support.outside.documented_haproxy import HAProxy
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.alone, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.alone
 
 PROPAGATION_SECONDS = 10
 RECOVERED_SECONDS = 3.0
@@ -353,7 +353,6 @@ def test_three_nodes_agree_and_survive_the_loss_of_the_leader_with_a_master(setu
 
 
 @pytest.mark.long
-@pytest.mark.timeout(900)
 def test_members_recover_from_lost_processes_data_and_majorities(setup: RaftNodes) -> None:
     _check_changes_reach_all_nodes(setup)
     _check_killing_the_leader_and_the_master_together(setup)

@@ -25,7 +25,7 @@ from tests.support.nodes.node import Node, key_of
 from tests.support.nodes.raft_nodes import HostNode, RaftNodes
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.long, pytest.mark.alone]
 
 FAILED_OVER_SECONDS = 1.0
 

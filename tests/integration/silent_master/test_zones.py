@@ -15,7 +15,7 @@ from tests.support.hosts.promises import check_speed
 from tests.support.mysql.hosted_servers import HostedTopology
 from tests.support.nodes.raft_nodes import RaftNodes
 
-pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.long, pytest.mark.alone]
 
 
 def set_link(zone, state):

@@ -7,8 +7,6 @@ import pytest
 from tests.support.changes.dba_actions import execute, run_command, wait_for_finding
 from tests.support.changes.healing import self_healing_cluster
 
-pytestmark = pytest.mark.timeout(300)
-
 long = pytest.mark.long
 UNMANAGED = {"InstancePollSeconds": 1, "DurabilityPolicy": "unmanaged"}
 

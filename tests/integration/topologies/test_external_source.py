@@ -17,7 +17,6 @@ from tests.support.changes.dba_actions import (
 )
 from tests.support.changes.external_source import PASSWORD, with_external_source
 
-pytestmark = pytest.mark.timeout(400)
 long = pytest.mark.long
 
 
@@ -80,7 +79,6 @@ def test_a_takeover_does_not_wait_for_the_rest_of_a_partly_received_transaction(
 
 @long
 @pytest.mark.alone
-@pytest.mark.timeout(900)
 def test_twenty_failovers_under_load_lose_and_duplicate_no_transaction(server_binary):
     with with_external_source(server_binary) as (cluster, source):
         cluster.start_node(**source.settings).supervise()

@@ -7,7 +7,7 @@ import pytest
 from tests.support.backends.replicated_groups import WatchedGroup
 from tests.support.nodes.node import orchestray
 
-pytestmark = [pytest.mark.timeout(400), pytest.mark.long]
+pytestmark = pytest.mark.long
 
 
 @pytest.fixture

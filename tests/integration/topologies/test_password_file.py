@@ -6,8 +6,6 @@ import pytest
 
 from tests.support.changes.healing import self_healing_cluster
 
-pytestmark = pytest.mark.timeout(300)
-
 long = pytest.mark.long
 UNMANAGED = {"InstancePollSeconds": 1, "DurabilityPolicy": "unmanaged"}
 

@@ -12,8 +12,6 @@ from services.mysql.last_addresses import remember_server
 from services.mysql.poll import PolledServer
 from tests.support.changes.healing import self_healing_cluster
 
-pytestmark = pytest.mark.timeout(300)
-
 
 async def test_a_server_whose_name_no_longer_resolves_is_checked_at_its_last_address(
     server_binary, monkeypatch

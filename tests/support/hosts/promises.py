@@ -2,23 +2,21 @@
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from tests.support.waiting import wait_until
+from tests.support.waiting import IS_TIMED, wait_until
 
 __all__ = ["Promise", "check_speed"]
 
 T = TypeVar("T")
-_TIMED = "ORCHESTRAY_TEST_TIMED"
 _MARGIN = 8
 
 
 def check_speed(took: float, promised: float, describe: Callable[[], Any] = lambda: "") -> None:
     """Assert that a promised time was met. Tests allow several times as long, as the machine may be busy."""
-    limit = promised if os.environ.get(_TIMED) else promised * _MARGIN
+    limit = promised if IS_TIMED else promised * _MARGIN
     assert took <= limit, f"took {took:.2f}, promised {promised:g}: {describe()}"
 
 
@@ -35,6 +33,6 @@ class Promise:
 
     def wait_for(self, condition: Callable[[], T | None], describe: Callable[[], Any] = lambda: "") -> T:
         """Wait for the condition and return its value. Fail if it is met too late or never."""
-        found = wait_until(condition, self._seconds * _MARGIN - self.elapsed, describe)
+        found = wait_until(condition, self._seconds * _MARGIN - self.elapsed, describe, margin=1)
         check_speed(self.elapsed, self._seconds, describe)
         return found

@@ -189,7 +189,9 @@ class LiveNode:
         began = time.monotonic()
         self.request_poll(*self.keys, burst=False)
         with contextlib.suppress(AssertionError):
-            await self.until(lambda: all(self.seen(polled).checked_at >= began for polled in self.keys), 2)
+            await wait_until_async(
+                lambda: all(self.seen(polled).checked_at >= began for polled in self.keys), 2, margin=1
+            )
         views = self.views()
         (view,) = (view for view in views if view.instance(key) is not None)
         other_views = [other for other in views if other is not view and any(map(other.instance, others))]

@@ -31,7 +31,7 @@ from services.store.recoveries import RecoveryOutcome
 from tests.unit.api.app_client import memory_node
 from tests.unit.api.memory_node import NOW, R1, R2, M, MemoryNode, fleet
 
-pytestmark = [pytest.mark.timeout(60), pytest.mark.usefixtures("clean_environment")]
+pytestmark = pytest.mark.usefixtures("clean_environment")
 
 CliResult = tuple[int, str, str]
 RunCli = Callable[..., CliResult]

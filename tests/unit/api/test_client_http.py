@@ -14,7 +14,7 @@ import pytest
 from api.cli.client import http as client_http
 from api.cli.client.main import run
 
-pytestmark = [pytest.mark.timeout(60), pytest.mark.usefixtures("clean_environment")]
+pytestmark = pytest.mark.usefixtures("clean_environment")
 
 
 class ScriptedServer(ThreadingHTTPServer):
