@@ -6,11 +6,9 @@ none behind. The next run removes their folders.
 
 from __future__ import annotations
 
-import gc
 import os
 from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager
-from itertools import groupby
 from typing import Any
 
 import hypothesis
@@ -23,6 +21,8 @@ from services.store.sqlite import SQLiteDatabase
 from tests.support.backends.pairs import WITH_PAIR, Pair
 from tests.support.folders import remove_folders_of_killed_runs
 from tests.support.mysql.servers import Stage, StandaloneServer
+
+pytest_plugins = ["tests.runner.selection", "tests.runner.scheduling"]
 
 # A stray call would otherwise start a default Ray, without the guard against outside contact.
 os.environ["RAY_ENABLE_AUTO_CONNECT"] = "0"
@@ -41,49 +41,6 @@ hypothesis.settings.register_profile("no deadline", deadline=None)
 hypothesis.settings.load_profile("no deadline")
 
 _STAGES = pytest.StashKey[list[Stage]]()
-
-
-_FILES_SHARING_A_NODE = (
-    "test_client_live.py",
-    "test_routes_errors_live.py",
-    "test_routes_live.py",
-    "test_watched_cluster.py",
-)
-
-
-@pytest.hookimpl(optionalhook=True)
-def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> object:
-    """Distribute tests by file, but keep files that share a node in one process: nodes start slowly."""
-    from xdist.scheduler import LoadFileScheduling
-
-    class ByNode(LoadFileScheduling):
-        def _split_scope(self, nodeid: str) -> str:
-            file = nodeid.partition("::")[0]
-            if file.startswith("tests/simulation/"):
-                return nodeid  # these tests share nothing, and one file has most of the work
-            if file.startswith("tests/browser/"):
-                return "the browser's node"
-            return "the package's node" if file.endswith(_FILES_SHARING_A_NODE) else file
-
-    return ByNode(config, log)
-
-
-def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--reverse", action="store_true", help="run the tests of each file from last to first")
-
-
-@pytest.hookimpl(trylast=True)
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if config.getoption("--reverse"):
-        items[:] = [
-            item for _, file in groupby(items, lambda item: item.path) for item in reversed(list(file))
-        ]
-
-
-def pytest_collection_finish() -> None:
-    """Freeze the collected tests: under load, the garbage collector scans them until connections time out."""
-    gc.collect()
-    gc.freeze()
 
 
 MakeTopology = Callable[..., MySQLTopology]

@@ -76,6 +76,7 @@ def test_a_killed_probe_is_replaced_and_reports_changes_made_meanwhile(
     wait_until(lambda: node.instances()[name]["ReadOnly"] is True, 10)
 
 
+@pytest.mark.essential
 def test_the_node_recovers_when_all_actors_are_killed_at_once(
     watched_cluster: WatchedCluster, state_unchanged: object
 ) -> None:

@@ -24,6 +24,7 @@ def pause(victim: Process) -> None:
     assert victim.wait_paused(5)
 
 
+@pytest.mark.essential
 def test_a_paused_leader_actor_is_killed_and_replaced(watched_cluster: WatchedCluster) -> None:
     node = watched_cluster.node
     victim = node.actor("leader")

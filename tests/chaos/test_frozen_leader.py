@@ -146,6 +146,7 @@ def no_watchdog(cluster: RayCluster) -> Iterator[None]:
         cluster.api("reload-configuration")
 
 
+@pytest.mark.essential
 def test_a_leader_frozen_in_a_recovery_is_replaced_by_the_watchdog(deployment: Deployment) -> None:
     leader, term = deployment.cluster.actor("leader"), deployment.term
     deployment.kill_master()

@@ -29,6 +29,7 @@ def seats(backend: Backend, tmp_path: Path) -> Iterator[ElectionProcesses]:
     seats.kill_all()
 
 
+@pytest.mark.essential_cases("mysql")
 def test_the_second_node_takes_over_when_the_lease_holder_is_killed(seats: ElectionProcesses) -> None:
     processes = {node: seats.start(node) for node in ("a", "b")}
     for _ in range(2):

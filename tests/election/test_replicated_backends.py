@@ -40,8 +40,9 @@ def _kill_leader_and_await_next(seats: ElectionProcesses) -> None:
     seats.assert_one_at_a_time()
 
 
+@pytest.mark.usefixtures("mysqld", "mariadbd")
+@pytest.mark.essential
 @pytest.mark.parametrize("name", ["galera-multi-writer", "group-single-primary"])
-@pytest.mark.long
 def test_leaders_never_overlap_on_a_synchronous_cluster(name: str, tmp_path: Path) -> None:
     with running_setup_or_skip(name) as setup, ExitStack() as exit_stack:
         _kill_leader_and_await_next(
@@ -49,7 +50,7 @@ def test_leaders_never_overlap_on_a_synchronous_cluster(name: str, tmp_path: Pat
         )
 
 
-@pytest.mark.long
+@pytest.mark.essential
 def test_leaders_never_overlap_when_an_active_active_pair_loses_the_server_in_use(
     mariadbd: Mysqld, tmp_path: Path
 ) -> None:

@@ -20,8 +20,8 @@ from tests.support.paths import ROOT
 _PYTEST = (sys.executable, "-m", "pytest")
 _PREPARE = ROOT / "tests" / "runner" / "prepare"
 _PROGRESS = ROOT / "build" / "test-progress"
-# Most tests spend most of their time waiting, so there are more workers than cores.
-_PARALLEL = ("--numprocesses", "4", "--dist", "loadfile", "--no-loadscope-reorder")
+# Tests often wait, so two cores can serve three workers. More only delay the servers and nodes.
+_PARALLEL = ("--numprocesses", "3", "--dist", "loadfile", "--no-loadscope-reorder")
 _INTERRUPTED = 130
 
 

@@ -13,14 +13,14 @@ class Part:
 
     name: str
     paths: tuple[str, ...]
-    marks: str = "long"
+    marks: str = "long and not essential"
 
 
 def _integration(*names: str) -> tuple[str, ...]:
     return tuple(f"tests/integration/{name}" for name in names)
 
 
-DEFAULT = Part("default", ("tests",), "not long")
+DEFAULT = Part("default", ("tests",), "(essential or not long)")
 PARTS = {
     part.name: part
     for part in (

@@ -59,6 +59,13 @@ def verdicts(
     return run_trials(scenarios, tmp_path_factory.mktemp(request.param), "--jobs=3", "--keep")
 
 
+@pytest.mark.essential_cases(
+    "mysql-lossless-set-at-run-time",
+    "mysql-acknowledging-replica-restarts",
+    "mysql-replica-in-maintenance",
+    "mysql-master-restarts-read-only",
+    "mysql-two-servers-lossless",
+)
 @pytest.mark.parametrize("scenario", CASES, ids=lambda scenario: scenario.name)
 def test_hand_written_scenario_has_the_expected_outcome(
     scenario: Scenario, verdicts: dict[str, Verdict]

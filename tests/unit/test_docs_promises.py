@@ -1,23 +1,66 @@
-"""Each promise in docs/promises.md is covered by tests that exist."""
+"""Each guarantee in docs/promises.md is tested on real servers in every default run."""
 
 from __future__ import annotations
 
 import re
+import subprocess
+import sys
 
+import pytest
+
+from tests.runner.parts import DEFAULT
+from tests.support.nodes.releases import RELEASES
 from tests.support.paths import ROOT
 from tests.unit.cited_tests import cited_tests, missing_tests, read_page
 
 PAGE = read_page("promises")
 TESTS = (ROOT / "tests" / "promises.md").read_text(encoding="utf-8")
+GATES = ("Write gate", "Delete gate")
+BACKENDS = (
+    "SQLite",
+    "MySQL backend",
+    "MariaDB backend",
+    "Active-active pair",
+    "Galera",
+    "Group Replication",
+    "Raft",
+)
 
 
-def test_each_promise_cites_at_least_one_test() -> None:
+def test_each_guarantee_gate_and_backend_cites_at_least_one_test() -> None:
     rows = re.findall(r"^\| ([A-Z]|\d+) \| ", PAGE, re.MULTILINE)
     cited = cited_tests(TESTS)
-    assert rows == list(cited)
+    assert list(cited) == [*rows, *GATES, *BACKENDS, "Released stores"]
     assert len(rows) > 20
     assert all(cited.values())
 
 
 def test_all_cited_tests_exist() -> None:
     assert missing_tests(TESTS) == []
+
+
+@pytest.mark.slow
+def test_the_default_suite_runs_the_first_test_of_each_entry_on_real_servers() -> None:
+    first = {entry: tests[0] for entry, tests in cited_tests(TESTS).items()}
+    marks = f"{DEFAULT.marks} and essential and real_servers"
+    command = [sys.executable, "-m", "pytest", "--collect-only", "-q", "-m", marks, *set(first.values())]
+    collected = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=600, check=True)
+    lines = collected.stdout.splitlines()
+    cases = {
+        entry: [line for line in lines if line.partition("[")[0] == test] for entry, test in first.items()
+    }
+
+    assert [entry for entry in first if not cases[entry]] == []
+    required = {
+        "Released stores": RELEASES,
+        "MariaDB backend": ["mariadb"],
+        "Galera": ["galera"],
+        "Group Replication": ["group-"],
+    }
+    for entry, words in required.items():
+        assert [word for word in words if not any(word in case for case in cases[entry])] == [], entry
+
+
+def test_the_data_of_each_released_store_is_kept() -> None:
+    stores = (ROOT / "tests" / "data" / "released").glob("*/orchestray.db.gz")
+    assert {store.parent.name for store in stores} == set(RELEASES)

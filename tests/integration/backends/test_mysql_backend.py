@@ -71,6 +71,7 @@ def other_session(backend: MySQLBackend) -> Session:
     return session
 
 
+@pytest.mark.essential
 async def test_the_store_reconnects_after_a_server_restart(server: StandaloneServer, store: Store) -> None:
     await store.database.write(write)
     server.restart()

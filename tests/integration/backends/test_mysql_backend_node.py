@@ -17,6 +17,7 @@ LEASE_SECONDS = 3.0
 SLACK = 3.0
 
 
+@pytest.mark.essential
 def test_a_node_keeps_monitoring_without_its_backend_and_fails_over_when_it_returns(
     stage: Stage, make_node: MakeNode
 ) -> None:

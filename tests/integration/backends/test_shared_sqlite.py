@@ -176,6 +176,7 @@ def _newest_term(node: Node, *, than: Node) -> int | None:
     return own if own > others else None
 
 
+@pytest.mark.essential
 def test_the_standby_takes_over_and_recovers_a_dead_master(pair: NodePair) -> None:
     """All processes of the leader are killed, and then the master. The standby recovers it exactly once."""
     leader, standby, topology = pair.leader, pair.standby, pair.topology

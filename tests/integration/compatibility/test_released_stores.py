@@ -13,6 +13,7 @@ from tests.support.nodes.releases import RELEASES, check_out
 pytestmark = pytest.mark.long
 
 
+@pytest.mark.essential_cases("mariadb-291b2ca", "mariadb-77a7177", "mariadb-baea723", "mariadb-0fbb477")
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_master_that_dies_during_the_upgrade_is_replaced(server_binary, release, tmp_path):
     older = {"PYTHONPATH": str(check_out(release, tmp_path))}

@@ -194,7 +194,7 @@ def test_a_killed_gateway_on_a_worker_is_restarted(deployment: Deployment) -> No
     Promise(5).wait_for(lambda: worker_get(deployment, "all-instances")[0] == 200)
 
 
-@pytest.mark.long
+@pytest.mark.essential
 def test_the_death_of_a_worker_moves_its_probes(deployment: Deployment) -> None:
     """All of the worker's processes die at once. When the worker returns, so do its gateway and probes."""
     wait_spread(deployment)
@@ -209,6 +209,7 @@ def test_the_death_of_a_worker_moves_its_probes(deployment: Deployment) -> None:
     wait_until(lambda: worker_get(deployment, "leader-check") == (200, "OK"), 30)
 
 
+@pytest.mark.essential_cases("gcs_server")
 @pytest.mark.parametrize("victim", ["gcs_server", "ray start"])
 @pytest.mark.long
 def test_a_killed_head_restarts_with_its_actors(deployment: Deployment, victim: str) -> None:

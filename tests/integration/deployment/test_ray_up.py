@@ -177,7 +177,7 @@ def setup(mysqld: Mysqld) -> Iterator[LaunchSetup]:
         yield LaunchSetup(launcher, head, worker, project, topology, token, port, dashboard)
 
 
-@pytest.mark.long
+@pytest.mark.essential
 @pytest.mark.alone
 def test_ray_up_starts_a_cluster_that_fails_over_and_ray_down_stops_it(setup: LaunchSetup) -> None:
     done = setup.ray("up", "-y", "cluster.yaml", seconds=UP_SECONDS)

@@ -30,6 +30,7 @@ async def node(make_mariadb_topology: MakeTopology, tmp_path: Path) -> AsyncIter
         yield node
 
 
+@pytest.mark.essential
 async def test_a_killed_master_is_replaced_without_losing_acknowledged_writes(node: CoordinatorNode) -> None:
     harness = node.harness
     writer = MasterWriter(harness.topology)

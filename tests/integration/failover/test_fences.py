@@ -94,6 +94,7 @@ def _is_read_only(server: StandaloneServer) -> bool:
 # Terms
 
 
+@pytest.mark.essential
 async def test_a_newer_term_kills_the_session_of_an_older_term(
     server: StandaloneServer, open_sessions: list[FencedSession]
 ) -> None:
@@ -165,6 +166,7 @@ async def test_setups_do_not_fence_each_other(
     assert server.variable("max_connections") == "73"
 
 
+@pytest.mark.essential
 async def test_a_statement_is_not_executed_without_the_lock(
     server: StandaloneServer, open_sessions: list[FencedSession]
 ) -> None:
@@ -186,6 +188,7 @@ async def test_a_term_that_has_ended_does_not_even_connect(server: StandaloneSer
 # Deadlines
 
 
+@pytest.mark.essential
 async def test_a_statement_that_arrives_after_the_deadline_is_not_executed(
     server: StandaloneServer, open_sessions: list[FencedSession]
 ) -> None:
@@ -321,6 +324,7 @@ def _sessions_of(server: StandaloneServer) -> list[int]:
 # A paused leader
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("order", ["act", "freeze"])
 def test_a_paused_leader_changes_nothing_after_it_resumes(server: StandaloneServer, order: str) -> None:
     """It is paused while its session is idle, or between the last check and sending the statement."""
@@ -373,6 +377,7 @@ _HARMLESS = re.compile(
 )
 
 
+@pytest.mark.essential
 async def test_every_changing_statement_is_guarded_and_tagged_with_its_term_and_step(
     make_topology: MakeTopology,
 ) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from services.sandbox.topology import MySQLTopology
 from tests.conftest import MakeTopology
 from tests.support.changes.recovery_harness import RecoveryHarness
@@ -17,6 +19,7 @@ def _revoke(topology: MySQLTopology, privilege: str) -> None:
         )
 
 
+@pytest.mark.essential
 async def test_the_audit_names_the_missing_privilege_and_the_grant_that_fixes_it(
     make_topology: MakeTopology,
 ) -> None:

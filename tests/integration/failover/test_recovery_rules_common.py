@@ -58,6 +58,7 @@ def _master_returns_with_row(harness: RecoveryHarness, row: int) -> None:
 # Relay logs are applied first (rule 1)
 
 
+@pytest.mark.essential
 async def test_transactions_only_in_relay_logs_are_applied_before_the_promotion(
     harness: RecoveryHarness,
 ) -> None:
@@ -106,6 +107,7 @@ async def test_the_most_advanced_replica_is_promoted(harness: RecoveryHarness) -
 # Unreachable replicas (rule 3)
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("how", ["hangs", "is down"])
 async def test_failover_is_refused_if_a_semi_sync_replica_is_unreachable(
     harness: RecoveryHarness, how: str

@@ -189,6 +189,7 @@ async def test_a_recovery_that_cannot_be_stored_is_reported_as_not_started(
     assert harness.writable() == []
 
 
+@pytest.mark.essential
 async def test_the_promotion_message_warns_if_writes_will_hang(
     harness: RecoveryHarness, node: CoordinatorNode
 ) -> None:

@@ -85,6 +85,7 @@ def test_an_uninterrupted_recovery_makes_no_more_writes_than_these_tests_cover(
     assert idle["messages"] == []
 
 
+@pytest.mark.essential_cases("in the freeze", "writable, not journalled yet", "in a re-pointing")
 @pytest.mark.parametrize(
     ("ends_at", "when"),
     [

@@ -18,6 +18,7 @@ _TWO_REPLICAS = TopologySpec(replicas=2, semi_sync="lossless")
 _QUIET_SECONDS = 12.0
 
 
+@pytest.mark.essential_cases("a few")
 @pytest.mark.parametrize(
     ("number", "limit_seconds"),
     [
@@ -50,7 +51,7 @@ def test_masters_that_die_together_are_all_replaced(
         assert all(len(writable) == 1 for writable in many.writable(dying))
 
 
-@pytest.mark.long
+@pytest.mark.essential
 def test_after_a_data_center_loss_each_cluster_is_recovered_or_reported_once(
     mariadbd: Mysqld, tmp_path: Path
 ) -> None:

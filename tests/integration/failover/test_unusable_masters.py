@@ -303,7 +303,7 @@ async def test_exhausted_connections_are_detected_over_the_nodes_existing_connec
         await node.until(lambda: not finding(node, "MasterWithTooManyConnections"))
 
 
-@pytest.mark.long
+@pytest.mark.essential
 async def test_a_master_without_free_connections_is_set_read_only_and_replaced(
     make_topology: MakeTopology, tmp_path: Path
 ) -> None:

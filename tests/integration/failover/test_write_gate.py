@@ -81,6 +81,7 @@ def test_a_successor_that_was_left_writable_in_a_standby_is_set_read_only(server
         assert is_writable(replica)
 
 
+@pytest.mark.essential_cases("mariadb")
 def test_the_old_master_stays_read_only_after_a_manual_promotion(server_binary):
     with self_healing_cluster(server_binary) as cluster:
         master, promoted, other = cluster.servers
@@ -104,6 +105,7 @@ def test_the_old_master_stays_read_only_after_a_manual_promotion(server_binary):
         cluster.until(lambda: rows <= rows_of(master))
 
 
+@pytest.mark.essential_cases("mariadb-backup")
 @pytest.mark.parametrize("keeps_uuid", [True, False], ids=["snapshot", "backup"])
 def test_a_master_that_returns_from_a_backup_is_replaced(server_binary, keeps_uuid):
     with self_healing_cluster(server_binary) as cluster:

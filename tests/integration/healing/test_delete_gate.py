@@ -36,6 +36,7 @@ def execute_without_binlog(server, *statements):
     server.execute("SET sql_log_bin = 0", *statements)
 
 
+@pytest.mark.essential_cases("mariadb")
 def test_writes_after_the_failover_are_saved_and_shown_but_not_deleted(server_binary, tmp_path):
     with self_healing_cluster(server_binary) as cluster:
         old = cluster.start_node(SavedTransactionsDirectory=str(tmp_path)).wait_settled()
@@ -235,6 +236,7 @@ def mysqld_with_local_keyring(folder):
     )
 
 
+@pytest.mark.essential_cases("mariadb")
 def test_the_old_master_is_not_rebuilt_if_it_has_a_table_that_the_donor_lacks(server_binary):
     with self_healing_cluster(server_binary) as cluster:
         execute_without_binlog(cluster.topology.master, "CREATE TABLE app.notes (id INT)")

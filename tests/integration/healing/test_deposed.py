@@ -129,6 +129,7 @@ async def assert_fenced(
     assert harness.writable() == [promoted]
 
 
+@pytest.mark.essential
 async def test_a_paused_master_is_fenced_when_it_resumes(harness: RecoveryHarness, tmp_path: Path) -> None:
     async with live_node(harness.topology, tmp_path) as node, writing_to_master(harness) as client:
         idle = connect(harness.master, harness.topology.accounts.application)
@@ -141,6 +142,7 @@ async def test_a_paused_master_is_fenced_when_it_resumes(harness: RecoveryHarnes
         idle.close()
 
 
+@pytest.mark.essential
 async def test_a_crashed_master_is_fenced_when_it_restarts(harness: RecoveryHarness, tmp_path: Path) -> None:
     """The old master starts writable, as its option file says."""
     async with live_node(harness.topology, tmp_path) as node, writing_to_master(harness) as client:
@@ -181,7 +183,7 @@ async def test_a_deposed_master_is_fenced_after_the_node_has_restarted(
             await assert_fenced(node, harness, client, moment)
 
 
-@pytest.mark.long
+@pytest.mark.essential
 async def test_a_partitioned_master_is_fenced_when_the_network_is_restored(
     make_topology: MakeTopology, tmp_path: Path
 ) -> None:

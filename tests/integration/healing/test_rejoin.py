@@ -29,6 +29,7 @@ def make_world(flavour: str, request: pytest.FixtureRequest) -> RecoveryHarness:
     return harness
 
 
+@pytest.mark.essential
 @FLAVOURS
 async def test_an_old_master_rejoins_automatically(
     flavour: str, request: pytest.FixtureRequest, tmp_path: Path

@@ -20,6 +20,7 @@ def setup(mysqld: Mysqld) -> Iterator[RaftNodes]:
         yield setup
 
 
+@pytest.mark.essential
 def test_failover_works_with_two_nodes_down_but_not_with_three(setup: RaftNodes) -> None:
     topology = setup.topology
     leader = setup.leader()

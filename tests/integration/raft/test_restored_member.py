@@ -22,6 +22,7 @@ def setup(mysqld: Mysqld) -> Iterator[RaftNodes]:
         yield setup
 
 
+@pytest.mark.essential
 def test_an_old_log_is_refused_and_the_store_alone_is_enough(setup: RaftNodes) -> None:
     (node,), (first, second) = setup.nodes, setup.topology.replicas
     raft, old, backup = (node.folder / name for name in ("raft", "old", "backup.db"))

@@ -17,7 +17,7 @@ def setup(mysqld: Mysqld) -> Iterator[RaftNodes]:
         yield setup
 
 
-@pytest.mark.long
+@pytest.mark.essential
 def test_a_single_member_leads_and_keeps_its_state_after_a_crash(setup: RaftNodes) -> None:
     (node,), topology = setup.nodes, setup.topology
     preferred, other = topology.replicas

@@ -346,6 +346,7 @@ def test_a_killed_leader_is_replaced_quickly_ten_times_in_a_row(setup: RaftNodes
     check_speed(statistics.median(took), ELECTION_SECONDS, lambda: took)
 
 
+@pytest.mark.essential
 def test_three_nodes_agree_and_survive_the_loss_of_the_leader_with_a_master(setup: RaftNodes) -> None:
     _check_all_nodes_report_the_same_leader(setup)
     _check_changes_reach_all_nodes(setup)

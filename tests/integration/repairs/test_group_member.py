@@ -36,7 +36,7 @@ class _GroupTopology:
         return _Accounts(self.master.account)
 
 
-@pytest.mark.long
+@pytest.mark.essential
 async def test_replicas_of_a_dead_group_member_move_to_another_member(mysqld: Mysqld, tmp_path: Path) -> None:
     group = GroupReplication(mysqld, multi_primary=False)
     replica = StandaloneServer(mysqld, group.folder / "replica", {"log-bin": "binlog"})

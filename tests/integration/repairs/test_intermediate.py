@@ -25,6 +25,7 @@ def by_gtid(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
         yield topology
 
 
+@pytest.mark.essential
 async def test_replicas_of_a_dead_intermediate_master_move_to_its_sibling(
     by_gtid: MySQLTopology, tmp_path: Path
 ) -> None:
@@ -62,7 +63,23 @@ async def test_replicas_of_a_dead_intermediate_master_move_to_its_sibling(
         await node.until(lambda: node.promoted_to, 30)
 
 
-@pytest.mark.long
+@pytest.mark.essential
+async def test_a_master_that_dies_with_an_intermediate_master_is_recovered_first(
+    by_gtid: MySQLTopology, tmp_path: Path
+) -> None:
+    moves = Moves.fresh(by_gtid)
+    successor, intermediate = moves.servers["a"], moves.servers["b"]
+    async with live_node(by_gtid, tmp_path, **SETTINGS) as node:
+        for server in (intermediate, by_gtid.master):
+            server.kill()  # blocks the node's event loop, so that the node sees both failures together
+        await node.until(lambda: node.promoted_to == [successor.key], 30)
+        await node.until(lambda: "b" not in source_names(moves, "c", "d"), 40)
+        first, *repairs = sorted(await node.recoveries(), key=lambda recovery: recovery.id)
+        assert first.successor_key == successor.key, node.messages
+        assert len(repairs) == 1, node.messages
+        assert "a" in source_names(moves, "c", "d")
+
+
 async def test_without_a_sibling_one_orphan_moves_to_the_master_and_becomes_the_others_source(
     by_gtid: MySQLTopology, tmp_path: Path
 ) -> None:

@@ -22,6 +22,7 @@ def lossless(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
         yield topology
 
 
+@pytest.mark.essential_cases("mariadb")
 async def test_a_master_blocked_by_semi_sync_gets_an_acknowledging_replica(
     lossless: MySQLTopology, tmp_path: Path
 ) -> None:

@@ -24,6 +24,7 @@ def topology(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
         yield topology
 
 
+@pytest.mark.essential_cases("mariadb")
 async def test_a_dead_co_master_is_replaced_by_the_other_one(topology: MySQLTopology, tmp_path: Path) -> None:
     moves = Moves.fresh(topology)
     await moves("make-co-master c")
@@ -54,6 +55,7 @@ async def test_replicas_of_a_dead_passive_co_master_move_to_the_active_co_master
         assert (downtime.key, downtime.reason) == (moves.servers["c"].key, "lost-in-recovery")
 
 
+@pytest.mark.essential_cases("mariadb")
 async def test_a_read_only_master_is_made_writable_but_not_during_an_operation(
     topology: MySQLTopology, tmp_path: Path
 ) -> None:

@@ -151,6 +151,7 @@ def _check_dead_master_is_replaced_within_a_second(cluster: PartitionableCluster
     print(next(step for step in steps if "confirmed by a majority" in step))
 
 
+@pytest.mark.essential
 def test_a_disputed_master_is_kept_and_a_dead_one_is_replaced(cluster: PartitionableCluster) -> None:
     _check_master_is_disputed_if_only_the_leader_cannot_reach_it(cluster)
     _check_leader_decides_alone_if_the_quorum_is_disabled(cluster)

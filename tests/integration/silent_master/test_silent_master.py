@@ -60,6 +60,7 @@ async def partitioned(
             yield node, network
 
 
+@pytest.mark.essential_cases("mariadb-1-stalls0")
 @pytest.mark.alone  # a witness has half a second to connect
 @pytest.mark.parametrize(("limit", "stalls"), [(1, (0.3, 0.8)), (3, (2.0, 2.8)), (6, (5.7,))])
 async def test_a_stall_under_the_limit_does_no_harm(
@@ -102,6 +103,7 @@ async def test_the_shortest_wait_is_not_extended_by_a_second_connection_timeout(
         await node.until(lambda: not node.coordinator.busy_clusters)
 
 
+@pytest.mark.essential_cases("mysql-events")
 @pytest.mark.alone
 @pytest.mark.parametrize("sign", ["events", "heartbeats", "reconnect"])
 async def test_a_replica_that_reaches_the_master_vetoes_failover_until_the_master_hangs(

@@ -118,7 +118,7 @@ async def test_a_hung_master_is_confirmed_dead_by_a_witness_and_replaced(
         server.execute("SET GLOBAL replica_net_timeout = 60")
 
 
-@pytest.mark.long
+@pytest.mark.essential
 async def test_a_master_that_only_the_node_cannot_reach_is_found_alive_and_not_retested(
     topology: MySQLTopology, tmp_path: Path
 ) -> None:
