@@ -7,6 +7,7 @@ import random
 from collections.abc import Callable
 
 from services.config import Settings
+from tests.simulation.walks.frozen import FrozenWalk
 from tests.simulation.walks.judge import Judge
 from tests.simulation.walks.leader import Leader
 from tests.simulation.walks.monitor import Monitor
@@ -25,19 +26,21 @@ _IDLE_POLLS = 3
 class WalkNode:
     """``monitor``, ``leader`` and ``returning`` are created anew at each start."""
 
-    def __init__(self, site: Site, judge: Judge, rng: random.Random, log: Callable[[str], None]) -> None:
+    def __init__(
+        self, frozen: FrozenWalk, site: Site, judge: Judge, rng: random.Random, log: Callable[[str], None]
+    ) -> None:
         policy, _, last_replica = site.walk.cluster.policy.partition(".")
         self.settings = Settings(
             RecoverMasterClusterFilters=("*",),
             RecoverIntermediateMasterClusterFilters=("*",),
-            RecoverNonWriteableMaster=not policy and rng.random() < 0.4,
+            RecoverNonWriteableMaster=frozen.recovers_read_only_master,
             InstancePollSeconds=1,
             RecoveryRetryMaxSeconds=4,
             AheadReplicaWaitSeconds=3,
             RejoinPolicy=site.walk.rejoin_policy,
             **({"DurabilityPolicy": policy, "OnLastReplicaLost": last_replica} if policy else {}),
         )
-        self.can_save = rng.random() < 0.85
+        self.can_save = frozen.can_save
         self.store, self.steps = Store(), WalkSteps(site, judge, rng, site.now)
         self._site, self._judge, self._rng, self._log = site, judge, rng, log
         self._watching: asyncio.Task[None] | None = None

@@ -5,7 +5,6 @@ recovers.
 from __future__ import annotations
 
 import asyncio
-from dataclasses import replace
 from functools import partial
 
 from tests.simulation.checker import BrokenPromiseError
@@ -13,12 +12,14 @@ from tests.simulation.recoveries.world import TICK_SECONDS
 from tests.simulation.walks.commands import Commands
 from tests.simulation.walks.dba import within
 from tests.simulation.walks.events import Events
+from tests.simulation.walks.frozen import FrozenWalk
+from tests.simulation.walks.generator import draw_walk
 from tests.simulation.walks.world import WalkEnvironment
 from tests.trials.scenario import MASTER
 from tests.trials.walks.rules import NOTICE_SECONDS, STEADY_SECONDS
-from tests.trials.walks.walk import Kind, Pace, Walk, walk_of
+from tests.trials.walks.walk import Pace
 
-__all__ = ["SimulatedWalk", "walk"]
+__all__ = ["SimulatedWalk", "play", "walk"]
 
 _HEAL_SECONDS = 5  # between events
 _COPY_BEGINS_SECONDS = 4
@@ -26,24 +27,15 @@ _PATIENCE_SECONDS = 7  # before each command: the node may heal the cluster by i
 _SILENCE_SECONDS = 30  # with no command to run
 _END_SECONDS = 180
 _MAX_ROUNDS = 6
-_IN_A_GROUP = {Kind.FAULT, Kind.POWER_LOSS, Kind.NODE_DOWN, Kind.ROLLING_RESTART, Kind.REPLICAS_LOST}
 
 
 class SimulatedWalk(WalkEnvironment):
-    """With ``in_group`` the master is a member of a group whose other members keep taking writes."""
-
-    def __init__(
-        self, description: Walk, seed: int, *, verbose: bool = False, in_group: bool = False
-    ) -> None:
-        if in_group:
-            cluster = replace(description.cluster, policy="", durability="async")
-            steps = tuple(step for step in description.steps if step.kind in _IN_A_GROUP)
-            description = replace(description, cluster=cluster, steps=steps)
-        super().__init__(description, seed, verbose=verbose)
-        self.site.hosts[MASTER].in_group = in_group
+    def __init__(self, frozen: FrozenWalk, *, verbose: bool = False) -> None:
+        super().__init__(frozen, verbose=verbose)
+        self.site.hosts[MASTER].in_group = frozen.in_group
         self.commands = Commands(self.site, self.judge, self.node, self.dba, self.log)
-        repairs = self.node.settings.RecoverNonWriteableMaster
-        self.log(f"{description}{'; in a group' * in_group}{'; RecoverNonWriteableMaster' * repairs}")
+        repairs = "; RecoverNonWriteableMaster" * frozen.recovers_read_only_master
+        self.log(f"{frozen.walk}{'; in a group' * frozen.in_group}{repairs}")
 
     async def play_all(self) -> None:
         await self.write()
@@ -129,8 +121,13 @@ class SimulatedWalk(WalkEnvironment):
         )
 
 
-def walk(seed: int, *, verbose: bool = False) -> SimulatedWalk:
-    """Run the walk of one seed. A violated rule raises BrokenPromiseError."""
-    simulation = SimulatedWalk(walk_of(seed), seed, verbose=verbose, in_group=seed % 25 == 24)
+def play(frozen: FrozenWalk, *, verbose: bool = False) -> SimulatedWalk:
+    """Run a walk to its end. A violated rule raises BrokenPromiseError."""
+    simulation = SimulatedWalk(frozen, verbose=verbose)
     simulation.run(simulation.play_all())
     return simulation
+
+
+def walk(seed: int, *, verbose: bool = False) -> SimulatedWalk:
+    """Draw the walk of one seed, and play it."""
+    return play(draw_walk(seed), verbose=verbose)

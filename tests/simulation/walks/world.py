@@ -18,11 +18,11 @@ from services.recovery import preconditions
 from tests.simulation.recoveries.clock import START_TIME, VirtualLoop, run
 from tests.simulation.recoveries.world import TICK_SECONDS
 from tests.simulation.walks.dba import Dba
+from tests.simulation.walks.frozen import FrozenWalk
 from tests.simulation.walks.judge import Judge
 from tests.simulation.walks.monitor import utc_at
 from tests.simulation.walks.node import WalkNode
 from tests.simulation.walks.site import CLIENTS, Host, Site
-from tests.trials.walks.walk import Walk
 
 __all__ = ["WalkEnvironment"]
 
@@ -30,16 +30,24 @@ _WRITE_CHANCE = 0.03
 """The probability of a write for each writable server and tick. A client also writes around each event."""
 
 
+def _timing_stream(frozen: FrozenWalk) -> random.Random:
+    """Return the random numbers for a walk's timing. Changing them changes the log of every frozen walk."""
+    rng = random.Random(frozen.timing_seed)
+    for _ in range(1 if frozen.walk.is_managed else 2):  # keeps the timing independent of drawn settings
+        rng.random()
+    return rng
+
+
 class WalkEnvironment:
-    def __init__(self, walk: Walk, seed: int, *, verbose: bool) -> None:
-        self.rng, self.loop = random.Random(seed), VirtualLoop()
+    def __init__(self, frozen: FrozenWalk, *, verbose: bool) -> None:
+        self.rng, self.loop = _timing_stream(frozen), VirtualLoop()
         self.log_lines: list[str] = []
         self.outcome = ""
         self._verbose = verbose
-        self.site = Site(walk, self.loop.time)
+        self.site = Site(frozen.walk, self.loop.time)
         self.judge = Judge(self.site, self.log)
         self.counts = self.judge.counts
-        self.node = WalkNode(self.site, self.judge, self.rng, self.log)
+        self.node = WalkNode(frozen, self.site, self.judge, self.rng, self.log)
         self.dba = Dba(self.site, self.judge, self.rng, self.log)
 
     def log(self, text: str) -> None:
