@@ -1,4 +1,4 @@
-"""Fixed seeds of ``scripts/trials``, chosen to cover both flavours and each kind of required outcome."""
+"""Runs fixed trials and walks on real servers. They cover both flavours and each kind of required outcome."""
 
 from __future__ import annotations
 
@@ -6,19 +6,21 @@ from pathlib import Path
 
 import pytest
 
+from tests.trials.regression_scenarios import FAILOVERS_WITH_READERS, HANGING_WRITES, MANAGED, OPERATIONS
 from tests.trials.running import RUN_SECONDS, run_trials
 from tests.trials.scenario import scenario_of
 from tests.trials.surroundings import with_surroundings
 from tests.trials.verdict import Outcome
-from tests.trials.walks.walk import walk_of
+from tests.trials.walks.notation import read_walks
 
 SEEDS = (20, 25, 6, 9, 33, 22, 16, 28, 31, 34)  # the slowest first
-WALKS = (387, 63, 386, 338, 70)  # short ones with many kinds of event, the slowest first
+WALKS_FILE = Path(__file__).parent / "walks" / "frozen_walks.ini"
 SEEDS_WITH_SURROUNDINGS = {  # by option of scripts/trials
-    "": (253, 315, 35, 5, 213, 45, 4, 52, 5451799, 5451834),
-    "--operations": (5, 7, 50, 59, 143, 3231478),
+    "": (253, 315, 35, 5, 213, 45, 4, 52),
+    "--operations": (5, 7, 50, 59, 143),
     "--managed": (213, 4, 5, 37),
 }
+REGRESSIONS_WITH_SURROUNDINGS = {"": FAILOVERS_WITH_READERS, "--operations": OPERATIONS, "--managed": ()}
 
 
 @pytest.mark.long
@@ -28,7 +30,7 @@ SEEDS_WITH_SURROUNDINGS = {  # by option of scripts/trials
 def test_planned_operation_trials_pass(tmp_path: Path) -> None:
     verdicts = run_trials(map(scenario_of, (*range(1, 12), 32, 46, 53, 61, 81)), tmp_path, "--operations")
 
-    assert {seed: verdict for seed, verdict in verdicts.items() if not verdict.passed} == {}
+    assert {name: verdict for name, verdict in verdicts.items() if not verdict.passed} == {}
     assert {verdict.outcome for verdict in verdicts.values()} == {Outcome.DONE, Outcome.DECLINED}
 
 
@@ -37,11 +39,11 @@ def test_planned_operation_trials_pass(tmp_path: Path) -> None:
 @pytest.mark.timeout(RUN_SECONDS)
 @pytest.mark.usefixtures("mariadbd")
 def test_managed_cluster_trials_pass(tmp_path: Path) -> None:
-    verdicts = run_trials(
-        map(scenario_of, (*range(1, 11), 30, 73, 85, 81011, 2935735, 3420045)), tmp_path, "--managed"
-    )
+    scenarios = [*map(scenario_of, (*range(1, 11), 30, 73, 85)), *MANAGED]
 
-    assert {seed: verdict for seed, verdict in verdicts.items() if not verdict.passed} == {}
+    verdicts = run_trials(scenarios, tmp_path, "--managed")
+
+    assert {name: verdict for name, verdict in verdicts.items() if not verdict.passed} == {}
 
 
 @pytest.mark.long
@@ -49,9 +51,9 @@ def test_managed_cluster_trials_pass(tmp_path: Path) -> None:
 @pytest.mark.timeout(RUN_SECONDS)
 @pytest.mark.usefixtures("mariadbd")
 def test_a_failover_predicts_correctly_whether_writes_will_hang(tmp_path: Path) -> None:
-    verdicts = run_trials(map(scenario_of, (70023, 70034, 70053, 70057)), tmp_path)
+    verdicts = run_trials(HANGING_WRITES, tmp_path)
 
-    assert {seed: verdict for seed, verdict in verdicts.items() if not verdict.passed} == {}
+    assert {name: verdict for name, verdict in verdicts.items() if not verdict.passed} == {}
 
 
 @pytest.mark.alone
@@ -60,7 +62,7 @@ def test_a_failover_predicts_correctly_whether_writes_will_hang(tmp_path: Path) 
 @pytest.mark.long
 def test_failover_trials_pass(tmp_path: Path) -> None:
     verdicts = run_trials(map(scenario_of, SEEDS), tmp_path)
-    assert {seed: verdict for seed, verdict in verdicts.items() if not verdict.passed} == {}
+    assert {name: verdict for name, verdict in verdicts.items() if not verdict.passed} == {}
     assert {verdict.outcome for verdict in verdicts.values()} >= {
         Outcome.FAILED_OVER,
         Outcome.REFUSED,
@@ -75,16 +77,17 @@ def test_failover_trials_pass(tmp_path: Path) -> None:
 @pytest.mark.parametrize("mode", SEEDS_WITH_SURROUNDINGS)
 def test_trials_pass_with_unusual_server_settings_and_binlog_readers(tmp_path: Path, mode: str) -> None:
     scenarios = [with_surroundings(scenario_of(seed)) for seed in SEEDS_WITH_SURROUNDINGS[mode]]
+    scenarios += REGRESSIONS_WITH_SURROUNDINGS[mode]
 
     verdicts = run_trials(scenarios, tmp_path, *mode.split())
 
-    assert {seed: verdict for seed, verdict in verdicts.items() if not verdict.passed} == {}
+    assert {name: verdict for name, verdict in verdicts.items() if not verdict.passed} == {}
 
 
 @pytest.mark.alone
 @pytest.mark.timeout(RUN_SECONDS)
 @pytest.mark.usefixtures("mariadbd")
 def test_walks_of_faults_and_dba_actions_pass(tmp_path: Path) -> None:
-    verdicts = run_trials(map(walk_of, WALKS), tmp_path, "--walk")
+    verdicts = run_trials(read_walks(WALKS_FILE), tmp_path, "--walk")
 
-    assert {seed: verdict for seed, verdict in verdicts.items() if not verdict.passed} == {}
+    assert {name: verdict for name, verdict in verdicts.items() if not verdict.passed} == {}

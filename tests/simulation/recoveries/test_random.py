@@ -52,15 +52,3 @@ def test_the_same_seed_produces_the_same_log(run: Callable[[int], RecoverySimula
     first_logs, second_logs = ([run(seed).log_lines for seed in range(10)] for _ in range(2))
     assert first_logs == second_logs
     assert max(map(len, first_logs)) > 5
-
-
-@pytest.mark.parametrize(
-    ("seed", "outcome"),
-    [
-        pytest.param(4798, "needed a command to commit", id="the successor dies with the only copy"),
-        pytest.param(4512, "rightly refused", id="a co-master becomes eligible"),
-        pytest.param(5693, "required a failover", id="semi-sync is disabled just before"),
-    ],
-)
-def test_seeds_with_rare_event_sequences_have_the_expected_outcome(seed: int, outcome: str) -> None:
-    assert trial(seed).outcome == outcome
