@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import itertools
+import re
 import shutil
 import sys
 import time
@@ -41,7 +42,7 @@ def main(arguments: list[str]) -> int:
     options, rest = parser.parse_known_args(arguments)
     names = list(itertools.takewhile(PARTS.__contains__, rest)) if options.long else []
     rest = rest[len(names) :]
-    if options.long and rest and rest[0].isalpha() and not (ROOT / rest[0]).exists():
+    if options.long and rest and re.fullmatch(r"[a-z][a-z-]*", rest[0]) and not (ROOT / rest[0]).exists():
         parser.error(f"there is no part {rest[0]}; the parts are {', '.join(PARTS)}")
     if options.resume and (options.quick or (rest and not names)):
         parser.error("--continue works only on parts: use it alone, or with --long and the parts' names")

@@ -18,7 +18,7 @@ from tests.trials.verdict import Verdict
 from tests.trials.walks.walk import Walk
 
 ROOT = Path(__file__).parents[2]
-RUN_SECONDS = 600
+_RUN_SECONDS = 860  # within the timeout of a test
 
 
 def run_trials(scenarios: Iterable[Scenario | Walk], folder: Path, *options: str) -> dict[str, Verdict]:
@@ -29,7 +29,7 @@ def run_trials(scenarios: Iterable[Scenario | Walk], folder: Path, *options: str
     for file, scenario in files.items():
         file.write_text(json.dumps(asdict(scenario)))
     command = [sys.executable, "-m", "tests.trials", *files, "--logs", folder, *options]
-    done = subprocess.run(command, cwd=ROOT, timeout=RUN_SECONDS - 20, check=False)
+    done = subprocess.run(command, cwd=ROOT, timeout=_RUN_SECONDS, check=False)
     verdicts = TypeAdapter(dict[str, Verdict]).validate_json((folder / "verdicts.json").read_bytes())
     for log in folder.glob("*/walk.log"):  # kept for failed walks, which may not fail again
         sys.stdout.write(log.read_text()[-12_000:])

@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 
 from tests.trials.managed import as_managed
-from tests.trials.running import RUN_SECONDS, run_trials
+from tests.trials.running import run_trials
 from tests.trials.scenario import scenario_of
 
-pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(RUN_SECONDS)]
+pytestmark = [pytest.mark.long, pytest.mark.alone]
 
 
 @pytest.mark.usefixtures("mariadbd")

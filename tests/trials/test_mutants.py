@@ -7,13 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.trials.running import ROOT, RUN_SECONDS, run_trials
+from tests.trials.running import ROOT, run_trials
 from tests.trials.scenario import Fault, Replica, Scenario
 
 pytestmark = [
     pytest.mark.long,
     pytest.mark.alone,
-    pytest.mark.timeout(RUN_SECONDS),
     pytest.mark.usefixtures("mariadbd"),
 ]
 

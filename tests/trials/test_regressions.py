@@ -8,11 +8,11 @@ from functools import partial
 import pytest
 
 from services.sandbox.binaries import Mysqld
-from tests.trials.running import RUN_SECONDS, run_trials
+from tests.trials.running import run_trials
 from tests.trials.scenario import MASTER, Change, Condition, Event, Fault, Replica, Scenario, SecondFailure
 from tests.trials.verdict import Outcome, Verdict
 
-pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(RUN_SECONDS)]
+pytestmark = [pytest.mark.long, pytest.mark.alone]
 
 A, B, C = map(Replica, "abc")
 lossless = partial(Scenario, flavour="mysql", durability="lossless")

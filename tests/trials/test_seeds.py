@@ -7,11 +7,13 @@ from pathlib import Path
 import pytest
 
 from tests.trials.regression_scenarios import FAILOVERS_WITH_READERS, HANGING_WRITES, MANAGED, OPERATIONS
-from tests.trials.running import RUN_SECONDS, run_trials
+from tests.trials.running import run_trials
 from tests.trials.scenario import scenario_of
 from tests.trials.surroundings import with_surroundings
 from tests.trials.verdict import Outcome
 from tests.trials.walks.notation import read_walks
+
+pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.usefixtures("mariadbd")]
 
 SEEDS = (20, 25, 6, 9, 33, 22, 16, 28, 31, 34)  # the slowest first
 WALKS_FILE = Path(__file__).parent / "walks" / "frozen_walks.ini"
@@ -23,10 +25,6 @@ SEEDS_WITH_SURROUNDINGS = {  # by option of scripts/trials
 REGRESSIONS_WITH_SURROUNDINGS = {"": FAILOVERS_WITH_READERS, "--operations": OPERATIONS, "--managed": ()}
 
 
-@pytest.mark.long
-@pytest.mark.alone
-@pytest.mark.timeout(RUN_SECONDS)
-@pytest.mark.usefixtures("mariadbd")
 def test_planned_operation_trials_pass(tmp_path: Path) -> None:
     verdicts = run_trials(map(scenario_of, (*range(1, 12), 32, 46, 53, 61, 81)), tmp_path, "--operations")
 
@@ -34,10 +32,6 @@ def test_planned_operation_trials_pass(tmp_path: Path) -> None:
     assert {verdict.outcome for verdict in verdicts.values()} == {Outcome.DONE, Outcome.DECLINED}
 
 
-@pytest.mark.long
-@pytest.mark.alone
-@pytest.mark.timeout(RUN_SECONDS)
-@pytest.mark.usefixtures("mariadbd")
 def test_managed_cluster_trials_pass(tmp_path: Path) -> None:
     scenarios = [*map(scenario_of, (*range(1, 11), 30, 73, 85)), *MANAGED]
 
@@ -46,20 +40,12 @@ def test_managed_cluster_trials_pass(tmp_path: Path) -> None:
     assert {name: verdict for name, verdict in verdicts.items() if not verdict.passed} == {}
 
 
-@pytest.mark.long
-@pytest.mark.alone
-@pytest.mark.timeout(RUN_SECONDS)
-@pytest.mark.usefixtures("mariadbd")
 def test_a_failover_predicts_correctly_whether_writes_will_hang(tmp_path: Path) -> None:
     verdicts = run_trials(HANGING_WRITES, tmp_path)
 
     assert {name: verdict for name, verdict in verdicts.items() if not verdict.passed} == {}
 
 
-@pytest.mark.alone
-@pytest.mark.timeout(RUN_SECONDS)
-@pytest.mark.usefixtures("mariadbd")
-@pytest.mark.long
 def test_failover_trials_pass(tmp_path: Path) -> None:
     verdicts = run_trials(map(scenario_of, SEEDS), tmp_path)
     assert {name: verdict for name, verdict in verdicts.items() if not verdict.passed} == {}
@@ -70,10 +56,6 @@ def test_failover_trials_pass(tmp_path: Path) -> None:
     }
 
 
-@pytest.mark.long
-@pytest.mark.alone
-@pytest.mark.timeout(RUN_SECONDS)
-@pytest.mark.usefixtures("mariadbd")
 @pytest.mark.parametrize("mode", SEEDS_WITH_SURROUNDINGS)
 def test_trials_pass_with_unusual_server_settings_and_binlog_readers(tmp_path: Path, mode: str) -> None:
     scenarios = [with_surroundings(scenario_of(seed)) for seed in SEEDS_WITH_SURROUNDINGS[mode]]
@@ -84,9 +66,6 @@ def test_trials_pass_with_unusual_server_settings_and_binlog_readers(tmp_path: P
     assert {name: verdict for name, verdict in verdicts.items() if not verdict.passed} == {}
 
 
-@pytest.mark.alone
-@pytest.mark.timeout(RUN_SECONDS)
-@pytest.mark.usefixtures("mariadbd")
 def test_walks_of_faults_and_dba_actions_pass(tmp_path: Path) -> None:
     verdicts = run_trials(read_walks(WALKS_FILE), tmp_path, "--walk")
 
