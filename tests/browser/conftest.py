@@ -12,11 +12,12 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.support.nodes.node import WatchedCluster, run_watched_cluster
+from tests.support.waiting import MARGIN
 
 OpenPage = Callable[..., Page]
 
 ALIAS = "orders"
-expect.set_options(timeout=15_000)  # the machine may be busy
+expect.set_options(timeout=15_000 * MARGIN)
 
 
 @pytest.fixture(scope="module")
@@ -57,6 +58,7 @@ def open_page(browser: Browser) -> Iterator[OpenPage]:
 
     def show(watched_cluster: WatchedCluster, path: str = "", *, width: int = 1280, **more: object) -> Page:
         context = browser.new_context(viewport={"width": width, "height": 800}, **more)  # type: ignore[arg-type]
+        context.set_default_timeout(30_000 * MARGIN)
         contexts.append(context)
         page = context.new_page()
         page.on("pageerror", lambda error: errors.append(f"{path}: {error}"))

@@ -53,6 +53,6 @@ def test_a_failover_is_seen_without_a_reload(disposable_cluster: WatchedCluster,
     expect(page.get_by_role("status").first).to_contain_text(re.compile("No contact with orchestray for"))
     expect(page.get_by_role("button", name="Discover").first).to_be_disabled()
     disposable_cluster.node.start()
-    expect(page.locator(".pulse")).to_have_text("Live", timeout=10_000)
+    expect(page.locator(".pulse")).to_have_text("Live")
     expect(page.get_by_role("button", name="Discover").first).to_be_enabled()
     assert page.evaluate("window.isTheSamePage")

@@ -7,6 +7,7 @@ from playwright.sync_api import expect
 
 from tests.support.changes.dba_actions import detach, run_command
 from tests.support.changes.healing import self_healing_cluster
+from tests.support.waiting import MARGIN
 
 
 @pytest.mark.long
@@ -23,7 +24,7 @@ def test_a_replica_is_rebuilt_from_the_page_after_confirmation(mysqld, open_page
         assert not cluster.operations("rebuild")
         dialog.get_by_role("button", name="Delete its data and rebuild").click()
         expect(dialog.get_by_role("button", name="Stop the rebuild")).to_be_visible()
-        expect(page.locator(".toast")).to_contain_text("is rebuilt", timeout=60_000)
+        expect(page.locator(".toast")).to_contain_text("is rebuilt", timeout=60_000 * MARGIN)
         cluster.wait_settled()
         assert not target.query("SHOW DATABASES LIKE 'stray'")
 

@@ -8,6 +8,7 @@ from tests.chaos.history import HealthReport
 from tests.chaos.registrar import read_registrations
 
 _EVERY_SECONDS = 1.5
+_REPLY_SECONDS = 1.0
 _SAMPLE_SECONDS = 2.0
 """During a longer sample, the node could have frozen and recovered between the two health checks."""
 
@@ -38,10 +39,14 @@ class HealthWatch:
 def _report(node):
     """Return the node's state, or None unless the node is healthy both before and after it is read."""
     began = time.monotonic()
-    if not node.try_api("health"):
+    if not node.try_api("health", _REPLY_SECONDS):
         return None
-    state, raft = read_registrations(node), node.try_api("raft-members")
-    if state is None or not node.try_api("health") or time.monotonic() - began > _SAMPLE_SECONDS:
+    state, raft = read_registrations(node), node.try_api("raft-members", _REPLY_SECONDS)
+    if (
+        state is None
+        or not node.try_api("health", _REPLY_SECONDS)
+        or time.monotonic() - began > _SAMPLE_SECONDS
+    ):
         return None
     own = (
         [member for member in raft["Members"] if member["Address"] == raft["Self"]]

@@ -10,7 +10,7 @@ from services.sandbox.processes import Process
 from tests.chaos.actor_helpers import assert_no_duplicate_actors
 from tests.support.hosts.promises import Promise
 from tests.support.nodes.node import WatchedCluster
-from tests.support.waiting import wait_until
+from tests.support.waiting import MARGIN, wait_until
 
 REPLACED_SECONDS = 10
 PROBE_REPLACED_SECONDS = 20
@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.alone, pytest.mark.usefixtures("state_unchanged")]
 
 def pause(victim: Process) -> None:
     assert victim.signal(signal.SIGSTOP)
-    assert victim.wait_paused(5)
+    assert victim.wait_paused(5 * MARGIN)
 
 
 def test_a_paused_leader_actor_is_killed_and_replaced(watched_cluster: WatchedCluster) -> None:

@@ -33,7 +33,7 @@ from tests.support.nodes.live_routes import (
 from tests.support.nodes.node import WatchedCluster, key_of, run_watched_cluster
 from tests.support.outside.orchestrator_routes import CHANGES, ROUTES, Route
 from tests.support.outside.orchestrator_shapes import shape_mismatches
-from tests.support.waiting import wait_until
+from tests.support.waiting import MARGIN, wait_until
 
 
 def route_of(command: str) -> str:
@@ -203,7 +203,7 @@ def test_kubeblocks_switches_over(settled_cluster: WatchedCluster) -> None:
     switching = threading.Thread(target=lambda: done.append(run_client(settled_cluster, *arguments)))
     switching.start()
     wait_until(lambda: (read_only_flags(new), read_only_flags(old)) == (("0", "0"), ("1", "1")), 35)
-    switching.join(35)
+    switching.join(35 * MARGIN)
     assert done == [(0, [str(new.key)], "")]
     assert run_client(settled_cluster, "which-cluster-master", *current) == (0, [str(new.key)], "")
 

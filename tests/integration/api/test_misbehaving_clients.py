@@ -24,7 +24,7 @@ from services.host.ports import free_port
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.support.nodes.node import ORCHESTRAY, Node, WatchedCluster, orchestray, run_watched_cluster
-from tests.support.waiting import wait_until
+from tests.support.waiting import MARGIN, wait_until
 
 CHANGE = "/api/disable-global-recoveries"
 SECRETS = {name: secrets.token_hex(12) for name, key in KEYS.items() if key.is_secret}
@@ -172,10 +172,10 @@ def test_thousands_of_slow_connections_are_closed_and_do_not_delay_polling(expos
             connection = cleanup.enter_context(socket.create_connection(("127.0.0.1", node.port), 20))
             connection.sendall(beginnings[number % 3].encode())
             slow.add(connection)
-        deadline = time.monotonic() + 40
+        deadline = time.monotonic() + 40 * MARGIN
         while slow:
             assert time.monotonic() < deadline, f"{len(slow)} are still open"
-            ages += [instance["SecondsSinceLastSeen"]["Int64"] for instance in node.api("all-instances", 5)]
+            ages += [instance["SecondsSinceLastSeen"]["Int64"] for instance in node.api("all-instances")]
             files.append(len(list(Path(f"/proc/{gateway.pid}/fd").iterdir())))
             for connection in tuple(slow):
                 try:

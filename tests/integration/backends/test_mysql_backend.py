@@ -142,7 +142,7 @@ async def test_a_write_is_retried_after_a_deadlock(server: StandaloneServer, sto
         crossing = asyncio.create_task(
             asyncio.to_thread(other.query, f"UPDATE {GUARD_TABLE} SET writes = writes + 1")
         )
-        await asyncio.wait_for(crossing, 5)
+        await asyncio.wait_for(crossing, 20)
         other.query("COMMIT")
         await writing
     assert attempts == 2

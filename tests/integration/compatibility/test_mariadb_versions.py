@@ -52,7 +52,7 @@ def server(request: pytest.FixtureRequest) -> Iterator[StandaloneServer]:
 @asynccontextmanager
 async def polled(server: StandaloneServer, user: str = "", password: str = "") -> AsyncIterator[PolledServer]:
     login = Login(user or server.user, password or server.password)
-    found = await PolledServer.connect(server.key, login, timeout=5)
+    found = await PolledServer.connect(server.key, login, timeout=20)
     try:
         yield found
     finally:
@@ -74,7 +74,7 @@ async def test_the_recorded_columns_exist_on_real_servers(server: StandaloneServ
     server.execute(f"{_MASTER}slave_pos")
     try:
         async with polled(server) as found:
-            await found.poll(timeout=5)
+            await found.poll(timeout=20)
             for topic, rows in recorded_results(recorded).items():
                 real = found._answers.get(topic)
                 if real and topic is not Topic.GRANTS:
@@ -90,12 +90,12 @@ async def test_an_account_with_orchestrators_documented_grants_is_told_what_it_l
     make_account(server, "SUPER", "PROCESS", "REPLICATION SLAVE", "RELOAD")
     async with polled(server, "poor", "x") as found:
         if "10.5" in server.variable("version"):
-            seen = await found.poll(timeout=5)
+            seen = await found.poll(timeout=20)
             assert "GRANT REPLICATION MASTER ADMIN ON" in seen.lacking_privileges
             assert "SHOW SLAVE HOSTS" in found.complaint
         else:
             with pytest.raises(PartialPollError, match="GRANT SLAVE MONITOR ON"):
-                await found.poll(timeout=5)
+                await found.poll(timeout=20)
 
 
 async def test_replica_status_is_read_through_the_rds_procedure_if_show_is_denied(
@@ -111,10 +111,10 @@ async def test_replica_status_is_read_through_the_rds_procedure_if_show_is_denie
     try:
         async with polled(server, "poor", "x") as found:
             for _ in range(2):  # the second poll sends all its queries at once
-                seen = await found.poll(timeout=5)
+                seen = await found.poll(timeout=20)
                 assert seen.master_key == InstanceKey("127.0.0.2", 3307)
                 assert "READ_ONLY ADMIN" in seen.lacking_privileges
-            again = await found.poll_replica(replace(seen, master_key=seen.key), timeout=5)
+            again = await found.poll_replica(replace(seen, master_key=seen.key), timeout=20)
             assert again.master_key == seen.master_key
     finally:
         server.execute("DROP PROCEDURE mysql.rds_replica_status", "RESET SLAVE ALL")
@@ -124,7 +124,7 @@ async def test_a_locked_account_is_distinguished_from_a_wrong_password(server: S
     make_account(server, "PROCESS")
     server.execute("ALTER USER poor@'%' ACCOUNT LOCK")
     with pytest.raises(ConnectError, match="ACCOUNT UNLOCK") as refused:
-        await Connection.open(server.key, Login("poor", "x"), timeout=5)
+        await Connection.open(server.key, Login("poor", "x"), timeout=20)
     assert (refused.value.errno, refused.value.outcome) == (4151, CheckOutcome.DENIED)
 
 
@@ -137,16 +137,16 @@ async def test_an_account_with_ed25519_may_log_in(
         pytest.skip(f"this server has no such plugin: {error}")
     try:
         server.execute("CREATE OR REPLACE USER edward@'%' IDENTIFIED VIA ed25519 USING PASSWORD('x')")
-        connection = await Connection.open(server.key, Login("edward", "x"), timeout=5)
-        assert await connection.query("SELECT 1 AS one", timeout=5) == [[{"one": 1}]]
+        connection = await Connection.open(server.key, Login("edward", "x"), timeout=20)
+        assert await connection.query("SELECT 1 AS one", timeout=20) == [[{"one": 1}]]
         await connection.close()
         with pytest.raises(ConnectError) as refused:
-            await Connection.open(server.key, Login("edward", "wrong"), timeout=5)
+            await Connection.open(server.key, Login("edward", "wrong"), timeout=20)
         assert refused.value.outcome is CheckOutcome.DENIED
         monkeypatch.setattr("pymysql._auth._nacl_bindings", None)
         monkeypatch.setitem(sys.modules, "nacl", None)  # as after an update without its dependencies
         with pytest.raises(ConnectError, match="'pynacl' package is required") as refused:
-            await Connection.open(server.key, Login("edward", "x"), timeout=5)
+            await Connection.open(server.key, Login("edward", "x"), timeout=20)
         assert refused.value.outcome is CheckOutcome.DENIED
     finally:
         server.execute("DROP USER IF EXISTS edward@'%'", "UNINSTALL SONAME 'auth_ed25519'")

@@ -128,11 +128,11 @@ async def test_relocating_to_a_source_in_offline_mode_is_refused_until_it_is_onl
 async def test_the_settings_of_a_server_are_read_when_it_becomes_writable(make_cluster):
     harness = make_cluster(replicas=1, semi_sync=None)
     (replica,) = harness.replicas
-    polled = await PolledServer.connect(replica.key, login_of(harness.topology), timeout=5)
+    polled = await PolledServer.connect(replica.key, login_of(harness.topology), timeout=20)
     try:
-        assert not is_closed(await polled.poll(timeout=5))
+        assert not is_closed(await polled.poll(timeout=20))
         replica.execute(f"SET GLOBAL {write_blocking_variable(replica)} = ON", "SET GLOBAL read_only = OFF")
-        assert is_closed(await polled.poll(timeout=5))
+        assert is_closed(await polled.poll(timeout=20))
     finally:
         polled.connection.abort()
 

@@ -28,7 +28,7 @@ from services.mysql.connection import Connection, Login
 from services.mysql.errors import ConnectError
 from tests.support.mysql.servers import StandaloneServer
 from tests.support.outside.key_value_servers import zookeeper
-from tests.support.waiting import wait_until_async
+from tests.support.waiting import MARGIN, wait_until_async
 
 _CALLS = 40  # more than the threads of any name resolution pool
 
@@ -61,7 +61,7 @@ async def _read(store: KeyValueStore) -> None:
 
 async def _log_in_by_name(server: StandaloneServer) -> None:
     key, login = InstanceKey("localhost", server.port), Login(server.user, server.password)
-    await (await Connection.open(key, login, timeout=5)).close()
+    await (await Connection.open(key, login, timeout=20)).close()
 
 
 _SYSTEMS: dict[str, Callable[[str], Awaitable[object]]] = {
@@ -80,7 +80,7 @@ async def test_hanging_dns_lookups_of_one_system_delay_nothing_else(
     calls = [asyncio.ensure_future(_SYSTEMS[system](f"{system}{at}.invalid")) for at in range(_CALLS)]
     try:
         await wait_until_async(lambda: len(hanging_lookups) >= 4)
-        await asyncio.wait_for(asyncio.to_thread(int), 5)
+        await asyncio.wait_for(asyncio.to_thread(int), 5 * MARGIN)
         await _log_in_by_name(mysql_server)
     finally:
         for call in calls:

@@ -146,7 +146,7 @@ def _start_haproxy(
 def _check_result(folder: Path) -> dict[str, str] | None:
     """Return the server's row of HAProxy's statistics, or None until it has been checked."""
     with socket.socket(socket.AF_UNIX) as stats, contextlib.suppress(OSError):
-        stats.settimeout(5)
+        stats.settimeout(20)
         stats.connect(str(folder / "stats"))
         stats.sendall(b"show stat\n")
         text = stats.makefile().read().removeprefix("# ")

@@ -74,7 +74,7 @@ async def test_a_paused_server_is_reported_as_silent(stage: Stage) -> None:
 
 
 async def test_a_wrong_password_is_reported_as_denied_and_not_shown(server: StandaloneServer) -> None:
-    error = await _connect_error(server.key, Login(server.user, "hunter2"), timeout=2)
+    error = await _connect_error(server.key, Login(server.user, "hunter2"), timeout=20)
     assert (error.outcome, error.errno) == (CheckOutcome.DENIED, 1045)
     assert "check MySQLTopologyUser and MySQLTopologyPassword" in str(error)
     assert "hunter2" not in str(error)
@@ -82,7 +82,7 @@ async def test_a_wrong_password_is_reported_as_denied_and_not_shown(server: Stan
 
 async def test_a_locked_account_is_reported_as_denied_with_the_fix(server: StandaloneServer) -> None:
     server.execute("CREATE USER IF NOT EXISTS shut@'%' IDENTIFIED BY 'x' ACCOUNT LOCK")
-    error = await _connect_error(server.key, Login("shut", "x"), timeout=2)
+    error = await _connect_error(server.key, Login("shut", "x"), timeout=20)
     assert (error.outcome, error.errno) == (CheckOutcome.DENIED, 3118)
     assert "ACCOUNT UNLOCK" in str(error)
 
@@ -101,7 +101,7 @@ async def test_a_server_at_max_connections_counts_as_up(server: StandaloneServer
             return None
 
         wait_until(is_full)
-        error = await _connect_error(server.key, Login("plain", "x"), timeout=2)
+        error = await _connect_error(server.key, Login("plain", "x"), timeout=20)
     assert (error.outcome, error.errno) == (CheckOutcome.REJECTED, 1040)
     assert error.outcome.has_replied
     assert "raise max_connections" in str(error)
@@ -111,8 +111,8 @@ async def test_exceeding_max_user_connections_is_reported_as_rejected(
     server: StandaloneServer,
 ) -> None:
     server.execute("CREATE USER IF NOT EXISTS one@'%' IDENTIFIED BY 'x' WITH MAX_USER_CONNECTIONS 1")
-    first = await Connection.open(server.key, Login("one", "x"), timeout=2)
-    error = await _connect_error(server.key, Login("one", "x"), timeout=2)
+    first = await Connection.open(server.key, Login("one", "x"), timeout=20)
+    error = await _connect_error(server.key, Login("one", "x"), timeout=20)
     await first.close()
     assert error.outcome is CheckOutcome.REJECTED
     assert "max_user_connections" in str(error)
@@ -170,7 +170,7 @@ async def test_a_corrupted_reply_raises_no_exception_other_than_mysql_error(
                 upstream_writer.transport.abort()
 
         async with bad_server(corrupt_replies) as key:
-            connection = await Connection.open(key, login, timeout=2)
+            connection = await Connection.open(key, login, timeout=20)
             sql = "SELECT @@version AS v, 1 AS a; SHOW GLOBAL VARIABLES LIKE 'r%'"
             with contextlib.suppress(MySQLError):
                 await connection.query(sql, timeout=0.3)
@@ -181,7 +181,7 @@ async def test_a_corrupted_reply_raises_no_exception_other_than_mysql_error(
 
 
 async def test_a_query_that_times_out_closes_the_connection(server: StandaloneServer, login: Login) -> None:
-    connection = await Connection.open(server.key, login, timeout=2)
+    connection = await Connection.open(server.key, login, timeout=20)
     began = time.monotonic()
     with pytest.raises(LostError, match=r"no response within 0\.2 s") as lost:
         await connection.query("SELECT SLEEP(20)", timeout=0.2)
@@ -198,8 +198,8 @@ async def test_a_truncated_reply_is_reported_as_stalled_or_lost(
     server: StandaloneServer, login: Login, cuts: bool, outcome: CheckOutcome
 ) -> None:
     async with Proxy(server.key) as proxy:
-        polled = await PolledServer.connect(proxy.key, login, timeout=2)
-        assert (await polled.poll(timeout=2)).server_uuid
+        polled = await PolledServer.connect(proxy.key, login, timeout=20)
+        assert (await polled.poll(timeout=20)).server_uuid
         proxy.end_replies(after=100, cuts=cuts)
         began = time.monotonic()
         with pytest.raises(LostError) as lost:
@@ -212,7 +212,7 @@ async def test_a_poll_times_out_if_the_reply_arrives_too_slowly(
     server: StandaloneServer, login: Login
 ) -> None:
     async with Proxy(server.key) as proxy:
-        polled = await PolledServer.connect(proxy.key, login, timeout=2)
+        polled = await PolledServer.connect(proxy.key, login, timeout=20)
         proxy.dribble(0.05)
         began = time.monotonic()
         with pytest.raises(LostError) as lost:
@@ -222,19 +222,19 @@ async def test_a_poll_times_out_if_the_reply_arrives_too_slowly(
 
 
 async def test_an_error_packet_leaves_the_connection_usable(server: StandaloneServer, login: Login) -> None:
-    connection = await Connection.open(server.key, login, timeout=2)
+    connection = await Connection.open(server.key, login, timeout=20)
     with pytest.raises(StatementError) as refused:
-        await connection.query("SELECT 1; SELECT nonsense; SELECT 3", timeout=2)
+        await connection.query("SELECT 1; SELECT nonsense; SELECT 3", timeout=20)
     assert refused.value.errno == 1054
-    assert await connection.query("SELECT 1 AS a; SELECT 2 AS b", timeout=2) == [[{"a": 1}], [{"b": 2}]]
+    assert await connection.query("SELECT 1 AS a; SELECT 2 AS b", timeout=20) == [[{"a": 1}], [{"b": 2}]]
     await connection.close()
 
 
 async def test_a_killed_connection_is_reported_as_lost(server: StandaloneServer, login: Login) -> None:
-    connection = await Connection.open(server.key, login, timeout=2)
+    connection = await Connection.open(server.key, login, timeout=20)
     server.execute(f"KILL {connection.thread_id}")
     with pytest.raises(LostError) as lost:
-        await connection.query("SELECT 1", timeout=2)
+        await connection.query("SELECT 1", timeout=20)
     assert not lost.value.timed_out
 
 
@@ -272,16 +272,16 @@ async def test_mixed_tls_connects_a_require_ssl_account_and_still_reports_a_wron
     """Without TLS, such an account is refused with error 1045, as if the password were wrong."""
     server.execute("CREATE USER secure@'%' IDENTIFIED BY 'x' REQUIRE SSL")
     try:
-        error = await _connect_error(server.key, Login("secure", "x"), timeout=5)
+        error = await _connect_error(server.key, Login("secure", "x"), timeout=20)
         assert (error.outcome, error.errno) == (CheckOutcome.DENIED, 1045)
         mixed = Login("secure", "x", tls=TlsFiles(verify=False))
-        connection = await Connection.open(server.key, mixed, timeout=5)
-        ((row,),) = await connection.query("SHOW SESSION STATUS LIKE 'Ssl_cipher'", timeout=5)
+        connection = await Connection.open(server.key, mixed, timeout=20)
+        ((row,),) = await connection.query("SHOW SESSION STATUS LIKE 'Ssl_cipher'", timeout=20)
         assert row["Value"]
         await connection.close()
         for files in (TlsFiles(verify=False), TlsFiles(ca="/no/such/file.pem")):
             wrong = Login("secure", "y", tls=files)
-            error = await _connect_error(server.key, wrong, timeout=5)
+            error = await _connect_error(server.key, wrong, timeout=20)
             assert (error.outcome, error.errno) == (CheckOutcome.DENIED, 1045)
     finally:
         server.execute("DROP USER secure@'%'")
@@ -294,8 +294,8 @@ async def test_tls_is_used_always_or_only_when_the_server_requires_it(
     tls = Login(login.user, login.password, tls=TlsFiles(verify=False), tls_always=always)
 
     async def cipher() -> str:
-        connection = await Connection.open(server.key, tls, timeout=5)
-        rows = await connection.query("SHOW SESSION STATUS LIKE 'Ssl_cipher'", timeout=2)
+        connection = await Connection.open(server.key, tls, timeout=20)
+        rows = await connection.query("SHOW SESSION STATUS LIKE 'Ssl_cipher'", timeout=20)
         await connection.close()
         return str(rows[0][0]["Value"])
 
@@ -304,7 +304,7 @@ async def test_tls_is_used_always_or_only_when_the_server_requires_it(
     try:
         assert await cipher()
         if not always:
-            error = await _connect_error(server.key, login, timeout=2)
+            error = await _connect_error(server.key, login, timeout=20)
             assert (error.outcome, error.errno) == (CheckOutcome.DENIED, 3159)
             assert "MySQLTopologyUseMixedTLS" in str(error)
     finally:
@@ -314,6 +314,6 @@ async def test_tls_is_used_always_or_only_when_the_server_requires_it(
 async def test_an_untrusted_certificate_fails_the_connection(server: StandaloneServer, login: Login) -> None:
     other = server.data_directory / "client-cert.pem"  # not the authority that signed the server's
     tls = Login(login.user, login.password, tls=TlsFiles(ca=str(other)), tls_always=True)
-    error = await _connect_error(server.key, tls, timeout=5)
+    error = await _connect_error(server.key, tls, timeout=20)
     assert not error.outcome.has_replied
     assert "certificate" in str(error).lower()

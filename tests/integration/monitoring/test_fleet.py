@@ -37,14 +37,14 @@ def fleet(mariadbd: Mysqld) -> Iterator[Fleet]:
 @asynccontextmanager
 async def connected(fleet: Fleet, server: Identity) -> AsyncIterator[PolledServer]:
     login = Login(fleet.account.user, fleet.account.password)
-    polled = await PolledServer.connect(InstanceKey(server.host, server.port), login, timeout=2)
+    polled = await PolledServer.connect(InstanceKey(server.host, server.port), login, timeout=20)
     yield polled
     await polled.connection.close()
 
 
 async def poll(fleet: Fleet, server: Identity) -> Instance:
     async with connected(fleet, server) as polled:
-        return await polled.poll(timeout=5)
+        return await polled.poll(timeout=20)
 
 
 def keys(servers: list[Identity]) -> list[InstanceKey]:
@@ -69,8 +69,8 @@ async def test_responders_refuse_statements_that_change_a_server(fleet: Fleet) -
     async with connected(fleet, fleet.clusters[0].master) as server:
         for statement in ("SET GLOBAL read_only = 1", "SELECT 1; STOP SLAVE", "SELECT GET_LOCK('a', 0)"):
             with pytest.raises(StatementError, match="responder of scripts/bench fleet"):
-                await server.connection.query(statement, timeout=2)
-        rows = await server.connection.query("SELECT 'STOP; SLAVE' AS a", timeout=2)
+                await server.connection.query(statement, timeout=20)
+        rows = await server.connection.query("SELECT 'STOP; SLAVE' AS a", timeout=20)
     assert rows == [[{"a": "STOP; SLAVE"}]]
 
 

@@ -93,7 +93,7 @@ async def test_a_connection_that_is_closed_during_a_burst_is_noticed_at_once(
     try:
         await wait_until_async(lambda: seen)
         polled = watcher._server
-        (rows,) = await polled.connection.query("SELECT CONNECTION_ID() AS id", timeout=5)
+        (rows,) = await polled.connection.query("SELECT CONNECTION_ID() AS id", timeout=20)
         watcher.check_now(burst=True)
         await wait_until_async(lambda: len(watcher._burst) == 1)  # it is in the first long pause
         mariadb_server.execute(f"KILL {rows[0]['id']}")

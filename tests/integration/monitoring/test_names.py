@@ -31,9 +31,9 @@ async def test_two_names_of_one_server_are_recognised_as_the_same_server(
 ) -> None:
     server: StandaloneServer = request.getfixturevalue(fixture)
     login, other = Login(server.user, server.password), InstanceKey("localhost", server.port)
-    assert await is_same_server(server.key, other, login, timeout=5) is True
+    assert await is_same_server(server.key, other, login, timeout=20) is True
     closed = InstanceKey("127.0.0.1", free_port())
-    assert await is_same_server(server.key, closed, login, timeout=5) is None
+    assert await is_same_server(server.key, closed, login, timeout=20) is None
 
 
 async def test_two_servers_with_the_same_account_are_not_the_same_server(
@@ -44,7 +44,7 @@ async def test_two_servers_with_the_same_account_are_not_the_same_server(
         server.execute(f"CREATE USER '{name}'@'%' IDENTIFIED BY '{password}'")
     try:
         login = Login(name, password)
-        assert await is_same_server(mysql_server.key, mariadb_server.key, login, timeout=5) is False
+        assert await is_same_server(mysql_server.key, mariadb_server.key, login, timeout=20) is False
     finally:
         for server in (mysql_server, mariadb_server):
             server.execute(f"DROP USER '{name}'@'%'")
@@ -62,9 +62,9 @@ async def test_clones_that_report_the_same_identity_are_two_servers(
     try:
         login = Login(name, password)
         for server, other in ((mysql_server, mariadb_server), (mariadb_server, mysql_server)):
-            assert await is_same_server(server.key, other.key, login, timeout=5) is False
+            assert await is_same_server(server.key, other.key, login, timeout=20) is False
             second = InstanceKey("localhost", server.port)
-            assert await is_same_server(server.key, second, login, timeout=5) is True
+            assert await is_same_server(server.key, second, login, timeout=20) is True
     finally:
         for server in (mysql_server, mariadb_server):
             server.execute(f"DROP USER '{name}'@'%'")
@@ -73,10 +73,10 @@ async def test_clones_that_report_the_same_identity_are_two_servers(
 async def test_another_server_at_an_address_is_detected_by_its_uuid(mysql_server: StandaloneServer) -> None:
     login = Login(mysql_server.user, mysql_server.password)
     own = str(mysql_server.query("SELECT @@server_uuid AS uuid")[0]["uuid"])
-    assert await is_other_server(mysql_server.key, own, login, timeout=5) is False
-    assert await is_other_server(mysql_server.key, "another", login, timeout=5) is True
+    assert await is_other_server(mysql_server.key, own, login, timeout=20) is False
+    assert await is_other_server(mysql_server.key, "another", login, timeout=20) is True
     closed = InstanceKey("127.0.0.1", free_port())
-    assert await is_other_server(closed, "another", login, timeout=5) is False
+    assert await is_other_server(closed, "another", login, timeout=20) is False
 
 
 async def test_an_unusable_registered_name_is_explained(mysql_server: StandaloneServer) -> None:

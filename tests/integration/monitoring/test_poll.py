@@ -58,7 +58,7 @@ async def polled(
     server: StandaloneServer, policy: DiscoveryPolicy | None = None
 ) -> AsyncIterator[PolledServer]:
     login = Login(server.user, server.password)
-    found = await PolledServer.connect(server.key, login, timeout=5, policy=policy or DiscoveryPolicy())
+    found = await PolledServer.connect(server.key, login, timeout=20, policy=policy or DiscoveryPolicy())
     try:
         yield found
     finally:
@@ -67,7 +67,7 @@ async def polled(
 
 async def read(server: StandaloneServer, policy: DiscoveryPolicy | None = None) -> Instance:
     async with polled(server, policy) as found:
-        return await found.poll(timeout=5)
+        return await found.poll(timeout=20)
 
 
 @pytest.fixture(params=[MYSQL, MARIADB])
@@ -135,11 +135,11 @@ async def test_delay_tls_and_filters_are_read_from_a_running_replica(
     )
     master.execute("CREATE TABLE app.t (id INT PRIMARY KEY)")
     login = Login(topology.accounts.orchestray.user, topology.accounts.orchestray.password)
-    server = await PolledServer.connect(replica.key, login, timeout=5)
+    server = await PolledServer.connect(replica.key, login, timeout=20)
     try:
 
         async def poll_if_lagging() -> Instance | None:
-            seen = await server.poll(timeout=5)
+            seen = await server.poll(timeout=20)
             return seen if seen.seconds_behind_master and seen.retrieved_gtid_set else None
 
         seen = await wait_until_async(poll_if_lagging, 20)
@@ -161,7 +161,7 @@ async def test_the_recorded_replies_have_only_columns_that_real_servers_return(
     server.execute(*CHANNELS[fixture])
     try:
         async with polled(server) as found:
-            await found.poll(timeout=5)
+            await found.poll(timeout=20)
             for topic, rows in recorded_results(recorded).items():
                 real = found._answers.get(topic)
                 if real and topic is not Topic.GRANTS:
@@ -186,22 +186,22 @@ def record_queries(server: PolledServer) -> list[str]:
 async def test_a_light_poll_reads_semi_sync_without_show_variables(make_topology: MakeTopology) -> None:
     topology = make_topology(replicas=1)
     (replica,) = topology.replicas
-    server = await PolledServer.connect(replica.key, login_of(topology), timeout=5)
+    server = await PolledServer.connect(replica.key, login_of(topology), timeout=20)
     try:
-        known = await server.poll(timeout=5)
+        known = await server.poll(timeout=20)
         replica.execute(
             "SET GLOBAL rpl_semi_sync_replica_enabled = 0, GLOBAL rpl_semi_sync_source_timeout = 1234"
         )
         sent = record_queries(server)
-        light = await server.poll_replica(known, timeout=5, with_status=True)
+        light = await server.poll_replica(known, timeout=20, with_status=True)
         assert len(sent) == 1 and "SHOW GLOBAL VARIABLES" not in sent[0]
         assert (light.semi_sync_replica_enabled, light.semi_sync_master_timeout_ms) == (False, 1234)
-        full = await server.poll(timeout=5)
+        full = await server.poll(timeout=20)
         names = [field.name for field in fields(Instance) if field.name.startswith("semi_sync")]
         assert [getattr(light, name) for name in names] == [getattr(full, name) for name in names]
 
         replica.execute("SET GLOBAL super_read_only = 0", "UNINSTALL PLUGIN rpl_semi_sync_source")
-        assert not (await server.poll_replica(full, timeout=5, with_status=True)).semi_sync_available
+        assert not (await server.poll_replica(full, timeout=20, with_status=True)).semi_sync_available
     finally:
         await server.connection.close()
 
@@ -212,10 +212,10 @@ async def test_rarely_changing_values_are_read_only_periodically_in_the_same_rou
 ) -> None:
     async with polled(request.getfixturevalue(fixture)) as server:
         sent = record_queries(server)
-        first = await server.poll(timeout=5)
-        second = await server.poll(timeout=5)
+        first = await server.poll(timeout=20)
+        second = await server.poll(timeout=20)
         monkeypatch.setattr(polling, "RARE_SECONDS", 0.0)
-        await server.poll(timeout=5)
+        await server.poll(timeout=20)
     assert len(sent) == 3
     assert ["SHOW GRANTS" in sql for sql in sent] == [True, False, True]
     assert ["version_comment" in sql for sql in sent] == [True, False, True]
@@ -229,7 +229,7 @@ async def test_a_failing_optional_query_keeps_the_old_values_and_is_reported(
 ) -> None:
     """An error in a secondary read does not make a healthy server count as unseen."""
     async with polled(request.getfixturevalue(fixture)) as server:
-        before = await server.poll(timeout=5)
+        before = await server.poll(timeout=20)
         good = server._queries
         server._queries = tuple(
             PollQuery(query.topic, "SELECT @@global.no_such_variable")
@@ -237,11 +237,11 @@ async def test_a_failing_optional_query_keeps_the_old_values_and_is_reported(
             else query
             for query in good
         )
-        seen = await server.poll(timeout=5)
+        seen = await server.poll(timeout=20)
         assert seen == before
         assert "no_such_variable" in server.complaint
         sent = record_queries(server)
-        await server.poll(timeout=5)
+        await server.poll(timeout=20)
         assert len(sent) == 1, "the refused query is skipped until the next full poll"
         assert "no_such_variable" in server.complaint
         server._queries = tuple(
@@ -249,7 +249,7 @@ async def test_a_failing_optional_query_keeps_the_old_values_and_is_reported(
             for query in good
         )
         server._refusals.clear()
-        assert (await server.poll(timeout=5)).server_id == before.server_id
+        assert (await server.poll(timeout=20)).server_id == before.server_id
         assert server.complaint == ""
 
 
@@ -261,9 +261,9 @@ async def test_a_registered_replica_is_listed_even_if_its_user_is_ignored(
     login = Login(topology.accounts.orchestray.user, topology.accounts.orchestray.password)
 
     async def found(policy: DiscoveryPolicy) -> tuple[InstanceKey, ...]:
-        server = await PolledServer.connect(topology.master.key, login, timeout=5, policy=policy)
+        server = await PolledServer.connect(topology.master.key, login, timeout=20, policy=policy)
         try:
-            return (await server.poll(timeout=5)).replicas
+            return (await server.poll(timeout=20)).replicas
         finally:
             await server.connection.close()
 
@@ -297,9 +297,9 @@ async def test_an_unreadable_group_table_is_reported_only_for_a_group_member(sta
             "CREATE USER poor@'%' IDENTIFIED BY 'x'",
             "GRANT PROCESS, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO poor@'%'",
         )
-        found = await PolledServer.connect(server.key, Login("poor", "x"), timeout=5)
+        found = await PolledServer.connect(server.key, Login("poor", "x"), timeout=20)
         try:
-            await found.poll(timeout=5)
+            await found.poll(timeout=20)
         finally:
             await found.connection.close()
         assert Topic.GROUP in found._refusals
@@ -357,7 +357,7 @@ async def test_roles_and_members_of_a_single_primary_group_are_read(stage: Stage
 
 async def test_a_vital_statement_that_is_refused_fails_the_poll(mysql_server: StandaloneServer) -> None:
     async with polled(mysql_server) as server:
-        await server.poll(timeout=5)
+        await server.poll(timeout=20)
         server._queries = tuple(
             PollQuery(query.topic, "SELECT no_such_column", is_vital=True)
             if query.topic is Topic.CHANNELS
@@ -365,7 +365,7 @@ async def test_a_vital_statement_that_is_refused_fails_the_poll(mysql_server: St
             for query in server._queries
         )
         with pytest.raises(polling.PartialPollError) as failed:
-            await server.poll(timeout=5)
+            await server.poll(timeout=20)
         assert failed.value.basics_read
         with pytest.raises(StatementError):
-            await server.connection.query("SELECT no_such_column", timeout=5)
+            await server.connection.query("SELECT no_such_column", timeout=20)

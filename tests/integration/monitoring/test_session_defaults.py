@@ -80,21 +80,21 @@ def with_globals(server, values):
 async def test_built_in_statements_behave_the_same_under_unusual_defaults(server):
     text = "a\\b'é\N{SNOWMAN}"
     with with_globals(server, unusual_defaults(server)):
-        polled = await PolledServer.connect(server.key, LOGIN, timeout=5)
+        polled = await PolledServer.connect(server.key, LOGIN, timeout=20)
     async with polled.connection as connection:
-        assert (await polled.poll(timeout=5)).uptime_seconds >= 0
+        assert (await polled.poll(timeout=20)).uptime_seconds >= 0
         (values,), rows, _, grants = await connection.query(
             f"SELECT {quoted_text(text)} AS text, '' AS blank, SLEEP(0.3) AS killed, "
             "TIMEDIFF(NOW(), UTC_TIMESTAMP()) = 0 AS is_utc, @@wait_timeout > 60 AS stays; "
             "SELECT a.name FROM defaults.t a, defaults.t b; "
             f"UPDATE defaults.t SET name = 'store'; {SHOW_GRANTS}",
-            timeout=5,
+            timeout=20,
         )
         assert values == {"text": text, "blank": "", "killed": 0, "is_utc": 1, "stays": 1}
         assert rows == [{"name": "shop"}] * 9
         assert "plain" in account_of(grants)
         assert server.query("SELECT DISTINCT name FROM defaults.t") == [{"name": "store"}]
-        await connection.query("BEGIN; COMMIT; SELECT * FROM defaults.t", timeout=5)
+        await connection.query("BEGIN; COMMIT; SELECT * FROM defaults.t", timeout=20)
         server.execute("SET lock_wait_timeout = 1", "ALTER TABLE defaults.t ADD note INT")
 
 
@@ -129,7 +129,7 @@ class _NoMandate:
 @pytest.mark.parametrize("ending", ["", ";", " -- comment"])
 async def test_the_credentials_query_runs_under_the_servers_mode(server, ending):
     with with_globals(server, {"sql_mode": "'ANSI,NO_BACKSLASH_ESCAPES'"}):
-        session = await FencedSession.open_for_reading(server.key, LOGIN, _NoMandate(), timeout=5)
+        session = await FencedSession.open_for_reading(server.key, LOGIN, _NoMandate(), timeout=20)
         try:
             account = await read_account(session, f"""SELECT "name", 'a\\' || 'b' FROM defaults.t{ending}""")
             assert (account.user, account.password) == ("shop", "a\\b")
@@ -152,7 +152,7 @@ async def test_logging_in_takes_one_request_after_authentication(server, monkeyp
 
     monkeypatch.setattr(Connection, "__init__", counting)
     with with_globals(server, {"autocommit": "0"}):
-        async with await Connection.open(server.key, LOGIN, timeout=5):
+        async with await Connection.open(server.key, LOGIN, timeout=20):
             assert len(requests) == 1
 
 

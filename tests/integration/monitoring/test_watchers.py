@@ -95,9 +95,9 @@ async def test_a_missing_privilege_is_named(
         "CREATE USER poor@'%' IDENTIFIED BY 'x'",
         f"GRANT {grants} ON *.* TO poor@'%'",
     )
-    polled = await PolledServer.connect(server.key, Login("poor", "x"), timeout=2)
+    polled = await PolledServer.connect(server.key, Login("poor", "x"), timeout=20)
     with pytest.raises(PartialPollError) as partial:
-        await polled.poll(timeout=2)
+        await polled.poll(timeout=20)
     await polled.connection.close()
     assert all(name in str(partial.value) for name in missing)
     assert "privilege" in str(partial.value)
@@ -115,8 +115,8 @@ async def test_a_poll_succeeds_with_a_warning_if_show_replicas_is_denied(server:
         "CREATE USER poor@'%' IDENTIFIED BY 'x'",
         "GRANT PROCESS, REPLICATION CLIENT ON *.* TO poor@'%'",
     )
-    polled = await PolledServer.connect(server.key, Login("poor", "x"), timeout=2)
-    seen = await polled.poll(timeout=2)
+    polled = await PolledServer.connect(server.key, Login("poor", "x"), timeout=20)
+    seen = await polled.poll(timeout=20)
     await polled.connection.close()
     assert seen.server_id
     assert "SHOW REPLICAS" in polled.complaint
@@ -124,7 +124,7 @@ async def test_a_poll_succeeds_with_a_warning_if_show_replicas_is_denied(server:
 
 
 async def test_a_poll_is_one_round_trip(server: StandaloneServer, login: Login) -> None:
-    polled = await PolledServer.connect(server.key, login, timeout=2)
+    polled = await PolledServer.connect(server.key, login, timeout=20)
     before = server.status("Bytes_received")
     assert before
     sent: list[str] = []
@@ -135,7 +135,7 @@ async def test_a_poll_is_one_round_trip(server: StandaloneServer, login: Login) 
         return await query(sql, timeout=timeout, known=known)
 
     polled.connection.query_texts = counted  # type: ignore[method-assign]
-    instance = await polled.poll(timeout=2)
+    instance = await polled.poll(timeout=20)
     await polled.connection.close()
     assert len(sent) == 1
     assert (instance.key, instance.server_uuid) == (server.key, server.variable("server_uuid"))

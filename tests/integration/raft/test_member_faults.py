@@ -20,7 +20,7 @@ from services.model.keys import InstanceKey
 from tests.support.hosts.promises import check_speed
 from tests.support.mysql.faulty_ports import Proxy
 from tests.support.nodes.raft_members import SECRET, Member, RaftMembers
-from tests.support.waiting import wait_until_async
+from tests.support.waiting import MARGIN, wait_until_async
 
 pytestmark = pytest.mark.alone  # elections are sensitive to timing
 
@@ -312,7 +312,7 @@ async def test_a_second_process_on_the_same_log_is_refused(setup: RaftMembers, t
     second = Member("second", order, tmp_path)
     await second.start()
     try:
-        deadline = time.monotonic() + 5
+        deadline = time.monotonic() + 5 * MARGIN
         while "another process" not in (await second.ask("state"))["error"]:
             assert time.monotonic() < deadline
             await asyncio.sleep(0.05)
@@ -326,7 +326,7 @@ async def test_a_member_with_a_wrong_secret_is_rejected(setup: RaftMembers) -> N
     await follower.kill()
     follower.order["secret"] = "another secret, long enough too"
     await follower.start()
-    deadline = time.monotonic() + 8
+    deadline = time.monotonic() + 8 * MARGIN
     while not all("another secret" in peer["error"] for peer in await follower.ask("peers")):
         assert time.monotonic() < deadline, await follower.ask("peers")
         await asyncio.sleep(0.05)

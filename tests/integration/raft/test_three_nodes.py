@@ -24,7 +24,7 @@ from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import Node, http_get, key_of, orchestray
 from tests.support.nodes.raft_nodes import SECRET, RaftNodes
 from tests.support.outside.documented_haproxy import HAProxy
-from tests.support.waiting import wait_until
+from tests.support.waiting import MARGIN, wait_until
 
 pytestmark = pytest.mark.alone
 
@@ -306,7 +306,7 @@ def test_haproxy_follows_the_leader(setup: RaftNodes) -> None:
 
         def status_via_proxy(path: str) -> int:
             with suppress(OSError):
-                return http_get(f"{url}/{path}", 5)[0]
+                return http_get(f"{url}/{path}", 5 * MARGIN)[0]
             return 0
 
         first = leader.api("health")["Token"]

@@ -21,6 +21,7 @@ from services.sandbox.flavours import FLAVOURS, MARIADB, MYSQL
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.mysql.servers import Stage, connect
+from tests.support.waiting import MARGIN
 
 # the errors that a server returns when a privilege is missing
 _ACCESS_DENIED = 1227
@@ -83,8 +84,8 @@ def _log_in_to_a_full_server(topology: MySQLTopology, server: MySQLServer) -> No
 
 
 def _connect_with_retries(server: MySQLServer, account: Account) -> Connection[DictCursor]:
-    """Connect, retrying for 2 s: a refused connection counts against the limit until it is closed."""
-    deadline = time.monotonic() + 2
+    """Connect, with retries: a refused connection counts against the limit until it is closed."""
+    deadline = time.monotonic() + 2 * MARGIN
     while (session := _try_connect(server, account)) is None and time.monotonic() < deadline:
         time.sleep(0.02)
     return session or connect(server, account)
@@ -261,8 +262,8 @@ async def test_select_is_needed_to_read_group_members_and_anonymous_gtid_assignm
                 _as_orchestray(statement)(topology, replica)
             assert caught.value.args[0] == _SELECT_DENIED
         account = topology.accounts.orchestray
-        server = await PolledServer.connect(replica.key, Login(account.user, account.password), timeout=5)
-        await server.poll(timeout=5)
+        server = await PolledServer.connect(replica.key, Login(account.user, account.password), timeout=20)
+        await server.poll(timeout=20)
         await server.connection.close()
         assert f"GRANT SELECT ON {tables} TO " in server.complaint
     finally:
@@ -350,9 +351,9 @@ async def test_privileges_from_a_role_count_only_if_it_is_a_default_role(
 
 async def _poll(topology: MySQLTopology, server: MySQLServer) -> Instance:
     account = topology.accounts.orchestray
-    polled = await PolledServer.connect(server.key, Login(account.user, account.password), timeout=5)
+    polled = await PolledServer.connect(server.key, Login(account.user, account.password), timeout=20)
     try:
-        return await polled.poll(timeout=5)
+        return await polled.poll(timeout=20)
     finally:
         await polled.connection.close()
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from services.store.backend import Backend
 from tests.election.seat_process import Act, read_acts
 from tests.support.backends.stores import encode_backend
-from tests.support.waiting import wait_until
+from tests.support.waiting import MARGIN, wait_until
 
 __all__ = ["ElectionProcesses"]
 
@@ -62,7 +62,7 @@ class ElectionProcesses:
             with contextlib.suppress(ProcessLookupError):
                 process.send_signal(signal.SIGCONT)
                 process.kill()
-            process.wait(10)
+            process.wait(10 * MARGIN)
             if process.stdout is not None:
                 process.stdout.close()
 

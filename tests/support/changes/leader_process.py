@@ -52,7 +52,7 @@ from services.planning.rejoin.rejoin import REJOIN
 from services.recovery.coordinator import Coordinator
 from services.store.store import Store
 from tests.support.changes.coordinators import RecordingObserver, build_coordinator
-from tests.support.waiting import wait_until_async
+from tests.support.waiting import MARGIN, wait_until_async
 
 CLUSTER = "cluster-of-the-test"
 _RESUME_SECONDS = 30.0
@@ -190,7 +190,7 @@ async def _observed(known: Instance, login: Login) -> Observation:
 
 async def actionable_view(order: LeaderOptions) -> ClusterView:
     """Return the cluster view once the replicas have noticed that their master is gone."""
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + 10 * MARGIN
     while True:
         view = await view_of(order.seen, order.failed, order.login)
         if any(found.actionable and found.analyzed_instance_key == order.failed for found in view.findings):

@@ -35,7 +35,7 @@ from tests.support.mysql.server_state import (
     replicates_from,
     state_of,
 )
-from tests.support.waiting import wait_until
+from tests.support.waiting import MARGIN, wait_until
 
 __all__ = ["RecoveryHarness", "login_of"]
 
@@ -124,9 +124,9 @@ class RecoveryHarness:
                 self.seen[server.key] = await self.poll(server)
 
     async def poll(self, server: MySQLServer) -> Instance:
-        polled = await PolledServer.connect(server.key, login_of(self.topology), timeout=2)
+        polled = await PolledServer.connect(server.key, login_of(self.topology), timeout=2 * MARGIN)
         try:
-            instance = await polled.poll(timeout=2)
+            instance = await polled.poll(timeout=2 * MARGIN)
         finally:
             await polled.connection.close()
         observation = Observation(key=server.key, outcome=CheckOutcome.OK, instance=instance)

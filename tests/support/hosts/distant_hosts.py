@@ -15,6 +15,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 
 from tests.support.hosts.namespaces import Namespace, switched_namespaces
+from tests.support.waiting import MARGIN
 
 __all__ = ["distant_namespaces"]
 
@@ -34,7 +35,7 @@ def distant_namespaces(number: int, round_trip: float) -> Iterator[tuple[Namespa
                 fcntl.ioctl(tunnel, _TUNSETIFF, struct.pack("16sH22x", b"far", _IP_PACKETS_ONLY))
             commands = f"link delete wire\naddress add {host.address}/24 dev far\nlink set far up\n"
             subprocess.run(
-                ["ip", "-n", host.name, "-b", "-"], input=commands.encode(), check=True, timeout=10
+                ["ip", "-n", host.name, "-b", "-"], input=commands.encode(), check=True, timeout=10 * MARGIN
             )
         stop = threading.Event()
         forwarder = threading.Thread(

@@ -19,6 +19,7 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.containers import connect_docker
 from services.sandbox.errors import BinaryNotFoundError
 from services.sandbox.processes import spawn
+from tests.support.waiting import MARGIN
 
 __all__ = ["engine", "import_mysql_image"]
 
@@ -45,7 +46,7 @@ def engine(folder: Path) -> Iterator[bool]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("DOCKER_HOST", f"unix://{folder}/s")
         try:
-            deadline = time.monotonic() + _START_SECONDS
+            deadline = time.monotonic() + _START_SECONDS * MARGIN
             while not (up := _is_reachable()) and child.poll() is None and time.monotonic() < deadline:
                 time.sleep(0.1)
             yield up  # false if, for example, the machine forbids mounts

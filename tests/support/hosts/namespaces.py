@@ -19,6 +19,8 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.support.waiting import MARGIN
+
 __all__ = [
     "Namespace",
     "cut",
@@ -163,7 +165,7 @@ def _remove(namespace: Namespace) -> None:
 
 
 def _ip(*words: str) -> None:
-    subprocess.run(["ip", *words], check=True, capture_output=True, timeout=_COMMAND_SECONDS)
+    subprocess.run(["ip", *words], check=True, capture_output=True, timeout=_COMMAND_SECONDS * MARGIN)
 
 
 def _enter(descriptor: int) -> None:

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from services.sandbox.processes import spawn
-from tests.support.waiting import wait_until
+from tests.support.waiting import MARGIN, wait_until
 
 __all__ = ["HOME", "Launcher", "SshHost", "host", "make_key", "ssh_launcher", "why_no_ssh_hosts"]
 
@@ -37,7 +37,7 @@ def why_no_ssh_hosts() -> str:
         return f"not installed: {', '.join(missing)} (scripts/install-test-packages)"
     made = subprocess.run(
         ["unshare", "--pid", "--mount", "--fork", "--mount-proc", "true"],
-        capture_output=True, text=True, timeout=10, check=False,
+        capture_output=True, text=True, timeout=10 * MARGIN, check=False,
     )  # fmt: skip
     return f"namespaces cannot be made here: {made.stderr.strip()}" if made.returncode else ""
 
@@ -55,7 +55,7 @@ def make_key(folder: Path) -> Path:
         [_tool("ssh-keygen"), "-q", "-t", "ed25519", "-N", "", "-f", key],
         check=True,
         capture_output=True,
-        timeout=20,
+        timeout=20 * MARGIN,
     )
     return key
 

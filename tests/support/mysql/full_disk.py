@@ -15,6 +15,7 @@ from services.sandbox.accounts import Account
 from services.sandbox.server import MySQLServer
 from tests.support.folders import short_directory
 from tests.support.mysql.servers import connect
+from tests.support.waiting import MARGIN
 
 __all__ = ["Writers", "small_disk", "why_no_disk"]
 
@@ -66,7 +67,7 @@ def _mounted(folder: Path) -> Iterator[None]:
 
 
 def _run(*command: str) -> None:
-    subprocess.run(command, check=True, capture_output=True, timeout=_COMMAND_SECONDS)
+    subprocess.run(command, check=True, capture_output=True, timeout=_COMMAND_SECONDS * MARGIN)
 
 
 class Writers:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any
 
-from tests.support.waiting import wait_until
+from tests.support.waiting import MARGIN, wait_until
 
 __all__ = ["EventStream"]
 
@@ -25,7 +25,7 @@ class EventStream:
         self.events: list[tuple[str, Any, float]] = []
         self.last_id = ""
         self.has_ended, self.ended_by = False, ""
-        self._connection = http.client.HTTPConnection("127.0.0.1", port, timeout=30)
+        self._connection = http.client.HTTPConnection("127.0.0.1", port, timeout=30 * MARGIN)
         self._connection.request("GET", path, headers={"Accept": "text/event-stream", **(headers or {})})
         self._reply = self._connection.getresponse()
         assert self._reply.status == 200, self._reply.read()

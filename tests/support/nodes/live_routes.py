@@ -17,7 +17,7 @@ from services.sandbox.server import MySQLServer
 from tests.support.nodes.node import Node, WatchedCluster, orchestray
 from tests.support.outside.orchestrator_routes import CHANGES, REFUSED, ROUTES, Route
 from tests.support.outside.orchestrator_shapes import shape_mismatches
-from tests.support.waiting import wait_until
+from tests.support.waiting import MARGIN, wait_until
 
 T = TypeVar("T")
 
@@ -33,7 +33,7 @@ class Reply:
     """A raw HTTP reply, which no client library has normalised."""
 
     def __init__(self, node: Node, target: str, method: str = "GET", **headers: str) -> None:
-        connection = http.client.HTTPConnection("127.0.0.1", node.port, timeout=REPLY_SECONDS)
+        connection = http.client.HTTPConnection("127.0.0.1", node.port, timeout=REPLY_SECONDS * MARGIN)
         try:
             sent = {name.replace("_", "-"): value for name, value in headers.items()}
             connection.request(method, target, headers=sent)

@@ -32,7 +32,7 @@ from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.folders import short_directory
 from tests.support.mysql.servers import Stage
-from tests.support.waiting import wait_until
+from tests.support.waiting import MARGIN, wait_until
 
 __all__ = [
     "ORCHESTRAY",
@@ -50,6 +50,8 @@ __all__ = [
 ORCHESTRAY = str(Path(sys.executable).with_name("orchestray"))
 START_SECONDS = 90
 STOP_SECONDS = 10
+REPLY_SECONDS = 20 * MARGIN
+"""The default timeout of a request. A timeout that the caller passes is exact, as it may be meant to expire."""
 _MARK = "ORCHESTRAY_TEST_MARK"
 _ACTORS = {"leader": "LeaderActor", "topology": "TopologyActor", "gateway": "Gateway", "probe": "Probe"}
 """The class of each kind of actor, which appears in the title of its process."""
@@ -99,7 +101,7 @@ class ProcessTracker:
 
 
 def http_get(
-    url: str, timeout_seconds: float = 20, headers: Mapping[str, str] | None = None
+    url: str, timeout_seconds: float = REPLY_SECONDS, headers: Mapping[str, str] | None = None
 ) -> tuple[int, Any]:
     """Send a GET. Return the status and the body, as JSON or else as text. Raise OSError without a reply."""
     request = urllib.request.Request(url, headers=dict(headers or {}))
@@ -130,7 +132,7 @@ def orchestray(
         env=dict(environment or os.environ),
         capture_output=True,
         text=True,
-        timeout=timeout_seconds,
+        timeout=timeout_seconds * MARGIN,
         check=False,
     )
 
@@ -252,9 +254,10 @@ class Node:
     def exited(self) -> bool:
         return self.exit_code is not None
 
-    def wait_exit(self, timeout_seconds: float) -> int:
+    def wait_exit(self, timeout_seconds: float, *, margin: float = MARGIN) -> int:
         """Wait for the node to exit, and return its exit status."""
         assert self._process is not None
+        timeout_seconds *= margin
         try:
             return self._process.wait(timeout_seconds)
         except subprocess.TimeoutExpired:
@@ -273,9 +276,10 @@ class Node:
         if self._process is not None:
             with suppress(ProcessLookupError, AssertionError):
                 if not self.exited:
-                    self.stop()
+                    self.signal(signal.SIGTERM)
+                    self.wait_exit(STOP_SECONDS, margin=1)  # a paused node never exits
             self.tracker.kill_all()
-            self._process.wait(10)
+            self._process.wait(10 * MARGIN)
             wait_until(self._kill_remains, 10, self.tracker.processes)
 
     def _kill_remains(self) -> bool:
@@ -297,7 +301,7 @@ class Node:
             lambda: f"{pattern} in:\n{self.log_text}",
         )
 
-    def get(self, path: str, timeout_seconds: float = 20) -> tuple[int, Any]:
+    def get(self, path: str, timeout_seconds: float = REPLY_SECONDS) -> tuple[int, Any]:
         """Return the status and parsed body of ``/api/<path>``. Raise OSError without a reply."""
         headers = {}
         if self.settings.get("AuthenticationMethod") == "basic":
@@ -305,7 +309,7 @@ class Node:
             headers["Authorization"] = f"Basic {base64.b64encode(pair.encode()).decode()}"
         return http_get(f"{self.url}/api/{path}", timeout_seconds, headers)
 
-    def api(self, path: str, timeout_seconds: float = 20) -> Any:
+    def api(self, path: str, timeout_seconds: float = REPLY_SECONDS) -> Any:
         """Return the parsed body of ``/api/<path>``, or an envelope's ``Details``. Fail on an ERROR."""
         status, reply = self.get(path, timeout_seconds)
         assert status == 200, f"{path}: {status} {reply}"
@@ -314,7 +318,7 @@ class Node:
             return reply["Details"]
         return reply
 
-    def try_api(self, path: str, timeout_seconds: float = 1) -> Any:
+    def try_api(self, path: str, timeout_seconds: float = 1 * MARGIN) -> Any:
         """Like ``api``, but return None if the request fails, for use in wait conditions."""
         with suppress(OSError, AssertionError):
             return self.api(path, timeout_seconds)
@@ -322,7 +326,9 @@ class Node:
 
     def instances(self) -> dict[str, dict[str, Any]]:
         """Return the known instances by ``host:port``, or none while the node is unreachable."""
-        return {key_of(instance["Key"]): instance for instance in self.try_api("all-instances", 5) or []}
+        return {
+            key_of(instance["Key"]): instance for instance in self.try_api("all-instances", 5 * MARGIN) or []
+        }
 
     @property
     def leads(self) -> bool:

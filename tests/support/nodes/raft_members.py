@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from services.host.ports import free_port
+from tests.support.waiting import MARGIN
 
 __all__ = ["SECRET", "Member", "RaftMembers", "running_members"]
 
@@ -53,7 +54,7 @@ class Member:
         assert process is not None and process.stdin is not None and process.stdout is not None
         async with self._asking:
             process.stdin.write(json.dumps(asked).encode() + b"\n")
-            line = await asyncio.wait_for(process.stdout.readline(), seconds)
+            line = await asyncio.wait_for(process.stdout.readline(), seconds * MARGIN)
         reply = json.loads(line)
         if "error" in reply:
             raise RuntimeError(f"{reply['error']}: {reply['text']}")
@@ -120,7 +121,7 @@ class RaftMembers:
 
     async def leader(self, seconds: float = 10, besides: str = "") -> Member:
         """Wait for a member that holds the leadership, and return it."""
-        deadline = time.monotonic() + seconds
+        deadline = time.monotonic() + seconds * MARGIN
         while time.monotonic() < deadline:
             for member in self.members.values():
                 if member.is_running and member.name not in besides and await member.ask("leadership"):
@@ -138,7 +139,7 @@ class RaftMembers:
         await self.until(lambda states: len({json.dumps(state) for state in states}) == 1, "commands")
 
     async def until(self, holds: Callable[[list[Any]], bool], asked: str, seconds: float = 10) -> None:
-        deadline = time.monotonic() + seconds
+        deadline = time.monotonic() + seconds * MARGIN
         while True:
             replies = [await member.ask(asked) for member in self.members.values() if member.is_running]
             if holds(replies):

@@ -16,7 +16,7 @@ from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.folders import short_directory
 from tests.support.hosts.namespaces import Namespace
 from tests.support.mysql.servers import Stage
-from tests.support.nodes.node import Node, settings_of
+from tests.support.nodes.node import REPLY_SECONDS, Node, settings_of
 from tests.support.nodes.routine import Routine, empty_disk, member_of
 from tests.support.waiting import wait_until
 
@@ -48,7 +48,7 @@ class HostNode(Node):
         self.host = host
         super().__init__(folder, settings, command_prefix=host.command_prefix)
 
-    def get(self, path: str, timeout_seconds: float = 20) -> tuple[int, Any]:
+    def get(self, path: str, timeout_seconds: float = REPLY_SECONDS) -> tuple[int, Any]:
         with self.host.inside():
             return super().get(path, timeout_seconds)
 

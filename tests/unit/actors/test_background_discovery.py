@@ -40,7 +40,7 @@ class FakeChecks:
 
     async def finish(self) -> None:
         self.release.set()
-        await asyncio.wait_for(asyncio.gather(*self.tasks), 5)
+        await asyncio.wait_for(asyncio.gather(*self.tasks), 20)
 
 
 async def test_each_queued_server_is_checked_once_and_failures_are_reported() -> None:

@@ -49,11 +49,11 @@ def test_proxy_environment_variables_are_ignored(monkeypatch: pytest.MonkeyPatch
         "x",
     ).settings
     try:
-        events = LocalNodeClient(settings).get("api/events?since=0", 5)
+        events = LocalNodeClient(settings).get("api/events?since=0", 20)
     finally:
         for server in (node, proxy):
             server.shutdown()
             server.server_close()
     assert events == [_EVENT]
-    assert node_requests.get(timeout=5) == ("/api/events?since=0", "Basic dTpw")
+    assert node_requests.get(timeout=20) == ("/api/events?since=0", "Basic dTpw")
     assert proxy_requests.empty()

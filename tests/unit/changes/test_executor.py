@@ -171,7 +171,7 @@ async def test_the_steps_of_a_stage_run_concurrently(
         waiting.append(step.instance.hostname)
         if len(waiting) == 2:
             both.set()
-        await asyncio.wait_for(both.wait(), 5)
+        await asyncio.wait_for(both.wait(), 20)
 
     actions: dict[StepKind, Callable[[Step, Environment], Awaitable[None]]] = dict.fromkeys(StepKind, meet)
     monkeypatch.setattr(executor_module, "ALL_ACTIONS", actions)

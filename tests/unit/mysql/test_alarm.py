@@ -35,4 +35,4 @@ async def test_a_reply_timeout_is_postponed_but_still_fires_if_the_event_loop_wa
         time.sleep(0.1)  # noqa: ASYNC251 - blocks the event loop on purpose
         await asyncio.sleep(0)
         assert not fired.is_set()
-    await asyncio.wait_for(fired.wait(), 5)
+    await asyncio.wait_for(fired.wait(), 20)

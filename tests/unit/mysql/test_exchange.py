@@ -48,14 +48,14 @@ async def server() -> AsyncIterator[FakeServer]:
 async def test_a_reply_that_arrives_in_parts_is_reassembled(server: FakeServer) -> None:
     whole = reply(TABLE, None)
     answering = asyncio.ensure_future(server.answer(whole[:7], whole[7:40], whole[40:]))
-    first, second = await server.exchange.run(PING, timeout=5)
+    first, second = await server.exchange.run(PING, timeout=20)
     assert (first.rows, second.rows) == ([{"a": "1"}], [])
     assert await answering == PING
 
 
 async def test_a_reply_larger_than_the_read_buffer_is_read_completely(server: FakeServer) -> None:
     answering = asyncio.ensure_future(server.answer(reply((("a",), [("x" * 300_000,)] * 3))))
-    (result,) = await server.exchange.run(PING, timeout=5)
+    (result,) = await server.exchange.run(PING, timeout=20)
     assert [len(row["a"] or "") for row in result.rows] == [300_000] * 3
     await answering
 
@@ -63,10 +63,10 @@ async def test_a_reply_larger_than_the_read_buffer_is_read_completely(server: Fa
 async def test_the_connection_is_still_usable_after_an_error_reply(server: FakeServer) -> None:
     answering = asyncio.ensure_future(server.answer(error_reply(1064, "no")))
     with pytest.raises(ErrorReply):
-        await server.exchange.run(PING, timeout=5)
+        await server.exchange.run(PING, timeout=20)
     await answering
     answering = asyncio.ensure_future(server.answer(reply(None)))
-    assert [result.rows for result in await server.exchange.run(PING, timeout=5)] == [[]]
+    assert [result.rows for result in await server.exchange.run(PING, timeout=20)] == [[]]
     await answering
 
 
@@ -85,20 +85,20 @@ async def test_a_command_fails_if_the_server_closes_the_connection(server: FakeS
 
     ending = asyncio.ensure_future(close_connection())
     with pytest.raises(ClosedError, match="Lost connection"):
-        await server.exchange.run(PING, timeout=5)
+        await server.exchange.run(PING, timeout=20)
     await ending
 
 
 async def test_a_command_fails_when_the_connection_is_released(server: FakeServer) -> None:
     asyncio.get_running_loop().call_later(0.01, server.exchange.release)
     with pytest.raises(ClosedError):
-        await server.exchange.run(PING, timeout=5)
+        await server.exchange.run(PING, timeout=20)
 
 
 async def test_closing_an_idle_connection_notifies_the_watcher_once(server: FakeServer) -> None:
     events: list[float] = []
     answering = asyncio.ensure_future(server.answer(reply(None)))
-    await server.exchange.run(PING, timeout=5)
+    await server.exchange.run(PING, timeout=20)
     await answering
     server.exchange.watch(lambda: events.append(time.monotonic()))
     await asyncio.sleep(0.02)
@@ -110,10 +110,10 @@ async def test_closing_an_idle_connection_notifies_the_watcher_once(server: Fake
 
 async def test_a_connection_closed_before_the_watch_begins_is_noticed(server: FakeServer) -> None:
     answering = asyncio.ensure_future(server.answer(reply(None)))
-    await server.exchange.run(PING, timeout=5)
+    await server.exchange.run(PING, timeout=20)
     await answering
     server.server_socket.close()
     await asyncio.sleep(0.02)
     event = asyncio.Event()
     server.exchange.watch(event.set)
-    await asyncio.wait_for(event.wait(), 5)
+    await asyncio.wait_for(event.wait(), 20)

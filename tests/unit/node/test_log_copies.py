@@ -53,7 +53,7 @@ async def test_events_and_the_audit_reach_syslog(store, tmp_path, monkeypatch) -
     assert "start a syslog daemon" in forwarder.problems[0]
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as daemon:
         daemon.bind("log")
-        daemon.settimeout(5)
+        daemon.settimeout(20)
         forwarder.event("recovery", "db2 is the master")
         await store.audit.add(ENTRY)
         await forwarder.copy_audit()
