@@ -12,14 +12,16 @@ import pytest
 from services.host.clock import boottime
 from services.leadership.election.lease_rules import TAKE_AFTER
 from services.store.backend import Backend
+from tests.election.seat_process import Act
 from tests.support.backends.election_processes import ElectionProcesses
 from tests.support.backends.stores import SLOW_TEST_FLAVOURS
+from tests.support.hosts.promises import check_speed
 
 pytestmark = [pytest.mark.long, pytest.mark.parametrize("backend", SLOW_TEST_FLAVOURS, indirect=True)]
 
 LENGTH, RENEW = 0.6, 0.2
 LONG_LEASE = 60.0  # a lease that outlasts every test
-SLACK = 2.0  # allows for a busy machine
+SLACK = 2.0
 
 
 @pytest.fixture
@@ -29,17 +31,22 @@ def seats(backend: Backend, tmp_path: Path) -> Iterator[ElectionProcesses]:
     seats.kill_all()
 
 
+def _next_act(seats: ElectionProcesses) -> Act:
+    now = boottime()
+    return seats.await_act(lambda act: act.at > now)
+
+
 def test_the_second_node_takes_over_when_the_lease_holder_is_killed(seats: ElectionProcesses) -> None:
     processes = {node: seats.start(node) for node in ("a", "b")}
     for _ in range(2):
-        holder = seats.await_act(lambda act: act.at > boottime() - 0.1)
+        holder = _next_act(seats)
         processes[holder.node].kill()
         killed_at = boottime()
         term = seats.acts()[-1].term
         taken = seats.await_act(lambda act, term=term: act.term > term)  # type: ignore[misc]
         assert taken.node != holder.node
         assert taken.at > seats.last_deadline(term), "not before the deadline of the killed one"
-        assert taken.at - killed_at < TAKE_AFTER * LENGTH + RENEW + SLACK
+        check_speed(taken.at - killed_at, TAKE_AFTER * LENGTH + RENEW + SLACK)
         processes[holder.node] = seats.start(holder.node)
     terms = [act.term for act in seats.assert_one_at_a_time()]
     assert terms == sorted(set(terms))
@@ -48,7 +55,7 @@ def test_the_second_node_takes_over_when_the_lease_holder_is_killed(seats: Elect
 
 def test_a_paused_lease_holder_no_longer_leads_after_it_resumes(seats: ElectionProcesses) -> None:
     processes = {node: seats.start(node) for node in ("a", "b")}
-    holder = seats.await_act(lambda act: act.at > boottime() - 0.1)
+    holder = _next_act(seats)
     stopped = processes[holder.node]
     stopped.send_signal(signal.SIGSTOP)
     term = max(act.term for act in seats.acts() if act.pid == stopped.pid)

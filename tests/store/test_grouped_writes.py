@@ -14,6 +14,7 @@ from services.store.backend import Backend, SQLiteBackend
 from services.store.errors import StoreTimeoutError
 from services.store.schema import SETTINGS
 from services.store.store import Store
+from tests.support.hosts.promises import check_speed
 
 ENDLESS_QUERY = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n"
 
@@ -84,7 +85,7 @@ async def test_an_endless_write_times_out_without_affecting_the_rest_of_its_grou
         store.database.write(insert_setting("c")),
         return_exceptions=True,
     )
-    assert time.monotonic() - began < 2
+    check_speed(time.monotonic() - began, 2)
     assert isinstance(results[1], StoreTimeoutError)
     assert [results[0], results[2]] == ["a", "c"]
     assert await setting_names(store) == ["a", "c"]

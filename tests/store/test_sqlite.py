@@ -21,6 +21,7 @@ from services.store.instances import KnownInstance
 from services.store.schema import SETTINGS
 from services.store.store import Store
 from tests.store.samples import MASTER, REPLICA, start_python_process
+from tests.support.hosts.promises import check_speed
 
 
 @pytest.fixture
@@ -69,7 +70,7 @@ async def test_an_endless_statement_is_interrupted_at_the_time_limit(store: Stor
     began = time.monotonic()
     with pytest.raises(StoreTimeoutError):
         await run(work, limit_seconds=0.2)
-    assert time.monotonic() - began < 2, "interrupted, not waited for"
+    check_speed(time.monotonic() - began, 2, lambda: "interrupted, not waited for")
     await store.database.write(insert_setting)
     assert await setting_names(store) == ["a"], "rolled back, and the connection is still usable"
 
@@ -113,7 +114,7 @@ async def test_the_time_limit_applies_while_the_file_is_locked(path: Path, store
         began = time.monotonic()
         with pytest.raises(StoreTimeoutError, match=r"did not respond within 0\.2 s"):
             await store.database.write(insert_setting, limit_seconds=0.2)
-        assert time.monotonic() - began < sqlite.BUSY_LIMIT_SECONDS
+        check_speed(time.monotonic() - began, 1)
     await store.database.write(insert_setting)
 
 
@@ -140,7 +141,7 @@ async def test_calls_time_out_if_the_disk_hangs(store: Store, disk_hangs: thread
     for call in (work, insert_setting, insert_setting):
         with pytest.raises(StoreTimeoutError, match=r"did not respond within 0\.2 s"):
             await store.database.write(call, limit_seconds=0.2)
-    assert time.monotonic() - began < 2
+    check_speed(time.monotonic() - began, 2)
     assert await setting_names(store) == [], "reads go on"
     assert "did not respond" in store.database.last_error
     disk_hangs.set()

@@ -18,6 +18,7 @@ from api.cli.client.http import Api
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.server_state import replicates_from
 from tests.support.mysql.servers import connect
 from tests.support.nodes.live_client import CHANGING_COMMANDS
@@ -196,7 +197,7 @@ def test_kubeblocks_switches_over(settled_cluster: WatchedCluster) -> None:
         sorted_keys(settled_cluster.topology.servers),
         "",
     )
-    assert time.monotonic() - began < 6
+    check_speed(time.monotonic() - began, 6)
 
     done: list[tuple[int, list[str], str]] = []
     arguments = ("graceful-master-takeover-auto", *current, "-d", str(new.key))

@@ -23,6 +23,7 @@ from services.config import KEYS
 from services.host.ports import free_port
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
+from tests.support.hosts.promises import check_speed
 from tests.support.nodes.node import ORCHESTRAY, Node, WatchedCluster, orchestray, run_watched_cluster
 from tests.support.waiting import MARGIN, wait_until
 
@@ -184,7 +185,7 @@ def test_thousands_of_slow_connections_are_closed_and_do_not_delay_polling(expos
                     slow.remove(connection)
             time.sleep(0.5)  # the pace of the slow clients
     assert 1000 < max(files) < 2200
-    assert max(ages) <= 2, "polls are due each second"
+    check_speed(max(ages), 2, lambda: "polls are due each second")
     assert gateway.is_alive
     assert node.api("check-global-recoveries") == "enabled"
 

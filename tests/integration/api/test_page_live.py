@@ -13,6 +13,7 @@ import pytest
 
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
+from tests.support.hosts.promises import check_speed
 from tests.support.nodes.event_stream import EventStream
 from tests.support.nodes.node import Node, run_watched_cluster
 from tests.support.waiting import wait_until
@@ -80,7 +81,8 @@ def test_the_page_api_follows_a_replica_error_a_move_a_failover_and_a_gateway_re
         assert ended["Timeline"]["Lost"] == "None"
         timeline = node.api(f"v2/recoveries/{uid}")["Timeline"]
         assert {"Freeze", "Rank", "Open"} <= {step["Phase"] for step in timeline["Steps"]}
-        assert 0 < timeline["NoWritesMs"] < 10_000
+        assert timeline["NoWritesMs"] > 0
+        check_speed(timeline["NoWritesMs"] / 1000, 10)
         (listed,) = (
             recovery for recovery in node.api("v2/recoveries")["Recoveries"] if recovery["UID"] == uid
         )

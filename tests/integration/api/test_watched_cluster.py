@@ -98,7 +98,7 @@ def test_ray_exports_metrics_for_every_probe(watched_cluster: WatchedCluster) ->
     for server in watched_cluster.topology.servers:
         assert found["servers", str(server.key), ""] == 1
         assert found["outcomes", str(server.key), "ok"] == 1
-        assert found["late_seconds", str(server.key), ""] < 5
+        check_speed(found["late_seconds", str(server.key), ""], 5)
         assert found["server_reachable", str(server.key), ""] == 1
         assert found["server_is_master", str(server.key), ""] == (server is watched_cluster.topology.master)
 

@@ -31,6 +31,7 @@ from services.store.schema import SETTINGS
 from services.store.store import Store
 from services.store.warm_up import warm_up
 from tests.support.backends.stores import backend_on
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.general_log import general_log, start_general_log
 from tests.support.mysql.servers import Stage, StandaloneServer
 from tests.support.waiting import wait_until_async
@@ -87,7 +88,7 @@ async def test_a_server_that_is_down_fails_every_call_at_once(server: Standalone
             StoreUnavailableError, match=f"{server.port}/orchestray .*(is unreachable|was lost)"
         ):
             await call
-        assert time.monotonic() - began < LIMIT
+        check_speed(time.monotonic() - began, LIMIT)
     assert "is unreachable" in store.database.last_error
     server.start()
     await store.database.write(write)
@@ -106,7 +107,7 @@ async def test_calls_to_a_hung_server_time_out_and_are_not_executed_later(
             began = time.monotonic()
             with pytest.raises(StoreTimeoutError, match=r"did not respond within 0\.5 s"):
                 await call(lambda c: write(c, "late"), limit_seconds=0.5)
-            assert time.monotonic() - began < 0.5 + SLACK
+            check_speed(time.monotonic() - began, 0.5 + SLACK)
     server.resume()
     await wait_until_async(lambda: _is_readable(store), 10)
     assert await setting_names(store) == ["a"], "a write that timed out is not executed later"
@@ -181,7 +182,7 @@ async def test_a_process_paused_in_a_write_blocks_other_writers_only_briefly(
         return True
 
     await wait_until_async(written, 10)
-    assert time.monotonic() - began < WRITER_IDLE_SECONDS + SLACK
+    check_speed(time.monotonic() - began, WRITER_IDLE_SECONDS + SLACK)
     stopped.driver.close()
 
 

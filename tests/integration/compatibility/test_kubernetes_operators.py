@@ -26,7 +26,7 @@ from services.sandbox.processes import spawn
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.folders import short_directory
-from tests.support.hosts.promises import Promise
+from tests.support.hosts.promises import Promise, check_speed
 from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import ORCHESTRAY, Node, http_get
 from tests.support.paths import ROOT
@@ -165,6 +165,6 @@ def test_the_calls_of_the_bitpoke_and_kubeblocks_operators_work(mysqld: Mysqld) 
         assert len(client("-c", "which-cluster-instances", "-i", "c1").splitlines()) == 3
         began = time.monotonic()
         client("-c", "graceful-master-takeover-auto", "-i", "c1", "-d", str(replicas[0].key))
-        assert time.monotonic() - began < 35, "KubeBlocks' script waits no longer"
+        check_speed(time.monotonic() - began, 35, lambda: "KubeBlocks' script waits no longer")
         assert (master.variable("read_only"), master.variable("super_read_only")) == ("1", "1")
         assert replicas[0].variable("read_only") == "0"

@@ -17,6 +17,7 @@ import pytest
 from tests.integration.conftest import MakeNode
 from tests.integration.deployment.leftovers import GONE_SECONDS, assert_nothing_left
 from tests.support.folders import short_directory
+from tests.support.hosts.promises import check_speed
 from tests.support.nodes.node import Node
 from tests.support.waiting import wait_until
 
@@ -69,7 +70,8 @@ class TestShutdown:
         began = time.monotonic()
         assert process.signal(signal.SIGKILL)
         assert node.wait_exit(RAY_DEATH_SECONDS) == 1
-        assert_nothing_left(node, RAY_DEATH_SECONDS - (time.monotonic() - began))
+        assert_nothing_left(node, RAY_DEATH_SECONDS)
+        check_speed(time.monotonic() - began, RAY_DEATH_SECONDS)
         assert "orchestray: Ray exited unexpectedly" in node.log_text
 
     @pytest.mark.long
@@ -285,7 +287,8 @@ def _check_shutdown_on_sigterm(read_only_node: Node) -> None:
     began = time.monotonic()
     read_only_node.signal(signal.SIGTERM)
     assert read_only_node.wait_exit(GONE_SECONDS) == 0, read_only_node.log_text
-    assert_nothing_left(read_only_node, GONE_SECONDS - (time.monotonic() - began))
+    assert_nothing_left(read_only_node)
+    check_speed(time.monotonic() - began, GONE_SECONDS)
     assert len(folders - work_folders()) >= 1
     assert "stopping" in read_only_node.log_text.splitlines()
     assert "Traceback" not in read_only_node.log_text

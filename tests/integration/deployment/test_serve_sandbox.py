@@ -13,6 +13,7 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from tests.integration.conftest import MakeNode
 from tests.integration.deployment.leftovers import GONE_SECONDS, assert_nothing_left
+from tests.support.hosts.promises import check_speed
 from tests.support.waiting import wait_until
 
 
@@ -42,7 +43,8 @@ def test_the_sandbox_fails_over(make_node: MakeNode) -> None:
     assert all(len(line) < 400 for line in lines)
     began = time.monotonic()
     assert node.stop() == 0
-    assert_nothing_left(node, GONE_SECONDS - (time.monotonic() - began))  # no mysqld either
+    assert_nothing_left(node)  # no mysqld either
+    check_speed(time.monotonic() - began, GONE_SECONDS)
 
 
 @pytest.mark.parametrize(

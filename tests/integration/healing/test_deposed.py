@@ -28,6 +28,7 @@ from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.conftest import MakeTopology
 from tests.support.changes.fakes import FakeMandate
 from tests.support.changes.recovery_harness import RecoveryHarness, login_of
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.faulty_ports import Proxy
 from tests.support.mysql.reusable_topology import ReusableTopology
 from tests.support.mysql.server_state import replicates_from
@@ -323,7 +324,7 @@ async def test_fencing_disconnects_a_waiting_commit_without_confirming_it(
     await asyncio.to_thread(thread.join, 10)
     assert outcomes == ["2013"], "the connection is lost: whether it was committed is not known"
     assert harness.master.variable("super_read_only") == "1"
-    assert took < 5
+    check_speed(took, 5)
 
 
 async def test_fencing_kills_a_connection_that_holds_a_table_lock(harness: RecoveryHarness) -> None:

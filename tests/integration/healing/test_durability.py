@@ -143,7 +143,7 @@ def test_the_survivor_of_a_pair_takes_writes_alone_and_the_old_master_rejoins(se
         cluster.start_node(OnLastReplicaLost="continue").wait_settled()
         cluster.write()
         cluster.crash_with_unreplicated_commit(master)
-        assert cluster.wait_for_write() < 3
+        check_speed(cluster.wait_for_write(), 3)
         cluster.supervise()
         assert cluster.wait_settled() is replica
         cluster.assert_no_data_loss()
@@ -217,7 +217,7 @@ def test_cross_zone_policy_survives_the_loss_of_a_zone(server_binary, zones, los
             cluster.node.wait_for_log(f"{server.key} is down, but other replicas have its commits", 20)
         for server in reversed([master] if gone else [server for server in zone if zone[server] == "a"]):
             server.kill()
-        assert cluster.wait_for_write() < 6, cluster.diagnostics()
+        check_speed(cluster.wait_for_write(), 6, cluster.diagnostics)
         new = cluster.master()
         remote = {server for server in cluster.running if zone[server] != zone[new]}
         cluster.wait_settled(remote or set(cluster.running) - {new})
@@ -240,7 +240,7 @@ def test_the_semi_sync_wait_count_follows_the_number_of_running_replicas(mysqld)
         dead.start()
         cluster.until(lambda: new.variable(count) == "2")
         dead.kill()
-        assert cluster.wait_for_write() < 5
+        check_speed(cluster.wait_for_write(), 5)
         assert cluster.is_semi_sync_source(new)
         cluster.assert_no_data_loss()
 

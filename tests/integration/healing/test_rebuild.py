@@ -8,6 +8,7 @@ import pytest
 from services.sandbox.accounts import account_statements
 from services.sandbox.server import MySQLServer
 from tests.support.changes.healing import self_healing_cluster
+from tests.support.hosts.promises import check_speed
 
 long = pytest.mark.long
 WITH_PROGRESS = {"performance-schema": "ON"}
@@ -157,7 +158,7 @@ def test_a_clone_delays_no_failover_and_can_be_cancelled_and_repeated(mysqld):
         cluster.write()
         uid = start_slow_rebuild(cluster, target, donor)
         master.kill()
-        assert cluster.wait_for_write() < 1.5
+        check_speed(cluster.wait_for_write(), 1.5)
         assert is_cloning(target)
         cluster.client("cancel-operation", "--uid", uid)
         assert f"-c rebuild -i {target.key} --confirm" in str(wait_for_rebuild_end(cluster)["Errors"])

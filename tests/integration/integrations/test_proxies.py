@@ -15,6 +15,7 @@ import pytest
 from services.host.ports import free_port
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.writing_client import TABLE
 from tests.support.nodes.node import Node, orchestray, run_watched_cluster
 from tests.support.outside.documented_haproxy import HAProxy
@@ -139,7 +140,9 @@ def test_clients_see_a_pause_and_no_error_in_takeovers(cluster: ProxiedCluster) 
             cluster.wait_until_routed_to(new)
             clients.wait_for_writes()
     assert (clients.errors, _lost_rows(clients, new)) == ([], set())
-    assert 0 < cluster.node.api(f"v2/recoveries/{done['UID']}")["Timeline"]["NoWritesMs"] < 5000
+    outage_ms = cluster.node.api(f"v2/recoveries/{done['UID']}")["Timeline"]["NoWritesMs"]
+    assert outage_ms > 0
+    check_speed(outage_ms / 1000, 5)
     steps = str(cluster.node.api(f"audit-recovery-steps/{done['UID']}"))
     assert all(f"clients of ProxySQL {proxy.address} are held" in steps for proxy in cluster.proxies)
     wait_until(lambda: cluster.proxies[0].servers(READERS, layer="disk_")[old.key] == "ONLINE", 20)

@@ -16,6 +16,7 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.folders import short_directory
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.bad_servers import Blackhole, Hung, closed_port
 from tests.support.nodes.node import Node, settings_of
 from tests.support.waiting import wait_until
@@ -134,7 +135,7 @@ def test_25_bad_servers_do_not_delay_the_polls_of_35_healthy_servers(
             f"hung ones dialled each {sum(pauses) / len(pauses):.1f} s, {max(pauses):.1f} s apart at most"
         )
     assert processes == ACTORS
-    assert p99 < 1.5 * POLL_SECONDS
+    check_speed(p99, 1.5 * POLL_SECONDS)
     assert max(pauses) > 5 * POLL_SECONDS, "with backoff"
     outcomes = {str(key): known[str(key)]["LastCheckOutcome"] for key in keys}
     assert set(outcomes.values()) == {"refused", "unreachable", "silent"}, outcomes

@@ -13,6 +13,7 @@ from services.mysql import classification
 from services.mysql.classification import Classifier, ClassifyingQueries
 from services.mysql.connection import Login
 from services.mysql.watcher import Watcher, WatchPolicy
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.servers import StandaloneServer
 from tests.support.waiting import wait_until_async
 
@@ -153,6 +154,6 @@ async def test_query_once_keeps_the_results_from_before_a_query_hangs(mysql_serv
     classifier = Classifier(mysql_server.key, login, queries, pause=1, timeout=1, on_change=lambda: None)
     began = time.monotonic()
     await classifier.query_once()
-    assert time.monotonic() - began < 3
+    check_speed(time.monotonic() - began, 3)
     assert classifier.applied(Instance(key=mysql_server.key)).data_center == "east"
     assert classifier.detected_fields == {"data_center"}

@@ -32,7 +32,7 @@ async def _connect_error(key: InstanceKey, login: Login, timeout: float = 0.5) -
     began = time.monotonic()
     with pytest.raises(ConnectError) as failed:
         await Connection.open(key, login, timeout=timeout)
-    assert time.monotonic() - began < timeout + 0.4, "beyond its timeout"
+    check_speed(time.monotonic() - began, timeout + 0.4, lambda: "beyond its timeout")
     assert str(failed.value).startswith(f"{key}: ")
     return failed.value
 

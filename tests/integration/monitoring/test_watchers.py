@@ -26,6 +26,7 @@ from tests.conftest import MakeTopology
 from tests.integration.monitoring.bad_greetings import (
     BAD,
 )
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.faulty_ports import Proxy, bad_server
 from tests.support.mysql.servers import Stage, StandaloneServer
 from tests.support.waiting import wait_until_async
@@ -170,7 +171,11 @@ async def test_bad_servers_do_not_delay_the_polls_of_a_healthy_server(
         for kind, watched, outcome in wanted:
             seen = await watched.first(*CheckOutcome, timeout=3)
             assert seen.outcome is outcome, f"one that {kind}: {seen}"
-            assert watched.seen[0][0] - began < 1.5, f"one that {kind} took too long to classify"
+            check_speed(
+                watched.seen[0][0] - began,
+                1.5,
+                lambda kind=kind: f"one that {kind} took too long to classify",
+            )
         until = time.monotonic() + 1.5
         await wait_until_async(lambda: time.monotonic() > until, 5)
         times = [at for at, _ in good.seen if at > began]
@@ -179,7 +184,7 @@ async def test_bad_servers_do_not_delay_the_polls_of_a_healthy_server(
     gaps = [later - earlier for earlier, later in pairwise(times)]
     assert set(good.outcomes) == {CheckOutcome.OK}
     assert len(times) >= 4
-    assert max(gaps) < 1.2, "its polls were late"
+    check_speed(max(gaps), 1.2, lambda: "its polls were late")
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -218,7 +223,7 @@ async def test_a_killed_server_is_noticed_at_once_and_polled_again_after_a_resta
     server.signal_kill()
     await watched.first(CheckOutcome.REFUSED, CheckOutcome.LOST, timeout=2)
     noticed_at = next(at for at, observation in watched.seen if observation.outcome is not CheckOutcome.OK)
-    assert noticed_at - killed_at < 0.5, "the closed socket, not the next poll, must reveal it"
+    check_speed(noticed_at - killed_at, 0.5, lambda: "the closed socket, not the next poll, must reveal it")
     await watched.first(CheckOutcome.REFUSED, timeout=2)
     server.kill()
     watched.watcher.set_fast_reconnect(True)
@@ -249,7 +254,7 @@ async def test_a_hung_master_is_noticed_by_its_ping(make_topology: MakeTopology,
     topology.master.pause()
     paused_at = time.monotonic()
     await watched.first(CheckOutcome.SILENT, timeout=3)
-    assert time.monotonic() - paused_at < 1.5
+    check_speed(time.monotonic() - paused_at, 1.5)
     topology.master.resume()
     watched.watcher.check_now()
     watched.seen.clear()

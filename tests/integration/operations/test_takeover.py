@@ -117,7 +117,7 @@ async def test_the_old_master_stays_writable_if_the_candidate_dies(
     outcome = await take_over(harness, candidate.key)
     assert outcome.error
     assert_healthy(harness, client, harness.master)
-    assert client.longest_gap < MAX_OUTAGE_SECONDS
+    check_speed(client.longest_gap, MAX_OUTAGE_SECONDS)
 
 
 @contextmanager
@@ -154,7 +154,7 @@ async def test_a_takeover_is_abandoned_if_setting_read_only_blocks(
     assert "could not be set read-only within 0.3 s: session " in outcome.error
     assert " of app@" in outcome.error
     assert_healthy(harness, client, harness.master)
-    assert client.longest_gap < MAX_OUTAGE_SECONDS
+    check_speed(client.longest_gap, MAX_OUTAGE_SECONDS)
     held.__exit__(None, None, None)
 
 

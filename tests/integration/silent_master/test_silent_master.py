@@ -21,6 +21,7 @@ from tests.conftest import MakeTopology
 from tests.support.changes.operation_runner import OperationRunner
 from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.hosts.partitions import Partition
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.server_state import replicates_from
 from tests.support.mysql.writing_client import writing
 from tests.support.nodes.live_node import LiveNode, live_node
@@ -98,7 +99,9 @@ async def test_the_shortest_wait_is_not_extended_by_a_second_connection_timeout(
         topology.master.pause()
         first, second = topology.replicas
         await node.until(lambda: replicates_from(first, second) or replicates_from(second, first), 8)
-        assert 1 <= time.monotonic() - began < 1.85, node.messages
+        took = time.monotonic() - began
+        assert took >= 1, node.messages
+        check_speed(took, 1.85, lambda: node.messages)
         await node.until(lambda: not node.coordinator.busy_clusters)
 
 

@@ -23,6 +23,7 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.changes.recovery_harness import RecoveryHarness
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.faulty_ports import Proxy
 from tests.support.mysql.reusable_topology import ReusableTopology
 from tests.support.mysql.server_state import replicates_from
@@ -88,8 +89,8 @@ async def test_a_hung_master_is_confirmed_dead_by_a_witness_and_replaced(
         )
     )
     async with live_node(topology, tmp_path) as node:
-        topology.master.pause()
         began = time.monotonic()
+        topology.master.pause()
         await node.until(lambda: node.promoted_to)
         took = time.monotonic() - began
         (promoted,) = node.promoted_to
@@ -112,7 +113,8 @@ async def test_a_hung_master_is_confirmed_dead_by_a_witness_and_replaced(
             if server.key != promoted:
                 await node.until(lambda server=server: replicates_from(server, harness.server(promoted)))
             assert server.variable("replica_net_timeout") == str(net_timeout)
-        assert 3 <= took < 10, "it takes about 3.5 s on a machine that has nothing else to do"
+        assert took >= 3
+        check_speed(took, 10)  # about 3.5 s on an idle machine
         print(f"promoted after {took:.3f} s")
     for server in topology.servers:
         server.execute("SET GLOBAL replica_net_timeout = 60")

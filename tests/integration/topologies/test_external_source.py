@@ -16,6 +16,7 @@ from tests.support.changes.dba_actions import (
     wait_for_finding,
 )
 from tests.support.changes.external_source import PASSWORD, with_external_source
+from tests.support.hosts.promises import check_speed
 
 long = pytest.mark.long
 
@@ -98,7 +99,7 @@ def test_twenty_failovers_under_load_lose_and_duplicate_no_transaction(server_bi
         source.await_equal_checksums()
         cluster.assert_no_data_loss()
         print("seconds until the next write:", sorted(seconds))
-        assert max(seconds) < 0.5
+        check_speed(max(seconds), 0.5)
 
 
 @long

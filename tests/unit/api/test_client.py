@@ -28,6 +28,7 @@ from services.model.instance import CheckOutcome
 from services.model.records.recoveries import AnalysisEntry, Recovery
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 from services.store.recoveries import RecoveryOutcome
+from tests.support.hosts.promises import check_speed
 from tests.unit.api.app_client import memory_node
 from tests.unit.api.memory_node import NOW, R1, R2, M, MemoryNode, fleet
 
@@ -442,7 +443,7 @@ def test_the_client_starts_fast_and_imports_no_heavy_packages() -> None:
         [sys.executable, "-c", program], capture_output=True, text=True, timeout=30, check=False
     )
     assert (done.returncode, done.stdout) == (0, "http://a/api\n[]\n"), done.stderr
-    assert _children_cpu_seconds() - before < 0.4
+    check_speed(_children_cpu_seconds() - before, 0.4)
 
 
 def _children_cpu_seconds() -> float:

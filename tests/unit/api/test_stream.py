@@ -15,6 +15,7 @@ import pytest
 from api.stream import Broadcast
 from services.recovery.failover.outlooks import OutlookCache
 from services.views.overview import OverviewCache
+from tests.support.hosts.promises import check_speed
 from tests.unit.api.memory_node import R1, MemoryNode, fleet
 
 Events = list[tuple[str, Any]]
@@ -147,6 +148,6 @@ async def test_a_hanging_store_does_not_block_the_stream(node: MemoryNode, broad
             ]
         )
         assert [server["Name"] for server in (await next_event(stream, "servers"))["Servers"]] == ["orders-2"]
-    assert time.monotonic() - began < 5
+    check_speed(time.monotonic() - began, 5)
     for task in asyncio.all_tasks() - {asyncio.current_task()}:
         task.cancel()

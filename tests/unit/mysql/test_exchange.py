@@ -11,6 +11,7 @@ import pytest
 
 from services.mysql.exchange import ClosedError, Exchange, NoReplyError
 from services.mysql.text_protocol import PING, ErrorReply
+from tests.support.hosts.promises import check_speed
 from tests.unit.mysql.replies import Table, error_reply, reply
 
 TABLE: Table = ("a",), [("1",)]
@@ -74,7 +75,7 @@ async def test_a_command_without_a_reply_times_out(server: FakeServer) -> None:
     began = time.monotonic()
     with pytest.raises(NoReplyError):
         await server.exchange.run(PING, timeout=0.05)
-    assert time.monotonic() - began < 1
+    check_speed(time.monotonic() - began, 1)
 
 
 @pytest.mark.parametrize("part", [b"", reply(TABLE)[:9]])
