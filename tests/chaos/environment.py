@@ -121,7 +121,7 @@ class ChaosEnvironment:
 
     def leader(self) -> ChaosNode | None:
         """Return the node that reports that it is the leader, or None unless exactly one does."""
-        found = [node for node in self.nodes if node.leads]
+        found = [node for node in self.nodes if node.leads_within(1)]
         return found[0] if len(found) == 1 else None
 
     def writable(self) -> list[MySQLServer]:

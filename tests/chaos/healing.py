@@ -65,7 +65,7 @@ class _Healing:
                 node.start_again()
         if env.backend is not None and (problem := env.backend.problem()):
             yield problem
-        leading = [node.name for node in env.nodes if node.leads]
+        leading = [node.name for node in env.nodes if node.leads_within(1)]
         if len(leading) != 1:
             yield f"{leading or 'no node'} leads"
         yield from (f"{node.name} is not healthy" for node in env.nodes if not node.try_api("health", 5))

@@ -119,7 +119,7 @@ def nodes_on(
 
 def wait_for_leader(nodes: Sequence[Node]) -> Node:
     return wait_until(
-        lambda: next((node for node in nodes if node.leads), None),
+        lambda: next((node for node in nodes if node.leads_within(1)), None),
         PATIENCE_SECONDS,
         lambda: "\n".join(node.log_text[-2000:] for node in nodes),
     )
@@ -140,7 +140,7 @@ def kill_leader(
 
     def check_until_leader(node: Node) -> None:
         while not found.is_set():
-            if node.leads:
+            if node.leads_within(1):
                 leads.setdefault(node.url, time.monotonic())
                 found.set()
             time.sleep(_CHECK_SECONDS)

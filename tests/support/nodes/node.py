@@ -51,7 +51,7 @@ ORCHESTRAY = str(Path(sys.executable).with_name("orchestray"))
 START_SECONDS = 90
 STOP_SECONDS = 10
 REPLY_SECONDS = 20 * MARGIN
-"""The default timeout of a request. A timeout that the caller passes is exact, as it may be meant to expire."""
+"""The default timeout of a request. One that the caller passes is exact, as it may be meant to expire."""
 _MARK = "ORCHESTRAY_TEST_MARK"
 _ACTORS = {"leader": "LeaderActor", "topology": "TopologyActor", "gateway": "Gateway", "probe": "Probe"}
 """The class of each kind of actor, which appears in the title of its process."""
@@ -123,7 +123,7 @@ def _parsed(body: bytes) -> Any:
 def orchestray(
     *words: str,
     environment: Mapping[str, str] | None = None,
-    timeout_seconds: float = 60,
+    timeout_seconds: float = 60 * MARGIN,
     command_prefix: Sequence[str] = (),
 ) -> subprocess.CompletedProcess[str]:
     """Run the ``orchestray`` command, and wait for it to exit."""
@@ -132,7 +132,7 @@ def orchestray(
         env=dict(environment or os.environ),
         capture_output=True,
         text=True,
-        timeout=timeout_seconds * MARGIN,
+        timeout=timeout_seconds,
         check=False,
     )
 
@@ -332,7 +332,11 @@ class Node:
 
     @property
     def leads(self) -> bool:
-        return self.try_api("leader-check") == "OK"
+        return self.leads_within(1 * MARGIN)
+
+    def leads_within(self, timeout_seconds: float) -> bool:
+        """Like ``leads``, but with an exact timeout, for measurements and for nodes that may be paused."""
+        return self.try_api("leader-check", timeout_seconds) == "OK"
 
     def wait_instances(
         self,

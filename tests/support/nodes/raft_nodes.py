@@ -126,7 +126,7 @@ class RaftNodes:
     @property
     def current_leader(self) -> Node | None:
         """Return the node that reports being the leader, or None unless exactly one does."""
-        found = [node for node in self.running if node.leads]
+        found = [node for node in self.running if node.leads_within(1)]
         return found[0] if len(found) == 1 else None
 
     def leader(self, seconds: float = 20) -> Node:

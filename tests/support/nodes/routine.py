@@ -229,7 +229,7 @@ def times_without_leader(nodes):
     def check_leaders():
         last = nodes[0]
         while not done.wait(_CHECK_SECONDS):
-            if found := next((node for node in (last, *nodes) if node.leads), None):
+            if found := next((node for node in (last, *nodes) if node.leads_within(1)), None):
                 last = found
                 seen.append(time.monotonic())
 
