@@ -11,7 +11,7 @@ from services.sandbox.topology import TopologySpec
 from tests.browser.conftest import ALIAS, name_cluster
 from tests.browser.page_actions import card, confirm
 from tests.support.nodes.node import http_get, run_watched_cluster
-from tests.support.waiting import wait_until
+from tests.support.waiting import MARGIN, wait_until
 
 
 @pytest.mark.long
@@ -32,6 +32,7 @@ def test_the_page_handles_a_refused_a_forced_and_a_blocked_failover(mysqld, open
         executed = master.variable("gtid_executed")
         wait_until(lambda: node.instances()[str(master.key)]["ExecutedGtidSet"] == executed, 20)
         holder.kill()
+        alive = time.monotonic()
         master.kill()
         died = time.monotonic()
         for replica in behind:
@@ -57,7 +58,7 @@ def test_the_page_handles_a_refused_a_forced_and_a_blocked_failover(mysqld, open
         (forced,) = wait_until(
             lambda: [recovery for recovery in recoveries() if recovery["State"] == "done"], 20
         )
-        assert at_least <= forced["NoWritesMs"] / 1000 <= time.monotonic() - died + 1
+        assert at_least <= forced["NoWritesMs"] / 1000 <= time.monotonic() - alive + 1 * MARGIN
         page = open_page(live_cluster, f"recovery/{forced['UID']}")
         expect(page.locator(".figures")).to_contain_text("At least 5 transactions (forced)")
         expect(page.locator(".verdict.safe")).to_have_count(0)

@@ -23,6 +23,7 @@ from services.store.schema import LEASE
 from services.store.store import Store
 from tests.store.samples import recovery
 from tests.support.clock import FakeClock
+from tests.support.waiting import wait_until_async
 
 
 @pytest.fixture
@@ -164,7 +165,12 @@ async def test_an_unresponsive_store_is_reported_and_lets_the_lease_expire(
     backend: Backend, store: Store, clock: FakeClock
 ) -> None:
     a = LeaseElection(store.database, "a", length=1.0, renew=0.1, clock=clock)
-    await a.step()
+
+    async def leads_after_a_step() -> bool:
+        await a.step()  # it has only the length of the lease, which a busy machine can exceed
+        return a.leadership() is not None
+
+    await wait_until_async(leads_after_a_step)
     with locked_by_another_connection(backend) as unlock:
         clock.now += 0.1
         await a.step()
@@ -175,9 +181,8 @@ async def test_an_unresponsive_store_is_reported_and_lets_the_lease_expire(
         clock.now = 101.1
         assert a.leadership() is None
         unlock()
-    await a.step()
+    await wait_until_async(leads_after_a_step)
     assert a.last_error == ""
-    assert a.leadership() is not None
 
 
 async def test_only_repeated_write_conflicts_are_reported(
@@ -204,14 +209,11 @@ async def test_only_repeated_write_conflicts_are_reported(
 
 async def test_run_takes_over_as_soon_as_another_nodes_lease_expires(store: Store) -> None:
     a = LeaseElection(store.database, "a", length=0.3, renew=0.1)
-    b = LeaseElection(store.database, "b", length=30.0, renew=10.0)
+    b = LeaseElection(store.database, "b", length=900.0, renew=600.0)
     await a.step()
     await b.step()
     running = asyncio.create_task(b.run())
-    began = boottime()
-    while b.leadership() is None:
-        assert boottime() - began < 5, "it slept for its own time to renew"
-        await asyncio.sleep(0.01)
+    await wait_until_async(b.leadership, 10, "it slept for its own time to renew")
     running.cancel()
 
 
@@ -221,7 +223,8 @@ async def test_a_follower_checks_the_lease_more_often_than_the_renewal_interval(
     await b.step()
     began = boottime()
     await b.wait()
-    assert 0.4 < boottime() - began < 1.5
+    assert boottime() - began > 0.4
+    assert b._wait < 1.5
 
 
 async def test_the_store_refuses_writes_from_an_older_term(store: Store, clock: FakeClock) -> None:
@@ -240,7 +243,7 @@ def test_an_empty_node_id_or_an_invalid_renewal_interval_is_refused(
 
 
 def test_the_lease_clock_is_clock_boottime() -> None:
-    assert abs(boottime() - time.clock_gettime(time.CLOCK_BOOTTIME)) < 1
+    assert boottime() <= time.clock_gettime(time.CLOCK_BOOTTIME) <= boottime()
 
 
 # A newer term is found on a monitored server

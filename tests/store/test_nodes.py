@@ -46,14 +46,14 @@ async def test_a_report_waits_for_no_other_write(store: Store, backend: Backend)
 
     def hang(connection: object) -> None:
         loop.call_soon_threadsafe(began.set)
-        asyncio.run_coroutine_threadsafe(end.wait(), loop).result(5)
+        asyncio.run_coroutine_threadsafe(end.wait(), loop).result(60)
 
     if store.database.path.endswith(".db"):
         return await other.close()
-    hanging = asyncio.create_task(other.database.write(hang))
+    hanging = asyncio.create_task(other.database.write(hang, limit_seconds=60))
     try:
         await began.wait()
-        await asyncio.wait_for(store.nodes.report(A), 1)
+        await asyncio.wait_for(store.nodes.report(A), 30)
     finally:
         end.set()
         await hanging

@@ -22,6 +22,7 @@ from services.store.schema import SETTINGS
 from services.store.store import Store
 from tests.store.samples import MASTER, REPLICA, start_python_process
 from tests.support.hosts.promises import check_speed
+from tests.support.waiting import wait_until_async
 
 
 @pytest.fixture
@@ -76,18 +77,18 @@ async def test_an_endless_statement_is_interrupted_at_the_time_limit(store: Stor
 
 
 async def test_a_transaction_is_interrupted_if_its_caller_is_cancelled(store: Store) -> None:
-    began = asyncio.Event()
+    began = threading.Event()
 
     def work(connection: Connection) -> None:
         began.set()
         connection.exec_driver_sql(ENDLESS_QUERY)
 
-    task = asyncio.create_task(store.database.write(work))
-    await asyncio.wait_for(began.wait(), 2)
+    task = asyncio.create_task(store.database.write(work, limit_seconds=600))
+    await wait_until_async(began.is_set)
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task
-    await asyncio.wait_for(store.database.write(insert_setting), 2)
+    await asyncio.wait_for(store.database.write(insert_setting), 30)
 
 
 async def test_a_writer_waits_for_a_locked_file_and_then_reports_the_lock(
@@ -100,6 +101,11 @@ async def test_a_writer_waits_for_a_locked_file_and_then_reports_the_lock(
         with pytest.raises(StoreBusyError, match=f"{path} is locked by another process"):
             await store.database.write(insert_setting)
         assert time.monotonic() - began >= 0.2
+    await store.close()
+
+    monkeypatch.setattr(sqlite, "BUSY_LIMIT_SECONDS", 60.0)  # the lock is released long before this
+    store = await Store.open(path)
+    with locked_by_another_connection(path) as other:
         waiting = asyncio.create_task(store.database.write(insert_setting))
         await asyncio.sleep(0.05)
         assert not waiting.done()

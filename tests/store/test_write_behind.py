@@ -17,7 +17,7 @@ from services.store.backend import Backend, SQLiteBackend
 from services.store.instances import KnownInstance
 from services.store.store import Store
 from services.store.write_behind import WriteBehind
-from tests.support.waiting import wait_until_async
+from tests.support.waiting import MARGIN, wait_until_async
 
 
 @pytest.fixture
@@ -153,7 +153,7 @@ async def test_closing_writes_the_pending_servers(target: FakeStore) -> None:
     writer = WriteBehind(target.save, pause_seconds=60)
     writer.start()
     writer.put(known(1))
-    await asyncio.wait_for(writer.close(), 5)
+    await asyncio.wait_for(writer.close(), 30)
     assert list(target.rows) == [known(1).key]
 
 
@@ -166,7 +166,7 @@ async def test_closing_returns_in_time_if_the_store_fails_or_hangs(target: FakeS
     else:
         target.open.clear()
     writer.put(known(1))
-    await asyncio.wait_for(writer.close(0.1), 2)
+    await asyncio.wait_for(writer.close(0.1), 2 * MARGIN)
 
 
 async def test_put_does_not_block_while_the_store_is_locked(
@@ -178,14 +178,14 @@ async def test_put_does_not_block_while_the_store_is_locked(
     writer.start()
     with closing(sqlite3.connect(path, isolation_level=None)) as other:
         other.execute("BEGIN IMMEDIATE")
-        slowest = 0.0
+        blocked = 0.0
         for n in range(200):
             began = time.monotonic()
             writer.put(known(n % 10, f"{n}"))
-            slowest = max(slowest, time.monotonic() - began)
+            blocked += time.monotonic() - began
             await asyncio.sleep(0)
         await wait_until_async(lambda: not writer.healthy)
-        assert slowest < 0.1
+        assert blocked < 10, "200 waits for the lock would take 20 s"
         assert "locked by another process" in writer.last_error
         other.execute("ROLLBACK")
     await wait_until_async(lambda: writer.healthy and writer.pending == 0)

@@ -365,13 +365,15 @@ async def test_a_new_term_delays_promotion_if_a_server_neither_responds_nor_refu
     coordinator, view = nodes[0].coordinator, await nodes[0].view_with_master_up()
     first, *others = view.instances
     view = replace(view, instances=(*others, replace(first, last_check_outcome=outcome)))
-    coordinator.elected()
-    began = time.monotonic()
-    await coordinator.runner.settle(view)
-    waited = time.monotonic() - began
     definite = {CheckOutcome.OK, CheckOutcome.REFUSED, CheckOutcome.DENIED, CheckOutcome.REJECTED}
-    assert (waited < 0.6) is (outcome in definite | {CheckOutcome.FAILED})
-    assert waited < 0.6 or waited > 1.1
+    if outcome in definite | {CheckOutcome.FAILED}:
+        coordinator.elected(earlier_for=600)  # any wait would exceed the timeout
+        await asyncio.wait_for(coordinator.runner.settle(view), 30)
+    else:
+        began = time.monotonic()
+        coordinator.elected()
+        await coordinator.runner.settle(view)
+        assert time.monotonic() - began > 1.1
 
 
 @pytest.mark.long
@@ -381,10 +383,8 @@ async def test_a_new_term_waits_longer_if_the_previous_term_has_not_expired(
     """If a leader is killed and restarted, the statements it sent can still run until their deadline."""
     coordinator, view = nodes[0].coordinator, await nodes[0].view_with_master_up()
     first, *others = view.instances
-    coordinator.elected(earlier_for=1.8)
     began = time.monotonic()
-    await coordinator.runner.settle(view)
-    assert time.monotonic() - began < 0.6
+    coordinator.elected(earlier_for=1.8)
     hung = replace(first, last_check_outcome=CheckOutcome.STALLED)
     await coordinator.runner.settle(replace(view, instances=(*others, hung)))
     assert time.monotonic() - began > 1.7

@@ -6,8 +6,10 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -22,6 +24,7 @@ from services.model.records.registrations import Downtime
 from services.model.topology.merging import merge
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 from services.planning.step_kinds import StepKind
+from services.recovery import preconditions
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from services.store.errors import ClusterBusyError
@@ -30,6 +33,7 @@ from services.store.store import Store
 from tests.integration.failover.coordinator_node import CoordinatorNode
 from tests.support.changes.leader_process import CLUSTER, LeaderOptions, _observed
 from tests.support.changes.recovery_harness import RecoveryHarness
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.reusable_topology import ReusableTopology
 from tests.support.mysql.server_state import replicates_from, state_of
 from tests.support.waiting import wait_until, wait_until_async
@@ -135,12 +139,14 @@ async def test_a_lasting_failure_is_recovered_as_soon_as_the_hold_down_ends(
     harness.master.kill()
     view = await node.view()
     seen = time.monotonic()
-    node.coordinator.consider(view)
-    assert not node.coordinator.busy_clusters
-    began = await wait_until_async(lambda: node.began, 20)
+    # Without the periodic polls, only the poll at the end of the hold-down can start the recovery.
+    with mock.patch("services.recovery.scheduled_polls._POLL_PAUSE_SECONDS", (0.02, 600.0)):
+        node.coordinator.consider(view)
+        assert not node.coordinator.busy_clusters
+        began = await wait_until_async(lambda: node.began, 20)
     assert began - seen >= 1.5
     last_poll = max(polled_at for polled_at in node.poll_times if polled_at - seen >= 1.5)
-    assert last_poll - seen < 2.3, "it does not wait for the once-a-second check"
+    check_speed(last_poll - seen, 2.3)
     await node.wait_until_idle()
     assert len(harness.writable()) == 1
 
@@ -148,14 +154,16 @@ async def test_a_lasting_failure_is_recovered_as_soon_as_the_hold_down_ends(
 async def test_a_master_that_is_back_within_the_hold_down_is_not_failed_over(
     harness: RecoveryHarness, node: ConfigurableNode
 ) -> None:
-    node.configure(FailureHoldDownMilliseconds=5000)
+    # While the master is down, the hold-down outlasts the slowest restart.
+    node.configure(FailureHoldDownMilliseconds=600_000)
     before = harness.state()
     harness.master.kill()
     seen = time.monotonic()
     node.coordinator.consider(await node.view())
     await asyncio.to_thread(harness.master.start)
-    assert time.monotonic() - seen < 4, "the master must be back within the hold-down"
     wait_until(lambda: all(replicates_from(server, harness.master) for server in harness.replicas), 70)
+    node.coordinator.consider(await node.fresh_view())
+    node.configure(FailureHoldDownMilliseconds=5000)
     await wait_until_async(lambda: time.monotonic() - seen > 5.5, 20)
     # The earlier outage does not shorten the hold-down of a second failure.
     harness.master.kill()
@@ -163,6 +171,7 @@ async def test_a_master_that_is_back_within_the_hold_down_is_not_failed_over(
     node.coordinator.consider(await node.view())
     assert not node.coordinator.busy_clusters
     assert node.began is None
+    node.configure(FailureHoldDownMilliseconds=600_000)
     await asyncio.to_thread(harness.master.start)
     assert again - seen > 5
     assert await node.recoveries() == ()
@@ -174,14 +183,15 @@ async def test_the_hold_down_restarts_if_the_failure_was_in_doubt_in_between(
     harness: RecoveryHarness, node: ConfigurableNode
 ) -> None:
     """The analysis goes from DeadMaster to UnreachableMaster (a replica still replicates) and back."""
-    node.configure(FailureHoldDownMilliseconds=1500)
     harness.master.kill()
     dead = await node.view()
     (finding,) = (entry for entry in dead.findings if entry.analyzed_instance_key == node.order.failed)
     doubted = replace(dead, findings=(replace(finding, analysis="UnreachableMaster", actionable=False),))
+    node.configure(FailureHoldDownMilliseconds=600_000)  # it must not end before the doubt arises
     node.coordinator.consider(dead)
     until = time.monotonic() + 1.0
     await wait_until_async(lambda: time.monotonic() > until)
+    node.configure(FailureHoldDownMilliseconds=1500)
     node.coordinator.consider(doubted)
     again = time.monotonic()
     node.coordinator.consider(dead)
@@ -245,7 +255,7 @@ async def test_a_block_is_listed_and_ends_when_it_is_acknowledged(
 async def test_a_recovery_is_retried_when_its_block_ends_despite_the_backoff(
     harness: RecoveryHarness, node: ConfigurableNode
 ) -> None:
-    node.configure(RecoveryPeriodBlockSeconds=4)
+    node.configure(RecoveryPeriodBlockSeconds=4, RecoveryRetryMaxSeconds=600)
     harness.master.kill()
     view = await node.view()
     node.coordinator.consider(view)
@@ -253,6 +263,8 @@ async def test_a_recovery_is_retried_when_its_block_ends_despite_the_backoff(
     (first,) = await node.recoveries()
     assert first.blocked_until == add_seconds(first.recovery_end_timestamp, 4), "counted from its end"
     tries = 0
+    # The view predates the recovery. It stands for a new failure, so it must not be ignored as outdated.
+    node.coordinator.runner.is_outdated = lambda *_: False  # type: ignore[method-assign]
 
     async def tried_again() -> bool:
         nonlocal tries
@@ -262,9 +274,10 @@ async def test_a_recovery_is_retried_when_its_block_ends_despite_the_backoff(
             await node.wait_until_idle()
         return len(await node.recoveries()) == 2
 
-    await wait_until_async(tried_again, 20)
-    assert utc_now() <= add_seconds(first.blocked_until, 2)
-    assert tries <= 5, "after 1, 2, 4 … s, and when the block ends"
+    # The backoff outlasts the wait, so only the end of the block can cause the retry.
+    with mock.patch.object(preconditions, "_Backoff", partial(preconditions._Backoff, pause=600.0)):
+        await wait_until_async(tried_again, 20)
+    assert tries <= 5, "at once, and when the block ends"
 
 
 async def test_acknowledging_does_not_unlock_a_cluster_with_a_running_recovery(

@@ -19,13 +19,14 @@ from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalPhase
 from services.mysql.connection import Login, Row
 from services.mysql.errors import LostError, StatementError
-from services.mysql.session import FencedSession, MandateOverError, NewerTermError
+from services.mysql.session import _STATEMENT_SECONDS, FencedSession, MandateOverError, NewerTermError
 from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from tests.conftest import MakeTopology
 from tests.support.changes.fakes import FakeMandate
 from tests.support.changes.paused_leader import STATEMENT
 from tests.support.changes.recovery_harness import RecoveryHarness
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.faulty_ports import Proxy
 from tests.support.mysql.general_log import general_log, start_general_log
 from tests.support.mysql.servers import Stage, StandaloneServer
@@ -43,13 +44,14 @@ class ExpiringMandate(FakeMandate):
 
     def __init__(self, term: int, seconds: float) -> None:
         super().__init__(term, seconds)
-        self.ends_at = time.monotonic() + seconds
+        self.ends_at: float | None = time.monotonic() + seconds
+        """While this is None, the mandate always has ``seconds`` left."""
 
     def superseded(self, where: InstanceKey) -> None:
         return
 
     def remaining_seconds(self) -> float:
-        return self.ends_at - time.monotonic()
+        return self.seconds if self.ends_at is None else self.ends_at - time.monotonic()
 
 
 @pytest.fixture(scope="module")
@@ -190,11 +192,11 @@ async def test_a_statement_that_arrives_after_the_deadline_is_not_executed(
     server: StandaloneServer, open_sessions: list[FencedSession]
 ) -> None:
     async with Proxy(server.key) as proxy:
-        session = await _session(server, seconds=0.5, key=proxy.key)
+        session = await _session(server, key=proxy.key)
         open_sessions.append(session)
         await session.act("SET GLOBAL max_connections = 75", step="1")
-        proxy.hold()
-        acting = asyncio.ensure_future(session.act("SET GLOBAL max_connections = 76", step="2", timeout=5))
+        await _expire_in_transit(session, "max_connections = 76", proxy.hold)
+        acting = asyncio.ensure_future(session.act("SET GLOBAL max_connections = 76", step="2", timeout=30))
         await wait_until_async(lambda: session._mandate.remaining_seconds() < -0.1)
         proxy.release()
         with pytest.raises(MandateOverError, match="guard stopped step 2"):
@@ -206,10 +208,10 @@ async def test_set_writable_has_no_effect_if_it_arrives_after_the_deadline(
     server: StandaloneServer, open_sessions: list[FencedSession]
 ) -> None:
     async with Proxy(server.key) as proxy:
-        session = await _session(server, seconds=0.6, key=proxy.key)
+        session = await _session(server, key=proxy.key)
         open_sessions.append(session)
-        _before_set_writable(session, proxy.hold)
-        making_writable = asyncio.ensure_future(session.set_writable(step="3", timeout=5))
+        await _expire_in_transit(session, "SET GLOBAL read_only", proxy.hold)
+        making_writable = asyncio.ensure_future(session.set_writable(step="3", timeout=30))
         await wait_until_async(lambda: session._mandate.remaining_seconds() < -0.1)
         proxy.release()
         with pytest.raises(MandateOverError):
@@ -218,14 +220,24 @@ async def test_set_writable_has_no_effect_if_it_arrives_after_the_deadline(
     assert general_log(server, "DO IF("), "it did arrive"
 
 
-def _before_set_writable(session: FencedSession, hook: Callable[[], None]) -> None:
-    """Run ``hook`` after the last check, just before the statement that clears read_only is sent."""
-    query = session._connection.query
+async def _expire_in_transit(
+    session: FencedSession, statement: str, hook: Callable[[], None], reply_seconds: float = 30
+) -> None:
+    """Run ``hook`` after the last check, just before ``statement`` is sent, and end the mandate 0.3 s later.
+
+    Neither the mandate nor the session expires earlier, however long the preceding steps take.
+    """
+    await session.act("SET SESSION wait_timeout = 60", step="0")
+    query, mandate = session._connection.query, session._mandate
+    assert isinstance(mandate, ExpiringMandate)
+    mandate.ends_at, mandate.seconds = None, 0.3
 
     async def hooked(sql: str, *, timeout: float) -> list[list[Row]]:
-        if "SET GLOBAL read_only" in sql:
-            hook()
-        return await query(sql, timeout=timeout)
+        if statement not in sql:
+            return await query(sql, timeout=timeout)
+        mandate.ends_at = time.monotonic() + mandate.seconds
+        hook()
+        return await query(sql, timeout=reply_seconds)
 
     session._connection.query = hooked  # type: ignore[method-assign]
 
@@ -234,14 +246,14 @@ async def test_set_writable_has_no_effect_if_it_waits_on_the_server_past_its_dea
     server: StandaloneServer, open_sessions: list[FencedSession]
 ) -> None:
     """The statement contains the deadline, so it changes nothing if it runs late, even without its guard."""
-    session = await _session(server, seconds=0.5)
+    session = await _session(server)
     open_sessions.append(session)
     await session.set_writable(step="3")
     assert not _is_read_only(server)
     (statement,) = (entry.text for entry in general_log(server, "SET GLOBAL read_only = IF"))
     server.execute(*_SET_READ_ONLY)
-    await wait_until_async(lambda: session._mandate.remaining_seconds() < 0)
-    server.execute("SET SESSION time_zone = '+00:00'", statement)
+    # In this time zone, the server's clock is a minute ahead of UTC, and so past the mandate of 30 s.
+    server.execute("SET SESSION time_zone = '+00:01'", statement)
     assert _is_read_only(server)
 
 
@@ -256,7 +268,7 @@ async def test_locks_of_other_clients_do_not_delay_set_writable(
     open_sessions.append(session)
     with server.root() as other, other.cursor() as cursor:
         cursor.execute(lock)
-        await session.set_writable(step="3", timeout=1.0)
+        await session.set_writable(step="3", timeout=30)  # a wait would end with a lock wait timeout
     assert server.variable("read_only") == server.variable("super_read_only") == "0"
 
 
@@ -272,9 +284,11 @@ async def test_set_read_only_behind_a_table_lock_times_out_promptly(
         cursor.execute("LOCK TABLES d.t WRITE")
         began = time.monotonic()
         with pytest.raises(StatementError) as refused:
-            await session.set_read_only(step="4")
+            await session.set_read_only(step="4", timeout=30)
         assert refused.value.errno == 1205
-        assert time.monotonic() - began < 1.5
+        check_speed(time.monotonic() - began, 1.5)
+    (row,) = await session.read("SELECT @@lock_wait_timeout AS seconds")
+    assert int(row["seconds"]) < _STATEMENT_SECONDS
     assert server.variable("super_read_only") == "0"
     await session.set_read_only(step="5")
     assert _is_read_only(server)
@@ -290,7 +304,7 @@ async def test_a_statement_behind_a_metadata_lock_times_out(
     with server.root() as other, other.cursor() as cursor:
         cursor.execute("LOCK TABLES d.t READ")
         with pytest.raises(StatementError) as refused:
-            await session.act("DROP TABLE d.t", step="4")
+            await session.act("DROP TABLE d.t", step="4", timeout=30)
         assert refused.value.errno == 1205
     assert server.query("SHOW TABLES FROM d LIKE 't'")
 
@@ -298,11 +312,11 @@ async def test_a_statement_behind_a_metadata_lock_times_out(
 async def test_a_server_that_hangs_during_set_writable_past_the_deadline_stays_read_only(
     server: StandaloneServer, open_sessions: list[FencedSession]
 ) -> None:
-    session = await _session(server, seconds=0.8)
+    session = await _session(server)
     open_sessions.append(session)
-    _before_set_writable(session, server.pause)
+    await _expire_in_transit(session, "SET GLOBAL read_only", server.pause, reply_seconds=0.3)
     with pytest.raises(LostError):
-        await session.set_writable(step="3", timeout=0.3)
+        await session.set_writable(step="3", timeout=30)
     await wait_until_async(lambda: session._mandate.remaining_seconds() < 0)
     server.resume()
     wait_until(lambda: general_log(server, "DO IF("), describe="the packet is read after all")

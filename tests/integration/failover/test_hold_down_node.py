@@ -11,6 +11,7 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.server_state import replicates_from
 from tests.support.nodes.node import WatchedCluster, key_of, run_watched_cluster
 from tests.support.waiting import wait_until
@@ -72,18 +73,21 @@ def test_a_master_that_restarts_within_the_hold_down_stays_the_master(
     watched_cluster: WatchedCluster,
 ) -> None:
     node, topology = watched_cluster.node, watched_cluster.topology
-    node.configure(RecoverMasterClusterFilters=["*"])
+    # The hold-down outlasts the slowest restart, and is shortened once the master is back.
+    node.configure(RecoverMasterClusterFilters=["*"], FailureHoldDownMilliseconds=600_000)
     node.api("reload-configuration")
-    topology.master.kill()
     killed = time.monotonic()
+    topology.master.kill()
     found = "DeadMaster: " + str(topology.master.key)
     wait_until(lambda: found in node.log_text, 10, lambda: node.log_text)
     topology.master.start()
-    assert time.monotonic() - killed < HOLD_SECONDS, "the master must be back within the hold-down"
     for server in topology.replicas:  # they retry only once a minute
         server.execute("STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD")
     node.wait_settled(topology.master, topology.replicas, 60)
-    wait_until(lambda: time.monotonic() - killed > HOLD_SECONDS + 2, 20)
+    node.configure(FailureHoldDownMilliseconds=HOLD_SECONDS * 1000)
+    node.api("reload-configuration")
+    until = max(killed + HOLD_SECONDS, time.monotonic()) + 2
+    wait_until(lambda: time.monotonic() > until, 20)
     assert ": recovering" not in node.log_text
     assert node.api("audit-recovery") == []
     assert topology.master.variable("read_only") == "0"
@@ -99,11 +103,12 @@ def test_a_master_that_stays_dead_is_failed_over_when_the_hold_down_is_over(
     far = _remote_replica(watched_cluster)
     (near,) = (replica for replica in topology.replicas if replica is not far)
     node.api(f"register-candidate/{far.host}/{far.port}/prefer")
-    topology.master.kill()
     killed = time.monotonic()
+    topology.master.kill()
     wait_until(lambda: near.variable("read_only") == "0", 60, lambda: node.log_text)
     took = time.monotonic() - killed
-    assert HOLD_SECONDS <= took < 2 * HOLD_SECONDS, node.log_text
+    assert took >= HOLD_SECONDS, node.log_text
+    check_speed(took, 2 * HOLD_SECONDS, lambda: node.log_text)
     (recovery,) = wait_until(
         lambda: [entry for entry in node.api("audit-recovery") if entry["IsSuccessful"]], 20
     )

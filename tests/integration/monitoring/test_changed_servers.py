@@ -7,6 +7,7 @@ import contextlib
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from unittest import mock
 
 import pymysql
 import pytest
@@ -19,6 +20,7 @@ from services.mysql.watcher import Watcher, WatchPolicy
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology
 from tests.conftest import MakeTopology
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.faulty_ports import Proxy
 from tests.support.mysql.servers import Stage, StandaloneServer
 from tests.support.waiting import wait_until, wait_until_async
@@ -137,11 +139,12 @@ async def test_the_next_poll_shows_a_new_report_host_and_server_id_after_a_resta
         before = await polls.next()
         server.options |= {"server-id": "4711", "report-host": "renamed.example"}
         server.write_configuration()
+        restarted_at = time.monotonic()
         await asyncio.to_thread(server.restart)
         after = await polls.next()
     assert (after.server_id, after.reported_host) == (4711, "renamed.example")
     assert (before.server_id, before.reported_host) != (4711, "renamed.example")
-    assert after.uptime_seconds <= 5
+    assert after.uptime_seconds <= time.monotonic() - restarted_at + 1
 
 
 @pytest.mark.long
@@ -179,11 +182,13 @@ async def test_a_requested_check_is_reported_immediately_even_during_a_burst(
     watcher.start()
     try:
         await wait_until_async(lambda: polls.seen)
-        watcher.check_now(burst=True)
-        await asyncio.sleep(0.1)
-        began = time.monotonic()
-        watcher.check_now()
-        await polls.next()
-        assert time.monotonic() - began < 0.5, "the burst takes 0.8 s"
+        # The burst outlasts the wait for the report.
+        with mock.patch("services.mysql.watcher.BURST_SECONDS", (0.0, 600.0, 600.0)):
+            watcher.check_now(burst=True)
+            await asyncio.sleep(0.1)
+            began = time.monotonic()
+            watcher.check_now()
+            await polls.next()
+        check_speed(time.monotonic() - began, 0.5)
     finally:
         await watcher.stop()

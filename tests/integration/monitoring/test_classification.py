@@ -17,7 +17,7 @@ from tests.support.hosts.promises import check_speed
 from tests.support.mysql.servers import StandaloneServer
 from tests.support.waiting import wait_until_async
 
-QUICK = WatchPolicy(poll=0.2, heartbeat=0.5, connect_timeout=1.0, read_timeout=1.0)
+QUICK = WatchPolicy(poll=0.2, heartbeat=20.0, connect_timeout=20.0, read_timeout=1.0)
 ALL = ClassifyingQueries(
     data_center="SELECT place FROM meta.place",
     region="SELECT NULL",
@@ -27,10 +27,12 @@ ALL = ClassifyingQueries(
 
 
 class Recorder:
-    def __init__(self, server: StandaloneServer, queries: ClassifyingQueries) -> None:
+    def __init__(
+        self, server: StandaloneServer, queries: ClassifyingQueries, policy: WatchPolicy = QUICK
+    ) -> None:
         self.all: list[Observation] = []
         login = Login(server.user, server.password)
-        self.watcher = Watcher(server.key, login, replace(QUICK, queries=queries), self.all.append)
+        self.watcher = Watcher(server.key, login, replace(policy, queries=queries), self.all.append)
         self.watcher.start()
 
     def latest(self, name: str) -> object:
@@ -76,10 +78,24 @@ async def test_a_hanging_or_invalid_query_does_not_disturb_polls(
     await wait_until_async(lambda: recorders[0].latest("data_center") == "east")
     assert recorders[0].latest("replication_lag_seconds") is None
     assert {observation.outcome for observation in recorders[0].all} == {CheckOutcome.OK}
-    assert all(observation.latency_seconds < 0.9 for observation in recorders[0].all), (
-        "no poll has waited for it"
-    )
     assert len(_sleeping(mysql_server)) <= 1
+    if "SLEEP" in query:
+        await _check_polls_continue_while_a_query_waits(mysql_server, recorders)
+
+
+async def _check_polls_continue_while_a_query_waits(
+    server: StandaloneServer, recorders: list[Recorder]
+) -> None:
+    """The query waits for a lock and does not time out, so a poll that waited for it would never end."""
+    queries = ClassifyingQueries(replication_lag_seconds="SELECT GET_LOCK('held', 600)")
+    waiting = "SELECT 1 FROM information_schema.processlist WHERE STATE = 'User lock'"
+    with server.root() as holder, holder.cursor() as cursor:
+        cursor.execute("DO GET_LOCK('held', 0)")
+        recorder = Recorder(server, queries, replace(QUICK, read_timeout=600.0))
+        recorders.append(recorder)
+        await wait_until_async(lambda: server.query(waiting))
+        polls = len(recorder.all)
+        await wait_until_async(lambda: len(recorder.all) >= polls + 2)
 
 
 def _sleeping(server: StandaloneServer) -> list[dict[str, object]]:

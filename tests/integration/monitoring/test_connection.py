@@ -44,7 +44,7 @@ async def _connect_error(key: InstanceKey, login: Login, timeout: float = 0.5) -
 async def test_a_bad_server_is_classified_within_the_timeout(kind: str, login: Login) -> None:
     serve, outcome, text = BAD[kind]
     async with bad_server(serve) as key:
-        error = await _connect_error(key, login)
+        error = await _connect_error(key, login, timeout=0.5 if outcome.is_timeout else 20)
     assert error.outcome is outcome
     assert text in str(error)
 
@@ -61,7 +61,7 @@ async def test_a_malformed_hostname_is_reported_as_unresolved(name: str, login: 
 
 
 async def test_a_closed_port_is_reported_as_refused(login: Login) -> None:
-    error = await _connect_error(InstanceKey("127.0.0.1", free_port()), login)
+    error = await _connect_error(InstanceKey("127.0.0.1", free_port()), login, timeout=20)
     assert error.outcome is CheckOutcome.REFUSED
     assert "connection refused" in str(error)
 
@@ -203,7 +203,7 @@ async def test_a_truncated_reply_is_reported_as_stalled_or_lost(
         proxy.end_replies(after=100, cuts=cuts)
         began = time.monotonic()
         with pytest.raises(LostError) as lost:
-            await polled.poll(timeout=0.5)
+            await polled.poll(timeout=20 if cuts else 0.5)
         check_speed(time.monotonic() - began, 0.9)
         assert lost.value.outcome is outcome
 

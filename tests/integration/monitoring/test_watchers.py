@@ -32,7 +32,7 @@ from tests.support.mysql.servers import Stage, StandaloneServer
 from tests.support.waiting import wait_until_async
 
 QUICK = WatchPolicy(poll=0.2, heartbeat=0.2, connect_timeout=0.5, read_timeout=0.8)
-PATIENT = WatchPolicy(poll=0.2, heartbeat=3.0, connect_timeout=3.0, read_timeout=3.0)
+PATIENT = WatchPolicy(poll=0.2, heartbeat=20.0, connect_timeout=20.0, read_timeout=20.0)
 """The policy for a real server, whose login can exceed QUICK's heartbeat on a busy machine."""
 
 
@@ -178,12 +178,12 @@ async def test_bad_servers_do_not_delay_the_polls_of_a_healthy_server(
             )
         until = time.monotonic() + 1.5
         await wait_until_async(lambda: time.monotonic() > until, 5)
+        await wait_until_async(lambda: sum(at > began for at, _ in good.seen) >= 4)
         times = [at for at, _ in good.seen if at > began]
         for kind, watched, outcome in wanted:
             assert set(watched.outcomes) == {outcome}, f"one that {kind}: {watched.outcomes}"
     gaps = [later - earlier for earlier, later in pairwise(times)]
     assert set(good.outcomes) == {CheckOutcome.OK}
-    assert len(times) >= 4
     check_speed(max(gaps), 1.2, lambda: "its polls were late")
 
 

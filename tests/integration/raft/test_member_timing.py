@@ -61,18 +61,19 @@ async def test_wall_clock_jumps_do_not_affect_leadership(tmp_path: Path) -> None
 async def test_slow_disks_cause_no_election_and_one_slow_follower_delays_no_commit(
     tmp_path: Path,
 ) -> None:
-    """Each write is delayed by 0.15 s before the real write and fsync (see
+    """Each write is delayed before the real write and fsync (see
     tests/support/nodes/raft_process.py).
     """
     async with running_members(tmp_path) as setup:
         leader = await setup.leader()
         term = (await leader.ask("leadership"))[0]
         follower = setup.others(leader)[0]
-        await follower.ask("slow", 0.15)
+        await follower.ask("slow", 2.0)  # ten commits that waited for it would take 20 s
         began = time.monotonic()
         for number in range(10):
             await leader.ask("propose", f"follower {number}")
-        assert time.monotonic() - began < 1.4, "the other follower is enough"
+        assert time.monotonic() - began < 15, "the other follower is enough"
+        await follower.ask("slow", 0.15)
         await leader.ask("slow", 0.15)
         for number in range(5):
             await leader.ask("propose", f"leader {number}")

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.hosts.promises import check_speed
 from tests.support.nodes.raft_members import Member, running_members
 
 pytestmark = pytest.mark.long
@@ -51,15 +52,15 @@ async def test_five_members_tolerate_two_failures_but_not_three(tmp_path: Path) 
 
 
 async def test_a_peer_query_returns_only_the_replies_that_arrive_in_time(tmp_path: Path) -> None:
-    own = {"c": {"answers_after": 0.6}}
+    own = {"c": {"answers_after": 3.0}}
     async with running_members(tmp_path, own=lambda name: own.get(name, {})) as setup:
         for asker, answers in (("a", {"b"}), ("b", {"a"}), ("c", {"a", "b"})):
-            replies = dict(await setup.members[asker].ask("ask", f"by {asker}", 0.4))
+            replies = dict(await setup.members[asker].ask("ask", f"by {asker}", 2.0))
             assert replies == {name: f"{name} heard by {asker}" for name in answers}, "c replies too late"
-        assert set(dict(await setup.members["a"].ask("ask", "?", 3.0))) == {"b", "c"}
+        assert set(dict(await setup.members["a"].ask("ask", "?", 15.0))) == {"b", "c"}
         setup.members["b"].signal(signal.SIGSTOP)
         began = time.monotonic()
-        assert dict(await setup.members["c"].ask("ask", "?", 0.5)) == {"a": "a heard ?"}
-        assert time.monotonic() - began < 1.0
+        assert dict(await setup.members["c"].ask("ask", "?", 2.0)) == {"a": "a heard ?"}
+        check_speed(time.monotonic() - began, 2.5)
         setup.members["b"].signal(signal.SIGCONT)
         setup.members["a"].signal(signal.SIGCONT)

@@ -7,6 +7,8 @@ import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -17,16 +19,25 @@ from services.host.ports import free_port
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.topology.tree import TreePolicy, derive
-from services.mysql.connection import Login
+from services.mysql.connection import Connection, Login
 from services.recovery.silent_master.member_views import FailureQuorum
 from services.recovery.silent_master.own_view import check_master, handle_quorum_query
 from services.sandbox.binaries import Mysqld
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.faulty_ports import Proxy
 from tests.support.mysql.servers import Stage, StandaloneServer
 from tests.support.waiting import wait_until_async
 
 CHECK_SECONDS, ASK_SECONDS = 0.3, 0.5
-SLACK = 0.4  # for a busy machine
+SLACK = 0.4
+
+
+@pytest.fixture(autouse=True)
+def long_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep a busy machine from making a server look dead. Tests of the timeouts undo this."""
+    monkeypatch.setattr("services.recovery.silent_master.own_view._CONNECT_SECONDS", 20.0)
+    for name in ("_ASK_SECONDS", "_ASK_SECONDS_MAX", "_FRESH_SECONDS"):
+        monkeypatch.setattr(f"services.recovery.silent_master.member_views.{name}", 30.0)
 
 
 @pytest.fixture(scope="module")
@@ -72,13 +83,14 @@ async def test_a_member_that_reaches_no_server_reports_itself_blind(login: Login
 
 
 async def test_a_hung_server_is_reported_dead_within_the_timeout(
-    server: StandaloneServer, login: Login
+    server: StandaloneServer, login: Login, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.undo()
     server.pause()
     try:
         began = time.monotonic()
         sight = await check_master(server.key, [], login)
-        assert time.monotonic() - began < CHECK_SECONDS + SLACK
+        check_speed(time.monotonic() - began, CHECK_SECONDS + SLACK)
     finally:
         server.resume()
     assert sight.outcome.is_timeout
@@ -172,9 +184,21 @@ class QuorumMembers:
 
 
 @pytest.fixture
-async def members(server: StandaloneServer, login: Login, tmp_path: Path) -> AsyncIterator[QuorumMembers]:
+async def members(
+    server: StandaloneServer, login: Login, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[QuorumMembers]:
     async with Proxy(server.key) as proxy:
         proxy.cut()
+
+        async def connect(key: InstanceKey, login: Login, *, timeout: float, **more: Any) -> Connection:
+            """Keep the short timeout for the cut proxy, which never replies."""
+            return await Connection.open(
+                key, login, timeout=CHECK_SECONDS if key == proxy.key else timeout, **more
+            )
+
+        monkeypatch.setattr(
+            "services.recovery.silent_master.own_view.Connection", SimpleNamespace(open=connect)
+        )
         members = QuorumMembers(server, proxy, login, tmp_path)
         yield members
         await members.views.stop()
@@ -239,12 +263,13 @@ async def test_members_are_queried_once_as_soon_as_the_master_is_suspect(members
 
 
 async def test_unresponsive_members_delay_the_decision_by_at_most_half_a_second(
-    members: QuorumMembers,
+    members: QuorumMembers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.undo()
     members.routes = {"b": None, "c": None}
     began = time.monotonic()
     agreement = await members.views.agree(members.view(), members.master)
-    assert time.monotonic() - began < ASK_SECONDS + SLACK
+    check_speed(time.monotonic() - began, ASK_SECONDS + SLACK)
     assert not agreement.is_dead
     assert agreement.facts[1:] == ("b did not respond", "c did not respond")
 

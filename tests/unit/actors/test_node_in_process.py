@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import json
 import sqlite3
+import time
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
@@ -24,6 +25,7 @@ from actors.spec import Configuration, NodeSpec
 from services.host.ports import free_port
 from services.model.keys import InstanceKey
 from services.model.request_errors import NotLeaderError, RefusedError, UnavailableError, UnknownInstanceError
+from tests.support.waiting import wait_until_async
 from tests.unit.actors.ray_in_process import RayInProcess
 
 
@@ -137,11 +139,14 @@ async def test_a_node_that_steps_down_is_elected_again(node: RunningNode) -> Non
 
 async def test_an_idle_node_makes_few_calls_between_actors(node: RunningNode) -> None:
     """Each call costs both processes a few milliseconds of CPU time."""
+    began = time.monotonic()
     node.calls.clear()
     await asyncio.sleep(4)
+    await wait_until_async(lambda: min(node.calls["leading"], node.calls["push"]) >= 2)
+    seconds = time.monotonic() - began
     assert node.calls.keys() <= {"leading", "lead", "push", "ping", "snapshot"}
-    assert node.calls["leading"] in range(2, 6)
-    assert node.calls["push"] in range(2, 6)
+    assert node.calls["leading"] <= seconds + 1
+    assert node.calls["push"] <= seconds + 1
     assert node.calls["ping"] <= 2, "a ping follows only a call that is 0.2 s late"
 
 

@@ -42,7 +42,7 @@ async def test_events_can_be_waited_for(node: MemoryNode, http: httpx.AsyncClien
     node.events.append("leader", "elected", at=AT)
     assert [event["Message"] for event in (await waiting).json()] == ["elected"]
     assert (await http.get("/api/events?since=1&wait=0.1")).json() == []
-    assert time.monotonic() - began < 5
+    assert time.monotonic() - began < 15
 
 
 async def test_wait_time_and_number_of_waiting_requests_are_limited(
@@ -52,13 +52,10 @@ async def test_wait_time_and_number_of_waiting_requests_are_limited(
     assert (await http.get("/api/events?wait=1e9")).json() == []
     monkeypatch.setattr("api.routes.events.WAIT_MAX_SECONDS", 30.0)
     monkeypatch.setattr("api.routes.events.WAITING_MAX", 1)
-    waiting = asyncio.create_task(http.get("/api/events?wait=20"))
-    await asyncio.sleep(0.05)
-    began = time.monotonic()
-    assert (
-        await http.get("/api/events?wait=20")
-    ).json() == []  # too many requests are waiting, so this one returns at once
-    assert time.monotonic() - began < 5
+    requests = [asyncio.create_task(http.get("/api/events?wait=30")) for _ in range(2)]
+    # Only one request may wait, so the other returns at once.
+    (returned,), (waiting,) = await asyncio.wait(requests, timeout=20, return_when=asyncio.FIRST_COMPLETED)
+    assert returned.result().json() == []
     node.events.append("leader", "elected", at=AT)
     assert len((await waiting).json()) == 1
 

@@ -8,11 +8,14 @@ import socket
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from unittest import mock
 
 import pytest
 
 from api.cli.client import http as client_http
 from api.cli.client.main import run
+from tests.support.hosts.promises import check_speed
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.usefixtures("clean_environment")
 
@@ -26,6 +29,7 @@ class ScriptedServer(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), _Handler)
         self.replies = list(replies)
         self.requests: list[tuple[str, dict[str, str]]] = []
+        self.closing = threading.Event()
         self.url = f"http://127.0.0.1:{self.server_port}"
         self._thread = threading.Thread(target=self.serve_forever, daemon=True)
 
@@ -34,6 +38,7 @@ class ScriptedServer(ThreadingHTTPServer):
         return self
 
     def __exit__(self, *_: object) -> None:
+        self.closing.set()
         self.shutdown()
         self._thread.join(10)
         self.server_close()
@@ -49,8 +54,8 @@ class _Handler(BaseHTTPRequestHandler):
         if status == 0:  # the connection breaks
             self.close_connection = True
             return
-        if status == 1:  # no reply for a while
-            time.sleep(3)
+        if status == 1:  # no reply
+            self.server.closing.wait(60)
             return
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
@@ -59,6 +64,12 @@ class _Handler(BaseHTTPRequestHandler):
 
     def log_message(self, *_: object) -> None:
         pass
+
+
+@pytest.fixture(autouse=True)
+def long_leader_check(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep a busy machine from making a scripted server look unresponsive."""
+    monkeypatch.setattr(client_http, "LEADER_CHECK_SECONDS", 20.0)
 
 
 @pytest.fixture
@@ -71,6 +82,7 @@ def pauses(monkeypatch: pytest.MonkeyPatch) -> list[float]:
 
 OK = (200, '"OK"')
 FOLLOWER = (404, '"Not leader"')
+LEADER_CHECK_SECONDS = client_http.LEADER_CHECK_SECONDS
 
 
 def test_a_single_endpoint_is_used_without_a_leader_check() -> None:
@@ -126,10 +138,11 @@ def test_the_no_leader_error_hides_the_password(capsys: pytest.CaptureFixture[st
 
 
 def test_an_unresponsive_endpoint_is_skipped_within_two_seconds(capsys: pytest.CaptureFixture[str]) -> None:
-    with ScriptedServer((1, "")) as silent, ScriptedServer(OK) as leader:
+    real_timeout = mock.patch.object(client_http, "LEADER_CHECK_SECONDS", LEADER_CHECK_SECONDS)
+    with real_timeout, ScriptedServer((1, "")) as silent, ScriptedServer(OK) as leader:
         began = time.monotonic()
         assert run(["-c", "which-api", "-U", f"{silent.url} {leader.url}"]) == 0
-        assert time.monotonic() - began < 2
+        check_speed(time.monotonic() - began, 2)
     assert capsys.readouterr().out == f"{leader.url}/api\n"
 
 
@@ -179,8 +192,9 @@ def test_retries_stop_at_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
     with ScriptedServer((1, "")) as server:
         began = time.monotonic()
         assert run(["-c", "clusters", "-U", server.url]) == 1
-        assert time.monotonic() - began < 2
-    assert 1 <= len(server.requests) <= 2
+        check_speed(time.monotonic() - began, 2)
+        wait_until(lambda: server.requests)
+    assert len(server.requests) <= 2
 
 
 def test_a_reply_that_trickles_in_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -204,7 +218,7 @@ def test_a_reply_that_trickles_in_times_out(monkeypatch: pytest.MonkeyPatch) -> 
     thread.start()
     began = time.monotonic()
     assert run(["-c", "clusters", "-U", f"http://127.0.0.1:{listener.getsockname()[1]}"]) == 1
-    assert time.monotonic() - began < 3
+    assert time.monotonic() - began < 25, "the whole reply takes 50 s"
     ended.set()
     thread.join(5)
     listener.close()

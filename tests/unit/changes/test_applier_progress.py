@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
-import time
 from itertools import count
+from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -30,10 +30,11 @@ class BusyApplierSession:
 async def test_a_busy_thread_counts_only_briefly_if_it_may_hang_or_serve_another_channel(
     several: bool, step: int, ends: bool
 ) -> None:
-    progress = Progress(BusyApplierSession(several_sources=several, step=step), PATIENCE)
-    began, ended = time.monotonic(), False
-    while not ended and time.monotonic() - began < PATIENCE * 20:
-        ended = await progress.has_ended("binlog.000001:4")
-        await asyncio.sleep(0.005)
+    now, ended = 0.0, False
+    with mock.patch("services.changes.steps.applier_progress.time", SimpleNamespace(monotonic=lambda: now)):
+        progress = Progress(BusyApplierSession(several_sources=several, step=step), PATIENCE)
+        while not ended and now < PATIENCE * 20:
+            now += 0.005
+            ended = await progress.has_ended("binlog.000001:4")
     assert ended is ends
-    assert not ends or time.monotonic() - began > PATIENCE * 6
+    assert not ends or now > PATIENCE * 6

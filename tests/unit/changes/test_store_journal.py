@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
-import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -68,7 +68,7 @@ async def test_the_first_line_of_a_note_shows_the_time_since_the_start(store: St
     await journal.note("first\nprinted")
     await journal.close()
     (step,) = await store.journal.steps(UID)
-    assert re.fullmatch(r"first \[\+0\.\d{3} s\]\nprinted", step.message)
+    assert re.fullmatch(r"first \[\+\d{1,2}\.\d{3} s\]\nprinted", step.message)
 
 
 async def test_keep_stores_pending_notes(store: Store) -> None:
@@ -89,9 +89,8 @@ async def test_a_full_store_does_not_block_notes_or_closing_the_journal(
     monkeypatch.setattr(store.journal, "add_steps", full)
     journal = StoreJournal(store, UID, 1)
     await journal.note("lost")
-    began = time.monotonic()
-    await journal.close()
-    assert time.monotonic() - began < 2
+    monkeypatch.setattr(f"{StoreJournal.__module__}._FLUSH_TIMEOUT_SECONDS", 600.0)
+    await asyncio.wait_for(journal.close(), 30)
 
 
 async def test_a_write_with_a_stale_term_is_refused(store: Store) -> None:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from unittest import mock
 
 import pytest
 
@@ -61,9 +62,8 @@ async def test_a_stopped_process_is_reported_as_hung_immediately() -> None:
     with process(BUSY_LOOP) as pid:
         os.kill(pid, signal.SIGSTOP)
         wait_until(lambda: processor_time._is_stopped(pid))
-        began = time.monotonic()
-        assert await is_process_hung(pid)
-        assert time.monotonic() - began < 0.1
+        with mock.patch.object(processor_time, "_OBSERVED_SECONDS", 600.0):
+            assert await asyncio.wait_for(is_process_hung(pid), 30)
 
 
 @pytest.mark.parametrize(("threads", "seconds"), [(0.5, 0.2), (1, 0.2), (4, 0.8), (1000, 2.0)])

@@ -15,6 +15,7 @@ from services.monitoring.current_registrations import CurrentRegistrations
 from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy
 from services.store.store import Store
+from tests.support.waiting import MARGIN
 
 T0 = "2026-11-22T20:00:00Z"
 A, B, C = InstanceKey("db1", 3306), InstanceKey("db1", 3307), InstanceKey("db2", 3306)
@@ -62,7 +63,7 @@ async def test_registrations_are_applied_to_instances_until_they_expire(tmp_path
     assert fields_at(T0) == ("prefer", True, down, "me: disk", "vip")
     began = inventory.instances[A].downtimed_at
     assert began is not None
-    assert time.monotonic() - began == pytest.approx(-seconds_until(T0), abs=2.0)
+    assert time.monotonic() - began == pytest.approx(-seconds_until(T0), abs=2.0 * MARGIN)
     inventory.set_registered(A, downtimed_at=None)  # as after a restart
     registered.apply(inventory, T0)
     assert inventory.instances[A].downtimed_at is not None

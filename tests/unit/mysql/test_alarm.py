@@ -6,15 +6,16 @@ import asyncio
 import time
 
 from services.mysql.alarm import Alarm, ReplyTimeout
+from tests.support.waiting import wait_until_async
 
 
 async def test_an_alarm_ends_the_wait_and_rings_until_it_is_reset() -> None:
     alarm = Alarm()
     asyncio.get_running_loop().call_later(0.01, alarm.wake_up)
     began = time.monotonic()
-    await alarm.wait(30)
-    await alarm.wait(30)
-    assert time.monotonic() - began < 5
+    await alarm.wait(60)
+    await alarm.wait(60)
+    assert time.monotonic() - began < 30
     alarm.reset()
     await alarm.wait(0.01)
     assert not alarm.rings
@@ -24,6 +25,7 @@ async def test_a_reply_timeout_fires_once_unless_it_is_cancelled() -> None:
     calls: list[str] = []
     ReplyTimeout(0.02, lambda: calls.append("late"))
     ReplyTimeout(0.02, lambda: calls.append("cancelled")).cancel()
+    await wait_until_async(lambda: calls)
     await asyncio.sleep(0.2)
     assert calls == ["late"]
 

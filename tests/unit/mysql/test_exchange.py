@@ -12,6 +12,7 @@ import pytest
 from services.mysql.exchange import ClosedError, Exchange, NoReplyError
 from services.mysql.text_protocol import PING, ErrorReply
 from tests.support.hosts.promises import check_speed
+from tests.support.waiting import wait_until_async
 from tests.unit.mysql.replies import Table, error_reply, reply
 
 TABLE: Table = ("a",), [("1",)]
@@ -105,6 +106,7 @@ async def test_closing_an_idle_connection_notifies_the_watcher_once(server: Fake
     await asyncio.sleep(0.02)
     assert not events
     server.server_socket.close()
+    await wait_until_async(lambda: events)
     await asyncio.sleep(0.05)
     assert len(events) == 1
 

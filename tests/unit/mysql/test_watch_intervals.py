@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from itertools import pairwise
+from unittest import mock
 
 import pytest
 
@@ -48,7 +49,8 @@ def test_an_aligned_server_is_polled_in_the_shared_phase_unless_it_is_dead() -> 
     policy, phase = WatchPolicy(poll=5.0), time.monotonic() - 12.0
     watcher = Watcher(InstanceKey("h", 1), Login("u", "p"), policy, lambda _: None)
     watcher.align(phase)
-    assert watcher._interval() == pytest.approx(3.0, abs=0.5)
+    with mock.patch("time.monotonic", return_value=phase + 12.0):
+        assert watcher._interval() == pytest.approx(3.0)
     watcher._failures = 1
     assert watcher._interval() == 5.0, "a dead server follows its own back-off"
 

@@ -81,7 +81,7 @@ async def test_a_long_wait_is_reported_repeatedly_and_a_short_one_is_not() -> No
     messages: list[str] = []
     waits = WaitReporter(messages.append, after=(0.02, 0.05))
     with waits.waiting_for("a lock"):
-        await wait_until_async(lambda: len(messages) == 3)
+        await wait_until_async(lambda: len(messages) >= 3)
     assert messages[0] == "still waiting after 0 s: a lock"
     number = len(messages)
     with waits.waiting_for("what is over at once"):

@@ -9,6 +9,7 @@ import time
 import pytest
 
 from services.recovery.start_queue import StartQueue, Urgency
+from tests.support.waiting import wait_until_async
 
 
 class FakeRecoveries:
@@ -63,11 +64,10 @@ async def test_a_hung_recovery_delays_the_others_only_briefly() -> None:
     began = time.monotonic()
     for number in range(8):
         recoveries.start(str(number), Urgency.SAFE_SUCCESSOR)
-    while len(recoveries.began) < 8:
-        await asyncio.sleep(0.01)
-        assert time.monotonic() - began < 2
+    await wait_until_async(lambda: len(recoveries.began) == 8)
     assert time.monotonic() - began >= 0.15
     await recoveries.end()
+    recoveries.turns._turn_seconds = 60.0  # the next slots must not expire before the check
     for number in range(8, 10):  # an expired slot is not released a second time
         recoveries.start(str(number), Urgency.SAFE_SUCCESSOR)
     recoveries.start("late", Urgency.SAFE_SUCCESSOR)

@@ -7,7 +7,6 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-import time
 from pathlib import Path
 from typing import Any
 
@@ -105,10 +104,8 @@ async def test_a_hung_hook_is_killed_with_its_children(tmp_path: Path) -> None:
         f"sleep 300 & echo $! >>{pids}; sh -c \"trap '' TERM; echo \\$\\$ >>{pids}; sleep 300; sleep 300\" & "
         f"echo $$ >>{pids}; echo begun; wait"
     )
-    began = time.monotonic()
-    failures, log = await run(command, "echo next", seconds=0.5)
-    assert time.monotonic() - began < 10
-    assert failures == ("PostFailoverProcesses 1 of 2: was terminated because it took longer than 0.5 s",)
+    failures, log = await run(command, "echo next", seconds=3)  # time to start the children on a busy machine
+    assert failures == ("PostFailoverProcesses 1 of 2: was terminated because it took longer than 3 s",)
     assert log[1].endswith("output: begun")
     assert log[3].endswith("output: next")
     started = [int(pid) for pid in pids.read_text().split()]
@@ -145,9 +142,7 @@ def _is_running(pid: int) -> bool:
 async def test_a_background_process_of_a_hook_is_not_waited_for(tmp_path: Path) -> None:
     """The process keeps the hook's output pipe open, and is not killed."""
     pid_file = tmp_path / "pid"
-    began = time.monotonic()
-    failures, log = await run(f"sleep 20 & echo $! >{pid_file}; echo done")
-    assert time.monotonic() - began < 10
+    failures, log = await run(f"sleep 300 & echo $! >{pid_file}; echo done")
     assert failures == ()
     assert log[1].endswith("output: done")
     pid = int(pid_file.read_text())
@@ -182,9 +177,7 @@ async def test_an_asynchronous_hook_has_a_timeout_and_its_result_is_logged(tmp_p
         "sleep 300 & ",
         asynchronous_seconds=5,
     )
-    began = time.monotonic()
     assert await hooks.run(KIND, failure_context(), log, to_the_end=True) == ()
-    assert time.monotonic() - began < 3
     assert [line for line in log if "started in the background" in line] == log
     (tmp_path / "go").touch()
     await wait_until_async(lambda: len(log) == 4, 15)

@@ -47,18 +47,23 @@ async def test_idle_unauthenticated_connections_do_not_lock_a_member_out_for_lon
         for name in "ab"
     ]
     await peers[1].start()
-    silent = [await asyncio.open_connection("127.0.0.1", addresses["b"].port) for _ in range(8)]
+    silent = [await asyncio.open_connection("127.0.0.1", addresses["b"].port) for _ in range(3)]
     try:
-        closings = [asyncio.ensure_future(_wait_until_closed(reader)) for reader, _ in silent]
-        await wait_until_async(
-            lambda: sum(task.done() for task in closings) == 5,
-            0.4,
-            "beyond three they are turned away at once",
-        )
-        await asyncio.wait_for(asyncio.gather(*closings), 5)
+        await asyncio.wait_for(asyncio.gather(*(_wait_until_closed(reader) for reader, _ in silent)), 20)
         assert peers[1].refused == (
             "refused a raft connection from 127.0.0.1: the peer did not authenticate in time",
         )
+        # From here on no handshake times out, so only the limit closes a connection.
+        monkeypatch.setattr(listener, "HANDSHAKE_SECONDS", 600.0)
+        more = [await asyncio.open_connection("127.0.0.1", addresses["b"].port) for _ in range(8)]
+        silent += more
+        closings = [asyncio.ensure_future(_wait_until_closed(reader)) for reader, _ in more]
+        await wait_until_async(
+            lambda: sum(task.done() for task in closings) == 5, 5, "beyond three they are turned away at once"
+        )
+        for _, writer in more:
+            writer.close()
+        await asyncio.wait_for(asyncio.gather(*closings), 20)
         await peers[0].start()
         await wait_until_async(lambda: peers[0].members["b"].connected, 5, "a is let in")
         peers[0].members["b"].send(TimeoutNow(7))

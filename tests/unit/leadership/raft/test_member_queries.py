@@ -15,7 +15,7 @@ from services.leadership.raft.member_queries import QUERY, REPLY, MemberQueries
 class Members:
     """Three members in one event loop: a sends queries, and b and c reply as the test specifies."""
 
-    def __init__(self, **answers: float | Exception | None) -> None:
+    def __init__(self, **answers: float | asyncio.Event | Exception | None) -> None:
         self.connected = {"a", *answers}
         self.queries = {
             name: MemberQueries(self._sender(name), self._answer(name, answers)) for name in "abc"
@@ -32,17 +32,20 @@ class Members:
 
         return send
 
-    def _answer(self, name: str, answers: dict[str, float | Exception | None]):  # type: ignore[no-untyped-def]
+    def _answer(self, name: str, answers: dict[str, float | asyncio.Event | Exception | None]):  # type: ignore[no-untyped-def]
         async def answer(question: bytes) -> bytes:
             delay_or_error = answers.get(name)
             if isinstance(delay_or_error, Exception):
                 raise delay_or_error
-            await asyncio.sleep(delay_or_error or 0.0)
+            if isinstance(delay_or_error, asyncio.Event):
+                await delay_or_error.wait()
+            else:
+                await asyncio.sleep(delay_or_error or 0.0)
             return name.encode() + b" to " + question
 
         return answer
 
-    async def timed_query(self, seconds: float = 1.0, enough: int = 99) -> float:
+    async def timed_query(self, seconds: float = 60.0, enough: int = 99) -> float:
         def on_reply(member: str, answer: bytes) -> bool:
             self.heard.append((member, answer))
             return len(self.heard) >= enough
@@ -54,28 +57,30 @@ class Members:
 
 async def test_replies_are_collected_from_all_connected_members() -> None:
     members = Members(b=0.0, c=0.0)
-    assert await members.timed_query() < 0.9
+    assert await members.timed_query() < 30
     assert sorted(members.heard) == [("b", b"b to what?"), ("c", b"c to what?")]
 
 
 async def test_a_disconnected_member_is_not_waited_for() -> None:
     members = Members(b=0.0)
-    assert await members.timed_query() < 0.9
+    assert await members.timed_query() < 30
     assert [member for member, _ in members.heard] == ["b"]
 
 
 async def test_a_query_returns_as_soon_as_it_has_enough_replies() -> None:
-    members = Members(b=0.0, c=5.0)
-    assert await members.timed_query(seconds=3.0, enough=1) < 2.0
+    members = Members(b=0.0, c=600.0)
+    assert await members.timed_query(enough=1) < 30
     for member_queries in members.queries.values():
         await member_queries.stop()
 
 
 async def test_a_reply_after_the_timeout_is_dropped() -> None:
-    members = Members(b=0.3, c=0.0)
-    assert 0.1 <= await members.timed_query(seconds=0.1) < 0.3
-    await asyncio.sleep(0.4)
-    assert [member for member, _ in members.heard] == ["c"]
+    may_reply = asyncio.Event()
+    members = Members(b=may_reply, c=0.0)
+    assert await asyncio.wait_for(members.timed_query(seconds=0.1), 30) >= 0.1
+    may_reply.set()
+    await asyncio.sleep(0.1)
+    assert "b" not in dict(members.heard)
 
 
 async def test_a_member_whose_handler_fails_sends_no_reply() -> None:
