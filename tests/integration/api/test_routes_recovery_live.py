@@ -323,7 +323,8 @@ def _check_manual_recovery(settled_cluster: WatchedCluster) -> None:
         entry = found[str(replica1.key)]
         assert list(entry) == field_names("ReplicationAnalysis")
         assert (entry["Analysis"], entry["IsMaster"], entry["LastCheckValid"]) == ("DeadMaster", True, False)
-        assert entry["StructureAnalysis"] is None or entry["StructureAnalysis"]
+        assert entry["StructureAnalysis"] != [], "an empty list is sent as null"
+        assert all(code.endswith("StructureWarning") for code in entry["StructureAnalysis"] or ())
         assert entry["ClusterDetails"]["CountInstances"] == 0
         assert entry["Replicas"] == entry["SlaveHosts"] == [key(replica2)]
     assert len(get_bare(settled_cluster, "audit-recovery", "[Recovery]")) == 1, "nothing was done"

@@ -14,6 +14,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import pymysql
 import pytest
 
 from services.analysis import AnalysisCode
@@ -532,7 +533,10 @@ async def test_a_deposed_master_is_fenced_at_first_contact_and_the_loss_is_repor
     assert f"it has 1 transaction that {promoted.key} lacks" in said
     assert harness.writable() == [promoted]
     assert harness.master.variable("super_read_only") == "1"
-    with pytest.raises(Exception, match=r"Lost connection|gone away|closed"), client.cursor() as cursor:
+    with (
+        pytest.raises(pymysql.OperationalError, match=r"Lost connection|gone away|closed"),
+        client.cursor() as cursor,
+    ):
         cursor.execute("SELECT 1")
     client.close()
     assert said in await node.step_messages(), "it is in the recovery's audit"

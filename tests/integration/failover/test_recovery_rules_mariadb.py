@@ -22,6 +22,7 @@ from services.changes.executor import Executor
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.records.recoveries import JournalPhase
 from services.mysql.dialect import modern_columns
+from services.mysql.errors import LostError
 from services.mysql.session import FencedSession, MandateOverError, NewerTermError
 from services.planning.eligibility import PromotionPolicy
 from services.planning.plan import Step
@@ -317,7 +318,7 @@ async def test_a_newer_term_kills_the_session_of_an_older_term_but_not_vice_vers
     server, login = harness.replicas[0], login_of(harness.topology)
     older = await FencedSession.open(server.key, login, FakeMandate(term=7))
     newer = await FencedSession.open(server.key, login, FakeMandate(term=8))
-    with pytest.raises(Exception, match=r"closed|gone|Lost|Connection"):
+    with pytest.raises(LostError):
         await older.act("SET GLOBAL slave_net_timeout = 78", step="1")
     with pytest.raises(NewerTermError):
         await FencedSession.open(server.key, login, FakeMandate(term=7))

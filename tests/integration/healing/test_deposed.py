@@ -137,7 +137,10 @@ async def test_a_paused_master_is_fenced_when_it_resumes(harness: RecoveryHarnes
         _, moment = await wait_for_promotion(node, harness)
         harness.master.resume()
         await assert_fenced(node, harness, client, moment)
-        with pytest.raises(Exception, match=r"Lost connection|gone away|closed"), idle.cursor() as cursor:
+        with (
+            pytest.raises(pymysql.OperationalError, match=r"Lost connection|gone away|closed"),
+            idle.cursor() as cursor,
+        ):
             cursor.execute("SELECT 1")
         idle.close()
 

@@ -162,7 +162,11 @@ def _check_the_killed_node_catches_up(setup: RaftNodes) -> None:
     (killed,) = [node for node in setup.nodes if node not in setup.running]
     killed.start()
     _assert_same_state_on_all_nodes(setup)
-    assert not killed.leads or setup.current_leader is killed
+    wait_until(
+        lambda: killed.api("raft-status")["LeaderURI"] == setup.leader().url,
+        PROPAGATION_SECONDS,
+        setup.diagnostics,
+    )
 
 
 def _check_a_node_without_data_catches_up(setup: RaftNodes) -> None:

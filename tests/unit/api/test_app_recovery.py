@@ -447,7 +447,9 @@ async def test_an_acknowledgement_needs_a_comment(
 async def test_acknowledging_an_invalid_id_or_unknown_cluster_is_an_error(http: httpx.AsyncClient) -> None:
     assert (await error_of(http, "ack-recovery/x?comment=c"))["Message"] == "Not a recovery id: x"
     await error_of(http, "ack-recovery/cluster/nowhere?comment=c")
-    assert (await http.get(f"/api/ack-recovery/{'9' * 40}?comment=c")).status_code in (200, 500)
+    too_long = "9" * 40
+    error = await error_of(http, f"ack-recovery/{too_long}?comment=c")
+    assert error["Message"] == f"Not a recovery id: {too_long}"
 
 
 # switches
