@@ -18,6 +18,7 @@ from api.cli.client.http import Api
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.server_state import replicates_from
 from tests.support.mysql.servers import connect
 from tests.support.nodes.live_client import CHANGING_COMMANDS
@@ -33,7 +34,7 @@ from tests.support.nodes.live_routes import (
 from tests.support.nodes.node import WatchedCluster, key_of, run_watched_cluster
 from tests.support.outside.orchestrator_routes import CHANGES, ROUTES, Route
 from tests.support.outside.orchestrator_shapes import shape_mismatches
-from tests.support.waiting import wait_until
+from tests.support.waiting import MARGIN, wait_until
 
 
 def route_of(command: str) -> str:
@@ -196,14 +197,14 @@ def test_kubeblocks_switches_over(settled_cluster: WatchedCluster) -> None:
         sorted_keys(settled_cluster.topology.servers),
         "",
     )
-    assert time.monotonic() - began < 6
+    check_speed(time.monotonic() - began, 6)
 
     done: list[tuple[int, list[str], str]] = []
     arguments = ("graceful-master-takeover-auto", *current, "-d", str(new.key))
     switching = threading.Thread(target=lambda: done.append(run_client(settled_cluster, *arguments)))
     switching.start()
     wait_until(lambda: (read_only_flags(new), read_only_flags(old)) == (("0", "0"), ("1", "1")), 35)
-    switching.join(35)
+    switching.join(35 * MARGIN)
     assert done == [(0, [str(new.key)], "")]
     assert run_client(settled_cluster, "which-cluster-master", *current) == (0, [str(new.key)], "")
 

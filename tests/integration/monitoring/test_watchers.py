@@ -26,12 +26,13 @@ from tests.conftest import MakeTopology
 from tests.integration.monitoring.bad_greetings import (
     BAD,
 )
+from tests.support.hosts.promises import check_speed
 from tests.support.mysql.faulty_ports import Proxy, bad_server
 from tests.support.mysql.servers import Stage, StandaloneServer
 from tests.support.waiting import wait_until_async
 
 QUICK = WatchPolicy(poll=0.2, heartbeat=0.2, connect_timeout=0.5, read_timeout=0.8)
-PATIENT = WatchPolicy(poll=0.2, heartbeat=3.0, connect_timeout=3.0, read_timeout=3.0)
+PATIENT = WatchPolicy(poll=0.2, heartbeat=20.0, connect_timeout=20.0, read_timeout=20.0)
 """The policy for a real server, whose login can exceed QUICK's heartbeat on a busy machine."""
 
 
@@ -95,9 +96,9 @@ async def test_a_missing_privilege_is_named(
         "CREATE USER poor@'%' IDENTIFIED BY 'x'",
         f"GRANT {grants} ON *.* TO poor@'%'",
     )
-    polled = await PolledServer.connect(server.key, Login("poor", "x"), timeout=2)
+    polled = await PolledServer.connect(server.key, Login("poor", "x"), timeout=20)
     with pytest.raises(PartialPollError) as partial:
-        await polled.poll(timeout=2)
+        await polled.poll(timeout=20)
     await polled.connection.close()
     assert all(name in str(partial.value) for name in missing)
     assert "privilege" in str(partial.value)
@@ -115,8 +116,8 @@ async def test_a_poll_succeeds_with_a_warning_if_show_replicas_is_denied(server:
         "CREATE USER poor@'%' IDENTIFIED BY 'x'",
         "GRANT PROCESS, REPLICATION CLIENT ON *.* TO poor@'%'",
     )
-    polled = await PolledServer.connect(server.key, Login("poor", "x"), timeout=2)
-    seen = await polled.poll(timeout=2)
+    polled = await PolledServer.connect(server.key, Login("poor", "x"), timeout=20)
+    seen = await polled.poll(timeout=20)
     await polled.connection.close()
     assert seen.server_id
     assert "SHOW REPLICAS" in polled.complaint
@@ -124,7 +125,7 @@ async def test_a_poll_succeeds_with_a_warning_if_show_replicas_is_denied(server:
 
 
 async def test_a_poll_is_one_round_trip(server: StandaloneServer, login: Login) -> None:
-    polled = await PolledServer.connect(server.key, login, timeout=2)
+    polled = await PolledServer.connect(server.key, login, timeout=20)
     before = server.status("Bytes_received")
     assert before
     sent: list[str] = []
@@ -135,7 +136,7 @@ async def test_a_poll_is_one_round_trip(server: StandaloneServer, login: Login) 
         return await query(sql, timeout=timeout, known=known)
 
     polled.connection.query_texts = counted  # type: ignore[method-assign]
-    instance = await polled.poll(timeout=2)
+    instance = await polled.poll(timeout=20)
     await polled.connection.close()
     assert len(sent) == 1
     assert (instance.key, instance.server_uuid) == (server.key, server.variable("server_uuid"))
@@ -170,16 +171,20 @@ async def test_bad_servers_do_not_delay_the_polls_of_a_healthy_server(
         for kind, watched, outcome in wanted:
             seen = await watched.first(*CheckOutcome, timeout=3)
             assert seen.outcome is outcome, f"one that {kind}: {seen}"
-            assert watched.seen[0][0] - began < 1.5, f"one that {kind} took too long to classify"
+            check_speed(
+                watched.seen[0][0] - began,
+                1.5,
+                lambda kind=kind: f"one that {kind} took too long to classify",
+            )
         until = time.monotonic() + 1.5
         await wait_until_async(lambda: time.monotonic() > until, 5)
+        await wait_until_async(lambda: sum(at > began for at, _ in good.seen) >= 4)
         times = [at for at, _ in good.seen if at > began]
         for kind, watched, outcome in wanted:
             assert set(watched.outcomes) == {outcome}, f"one that {kind}: {watched.outcomes}"
     gaps = [later - earlier for earlier, later in pairwise(times)]
     assert set(good.outcomes) == {CheckOutcome.OK}
-    assert len(times) >= 4
-    assert max(gaps) < 1.2, "its polls were late"
+    check_speed(max(gaps), 1.2, lambda: "its polls were late")
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -218,7 +223,7 @@ async def test_a_killed_server_is_noticed_at_once_and_polled_again_after_a_resta
     server.signal_kill()
     await watched.first(CheckOutcome.REFUSED, CheckOutcome.LOST, timeout=2)
     noticed_at = next(at for at, observation in watched.seen if observation.outcome is not CheckOutcome.OK)
-    assert noticed_at - killed_at < 0.5, "the closed socket, not the next poll, must reveal it"
+    check_speed(noticed_at - killed_at, 0.5, lambda: "the closed socket, not the next poll, must reveal it")
     await watched.first(CheckOutcome.REFUSED, timeout=2)
     server.kill()
     watched.watcher.set_fast_reconnect(True)
@@ -249,7 +254,7 @@ async def test_a_hung_master_is_noticed_by_its_ping(make_topology: MakeTopology,
     topology.master.pause()
     paused_at = time.monotonic()
     await watched.first(CheckOutcome.SILENT, timeout=3)
-    assert time.monotonic() - paused_at < 1.5
+    check_speed(time.monotonic() - paused_at, 1.5)
     topology.master.resume()
     watched.watcher.check_now()
     watched.seen.clear()

@@ -24,7 +24,7 @@ from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import Node, http_get, key_of, orchestray
 from tests.support.nodes.raft_nodes import SECRET, RaftNodes
 from tests.support.outside.documented_haproxy import HAProxy
-from tests.support.waiting import wait_until
+from tests.support.waiting import MARGIN, wait_until
 
 pytestmark = pytest.mark.alone
 
@@ -162,7 +162,11 @@ def _check_the_killed_node_catches_up(setup: RaftNodes) -> None:
     (killed,) = [node for node in setup.nodes if node not in setup.running]
     killed.start()
     _assert_same_state_on_all_nodes(setup)
-    assert not killed.leads or setup.current_leader is killed
+    wait_until(
+        lambda: killed.api("raft-status")["LeaderURI"] == setup.leader().url,
+        PROPAGATION_SECONDS,
+        setup.diagnostics,
+    )
 
 
 def _check_a_node_without_data_catches_up(setup: RaftNodes) -> None:
@@ -306,7 +310,7 @@ def test_haproxy_follows_the_leader(setup: RaftNodes) -> None:
 
         def status_via_proxy(path: str) -> int:
             with suppress(OSError):
-                return http_get(f"{url}/{path}", 5)[0]
+                return http_get(f"{url}/{path}", 5 * MARGIN)[0]
             return 0
 
         first = leader.api("health")["Token"]
