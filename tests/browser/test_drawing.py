@@ -12,6 +12,8 @@ from playwright.sync_api import Browser, Page, expect
 from tests.browser.fake_states import CpuMeter, State, cluster, draw, server
 from tests.support.hosts.promises import check_speed
 
+pytestmark = pytest.mark.long
+
 GROUP = {"Name": "g", "State": "ONLINE", "IsSinglePrimary": True}
 
 
@@ -60,7 +62,6 @@ SHOW = "const { tree } = store.get(); store.set({ tree: { ...tree, servers } }, 
 
 
 @pytest.mark.parametrize("shape", SHAPES)
-@pytest.mark.long
 def test_no_card_covers_another(page: Page, shape: str) -> None:
     servers = SHAPES[shape]
     page.evaluate(f"servers => {{ {SHOW} }}", servers)

@@ -13,8 +13,9 @@ from tests.browser.page_actions import card, confirm
 from tests.support.nodes.node import http_get, run_watched_cluster
 from tests.support.waiting import MARGIN, wait_until
 
+pytestmark = pytest.mark.long
 
-@pytest.mark.long
+
 def test_the_page_handles_a_refused_a_forced_and_a_blocked_failover(mysqld, open_page) -> None:
     spec = TopologySpec(replicas=3, semi_sync="lossless")
     with run_watched_cluster(

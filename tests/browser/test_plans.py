@@ -13,6 +13,8 @@ from tests.browser.conftest import ALIAS, OpenPage
 from tests.support.nodes.node import WatchedCluster
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 HOSTILE = "<img src=x onerror=document.title='hacked'>"
 
 
@@ -67,7 +69,6 @@ def test_a_refusal_shows_its_reason_and_restores_the_focus(
         replica.execute("SET GLOBAL super_read_only = ON")
 
 
-@pytest.mark.long
 def test_a_stale_plan_is_recomputed_instead_of_executed(
     live_cluster: WatchedCluster, open_page: OpenPage
 ) -> None:

@@ -12,7 +12,7 @@ from tests.chaos.actor_helpers import assert_no_duplicate_actors, kill
 from tests.support.nodes.node import Node, WatchedCluster, key_of
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.alone
+pytestmark = [pytest.mark.long, pytest.mark.alone]
 
 
 def wait_for_promotion(node: Node, master: MySQLServer, timeout_seconds: float) -> str:

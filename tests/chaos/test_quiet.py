@@ -139,7 +139,6 @@ def restart_at_once(master: MySQLServer) -> None:
     master.start()
 
 
-@pytest.mark.alone
 def test_with_hold_down_a_restarted_master_stays_master(
     watched_cluster: WatchedCluster, client: WritingClient
 ) -> None:
@@ -156,7 +155,6 @@ def test_with_hold_down_a_restarted_master_stays_master(
     assert node.api("audit-recovery") == []
 
 
-@pytest.mark.alone
 def test_without_hold_down_there_is_one_failover_and_the_old_master_is_fenced(
     watched_cluster: WatchedCluster, client: WritingClient
 ) -> None:

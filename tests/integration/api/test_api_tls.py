@@ -15,6 +15,8 @@ from tests.support.hosts.certificates import Authority
 from tests.support.nodes.node import Node, orchestray
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 def _https_status(node: Node, path: str, authority: Path, caller: TlsFiles | None = None) -> int:
     context = ssl.create_default_context(cafile=str(authority))
@@ -59,7 +61,6 @@ def test_mutual_tls_accepts_only_trusted_certificates_with_a_valid_ou(
     node.wait_for_log("leads with term", 20)  # the events come over TLS, too
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("method", ["", "basic", "multi", "proxy", "token"])
 def test_the_health_command_passes_every_kind_of_access_control(
     method: str, tmp_path: Path, make_node: Callable[..., Node]

@@ -14,6 +14,8 @@ from tests.support.mysql.writing_client import writing
 from tests.support.nodes.node import settings_of
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 _STEP = re.compile(r"^    \d+\. (?:on (.+?): )?(.+)\n((?: {9}.+\n)*)", re.MULTILINE)
 
 
@@ -137,7 +139,6 @@ def test_following_the_plan_twice_prepares_a_bare_cluster_without_failed_writes(
         assert rows == list(range(1, len(rows) + 1)), "a write failed"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("replicas", [1, 2])
 @pytest.mark.parametrize("policy", ["unmanaged", "lossless"])
 def test_restarts_do_not_block_semi_sync_that_was_enabled_with_set_global(replicas, policy, tmp_path):

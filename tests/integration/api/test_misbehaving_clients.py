@@ -27,6 +27,8 @@ from tests.support.hosts.promises import check_speed
 from tests.support.nodes.node import ORCHESTRAY, Node, WatchedCluster, orchestray, run_watched_cluster
 from tests.support.waiting import MARGIN, wait_until
 
+pytestmark = pytest.mark.long
+
 CHANGE = "/api/disable-global-recoveries"
 SECRETS = {name: secrets.token_hex(12) for name, key in KEYS.items() if key.is_secret}
 del SECRETS["MySQLTopologyPassword"]
@@ -157,7 +159,6 @@ def test_oversized_and_malformed_requests_are_rejected(exposed: WatchedCluster) 
     assert exposed.node.api("check-global-recoveries") == "enabled"
 
 
-@pytest.mark.long
 @pytest.mark.alone
 def test_thousands_of_slow_connections_are_closed_and_do_not_delay_polling(exposed: WatchedCluster) -> None:
     """There are more connections than a gateway keeps open, each with a request that never ends."""

@@ -21,6 +21,8 @@ from actors.processes.launch import RAYLET_VARIABLE, WORKER_VARIABLE
 from tests.support.paths import ROOT
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 WORKER = """
 import json, os, sys
 print(json.dumps({
@@ -92,7 +94,6 @@ def test_workers_share_a_fork_server_but_have_their_own_environment_and_director
     assert (second["mark"], second["folder"]) == ("b", str(ROOT))
 
 
-@pytest.mark.long
 def test_the_fork_server_closes_a_connection_whose_request_is_late(start: Start, tmp_path: Path) -> None:
     """This happens on an overloaded host. The launcher then retries; otherwise it and the actor would wait
     for minutes.
@@ -105,7 +106,6 @@ def test_the_fork_server_closes_a_connection_whose_request_is_late(start: Start,
     assert start()["server"] == server
 
 
-@pytest.mark.long
 def test_a_killed_fork_server_is_replaced(start: Start) -> None:
     server = start()["server"]
     os.kill(server, signal.SIGKILL)
@@ -114,7 +114,6 @@ def test_a_killed_fork_server_is_replaced(start: Start) -> None:
     assert again["server"] != server
 
 
-@pytest.mark.long
 def test_after_an_upgrade_workers_run_the_new_version(start: Start, source: Path) -> None:
     server = start()["server"]
     module = source / "services" / "model" / "topology" / "tree.py"
@@ -130,7 +129,6 @@ def test_a_worker_starts_even_if_the_fork_server_is_broken(start: Start, source:
     assert not start()["is_forked"]
 
 
-@pytest.mark.long
 def test_the_fork_server_exits_with_its_raylet(tmp_path: Path) -> None:
     """The shell that starts the launcher stands in for the raylet."""
     command = f"{sys.executable} {ROOT}/actors/processes/launch.py --raylet-name={tmp_path}/other; true"
@@ -147,7 +145,6 @@ def test_the_fork_server_exits_with_its_raylet(tmp_path: Path) -> None:
     wait_until(lambda: not _is_alive(server), 10)
 
 
-@pytest.mark.long
 def test_a_launcher_that_outlives_its_raylet_leaves_no_server(tmp_path: Path) -> None:
     (tmp_path / "worker.py").write_text(WORKER)
     with socket.socket(socket.AF_UNIX) as dying_server:

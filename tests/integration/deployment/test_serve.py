@@ -33,10 +33,10 @@ def work_folders() -> set[Path]:
     return set(Path("/tmp").glob("orchestray-*/run.lock"))
 
 
-@pytest.mark.alone
 class TestShutdown:
     """Each test stops its own node, which monitors no servers."""
 
+    @pytest.mark.long
     def test_ctrl_c_to_the_process_group_shuts_down_cleanly(self, make_node: MakeNode) -> None:
         """A terminal sends SIGINT to every process in the foreground group."""
         node = make_node().start()
@@ -56,6 +56,7 @@ class TestShutdown:
         assert_nothing_left(node)
         assert "Traceback" not in node.log_text
 
+    @pytest.mark.long
     @pytest.mark.parametrize(
         "victim",
         [
@@ -296,7 +297,6 @@ def _check_shutdown_on_sigterm(read_only_node: Node) -> None:
     assert lease_of(read_only_node)[0] == ""
 
 
-@pytest.mark.alone
 def test_a_node_starts_reloads_on_sighup_and_stops_on_sigterm(
     read_only_node: Node, make_node: MakeNode
 ) -> None:

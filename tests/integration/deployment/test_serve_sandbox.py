@@ -16,6 +16,8 @@ from tests.integration.deployment.leftovers import GONE_SECONDS, assert_nothing_
 from tests.support.hosts.promises import check_speed
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 def test_the_sandbox_fails_over(make_node: MakeNode) -> None:
     """The test kills the PID that the sandbox prints for the master, and finds the failover in its output."""
@@ -55,7 +57,6 @@ def test_the_sandbox_fails_over(make_node: MakeNode) -> None:
     ],
     ids=["pidfd", "private module of Ray"],
 )
-@pytest.mark.long
 def test_failover_works_without_pidfd_or_a_private_module_of_ray(
     make_node: MakeNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lack: str, is_plain: bool
 ) -> None:
@@ -71,7 +72,6 @@ def test_failover_works_without_pidfd_or_a_private_module_of_ray(
     assert_nothing_left(node)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("kind", ["mysql", "mariadb"])
 def test_the_self_healing_sandbox_brings_a_killed_master_back(make_node: MakeNode, kind: str) -> None:
     node = make_node(None, "--sandbox", kind, "--self-healing", "--replicas", "2").start()
@@ -85,7 +85,6 @@ def test_the_self_healing_sandbox_brings_a_killed_master_back(make_node: MakeNod
     assert_nothing_left(node)
 
 
-@pytest.mark.long
 def test_a_mariadb_sandbox_with_an_intermediate_master_is_discovered(
     make_node: MakeNode, mariadbd: Mysqld
 ) -> None:
@@ -109,7 +108,6 @@ def test_a_mariadb_sandbox_with_an_intermediate_master_is_discovered(
     assert_nothing_left(node)
 
 
-@pytest.mark.long
 def test_sigterm_while_the_sandbox_starts_leaves_no_process(make_node: MakeNode) -> None:
     node = make_node(None, "--sandbox").launch()
     wait_until(lambda: any("mysqld" in title for title in node.tracker.processes().values()), 30)
@@ -118,7 +116,6 @@ def test_sigterm_while_the_sandbox_starts_leaves_no_process(make_node: MakeNode)
     assert_nothing_left(node)
 
 
-@pytest.mark.long
 def test_the_sandbox_dies_with_a_killed_service(make_node: MakeNode) -> None:
     node = make_node(None, "--sandbox").launch()
     wait_until(lambda: any("gcs_server" in title for title in node.tracker.processes().values()), 60)

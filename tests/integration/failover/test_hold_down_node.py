@@ -16,7 +16,7 @@ from tests.support.mysql.server_state import replicates_from
 from tests.support.nodes.node import WatchedCluster, key_of, run_watched_cluster
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.alone]
+pytestmark = pytest.mark.long
 HOLD_SECONDS = 5
 
 

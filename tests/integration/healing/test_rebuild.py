@@ -151,7 +151,6 @@ def test_unsafe_rebuilds_are_refused_and_an_empty_server_is_provisioned(mysqld):
 
 
 @long
-@pytest.mark.alone
 def test_a_clone_delays_no_failover_and_can_be_cancelled_and_repeated(mysqld):
     with self_healing_cluster(mysqld, 3, options=WITH_PROGRESS) as cluster:
         master, donor, other, target = cluster.servers

@@ -21,6 +21,8 @@ from services.sandbox.accounts import Accounts
 from services.sandbox.binaries import Mysqld
 from tests.support.folders import short_directory
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def fleet(mariadbd: Mysqld) -> Iterator[Fleet]:

@@ -22,7 +22,7 @@ from tests.support.mysql.faulty_ports import Proxy
 from tests.support.nodes.raft_members import SECRET, Member, RaftMembers
 from tests.support.waiting import MARGIN, wait_until_async
 
-pytestmark = pytest.mark.alone  # elections are sensitive to timing
+pytestmark = [pytest.mark.long, pytest.mark.alone]  # elections are sensitive to timing
 
 
 @pytest.fixture
@@ -37,6 +37,7 @@ async def setup(tmp_path: Path) -> AsyncIterator[RaftMembers]:
         await setup.stop()
 
 
+@pytest.mark.essential
 async def test_a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost(setup: RaftMembers) -> None:
     """The median of five times from SIGKILL to a new leader with a lease is at most 1.5 s."""
     took, acknowledged = [], []
@@ -59,7 +60,6 @@ async def test_a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost(setu
     check_speed(statistics.median(took), 1.5, lambda: took)
 
 
-@pytest.mark.long
 async def test_no_command_is_lost_when_all_members_are_killed_at_once(setup: RaftMembers) -> None:
     leader = await setup.leader()
     for number in range(20):
@@ -74,7 +74,6 @@ async def test_no_command_is_lost_when_all_members_are_killed_at_once(setup: Raf
     assert [command for _, command in await leader.ask("commands")] == [str(number) for number in range(20)]
 
 
-@pytest.mark.long
 async def test_a_paused_leader_has_no_lease_when_it_resumes(setup: RaftMembers) -> None:
     leader = await setup.leader()
     term, _, _ = await leader.ask("leadership")
@@ -138,7 +137,6 @@ async def test_a_leader_can_yield_to_a_named_member_and_step_down(setup: RaftMem
     await setup.leader()
 
 
-@pytest.mark.long
 async def test_a_command_that_fails_is_recorded_and_the_next_is_applied(setup: RaftMembers) -> None:
     leader = await setup.leader()
     with pytest.raises(RuntimeError, match=r"CommandFailedError.*poison cannot be applied"):
@@ -148,7 +146,6 @@ async def test_a_command_that_fails_is_recorded_and_the_next_is_applied(setup: R
     await setup.wait_in_sync()
 
 
-@pytest.mark.long
 async def test_a_member_with_a_blocked_state_machine_does_not_lead_and_skips_no_command(
     setup: RaftMembers,
 ) -> None:
@@ -179,7 +176,6 @@ async def test_a_member_with_a_blocked_state_machine_does_not_lead_and_skips_no_
 
 
 @pytest.mark.parametrize("what", ["defect", "memory", "os"])
-@pytest.mark.long
 async def test_a_local_error_does_not_make_a_member_skip_a_command(setup: RaftMembers, what: str) -> None:
     """The command is valid, and other members apply it. The failing member reports the error and retries."""
     leader = await setup.leader()
@@ -201,7 +197,6 @@ async def test_a_local_error_does_not_make_a_member_skip_a_command(setup: RaftMe
     assert commands == ["before", "while broken", "after"]
 
 
-@pytest.mark.long
 async def test_leadership_is_not_yielded_to_an_unreachable_member(setup: RaftMembers) -> None:
     leader = await setup.leader()
     held, gone = await leader.ask("leadership"), setup.others(leader)[0]
@@ -284,7 +279,6 @@ async def test_a_member_with_a_missing_or_damaged_log_rejoins_with_a_fresh_log(
     await setup.leader()  # this needs the vote of the member that lost its log
 
 
-@pytest.mark.long
 async def test_a_full_disk_stops_a_member_until_space_is_freed(setup: RaftMembers) -> None:
     leader = await setup.leader()
     await leader.ask("propose", "before")
@@ -305,7 +299,6 @@ def _size_of_journal(file: Path) -> int:
     return file.with_name(f"{file.name}-wal").stat().st_size
 
 
-@pytest.mark.long
 async def test_a_second_process_on_the_same_log_is_refused(setup: RaftMembers, tmp_path: Path) -> None:
     first = setup.members["a"]
     order = {**first.order, "bind": ["127.0.0.1", free_port()]}
@@ -336,7 +329,6 @@ async def test_a_member_with_a_wrong_secret_is_rejected(setup: RaftMembers) -> N
     assert SECRET not in leader.log()
 
 
-@pytest.mark.long
 async def test_a_member_that_is_far_behind_gets_a_snapshot_in_chunks(tmp_path: Path) -> None:
     """The 4 MB of state exceed one frame. Heartbeats continue meanwhile, so the leader does not change."""
     setup = RaftMembers(tmp_path, snapshot_every=20, keep_entries=2)

@@ -58,6 +58,7 @@ async def test_wall_clock_jumps_do_not_affect_leadership(tmp_path: Path) -> None
         await setup.wait_in_sync()
 
 
+@pytest.mark.alone
 async def test_slow_disks_cause_no_election_and_one_slow_follower_delays_no_commit(
     tmp_path: Path,
 ) -> None:

@@ -13,6 +13,8 @@ import pytest
 from tests.support.nodes.raft_members import Member, RaftMembers
 from tests.support.waiting import wait_until_async
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 async def setup(tmp_path: Path) -> AsyncIterator[RaftMembers]:
@@ -65,7 +67,6 @@ async def test_a_dead_member_is_replaced_while_commands_keep_committing(setup: R
     assert len(commands) == len(set(commands)) == 9
 
 
-@pytest.mark.long
 async def test_a_single_member_grows_to_three_and_keeps_its_log(tmp_path: Path) -> None:
     setup = RaftMembers(tmp_path, names="a")
     await setup.start()
@@ -82,7 +83,6 @@ async def test_a_single_member_grows_to_three_and_keeps_its_log(tmp_path: Path) 
         await setup.stop()
 
 
-@pytest.mark.long
 async def test_a_removed_member_that_returns_is_rejected_and_does_not_disturb_the_leader(
     setup: RaftMembers,
 ) -> None:

@@ -21,6 +21,8 @@ from services.sandbox.topology import TopologySpec
 from tests.support.folders import short_directory
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 def test_servers_die_with_the_process_that_started_them(mysqld: Mysqld) -> None:
     """The parent gets SIGKILL, so no handler runs. The thread that started the server has already exited."""
@@ -98,7 +100,6 @@ def sandbox(mysqld: Mysqld, tmp_path: Path) -> Iterator[Command]:
         command("down")
 
 
-@pytest.mark.long
 def test_up_status_restart_and_down_manage_a_mysql_sandbox(sandbox: Command) -> None:
     code, stdout, stderr = sandbox("up", "--replicas", "2")
     assert (code, stderr) == (0, "")
@@ -143,7 +144,6 @@ def test_up_status_restart_and_down_manage_a_mysql_sandbox(sandbox: Command) -> 
     assert "no sandbox is up" in stderr
 
 
-@pytest.mark.long
 def test_up_starts_a_mariadb_sandbox_and_prints_each_servers_role(sandbox: Command, mariadbd: Mysqld) -> None:
     assert "--image: only valid for a docker" in sandbox("up", "mariadb", "--image", "x")[2]
     options = ("--replicas", "1", "--intermediate", "--no-semi-sync")
@@ -161,7 +161,6 @@ def test_up_starts_a_mariadb_sandbox_and_prints_each_servers_role(sandbox: Comma
     assert not any(process.is_alive for process in processes)
 
 
-@pytest.mark.long
 def test_a_second_sandbox_is_refused_and_the_first_left_alone(sandbox: Command) -> None:
     assert sandbox("up", "--replicas", "1")[0] == 0
     code, _, stderr = sandbox("up")
@@ -170,7 +169,6 @@ def test_a_second_sandbox_is_refused_and_the_first_left_alone(sandbox: Command) 
     assert "2 of 2 servers running" in sandbox("status")[1]
 
 
-@pytest.mark.long
 def test_down_finds_the_servers_of_a_start_that_was_killed(sandbox: Command) -> None:
     code = "import sys; from api.cli.sandbox import run; sys.exit(run(['up']))"
     with subprocess.Popen([sys.executable, "-c", code], env=sandbox._environment) as starting:

@@ -23,6 +23,8 @@ from tests.support.folders import short_directory
 from tests.support.hosts.docker_engine import engine, import_mysql_image
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 _IMAGE = "orchestray-test-mysql:1"
 _START_SCRIPT = """
 import sys
@@ -57,7 +59,6 @@ def _container_count() -> int:
         return len(client.api.containers(all=True, filters={"label": "orchestray.sandbox"}))
 
 
-@pytest.mark.long
 def test_servers_in_containers_replicate_and_can_be_killed_and_paused(image: str) -> None:
     topology = MySQLTopology(
         find_in_image(image),
@@ -88,7 +89,6 @@ def test_servers_in_containers_replicate_and_can_be_killed_and_paused(image: str
     wait_until(lambda: _container_count() == 0, 20)
 
 
-@pytest.mark.long
 def test_containers_end_with_the_process_that_started_them(image: str) -> None:
     folder = short_directory() / "t"
     command = [sys.executable, "-c", _START_SCRIPT, str(folder), image]
@@ -108,7 +108,6 @@ def test_containers_end_with_the_process_that_started_them(image: str) -> None:
         shutil.rmtree(folder.parent, ignore_errors=True)
 
 
-@pytest.mark.long
 def test_down_removes_all_containers_even_without_a_process_file(image: str, tmp_path: Path) -> None:
     environment = {**os.environ, "XDG_STATE_HOME": str(tmp_path)}
 
@@ -132,7 +131,6 @@ def test_down_removes_all_containers_even_without_a_process_file(image: str, tmp
     assert not Path(state["folder"]).exists()
 
 
-@pytest.mark.long
 def test_a_server_that_cannot_start_says_why(image: str) -> None:
     spec = TopologySpec(replicas=0, options={"no-such-option": "1"})
     folder = short_directory()
@@ -143,7 +141,6 @@ def test_a_server_that_cannot_start_says_why(image: str) -> None:
     assert not folder.exists()
 
 
-@pytest.mark.long
 def test_an_image_without_a_usable_server_is_refused(image: str) -> None:
     with contextlib.closing(connect_docker(60)) as client:
         container = client.containers.create(image, ["-c", "exit"], entrypoint=["sh"])

@@ -79,7 +79,6 @@ def test_a_takeover_does_not_wait_for_the_rest_of_a_partly_received_transaction(
 
 
 @long
-@pytest.mark.alone
 def test_twenty_failovers_under_load_lose_and_duplicate_no_transaction(server_binary):
     with with_external_source(server_binary) as (cluster, source):
         cluster.start_node(**source.settings).supervise()
