@@ -114,6 +114,7 @@ class Disturbances:
 
 
 @pytest.mark.timeout(QUIET_SECONDS + 300)
+@pytest.mark.alone
 def test_ten_minutes_of_short_disturbances_cause_no_failover(
     watched_cluster: WatchedCluster, client: WritingClient
 ) -> None:

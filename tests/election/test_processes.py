@@ -54,6 +54,7 @@ def test_the_second_node_takes_over_when_the_lease_holder_is_killed(seats: Elect
     assert len(terms) >= 3
 
 
+@pytest.mark.alone
 def test_a_paused_lease_holder_no_longer_leads_after_it_resumes(seats: ElectionProcesses) -> None:
     processes = {node: seats.start(node) for node in ("a", "b")}
     holder = _next_act(seats)

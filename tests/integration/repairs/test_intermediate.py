@@ -72,12 +72,11 @@ async def test_a_master_that_dies_with_an_intermediate_master_is_recovered_first
     async with live_node(by_gtid, tmp_path, **SETTINGS) as node:
         for server in (intermediate, by_gtid.master):
             server.kill()  # blocks the node's event loop, so that the node sees both failures together
-        await node.until(lambda: node.promoted_to == [successor.key], 30)
-        await node.until(lambda: "b" not in source_names(moves, "c", "d"), 40)
-        first, *repairs = sorted(await node.recoveries(), key=lambda recovery: recovery.id)
-        assert first.successor_key == successor.key, node.messages
-        assert len(repairs) == 1, node.messages
-        assert "a" in source_names(moves, "c", "d")
+        await wait_for_recoveries(node)
+        (recovery,) = await node.recoveries()
+        assert node.promoted_to == [successor.key] == [recovery.successor_key], node.messages
+        assert set(recovery.lost_replicas) == {moves.servers[name].key for name in "bcd"}
+        assert source_names(moves, "c", "d") == ["b", "b"], "a repair ran before the failover"
 
 
 async def test_without_a_sibling_one_orphan_moves_to_the_master_and_becomes_the_others_source(

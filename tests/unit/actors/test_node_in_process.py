@@ -137,6 +137,8 @@ async def test_a_node_that_steps_down_is_elected_again(node: RunningNode) -> Non
     await node.wait_until_leader()
 
 
+@pytest.mark.long
+@pytest.mark.alone
 async def test_an_idle_node_makes_few_calls_between_actors(node: RunningNode) -> None:
     """Each call costs both processes a few milliseconds of CPU time."""
     began = time.monotonic()
