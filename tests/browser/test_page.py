@@ -141,6 +141,7 @@ def test_html_in_tags_downtimes_and_searches_is_shown_as_text(
         live_cluster.node.api(f"untag/{at}?tag=owner")
 
 
+@pytest.mark.long
 def test_a_read_only_user_is_told_why_changes_are_disabled(
     live_cluster: WatchedCluster, open_page: OpenPage
 ) -> None:
@@ -180,6 +181,7 @@ def test_the_first_page_load_transfers_less_than_300_kb(
     assert 10_000 < sum(page.evaluate(sizes)) < 300_000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 @pytest.mark.parametrize("path", ["", f"cluster/{ALIAS}"])
 def test_axe_finds_no_serious_accessibility_violation(

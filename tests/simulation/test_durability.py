@@ -9,8 +9,7 @@ from services.planning.step_kinds import StepKind
 from tests.simulation.durability import simulate
 
 
-@pytest.mark.parametrize("seeds", [100, pytest.param(2000, marks=pytest.mark.long)])
-@pytest.mark.long
+@pytest.mark.parametrize("seeds", [20, pytest.param(2000, marks=pytest.mark.long)])
 def test_every_transition_is_safe_when_interrupted_after_any_step(seeds):
     interruptions = Counter()
     for seed in range(seeds):

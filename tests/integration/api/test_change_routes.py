@@ -90,6 +90,7 @@ def read_only_flags(server: MySQLServer) -> tuple[str, str]:
     return server.variable("read_only"), server.variable("super_read_only")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", CHANGING_COMMANDS)
 def test_each_command_prints_as_orchestrator_client_does(
     settled_cluster: WatchedCluster, command: str, monkeypatch: pytest.MonkeyPatch

@@ -28,7 +28,11 @@ from tests.support.waiting import wait_until
 _KILLING = "SELECT 1 FROM information_schema.processlist WHERE STATE LIKE 'Killing %'"
 
 
-@pytest.fixture(scope="module", params=[60, 2], ids=lambda seconds: f"replica_net_timeout={seconds}")
+@pytest.fixture(
+    scope="module",
+    params=[60, pytest.param(2, marks=pytest.mark.long)],
+    ids=lambda seconds: f"replica_net_timeout={seconds}",
+)
 def shared(mysqld: Mysqld, request: pytest.FixtureRequest) -> Iterator[ReusableTopology]:
     spec = TopologySpec(semi_sync="lossless", replica_net_timeout=request.param)
     shared = ReusableTopology(mysqld, spec)

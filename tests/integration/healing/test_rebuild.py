@@ -52,7 +52,8 @@ def is_cloning(server):
     return bool(server.query("SELECT 1 FROM performance_schema.clone_status WHERE STATE = 'In Progress'"))
 
 
-@pytest.mark.essential
+@pytest.mark.long
+@pytest.mark.essential_cases("mysql")
 def test_a_master_that_crashed_under_load_is_rebuilt(server_binary, tmp_path):
     with self_healing_cluster(server_binary) as cluster:
         hook = f'echo "$ORC_REBUILD_PORT $ORC_DONOR_PORT $ORC_EXTRA_GTIDS" > {tmp_path}/told'

@@ -21,6 +21,8 @@ from tests.support.nodes.node import ORCHESTRAY, Node
 from tests.support.paths import ROOT
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 DEFAULT_URL = "http://127.0.0.1:3000"
 STEP_SECONDS = 30
 
