@@ -65,7 +65,10 @@ class Synchronous:
         self._setup.restore_servers()
 
     def problem(self):
-        """Rejoin any member that the group expelled while it was paused. Never report a problem."""
+        """Rejoin any backend server that its group expelled while the server was paused.
+
+        Always return an empty string, which tells the caller that the backend is healthy.
+        """
         self._setup.restore_servers()
         return ""
 

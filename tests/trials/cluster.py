@@ -46,7 +46,7 @@ class Cluster:
         self.scenario, self.accounts, self.folder = scenario, accounts, folder
         self.flavour = mysqld.flavour
         self.is_mariadb = scenario.flavour == "mariadb"
-        self.layout = scenario.initial()
+        self.layout = scenario.initial_layout()
         self.master, self.durability = self.layout.master, self.layout.durability
         self.servers: dict[str, TrialServer] = {}
         self.hosts: dict[str, Host] = {}

@@ -73,7 +73,10 @@ class Injection:
         self._cluster[victim].kill()
 
     def _await_recovery(self, replica: str) -> None:
-        """Wait until the replica's IO thread is stopped or re-pointed. A refused failover may do neither."""
+        """Wait until a recovery stops the replica's IO thread or re-points the replica.
+
+        A timeout is not an error, because a refused failover may leave the replica unchanged.
+        """
         cluster = self._cluster
         deadline = time.monotonic() + _RECOVERY_BEGINS_SECONDS
         with cluster[replica].root() as connection, connection.cursor() as cursor:

@@ -88,7 +88,7 @@ def stranded(evidence: Evidence) -> list[str]:
 
 
 def left_to_dba(evidence: Evidence) -> set[str]:
-    """Return the servers that may stay out after a recovery, because only a DBA may rebuild or move them."""
+    """Return the servers that need not rejoin after a recovery, as only a DBA may rebuild or move them."""
     scenario = evidence.scenario
     if evidence.master == MASTER and not evidence.recoveries:
         return set()

@@ -65,7 +65,7 @@ def expect(evidence: Evidence) -> Expectation:
         return Expectation(Duty.MAY_REFUSE, "no surviving replica is eligible")
     if all(scenario.condition_of(name) is Condition.DOWNTIMED for name in direct):
         return Expectation(Duty.MAY_REFUSE, "all surviving replicas are downtimed")
-    if evidence.before[MASTER].lossless and (unsafe := _unsafe(evidence, direct)):
+    if evidence.before[MASTER].lossless and (unsafe := _refusal_if_writes_at_risk(evidence, direct)):
         return unsafe
     return _after_promotion(evidence, f"{', '.join(eligible)} can be promoted safely")
 
@@ -96,7 +96,7 @@ def _survivors(evidence: Evidence, source: str) -> list[str]:
     ]
 
 
-def _unsafe(evidence: Evidence, direct: list[str]) -> Expectation | None:
+def _refusal_if_writes_at_risk(evidence: Evidence, direct: list[str]) -> Expectation | None:
     """Return an expectation that allows a refusal if acknowledged writes are at risk.
 
     An acknowledged write is on ``wait_count`` replicas. It is at risk if that many cannot supply it.

@@ -1,8 +1,8 @@
 """Describes a trial: the cluster, its history and the fault. ``scenario_of(seed)`` draws one.
 
 This module is pure, so that the trials on real servers and the simulation can share it. A scenario describes
-the cluster at the time of the fault. Its history says how it got there, and ``initial()`` returns the cluster
-before that history.
+the cluster at the time of the fault. Its history says how it got there, and ``initial_layout()`` returns the
+cluster before that history.
 """
 
 from __future__ import annotations
@@ -231,7 +231,7 @@ class Scenario:
         incoming = [(other, sender) for sender, other in outgoing]
         return {"both": outgoing + incoming, "outgoing": outgoing, "incoming": incoming}[self.direction]
 
-    def initial(self) -> Layout:
+    def initial_layout(self) -> Layout:
         """Return the cluster as it was before its history."""
         master, durability = MASTER, str(self.durability)
         sources = {replica.name: replica.source for replica in self.replicas}

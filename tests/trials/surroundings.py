@@ -45,7 +45,10 @@ def _odd_replica(rng: random.Random, drawn: Scenario) -> OddReplica | None:
     effect = weighted(rng, {Effect.CLOSED: 3 * can_close, Effect.WEAKER: 2, Effect.DIFFERENT: 1})
     excluded = {event.server for event in drawn.history if event.change in (Change.TAKEOVER, Change.FAILOVER)}
     if effect is Effect.CLOSED:  # it would lock out its own replicas
-        excluded |= {*drawn.initial().sources.values(), *(replica.source for replica in drawn.replicas)}
+        excluded |= {
+            *drawn.initial_layout().sources.values(),
+            *(replica.source for replica in drawn.replicas),
+        }
     weights = {
         replica.name: 4 if replica.source == MASTER else 1
         for replica in drawn.replicas

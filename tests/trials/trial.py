@@ -22,7 +22,7 @@ from tests.trials.monitoring import MonitoringCheck
 from tests.trials.oracle import Duty, counts_as_master, expect, master_fails, must_converge
 from tests.trials.preparation import Preparation
 from tests.trials.scenario import MASTER, RESTARTS, Condition
-from tests.trials.verdict import Outcome, Verdict, judge, with_monitoring
+from tests.trials.verdict import Outcome, Verdict, judge, with_monitoring_violations
 
 _WATCH_SECONDS = 10  # a healthy master is watched for this long
 _LAG_SECONDS = 2  # lagging replicas stay blocked for this long after the fault
@@ -52,7 +52,7 @@ class Trial:
                     self._cluster.start(cleanup)
                 verdict = self._verdict(cleanup, starting)
                 self._monitoring.check_phantom_servers()
-                verdict = with_monitoring(verdict, self._monitoring.evidence)
+                verdict = with_monitoring_violations(verdict, self._monitoring.evidence)
             except Exception as error:
                 self._note(traceback.format_exc())
                 verdict = Verdict(Outcome.SETUP_ERROR, self._console.with_names(repr(error)))

@@ -64,7 +64,7 @@ def judge(evidence: Evidence) -> Verdict:
     )
 
 
-def with_monitoring(verdict: Verdict, evidence: Monitoring) -> Verdict:
+def with_monitoring_violations(verdict: Verdict, evidence: Monitoring) -> Verdict:
     """Add the violations of the rules for monitoring, which hold in every kind of trial."""
     texts = [
         *(f"{name} was not discovered from the master" for name in evidence.undiscovered),

@@ -246,7 +246,10 @@ async def test_failover_is_refused_if_a_replica_was_promoted_manually(
 async def test_failover_is_refused_if_a_manually_promoted_replica_has_no_replicas_yet(
     harness: RecoveryHarness,
 ) -> None:
-    """It is writable and has no channel. Without semi-sync, no replica has to be reachable."""
+    """The promoted replica is writable and has no replication channel.
+
+    Semi-sync is disabled, so the refusal cannot be caused by a missing semi-sync replica.
+    """
     harness.master.execute("SET GLOBAL rpl_semi_sync_source_enabled = OFF")
     await harness.poll_all()
     harness.master.kill()

@@ -84,7 +84,7 @@ def _log_in_to_a_full_server(topology: MySQLTopology, server: MySQLServer) -> No
 
 
 def _connect_with_retries(server: MySQLServer, account: Account) -> Connection[DictCursor]:
-    """Connect, with retries: a refused connection counts against the limit until it is closed."""
+    """Connect, with retries: a refused connection counts toward max_connections until it is closed."""
     deadline = time.monotonic() + 2 * MARGIN
     while (session := _try_connect(server, account)) is None and time.monotonic() < deadline:
         time.sleep(0.02)

@@ -27,7 +27,7 @@ class ImperfectCluster(RecoverySimulation):
         super().__init__(seed, verbose=verbose, mariadb=scenario.flavour == "mariadb")
         self.scenario, self.errant = scenario, 0
         self.log(str(scenario))
-        layout = scenario.initial()
+        layout = scenario.initial_layout()
         self.named = {name: self.add(f"db{at}{name}") for at, name in enumerate(scenario.names)}
         for name, server in self.named.items():
             server.relay_log_recovery = scenario.relay_log_recovery

@@ -180,7 +180,7 @@ class Commands:
             work = leader.fail_over(view, host.key, candidate, forced=accepts_loss)
             return "" if await leader.start(cluster_id, work) else leader.last_errors
         finally:
-            self._judge.check_copies()
+            self._judge.check_no_row_is_lost()
             self._judge.is_forced, leader.forced = False, None
 
     async def _take_over(self, old: Host, designated: list[Host], cluster_id: str) -> str:

@@ -280,7 +280,7 @@ class Events:
             await self._dba.boot(host, writable=step.variant == "writable stranger")
             return
         with self._judge.destroying():
-            site.install_empty(host)
+            site.install_empty_server(host)
         self._dba.split_off.add(host)
         await self._dba.boot(host)
         if step.variant == "reinstalled":

@@ -43,7 +43,7 @@ class FrozenWalk:
         return self.walk.name
 
     def expects(self, error: Exception) -> bool:
-        """Return whether the judge's error is the violation that this walk is known for."""
+        """Return whether the error matches ``violation``, the pattern of the expected rule violation."""
         return bool(self.violation and re.match(self.violation, str(error)))
 
 

@@ -89,7 +89,7 @@ class Judge:
             rows |= host.rows | (host.displaced.rows if host.displaced is not None else 0)
         return rows
 
-    def check_copies(self) -> None:
+    def check_no_row_is_lost(self) -> None:
         """Blame orchestray for each row that has lost its last copy since the previous check."""
         before, self._copies = self._copies, self._existing()
         if (lost := before & ~self._copies & ~self.saved) and not self.is_forced:
@@ -100,7 +100,7 @@ class Judge:
     @contextmanager
     def destroying(self) -> Iterator[None]:
         """Attribute the rows that are lost inside the block to the DBA or to a power loss."""
-        self.check_copies()
+        self.check_no_row_is_lost()
         yield
         self._copies = self._existing()
 

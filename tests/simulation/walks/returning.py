@@ -387,7 +387,7 @@ class ReturningServers:
             replica.start_receiver()
         host.forget_source()
         host.logged = host.executed = host.applied = host.purged = host.unlogged = host.gaps = 0
-        self._judge.check_copies()
+        self._judge.check_no_row_is_lost()
 
     async def _copy(self, host: Host) -> None:
         """Copy the master's data. An attempt that fails is repeated."""

@@ -187,7 +187,7 @@ class Site(Servers):
         if not keeps_uuid:
             host.uuid, host.purged = self._blank("").uuid, backup.logged
 
-    def install_empty(self, host: Host) -> None:
+    def install_empty_server(self, host: Host) -> None:
         host.load(replace(self._blank(""), number=host.number))
 
     def renumber(self, host: Host) -> None:

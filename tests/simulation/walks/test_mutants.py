@@ -48,7 +48,7 @@ def _has_expected_violation(frozen: FrozenWalk) -> bool:
 
 
 @pytest.mark.parametrize("condition", _WALK_NAMES, ids=lambda condition: condition.name)
-def test_a_walk_violates_a_rule_only_if_the_gate_condition_is_removed(condition: Write | Delete) -> None:
+def test_each_gate_condition_is_needed_to_prevent_a_safety_violation(condition: Write | Delete) -> None:
     frozen = find_frozen(_WALK_NAMES[condition])
     timings = (replace(frozen, timing_seed=frozen.timing_seed + offset) for offset in range(_TIMINGS))
     with _without(condition):

@@ -31,7 +31,10 @@ _WRITE_CHANCE = 0.03
 
 
 def _timing_stream(frozen: FrozenWalk) -> random.Random:
-    """Return the random numbers for a walk's timing. Changing them changes the log of every frozen walk."""
+    """Return the random number generator for the simulation's delays, poll order and client writes.
+
+    Changing its sequence changes how every saved walk in ``frozen_walks`` is replayed.
+    """
     rng = random.Random(frozen.timing_seed)
     for _ in range(1 if frozen.walk.is_managed else 2):  # keeps the timing independent of drawn settings
         rng.random()
@@ -94,7 +97,7 @@ class WalkEnvironment:
                     self._write_to(host)
             for host, row, _ in site.replicate(self.loop.time()):
                 self.judge.acknowledged(host, row)
-            self.judge.check_copies()
+            self.judge.check_no_row_is_lost()
             await asyncio.sleep(TICK_SECONDS)
             self.node.raise_failures()
         task.result()

@@ -223,7 +223,10 @@ def _health(node):
 
 @contextmanager
 def times_without_leader(nodes):
-    """Yield a list that gets, after the block, the intervals between successful leader checks on any node."""
+    """Measure how long no node is the leader, by polling the nodes while the block runs.
+
+    Yield a list that is filled on exit with the seconds between consecutive polls that found a leader.
+    """
     seen, gaps, done = [time.monotonic()], [], threading.Event()
 
     def check_leaders():

@@ -332,7 +332,7 @@ class Events:
             site.boot(name, writable=step.variant == "writable stranger")
             self._undo_later(step, self._return_address, name)
             return
-        site.install_empty(name)
+        site.install_empty_server(name)
         site.split_off.add(name)
         site.boot(name)
         if step.variant == "reinstalled":

@@ -223,7 +223,7 @@ class Site(Cluster):
         self[name].options["server-id"] = str(server_id)
         return server_id
 
-    def install_empty(self, name: str) -> None:
+    def install_empty_server(self, name: str) -> None:
         """Leave the server down, with its accounts and nothing else."""
         self.note(f"install an empty server as {name}")
         with self.observer.destroying(name):

@@ -50,7 +50,7 @@ def test_a_reload_applies_to_all_actors(file: Path) -> None:
     assert Configuration(spec).settings.InstancePollSeconds == 9
 
 
-def test_an_extra_file_survives_actor_restarts_and_later_reloads(file: Path) -> None:
+def test_a_config_file_added_by_a_reload_still_applies_after_actor_restarts_and_reloads(file: Path) -> None:
     spec, configuration = start_node(file)
     extra = file.parent / "extra.json"
     extra.write_text(json.dumps({"InstancePollSeconds": 11}))

@@ -191,7 +191,7 @@ def test_a_master_that_became_a_replica_passes_its_identity_to_the_new_root() ->
     assert [(cluster.name, cluster.id) for cluster in topology.clusters] == [("above:3306", "one")]
 
 
-def test_a_tree_rooted_at_a_deposed_master_is_a_fragment_even_with_the_successor() -> None:
+def test_a_deposed_masters_tree_is_a_cluster_fragment_even_if_the_new_master_is_its_replica() -> None:
     identity = ClusterIdentity(id="one", master_key=key("new"), deposed=frozenset({key("old")}))
     topology = tree(server("old"), server("new", "old"), identities=(identity,))
     assert [(cluster.id, cluster.is_fragment) for cluster in topology.clusters] == [("one", True)]

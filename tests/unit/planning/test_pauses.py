@@ -20,7 +20,7 @@ from tests.unit.planning.recorded_site import BOOTED, Site, makes_writable
 
 
 @pytest.mark.parametrize("pause", ["switch", "master", "replica"])
-def test_a_pause_restores_semi_sync_after_a_restart_but_not_after_a_dba_disabled_it(pause):
+def test_while_paused_semi_sync_is_restored_after_a_restart_but_not_if_a_dba_disabled_it(pause):
     site = Site(**builders.LOSSLESS, semi_sync_master_clients=1)
     record = DurabilityRecord(protection=Protection.PROTECTED, replicas=(key("a"), key("b")), started_at=1000)
     site.inventory.set_registered(key("m"), durability=record, is_downtimed=pause == "master")

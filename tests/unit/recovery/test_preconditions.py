@@ -35,7 +35,7 @@ def test_without_filters_nothing_is_recovered(clock: FakeClock) -> None:
     assert "RecoverMasterClusterFilters" in why_not(checks_with(RecoverMasterClusterFilters=[]), view_of())
 
 
-def test_no_recovery_starts_while_recoveries_are_disabled_or_the_switch_is_unread(clock: FakeClock) -> None:
+def test_no_recovery_starts_until_recoveries_are_known_to_be_enabled(clock: FakeClock) -> None:
     checks = checks_with()
     checks.recoveries_enabled = False
     assert why_not(checks, view_of()).endswith("`orchestray -c enable-global-recoveries`")

@@ -1,4 +1,4 @@
-"""The judge of managed clusters passes a healed trial, and fails one that differs from it in one respect."""
+"""Tests ``judge_managed``: it accepts a fully repaired cluster, and reports each kind of violation."""
 
 from __future__ import annotations
 

@@ -25,7 +25,7 @@ from tests.trials.scenario import (
     scenario_of,
 )
 from tests.trials.surroundings import with_surroundings
-from tests.trials.verdict import Outcome, Verdict, judge, with_monitoring
+from tests.trials.verdict import Outcome, Verdict, judge, with_monitoring_violations
 from tests.unit.trials import takeover_evidence as takeover
 from tests.unit.trials.failover_evidence import (
     AFTER,
@@ -66,7 +66,7 @@ def test_150_seeds_cover_every_setting(flavour: str) -> None:
 def test_a_replica_in_offline_mode_never_has_replicas() -> None:
     for drawn in filter(lambda scenario: scenario.closed, SCENARIOS):
         assert not drawn.replicas_of(drawn.closed)
-        assert drawn.closed not in drawn.initial().sources.values()
+        assert drawn.closed not in drawn.initial_layout().sources.values()
 
 
 def failover_with(odd: OddReplica, text: str = "", **changes: Any) -> Evidence:
@@ -190,7 +190,7 @@ def test_takeover_must_refuse_an_offline_replica_and_report_other_settings(
 )
 def test_harmful_monitoring_fails_a_trial(evidence: Monitoring, text: str) -> None:
     passed = Verdict(Outcome.DONE, "")
-    assert with_monitoring(passed, Monitoring()) == passed
-    verdict = with_monitoring(passed, evidence)
+    assert with_monitoring_violations(passed, Monitoring()) == passed
+    verdict = with_monitoring_violations(passed, evidence)
     assert not verdict.passed
     assert verdict.violations[0].text.startswith(text)

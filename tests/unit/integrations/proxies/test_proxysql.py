@@ -364,7 +364,7 @@ async def test_a_held_server_that_an_administrator_disabled_stays_disabled(proxy
         await until(lambda: proxy.servers(READERS, layer="disk_") == {A: "ONLINE", C: "OFFLINE_HARD"})
 
 
-async def test_a_deposed_master_is_held_after_the_monitor_has_moved_it(proxy) -> None:
+async def test_a_deposed_master_that_proxysql_moved_to_the_readers_is_set_offline_soft(proxy) -> None:
     read_only = {A: None, B: True, C: True}
     proxy.monitor(0.005, read_only.get)
     await until(lambda: A in proxy.servers(READERS))
