@@ -400,5 +400,6 @@ async def test_an_unapplied_promotion_records_the_new_master_and_reports_it_as_r
     (recovery,) = await node.recoveries()
     assert recovery.is_successful
     assert recovery.blocked_until
-    said = await node.step_messages()
-    assert any(line.startswith(f"promoted {promoted} ") and "left it read-only [+" in line for line in said)
+    (summary,) = (line for line in await node.step_messages() if line.startswith(f"promoted {promoted} in "))
+    assert "left it read-only" in summary
+    assert "because ApplyMySQLPromotionAfterMasterFailover is false" in summary

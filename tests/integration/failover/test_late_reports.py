@@ -25,7 +25,7 @@ async def test_stale_views_and_polls_start_no_second_recovery(make_cluster, tmp_
         node.coordinator.consider = lambda view: views.append(view) or consider(view)
         node.inventory.observe = keep_polls
         harness.master.kill()
-        await node.until(lambda: node.messages_containing("promoted") and not node.coordinator.busy_clusters)
+        await node.until(lambda: node.log_text_containing("promoted") and not node.coordinator.busy_clusters)
         view, finding = next((view, entry) for view in views for entry in view.findings if entry.actionable)
         (successor,) = node.promoted_to
 
@@ -36,7 +36,7 @@ async def test_stale_views_and_polls_start_no_second_recovery(make_cluster, tmp_
         assert not node.coordinator.busy_clusters
         with pytest.raises(TryAgainError):
             await node.coordinator.recover_now(view, finding)
-        assert len(await node.recoveries()) == len(node.messages_containing(": recovering")) == 1
+        assert len(await node.recoveries()) == len(node.log_text_containing(": recovering")) == 1
 
 
 @pytest.mark.long
@@ -61,7 +61,7 @@ def test_a_failover_during_which_the_topology_actor_stalls_is_not_repeated(serve
         finally:
             topology.signal(signal.SIGCONT)
         cluster.wait_settled({other})
-        assert len(node.api("audit-recovery")) == node.messages.count(": recovering") == 1, node.messages
-        assert "is not recovered" not in node.messages and "NotReplicating" not in node.messages, (
-            node.messages
+        assert len(node.api("audit-recovery")) == node.log_text.count(": recovering") == 1, node.log_text
+        assert "is not recovered" not in node.log_text and "NotReplicating" not in node.log_text, (
+            node.log_text
         )

@@ -27,7 +27,9 @@ ALL_RECOVERIES = {
     "OnLastReplicaLost": "continue",
     "RejoinPolicy": "rebuild",
 }
-READS = re.compile(r"\s*(/\*.*?\*/\s*)?(SELECT|SHOW|SET (NAMES|SESSION|AUTOCOMMIT))\b", re.IGNORECASE)
+READS = re.compile(
+    r"\s*(/\*.*?\*/\s*|/\*!\d+ )?(SELECT|SHOW|SET (NAMES|SESSION|AUTOCOMMIT))\b", re.IGNORECASE
+)
 
 
 @pytest.fixture(params=["stage", "mariadb_stage"])
