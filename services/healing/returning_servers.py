@@ -18,6 +18,7 @@ from services.config import Settings
 from services.config.settings import values_in_use
 from services.healing.attempts import Attempts
 from services.healing.deletions import BY_POLICY, Deletion, RebuildPausedError, UnclonableError
+from services.healing.failbacks import confirm_failback
 from services.healing.lost_servers import Loss, find_former_cluster, find_loss, record_proof
 from services.healing.rebuilds import Rebuilds
 from services.host.times import utc_now
@@ -34,7 +35,6 @@ from services.model.rejoin_state import (
 )
 from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.monitoring.cluster_identities import deposed_by_others
-from services.monitoring.external_changes import has_failed_back
 from services.mysql.errors import MySQLError
 from services.mysql.session import Mandate
 from services.operations.service import OperationService
@@ -102,16 +102,14 @@ class ReturningServers:
             return False
         if (loss := await find_loss(self._store, instance)) is None:
             return False
-        view = await self._observer.fresh_view_of(key, (loss.master,))
-        servers = {server.key: server for server in view.instances}
-        if not has_failed_back(servers, key, loss.master):
+        if (successor := await confirm_failback(self._observer, key, loss.master)) is None:
             return False
-        if servers[loss.master].is_last_check_valid:
+        if successor.is_last_check_valid:
             why = f"{loss.master} is its replica"
             await clusters.rejoined(loss.cluster_id, key)
         else:
             why = f"the replicas of {loss.master}, which is down and now deposed, follow it"
-            deposed = deposed_by_others(loss.cluster_id, servers[loss.master])
+            deposed = deposed_by_others(loss.cluster_id, successor)
             await clusters.follow_failover(deposed, master=key, expected=loss.master)
         await self._report_once(f"{key} is no longer deposed: it is writable, and {why}", key, "")
         self._observer.changed((key,))
