@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import gc
+import re
+from functools import cache
 from itertools import groupby
 
 import pytest
+
+from tests.support.paths import ROOT
 
 _FILES_SHARING_A_NODE = (
     "test_client_live.py",
@@ -15,21 +19,35 @@ _FILES_SHARING_A_NODE = (
 )
 
 
+_SLOW_FOLDERS = ("tests/integration/", "tests/simulation/")
+_SHARED_FIXTURE = re.compile(r"scope=|settled_cluster|watched_cluster")
+
+
+@cache
+def _group_of(file: str) -> str | None:
+    """Return the group of tests that must run in one process, or None if each test of the file runs anywhere."""
+    if file.startswith("tests/browser/"):
+        return "the browser's node"
+    if file.endswith(_FILES_SHARING_A_NODE):
+        return "the package's node"
+    # Only the workers collect tests, so the source is all that shows whether they share servers.
+    if file.startswith(_SLOW_FOLDERS) and not _SHARED_FIXTURE.search(
+        (ROOT / file).read_text(encoding="utf-8")
+    ):
+        return None
+    return file
+
+
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> object:
-    """Distribute tests by file, but keep files that share a node in one process: nodes start slowly."""
+    """Keep tests that share servers or a node in one process, and spread the other slow ones evenly."""
     from xdist.scheduler import LoadFileScheduling
 
-    class ByNode(LoadFileScheduling):
+    class ByGroup(LoadFileScheduling):
         def _split_scope(self, nodeid: str) -> str:
-            file = nodeid.partition("::")[0]
-            if file.startswith("tests/simulation/"):
-                return nodeid  # these tests share nothing, and one file has most of the work
-            if file.startswith("tests/browser/"):
-                return "the browser's node"
-            return "the package's node" if file.endswith(_FILES_SHARING_A_NODE) else file
+            return _group_of(nodeid.partition("::")[0]) or nodeid
 
-    return ByNode(config, log)
+    return ByGroup(config, log)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
