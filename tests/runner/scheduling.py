@@ -25,7 +25,7 @@ _SHARED_FIXTURE = re.compile(r"scope=|settled_cluster|watched_cluster")
 
 @cache
 def _group_of(file: str) -> str | None:
-    """Return the group of tests that must run in one process, or None if each test of the file runs anywhere."""
+    """Return the group whose tests must run in one process, or None if each test can run anywhere."""
     if file.startswith("tests/browser/"):
         return "the browser's node"
     if file.endswith(_FILES_SHARING_A_NODE):
