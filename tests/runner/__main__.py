@@ -82,8 +82,9 @@ def _run_parts(parts: list[Part], pytest_arguments: list[str], *, resume: bool) 
 def _run_part(part: Part, pytest_arguments: list[str]) -> bool:
     """Run the part's tests in parallel, and then those that need the machine to themselves."""
     progress = ("-p", "tests.runner.progress", f"--progress={_PROGRESS / part.name}")
+    targets = [str(path.relative_to(ROOT)) for path in part.targets()]
     statuses = [
-        run_supervised([*_PYTEST, *progress, *part.paths, "-m", marks, *options, *pytest_arguments])
+        run_supervised([*_PYTEST, *progress, *targets, "-m", marks, *options, *pytest_arguments])
         for marks, options in ((f"{part.marks} and not alone", _PARALLEL), (f"{part.marks} and alone", ()))
     ]
     return all(status in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED) for status in statuses)

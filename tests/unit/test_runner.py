@@ -41,11 +41,8 @@ START_DAEMON = "(setsid sh -c 'echo $$ > pid; exec sleep 600' &)"
 
 
 def test_every_test_file_is_in_exactly_one_long_part() -> None:
-    paths = [ROOT / path for part in PARTS.values() if part is not DEFAULT for path in part.paths]
-    assert [path for path in paths if not path.exists()] == []
-    covered = Counter(
-        file for path in paths for file in (path.rglob("test_*.py") if path.is_dir() else [path])
-    )
+    assert [path for part in PARTS.values() for path in part.paths if not path.exists()] == []
+    covered = Counter(file for part in PARTS.values() if part is not DEFAULT for file in part.targets())
     assert covered == Counter((ROOT / "tests").rglob("test_*.py"))
 
 
