@@ -170,10 +170,13 @@ def rejoin_advice(deposed: Instance, master: Instance) -> str:
     if not own and (why := _why_rebuild_needed(deposed, master)):
         return f"{key} {why}: {rebuild_advice(deposed)}"
     if not own:
-        command = f"`orchestray -c rejoin -i {key}`"
-        if is_restored_master(deposed, master):
-            command = f"its data was replaced, and if that copy is complete, {command}"
-        return f"{key} has no transaction that {new} lacks: {command} makes it a replica of {new}"
+        advice = f"`orchestray -c rejoin -i {key}` makes it a replica of {new}"
+        if is_restored_master(deposed, master):  # rejoin refuses a copy that lacks what the server once had
+            advice = (
+                "its data was replaced; if that copy is complete and was taken after the failover, "
+                f"{advice}; otherwise {rebuild_advice(deposed)}"
+            )
+        return f"{key} has no transaction that {new} lacks: {advice}"
     choices = _extra_transactions_advice(deposed, master)
     return f"{key} has {pluralize(own.count, 'transaction')} that {new} lacks: {format_gtids(own)}; {choices}"
 

@@ -91,7 +91,8 @@ def test_the_advice_for_a_co_master_that_was_replaced_and_then_restored_works(re
         restore(master)
         cluster.supervise(master)
 
-        run_advised_command(cluster, wait_for_finding(cluster, master, "was restored"), "rebuild")
+        advice = wait_for_finding(cluster, master, "its data was replaced")
+        run_advised_command(cluster, advice, "rebuild")  # the copy is older than the failover
 
         cluster.until(lambda: cluster.source_of(master) == other.port and rows_of(master) == rows, 100)
 
