@@ -12,7 +12,7 @@ from services.monitoring.external_changes import has_failed_back
 __all__ = ["confirm_failback"]
 
 _FIRST_POLL_SECONDS = 5.0
-"""The longest delay of a fence while a node that has just started awaits its first polls."""
+"""How long a node that has just started awaits first polls. The last round of polls may end later."""
 
 
 async def confirm_failback(
