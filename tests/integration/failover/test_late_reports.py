@@ -25,7 +25,7 @@ async def test_stale_views_and_polls_start_no_second_recovery(make_cluster, tmp_
         node.coordinator.consider = lambda view: views.append(view) or consider(view)
         node.inventory.observe = keep_polls
         harness.master.kill()
-        await node.until(lambda: node.log_text_containing("promoted") and not node.coordinator.busy_clusters)
+        await node.until(lambda: node.messages_containing("promoted") and not node.coordinator.busy_clusters)
         view, finding = next((view, entry) for view in views for entry in view.findings if entry.actionable)
         (successor,) = node.promoted_to
 
@@ -36,7 +36,7 @@ async def test_stale_views_and_polls_start_no_second_recovery(make_cluster, tmp_
         assert not node.coordinator.busy_clusters
         with pytest.raises(TryAgainError):
             await node.coordinator.recover_now(view, finding)
-        assert len(await node.recoveries()) == len(node.log_text_containing(": recovering")) == 1
+        assert len(await node.recoveries()) == len(node.messages_containing(": recovering")) == 1
 
 
 @pytest.mark.long
