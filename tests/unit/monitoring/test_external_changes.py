@@ -12,13 +12,24 @@ import pytest
 
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import Member, Membership, Role, WriteState
 from services.model.records.recoveries import DeposedMaster
 from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy
 from services.monitoring.store_sync import StoreSync
 from services.store.clusters import ClusterRecord
 from services.store.store import Store
-from tests.unit.monitoring.stored_cluster import CLUSTER, NEW, OLD, OTHER, UTC, master, replica
+from tests.unit.monitoring.stored_cluster import (
+    CLUSTER,
+    NEW,
+    OLD,
+    OTHER,
+    UTC,
+    master,
+    observe,
+    replica,
+    store_instances,
+)
 
 
 class StoreSyncNode:
@@ -213,3 +224,31 @@ async def test_an_empty_server_at_the_address_of_a_deposed_master_is_not_reinsta
         empty, replace(replica(NEW), executed_gtid_set="00000000-0000-0000-0000-000000000001:1-9")
     )
     assert (await node.master(), await node.deposed()) == (NEW, [OLD])
+
+
+@pytest.mark.parametrize("analyses_first", [True, False])
+async def test_a_manual_promotion_is_recorded_for_the_right_cluster_if_the_old_master_is_polled_last(
+    node: StoreSyncNode, analyses_first: bool
+) -> None:
+    """OTHER was detached earlier and has a cluster of its own, which must not claim the new master."""
+    members = (
+        Member(key=OLD, role=Role.MASTER),
+        Member(key=NEW, role=Role.REPLICA),
+        Member(key=OTHER, role=Role.REPLICA, is_detached=True),
+    )
+    await node.store.clusters.create(ClusterRecord(id=CLUSTER, master_key=OLD))
+    await node.store.clusters.create(ClusterRecord(id="detached", master_key=OTHER))
+    await store_instances(node.store, master(OLD), replica(NEW), replace(master(OTHER), read_only=True))
+    await node.store_sync.load()
+    record = Membership(master=OLD, members=members, writes=WriteState.WRITABLE)
+    node.inventory.memberships.adopt(CLUSTER, record)
+    node.inventory.findings(1.0)
+
+    await node.observe(master(NEW), replica(OTHER, of=NEW))
+    observe(node.inventory, replace(master(OLD), read_only=True), now=2.0)
+    for now in (2.0, 3.0):
+        if analyses_first or now > 2.0:
+            node.inventory.findings(now)
+        await node.store_sync.clusters.record_external_changes(node.inventory.topology(now))
+    assert await node.deposed() == [OLD]
+    assert [(record.id, record.master_key) for record in await node.store.clusters.load()] == [(CLUSTER, NEW)]
