@@ -61,6 +61,7 @@ def test_a_dragged_server_is_moved_only_after_confirmation(
         expect(card(page, leaf)).to_be_in_viewport(ratio=0.99)
 
 
+@pytest.mark.long
 def test_an_invalid_drop_target_shows_the_reason_before_and_after_the_drop(
     live_cluster: WatchedCluster, open_page: OpenPage
 ) -> None:
@@ -172,6 +173,7 @@ def read_only(live_cluster: WatchedCluster) -> Iterator[None]:
         set_read_only(False)
 
 
+@pytest.mark.long
 def test_the_first_page_load_transfers_less_than_300_kb(
     live_cluster: WatchedCluster, open_page: OpenPage
 ) -> None:

@@ -210,6 +210,7 @@ def test_kubeblocks_switches_over(settled_cluster: WatchedCluster) -> None:
     assert run_client(settled_cluster, "which-cluster-master", *current) == (0, [str(new.key)], "")
 
 
+@pytest.mark.long
 def test_kubeblocks_switches_over_without_naming_a_candidate(settled_cluster: WatchedCluster) -> None:
     status, lines, stderr = run_client(
         settled_cluster, "graceful-master-takeover-auto", "-i", str(settled_cluster.topology.master.key)
@@ -218,6 +219,7 @@ def test_kubeblocks_switches_over_without_naming_a_candidate(settled_cluster: Wa
     assert lines[0] in sorted_keys(settled_cluster.topology.replicas)
 
 
+@pytest.mark.long
 def test_the_client_never_prints_an_error_on_stdout(settled_cluster: WatchedCluster) -> None:
     master, leaf = str(settled_cluster.topology.master.key), str(settled_cluster.topology.below[0].key)
     for arguments in (
@@ -262,6 +264,7 @@ def test_a_replica_moves_into_a_cluster_that_was_split_off(settled_cluster: Watc
 # Long-running operations
 
 
+@pytest.mark.long
 def test_a_long_operation_is_listed_locks_the_cluster_and_can_be_cancelled(
     settled_cluster: WatchedCluster,
 ) -> None:

@@ -81,6 +81,7 @@ async def test_the_store_reconnects_after_a_server_restart(server: StandaloneSer
     assert store.database.last_error == ""
 
 
+@pytest.mark.long
 async def test_a_server_that_is_down_fails_every_call_at_once(server: StandaloneServer, store: Store) -> None:
     server.kill()
     for call in (store.database.read(lambda c: None), store.database.write(write)):
@@ -97,6 +98,7 @@ async def test_a_server_that_is_down_fails_every_call_at_once(server: Standalone
     assert store.database.last_error == ""
 
 
+@pytest.mark.long
 async def test_calls_to_a_hung_server_time_out_and_are_not_executed_later(
     server: StandaloneServer, store: Store
 ) -> None:
@@ -271,6 +273,7 @@ async def test_no_schema_is_created_if_opened_read_only_or_told_to_skip_updates(
     assert server.query("SHOW TABLES FROM orchestray") == []
 
 
+@pytest.mark.long
 async def test_no_statement_reads_the_server_clock(server: StandaloneServer, store: Store) -> None:
     """A clock that jumps, or differs between servers, therefore has no effect."""
     start_general_log(server)
@@ -289,6 +292,7 @@ async def test_no_statement_reads_the_server_clock(server: StandaloneServer, sto
     assert [text for text in statements if clock_function.search(text)] == []
 
 
+@pytest.mark.long
 async def test_the_store_connects_over_tls_and_explains_tls_errors(stage: Stage) -> None:
     server = stage.server()  # its certificates are generated at its first start
     ca = str(server.data_directory / "ca.pem")

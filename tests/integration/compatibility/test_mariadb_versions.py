@@ -173,6 +173,7 @@ def test_the_read_only_statements_of_mariadb_12_work_on_an_enum_variable(server:
     assert server.query(f"SELECT {asked} AS it") == [{"it": 0}]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", VERSIONS)
 async def test_a_master_that_dies_is_replaced(version: str) -> None:
     stage = Stage(server_binary(version))

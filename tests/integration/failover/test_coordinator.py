@@ -394,6 +394,7 @@ async def test_a_new_term_waits_longer_if_the_previous_term_has_not_expired(
 # Refused failovers (rule 3)
 
 
+@pytest.mark.long
 async def test_a_refused_failover_is_recorded_and_does_not_block_the_next_attempt(
     harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
@@ -471,6 +472,7 @@ async def test_without_lossless_semi_sync_a_hung_replica_is_tried_only_once_befo
     )
 
 
+@pytest.mark.long
 async def test_no_automatic_recovery_begins_while_recoveries_are_disabled(
     harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:

@@ -291,6 +291,7 @@ def waiting_hooks(h: HookedNode) -> dict[str, Any]:
     }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("preferred", [0, 1])
 async def test_a_candidate_registered_during_a_long_hook_is_promoted(
     preferred: int, harness: RecoveryHarness, hooked: MakeHookedNode
@@ -333,6 +334,7 @@ async def test_a_recovery_can_be_cancelled_while_its_hook_runs(
     assert "unsuccessful" not in h.lines()
 
 
+@pytest.mark.long
 async def test_disabling_recoveries_during_a_long_hook_aborts_the_recovery(
     harness: RecoveryHarness, hooked: MakeHookedNode
 ) -> None:
@@ -379,6 +381,7 @@ async def test_a_failing_required_fence_hook_rolls_the_recovery_back(
     assert any("exit code 7; output: no power" in line for line in await h.step_messages())
 
 
+@pytest.mark.long
 async def test_a_failing_optional_fence_hook_is_recorded_and_the_failover_continues(
     harness: RecoveryHarness, hooked: MakeHookedNode
 ) -> None:
@@ -401,6 +404,7 @@ async def test_a_failing_optional_fence_hook_is_recorded_and_the_failover_contin
     )
 
 
+@pytest.mark.long
 async def test_a_master_that_returns_during_the_fence_hook_is_set_read_only(
     harness: RecoveryHarness, hooked: MakeHookedNode
 ) -> None:
@@ -447,6 +451,7 @@ async def test_unsuccessful_failover_hooks_run_after_a_refusal_but_not_after_a_b
     assert h.lines() == before
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("required", [True, False])
 async def test_recover_lite_skips_all_hooks_except_required_fence_hooks(
     required: bool, harness: RecoveryHarness, hooked: MakeHookedNode
@@ -465,6 +470,7 @@ async def _has_detection(h: HookedNode) -> bool:
     return bool(await h.node.store.detections.page(now="2026-11-23T08:00:00Z"))
 
 
+@pytest.mark.long
 async def test_a_recovery_does_not_wait_for_its_post_failover_hooks(
     harness: RecoveryHarness, hooked: MakeHookedNode
 ) -> None:

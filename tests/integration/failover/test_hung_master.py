@@ -112,6 +112,7 @@ async def test_a_hung_master_is_replaced_while_all_io_threads_still_appear_conne
     harness.assert_sound(outcome, rows=(1,))
 
 
+@pytest.mark.long
 async def test_io_threads_that_hang_while_connecting_are_stopped_and_repointed(
     harness: RecoveryHarness,
 ) -> None:

@@ -147,6 +147,7 @@ async def test_a_replica_with_errant_transactions_is_repointed_instead_of_promot
 # Unreachable replicas (rule 3)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["hangs", "is down"])
 async def test_without_lossless_semi_sync_an_unreachable_replica_is_reported_as_lost(
     harness: RecoveryHarness, how: str
@@ -174,6 +175,7 @@ async def test_without_lossless_semi_sync_an_unreachable_replica_is_reported_as_
     assert gone not in harness.writable()
 
 
+@pytest.mark.long
 async def test_a_replica_that_dies_after_its_io_thread_was_stopped_is_reported_as_lost(
     harness: RecoveryHarness,
 ) -> None:
@@ -215,6 +217,7 @@ async def test_a_recovery_stops_when_its_mandate_expires_and_the_next_term_rolls
     assert harness.state() == before, "the next term rolls back the changes"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("was_seen_stopped", [False, True])
 async def test_failover_is_refused_if_a_replica_was_promoted_manually(
     harness: RecoveryHarness, was_seen_stopped: bool
@@ -306,6 +309,7 @@ async def test_no_replica_is_repointed_before_the_candidate_is_writable(harness:
 # Semi-sync on the new master (rule 11)
 
 
+@pytest.mark.long
 async def test_a_candidate_without_the_semi_sync_plugin_is_replaced_by_the_next(
     harness: RecoveryHarness,
 ) -> None:
@@ -359,6 +363,7 @@ async def test_writes_do_not_hang_after_the_only_semi_sync_replica_is_promoted(
 # The old master is rechecked (rule 12)
 
 
+@pytest.mark.long
 async def test_an_old_master_that_returns_without_extra_transactions_is_fenced(
     harness: RecoveryHarness,
 ) -> None:
@@ -458,6 +463,7 @@ def tree(mysqld: Mysqld) -> Iterator[ReusableTopology]:
     tree.stop()
 
 
+@pytest.mark.long
 async def test_a_repointed_intermediate_master_keeps_its_replica(tree: ReusableTopology) -> None:
     harness = RecoveryHarness(tree.topology())
     harness.create_table()

@@ -91,6 +91,7 @@ async def test_the_candidate_first_catches_up_from_a_replica_that_may_not_be_pro
     harness.assert_sound(outcome, rows=(1, 2, 3))
 
 
+@pytest.mark.long
 @_LONG_ON_MARIADB
 async def test_the_most_advanced_replica_is_promoted(harness: RecoveryHarness) -> None:
     ahead = harness.replicas[2]
@@ -135,6 +136,7 @@ async def test_failover_is_refused_if_a_semi_sync_replica_is_unreachable(
 # Terms (rule 6)
 
 
+@pytest.mark.long
 @_LONG_ON_MARIADB
 async def test_a_newer_term_cancels_the_recovery_before_the_candidate_is_writable(
     harness: RecoveryHarness,

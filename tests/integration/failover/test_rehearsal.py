@@ -90,6 +90,7 @@ async def test_the_recovery_runs_the_rehearsed_steps(
         )
 
 
+@pytest.mark.long
 async def test_a_cluster_is_not_recovered_while_disabled_and_then_runs_its_own_hooks(
     make_topology: MakeTopology, tmp_path: Path
 ) -> None:

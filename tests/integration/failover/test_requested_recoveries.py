@@ -63,6 +63,7 @@ async def record_cluster(node: CoordinatorNode) -> None:
 # While another recovery is running
 
 
+@pytest.mark.long
 async def test_a_request_that_joins_a_recovery_fails_if_another_candidate_is_promoted(
     harness: RecoveryHarness, node: CoordinatorNode
 ) -> None:
@@ -93,6 +94,7 @@ async def force(node: CoordinatorNode, view: ClusterView) -> InstanceKey:
     return (await replace_dead_master(request, view, node.coordinator)).plan.successor
 
 
+@pytest.mark.long
 async def test_force_does_not_queue_behind_a_recovery_that_waits_for_an_applier(
     harness: RecoveryHarness, node: CoordinatorNode
 ) -> None:

@@ -262,6 +262,7 @@ async def test_a_deposed_master_with_a_lost_replica_is_not_failed_over_again(
         assert harness.writable() == [promoted]
 
 
+@pytest.mark.long
 async def test_a_deposed_master_that_was_made_a_replica_is_left_alone(
     harness: RecoveryHarness, tmp_path: Path
 ) -> None:

@@ -109,6 +109,7 @@ async def test_a_replica_moves_into_another_cluster(moves: Moves) -> None:
     assert f"{moves.servers['d'].key} has transactions that {apart.key} lacks" in refusal.reason
 
 
+@pytest.mark.long
 async def test_a_replica_that_missed_the_failover_can_be_moved_to_the_new_master(moves: Moves) -> None:
     """The replica still points at the dead master, which is a separate cluster by now."""
     late, new = moves.servers["d"], moves.servers["a"]

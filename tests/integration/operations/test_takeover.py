@@ -139,6 +139,7 @@ def long_statement(
     thread.join(20)
 
 
+@pytest.mark.long
 async def test_a_takeover_is_abandoned_if_setting_read_only_blocks(
     harness: RecoveryHarness, client: WritingClient
 ) -> None:

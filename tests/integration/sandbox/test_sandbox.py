@@ -98,6 +98,7 @@ def test_impossible_topologies_are_refused(replicas: int, below_last: int) -> No
 # ---- lossless semi-sync
 
 
+@pytest.mark.long
 def test_lossless_semi_sync_blocks_a_commit_until_a_replica_acknowledges(make_topology: MakeTopology) -> None:
     topology = make_topology(replicas=2)
     master = topology.master
@@ -150,6 +151,7 @@ def test_the_semi_sync_timeout_is_at_its_maximum(stage: Stage) -> None:
 # ---- one server
 
 
+@pytest.mark.long
 def test_a_server_picks_another_port_if_its_port_is_taken(mysqld: Mysqld) -> None:
     server = StandaloneServer(mysqld, short_directory() / "s")
     with socket.socket() as other:

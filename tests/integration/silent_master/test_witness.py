@@ -225,6 +225,7 @@ def _set_passwords(topology: MySQLTopology, orchestray: str, replication: str) -
     )
 
 
+@pytest.mark.long
 async def test_manually_stopped_replicas_are_no_evidence_of_a_dead_master(
     topology: MySQLTopology, tmp_path: Path
 ) -> None:

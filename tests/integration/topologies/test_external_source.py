@@ -55,6 +55,7 @@ def test_the_channel_follows_the_master_through_a_takeover_and_a_failover(server
         assert "ErrantGTID" not in cluster.node.log_text and PASSWORD not in cluster.node.log_text
 
 
+@pytest.mark.long
 def test_a_takeover_does_not_wait_for_the_rest_of_a_partly_received_transaction(mysqld):
     with with_external_source(mysqld, replicas=1, channel="migration") as (cluster, source):
         first, second = cluster.servers
