@@ -169,7 +169,7 @@ class Watcher:
         while True:
             self._wake.reset()
             light = self._light or 0 < len(self._burst) < len(BURST_SECONDS)
-            is_urgent = bool(self._burst)
+            is_urgent, ends_burst = bool(self._burst), len(self._burst) == 1
             if self._burst:
                 pause = self._burst.pop(0)
                 if self._server is not None and pause >= _WATCHED_PAUSE_SECONDS:
@@ -191,9 +191,9 @@ class Watcher:
                     self._lane.leave()
             if _is_conclusive(observation):
                 self._burst = []
-            # Always report the last check of a burst: a caller may be waiting for it, and may repeat its
-            # request before the next poll.
-            if requested or not (self._burst and self._is_unchanged(observation)):
+            # Always report the last check of a burst, even if the next burst has been requested meanwhile.
+            # Otherwise a caller that repeats its request would keep the server from being reported at all.
+            if requested or ends_burst or not (self._burst and self._is_unchanged(observation)):
                 is_awaited = requested or is_urgent
                 self._emit(replace(observation, is_awaited=True) if is_awaited else observation)
             if observation.outcome is CheckOutcome.OK:

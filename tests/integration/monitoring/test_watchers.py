@@ -278,6 +278,24 @@ async def test_a_slow_poll_is_reported_as_stalled_not_silent(
         await watched.first(CheckOutcome.OK)
 
 
+async def test_a_server_is_reported_even_if_bursts_are_requested_without_pause(
+    server: StandaloneServer, login: Login, watchers: Watchers
+) -> None:
+    watched = watchers.watch(server.key, login, PATIENT)
+    await watched.first(CheckOutcome.OK)
+
+    async def keep_requesting() -> None:
+        while True:
+            watched.watcher.check_now(burst=True)
+            await asyncio.sleep(0)
+
+    requests = asyncio.create_task(keep_requesting())
+    try:
+        await wait_until_async(lambda: len(watched.seen) > 3, 2)
+    finally:
+        requests.cancel()
+
+
 async def test_a_stopped_watcher_closes_its_connections_and_stops_reporting(
     server: StandaloneServer, login: Login
 ) -> None:
