@@ -331,8 +331,9 @@ def test_the_recommended_setup_works_as_documented(server_binary):
         old = cluster.wait_settled()
         cluster.write()
         cluster.supervise()
-        old.signal_kill()
-        cluster.wait_for_write()
+        with cluster.kept_down(old):
+            old.signal_kill()
+            cluster.wait_for_write()
         assert cluster.wait_settled() is not old
         cluster.assert_no_data_loss()
 

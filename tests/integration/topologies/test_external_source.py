@@ -89,9 +89,10 @@ def test_twenty_failovers_under_load_lose_and_duplicate_no_transaction(server_bi
         with source.busy():
             for _ in range(20):
                 master = cluster.wait_settled()
-                killed_at = time.monotonic()
-                master.kill()
-                cluster.wait_for_write()
+                with cluster.kept_down(master):
+                    killed_at = time.monotonic()
+                    master.kill()
+                    cluster.wait_for_write()
                 writes = cluster.writers.acknowledged
                 resumed_at = min(at for _, port, at in writes if at > killed_at and port != master.port)
                 seconds.append(round(resumed_at - killed_at, 3))

@@ -193,6 +193,17 @@ class SelfHealingCluster:
         self._cleanups.callback(supervisor.stop)
         return supervisor
 
+    @staticmethod
+    @contextlib.contextmanager
+    def kept_down(server):
+        """Keep the supervisor from restarting the server, as it may before a busy node has failed over."""
+        marker = server.folder / STOPPED_FILE
+        marker.touch()
+        try:
+            yield
+        finally:
+            marker.unlink()
+
     def write(self, count=3, pause=0.03, timeout=8):
         self.writers = Writers(
             self.servers, self.topology.accounts.application, count, pause=pause, timeout=timeout
