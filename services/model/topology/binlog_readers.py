@@ -7,7 +7,7 @@ unreachable server. Registrations are never removed, so a reader that acknowledg
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
@@ -16,7 +16,10 @@ from services.model.keys import InstanceKey
 from services.model.reported_replica import ReportedReplica
 from services.model.topology.ancestry import was_never_polled
 
-__all__ = ["may_be_server", "without_binlog_readers"]
+__all__ = ["JUST_RESTARTED_SECONDS", "may_be_server", "without_binlog_readers"]
+
+JUST_RESTARTED_SECONDS = 60
+"""The uptime below which a replica's source may still count its connection from before the restart."""
 
 
 def may_be_server(entry: ReportedReplica, source: Instance) -> bool:
@@ -41,7 +44,7 @@ def without_binlog_readers(
         others = [key for key in source.replicas if key not in replicas]
         if not source.registered_replicas or not (others or source.unlisted_replicas):
             continue
-        moved = _moved_replicas(source, [key for key in others if key not in unread])
+        moved = _moved_replicas(source, [known[key] for key in others if key in known and key not in unread])
         others = [key for key in others if key not in moved]
         evidence = _Evidence(source, [*replicas.values(), *moved.values()])
         found = tuple(
@@ -61,16 +64,21 @@ def without_binlog_readers(
     return {key: server for key, server in result.items() if key not in readers or key in masters}
 
 
-def _moved_replicas(source: Instance, keys: Collection[InstanceKey]) -> dict[InstanceKey, Instance]:
+def _moved_replicas(source: Instance, servers: Collection[Instance]) -> dict[InstanceKey, Instance]:
     """Reconstruct from a dead source's last lists the replicas that a failover has since moved elsewhere."""
     if source.last_check_outcome is CheckOutcome.OK:
         return {}
+    ids = {row.server_id for row in source.registered_replicas}
     users = {thread.host: thread.user for thread in source.dump_threads}
     return {
-        key: Instance(key=key, server_id=row.server_id, replication_user=users[key.hostname])
-        for row in source.registered_replicas
-        if (key := InstanceKey(row.hostname, row.port)) in keys and key.hostname in users
+        server.key: replace(server, replication_user=users[_address(server)])
+        for server in servers
+        if server.server_id in ids and _address(server) in users
     }
+
+
+def _address(server: Instance) -> str:
+    return server.ip_address or server.key.hostname
 
 
 class _Evidence:
@@ -88,11 +96,20 @@ class _Evidence:
         spare = len(source.dump_threads) - len(self._foreign) - connected
         self._has_spare_thread = spare > 0 or not self._foreign
         """Whether an undiscovered replica may be connected with the account that the known ones use."""
-        addresses = {server.ip_address or server.key.hostname for server in replicas}
-        self._is_explained = 0 < len(self._missing) <= len(self._foreign) and all(
-            thread in self._foreign or thread.host in addresses for thread in source.dump_threads
+        restarted = {
+            _address(server) for server in replicas if server.uptime_seconds < JUST_RESTARTED_SECONDS
+        }
+        own = Counter(thread.host for thread in source.dump_threads if thread not in self._foreign)
+        self._is_explained = (
+            source.last_check_outcome is not CheckOutcome.OK
+            and 0 < len(self._missing) <= len(self._foreign)
+            and restarted.issuperset(own - Counter(map(_address, replicas)))
         )
-        """Whether any spare thread is a known replica's old one, and readers can have made the other rows."""
+        """Whether restarted replicas can have left the spare threads, and readers the other rows.
+
+        A spare thread may also be that of a replica behind the same address. So this is assumed only of a
+        dead source, for which no later poll can tell.
+        """
         self.unlisted = source.unlisted_replicas if self._has_spare_thread else 0
 
     def rules_out_replica(self, key: InstanceKey) -> bool:

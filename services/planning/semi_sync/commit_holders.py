@@ -20,6 +20,7 @@ from services.model.lossless import unsafe_settings
 from services.model.records.cluster_record import WriteState
 from services.model.records.departure import NO_POSITION, Departure, DepartureCause, Position
 from services.model.reported_replica import DumpThread
+from services.model.topology.binlog_readers import JUST_RESTARTED_SECONDS
 from services.model.topology.merging import as_promoted, has_lossless_settings
 from services.model.transactions import TransactionSet
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges
@@ -39,9 +40,6 @@ __all__ = [
     "with_latest_departures",
     "without_stored_bounds",
 ]
-
-
-_RESTART_SECONDS = 60
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,7 +105,7 @@ def _stale_clients(master: Instance, replicas: Sequence[Instance], connected: Se
     origins = {_origin(peer) for peer in replicas if acknowledges(peer)}
     threads = sum(thread in origins for thread in master.dump_threads)
     unlisted = (peer for peer in replicas if acknowledges(peer) and peer not in connected)
-    restarted = sum(_is_up(peer) and peer.uptime_seconds < _RESTART_SECONDS for peer in unlisted)
+    restarted = sum(_is_up(peer) and peer.uptime_seconds < JUST_RESTARTED_SECONDS for peer in unlisted)
     return max(restarted, threads - sum(_origin(peer) in origins for peer in connected))
 
 

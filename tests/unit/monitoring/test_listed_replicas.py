@@ -146,10 +146,24 @@ def test_a_replica_that_has_just_restarted_may_be_counted_but_not_listed(uptime,
     assert clients_of(master, servers).unknown == unknown
 
 
+@FLAVOURS
+@pytest.mark.parametrize("uptime", [2, 600])
+def test_an_unreachable_replica_that_shares_its_client_address_is_reported_beside_readers(version, uptime):
+    readers = READERS["unregistered"], client(8, "10.0.0.8", "cdc", "pod")
+    master = source(*PAIR, client(4, "db3", name="far"), *readers, version=version)
+    inventory, shown = discover(master, *(replace(server, uptime_seconds=uptime) for server in SERVERS))
+    assert "far" in shown
+
+    # A dead master's lists no longer change, so a replica that has just restarted accounts for the thread.
+    inventory.observe([failed(MASTER, SILENT)], now=3.0, utc=UTC)
+    assert (InstanceKey("far", 3306) in inventory.topology(3.0).instances) == (uptime == 600)
+
+
+@FLAVOURS
 @pytest.mark.parametrize("count", [1, 2])
-def test_a_reader_is_not_listed_after_a_failover_has_moved_the_replicas(count):
-    master = source(*PAIR[:count], client(9, "10.0.0.9", "cdc", "pod"), version="10.11.9-MariaDB")
-    inventory, _ = discover(master, *SERVERS[:count])
+def test_a_reader_is_not_listed_after_a_failover_has_moved_the_replicas(count, version):
+    master = source(*PAIR[:count], client(9, "10.0.0.9", "cdc", "pod"), version=version)
+    inventory = inventory_with(ok(master), *map(ok, SERVERS[:count]))
     promoted = Instance(key=SERVERS[0].key, server_id=2, server_uuid="u2")
     followers = [ok(replace(server, master_key=promoted.key)) for server in SERVERS[1:count]]
     inventory.observe([failed(MASTER, UNREACHABLE), ok(promoted), *followers], now=3.0, utc=UTC)
