@@ -54,7 +54,7 @@ class ListedReplicas:
     def readers_after_merge(self, observations: Iterable[Observation], now: float) -> set[InstanceKey]:
         """Return the addresses whose poll has failed, and which the topology omits as those of readers."""
         topology = self._known.topology
-        unread = (seen.key for seen in observations if seen.instance is None and self._is_unread(seen.key))
+        unread = {key for seen in observations for key in self._failed_addresses(seen)}
         listed = [(key, source) for key in unread for source in topology.listing(key)]
         if not listed:
             return set()
@@ -64,6 +64,18 @@ class ListedReplicas:
             for key, source in listed
             if key not in shown and source in shown and key in shown[source].binlog_readers
         }
+
+    def _failed_addresses(self, seen: Observation) -> list[InstanceKey]:
+        """Return the unread addresses with a failed poll that this report may show to be those of readers.
+
+        A reader's poll can fail before the replicas beside it have replied, and is not reported again.
+        """
+        if seen.instance is None:
+            return [seen.key] if self._is_unread(seen.key) else []
+        replica = self._known.all.get(seen.key)
+        source = self._known.all.get(replica.master_key) if replica is not None else None
+        listed = source.replicas if source is not None else ()
+        return [key for key in listed if self._is_unread(key) and self._known.all[key].checked_at]
 
     def _is_unread(self, key: InstanceKey) -> bool:
         return key in self._known.all and was_never_polled(self._known.all[key])

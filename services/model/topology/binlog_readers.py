@@ -44,7 +44,7 @@ def without_binlog_readers(
         others = [key for key in source.replicas if key not in replicas]
         if not source.registered_replicas or not (others or source.unlisted_replicas):
             continue
-        moved = _moved_replicas(source, [known[key] for key in others if key in known and key not in unread])
+        moved = _moved_replicas(source, [key for key in others if key not in unread])
         others = [key for key in others if key not in moved]
         evidence = _Evidence(source, [*replicas.values(), *moved.values()])
         found = tuple(
@@ -64,16 +64,20 @@ def without_binlog_readers(
     return {key: server for key, server in result.items() if key not in readers or key in masters}
 
 
-def _moved_replicas(source: Instance, servers: Collection[Instance]) -> dict[InstanceKey, Instance]:
+def _moved_replicas(source: Instance, keys: Collection[InstanceKey]) -> dict[InstanceKey, Instance]:
     """Reconstruct from a dead source's last lists the replicas that a failover has since moved elsewhere."""
     if source.last_check_outcome is CheckOutcome.OK:
         return {}
-    ids = {row.server_id for row in source.registered_replicas}
     users = {thread.host: thread.user for thread in source.dump_threads}
     return {
-        server.key: replace(server, replication_user=users[_address(server)])
-        for server in servers
-        if server.server_id in ids and _address(server) in users
+        key: Instance(
+            key=key,
+            server_id=row.server_id,
+            replication_user=users[key.hostname],
+            uptime_seconds=JUST_RESTARTED_SECONDS,
+        )
+        for row in source.registered_replicas
+        if (key := InstanceKey(row.hostname, row.port)) in keys and key.hostname in users
     }
 
 

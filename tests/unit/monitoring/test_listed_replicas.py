@@ -155,7 +155,7 @@ def test_an_unreachable_replica_that_shares_its_client_address_is_reported_besid
     assert "far" in shown
 
     # A dead master's lists no longer change, so a replica that has just restarted accounts for the thread.
-    inventory.observe([failed(MASTER, SILENT)], now=3.0, utc=UTC)
+    inventory.observe([failed(MASTER, CheckOutcome.SILENT)], now=3.0, utc=UTC)
     assert (InstanceKey("far", 3306) in inventory.topology(3.0).instances) == (uptime == 600)
 
 
@@ -163,7 +163,10 @@ def test_an_unreachable_replica_that_shares_its_client_address_is_reported_besid
 @pytest.mark.parametrize("count", [1, 2])
 def test_a_reader_is_not_listed_after_a_failover_has_moved_the_replicas(count, version):
     master = source(*PAIR[:count], client(9, "10.0.0.9", "cdc", "pod"), version=version)
-    inventory = inventory_with(ok(master), *map(ok, SERVERS[:count]))
+    inventory = inventory_with(ok(master))
+    inventory.observe([failed(InstanceKey("pod", 3306), UNREACHABLE)], now=2.0, utc=UTC)  # the fastest poll
+    for server in SERVERS[:count]:
+        inventory.observe([ok(server)], now=2.0, utc=UTC)
     promoted = Instance(key=SERVERS[0].key, server_id=2, server_uuid="u2")
     followers = [ok(replace(server, master_key=promoted.key)) for server in SERVERS[1:count]]
     inventory.observe([failed(MASTER, UNREACHABLE), ok(promoted), *followers], now=3.0, utc=UTC)
