@@ -92,6 +92,7 @@ class ModelCluster:
         if rng.random() < 0.2:
             self.started_at += 100
             self.read_only, self.waits, self.count = True, False, self.configured_count
+            self.is_stuck = False
             for replica in self.replicas:
                 replica.is_retrying = True
         elif victim.is_up:
