@@ -162,6 +162,7 @@ class ModelCluster:
             case StepKind.SEMI_SYNC_SOURCE_OFF:
                 assert server is not self or self.policy.may_continue, "it goes on alone under block"
                 server.waits = False
+                self.is_stuck = self.is_stuck and self.waits  # disabling semi-sync ends every wait
             case StepKind.OPEN:
                 assert self.waits or self.record.started_at != HELD or self.policy.may_continue, (
                     "it commits alone"
