@@ -112,6 +112,8 @@ class Broadcast:
         """Recoveries are updated in a separate task, because the store may hang."""
         self._recoveries: dict[str, str] = {}
         """The JSON last sent for each running recovery, by UID."""
+        self._listed: set[str] | None = None
+        """The UIDs of the recoveries in the last overview, or None before the first update."""
         self._seq = node.events.last_seq
         self._tags_and_pools_task: asyncio.Task[None] | None = None
         self._tags_and_pools: tuple[float, Registered] = (0.0, Registered({}, {}))
@@ -187,6 +189,7 @@ class Broadcast:
             except Exception:
                 _log.exception("could not update the web UI event stream")
             await asyncio.sleep(max(_PAUSE_SECONDS, _PAUSE_FACTOR * (time.monotonic() - began)))
+        self._listed = None
 
     async def _update(self) -> None:
         overview = await self._overviews.of(self._node)
@@ -241,14 +244,19 @@ class Broadcast:
                 reader.wake.set()
 
     async def _update_recoveries(self, overview: Overview, readers: Iterable[Reader]) -> None:
-        """Send the timeline of each running recovery after every step, and once more when it ends."""
+        """Send the timeline of each running recovery after every step, and once more when it ends.
+
+        A failover often begins and ends between two updates, so a new recovery is sent even if it has ended.
+        """
         store = self._node.store
-        running = {recovery.uid: recovery for recovery in overview.holding.recoveries if recovery.is_running}
+        listed = {entry.uid: entry for entry in (*overview.unacknowledged, *overview.holding.recoveries)}
+        known = listed.keys() if self._listed is None else self._listed
+        due = {uid: entry for uid, entry in listed.items() if entry.is_running or uid not in known}
         with suppress(StoreError):
-            for uid in self._recoveries.keys() - running.keys():
+            for uid in self._recoveries.keys() - due.keys():
                 stored = await store.recoveries.page(RecoveryFilter(uid=uid), now=utc_now())
-                running |= {recovery.uid: recovery for recovery in stored}
-            for uid, recovery in running.items():
+                due |= {recovery.uid: recovery for recovery in stored}
+            for uid, recovery in due.items():
                 timeline = dataclass_to_wire(await load_timeline(store, recovery, overview.names))
                 text = json_text({"UID": uid, "Timeline": timeline})
                 if self._recoveries.get(uid) != text:
@@ -259,6 +267,7 @@ class Broadcast:
                     self._recoveries[uid] = text
                 else:
                     self._recoveries.pop(uid, None)
+            self._listed = set(listed)
 
     async def _refresh_tags_and_pools(self) -> None:
         read_at, registered = self._tags_and_pools

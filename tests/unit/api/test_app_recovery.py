@@ -14,52 +14,15 @@ from api.wire.analyses import analysis_to_wire
 from services.host.times import add_seconds, utc_now
 from services.model.instance import CheckOutcome, ThreadState
 from services.model.keys import InstanceKey
-from services.model.records.recoveries import AnalysisEntry, FailureDetection, Recovery
+from services.model.records.recoveries import FailureDetection, Recovery
 from services.store.errors import ClusterBlockedError
 from services.store.recoveries import RecoveryOutcome
 from tests.support.outside.orchestrator_shapes import field_names
 from tests.unit.api.app_client import client_of, memory_node
 from tests.unit.api.memory_node import ALONE, R1, R2, TOKEN, M, MemoryNode, fleet, settings
+from tests.unit.api.stored_recoveries import END, START, entry, store_recovery
 
 UID = f"1790000000000000000:{TOKEN}"
-START = "2026-11-22T20:46:24Z"
-END = "2026-11-22T20:46:26Z"
-
-
-def entry(key: InstanceKey = M, **facts: Any) -> AnalysisEntry:
-    given = {
-        "analyzed_instance_key": key,
-        "analysis": "DeadMaster",
-        "cluster_name": str(key),
-        "cluster_alias": "orders",
-        "cluster_id": "c-orders",
-        "count_replicas": 2,
-        "replicas": (R1, R2),
-    }
-    return AnalysisEntry(**{**given, **facts})
-
-
-async def store_recovery(
-    node: MemoryNode, uid: str, *, start: str = START, end: str = END,
-    analysis: AnalysisEntry | None = None, outcome: RecoveryOutcome | None = None,
-) -> Recovery:  # fmt: skip
-    """Store a finished recovery, or a running one if ``end`` is empty."""
-    recovery = Recovery(
-        uid=uid,
-        analysis_entry=analysis or entry(),
-        recovery_start_timestamp=start,
-        term=0,
-        processing_node_hostname="node-1",
-        processing_node_token=TOKEN,
-        type="MasterRecovery",
-    )
-    recovery = await node.store.recoveries.begin(recovery, automatic=False)
-    if end:
-        outcome = outcome or RecoveryOutcome(
-            is_successful=True, successor_key=R1, participating_instance_keys=(R2, R1)
-        )
-        recovery = await node.store.recoveries.resolve(uid, outcome, at=end, term=0, block_seconds=3600)
-    return recovery
 
 
 async def get_list(http: httpx.AsyncClient, path: str) -> list[dict[str, Any]]:

@@ -13,10 +13,12 @@ from typing import Any
 import pytest
 
 from api.stream import Broadcast
+from services.host.timeouts import wait_for
 from services.recovery.failover.outlooks import OutlookCache
 from services.views.overview import OverviewCache
 from tests.support.hosts.promises import check_speed
 from tests.unit.api.memory_node import R1, MemoryNode, fleet
+from tests.unit.api.stored_recoveries import store_recovery
 
 Events = list[tuple[str, Any]]
 
@@ -76,6 +78,18 @@ async def test_later_events_contain_only_changes(node: MemoryNode, broadcast: Br
         node.set_instances(lagging[:3])
         gone = await next_event(stream, "clusters")
         assert gone["Gone"] == ["users.example.com:3306"]
+
+
+async def test_a_recovery_that_begins_and_ends_between_two_updates_is_sent(
+    node: MemoryNode, broadcast: Broadcast
+) -> None:
+    await store_recovery(node, "1:earlier")
+    async with aclosing(broadcast.read(None, "")) as stream:
+        await next_event(stream, "standing")
+        async with broadcast._lock:
+            await store_recovery(node, "2:brief")
+        sent = await wait_for(next_event(stream, "recovery"), 20)
+    assert (sent["UID"], sent["Timeline"]["State"]) == ("2:brief", "done")
 
 
 async def test_a_slow_reader_gets_the_newest_state_once(node: MemoryNode, broadcast: Broadcast) -> None:
