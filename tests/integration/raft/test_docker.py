@@ -97,6 +97,7 @@ def _skeleton_image() -> bytes:
 def _volumes() -> dict[str, dict[str, str]]:
     host_paths = [path for path in map(Path, _HOST_PATHS) if path.exists() and not path.is_symlink()]
     mounted = {*host_paths, Path(sys.prefix), Path(sys.base_prefix), ROOT}
+    mounted.discard(Path("/usr"))  # the prefix of the system's Python, which would hide the engine's init
     return {str(path): {"bind": str(path), "mode": "ro"} for path in sorted(mounted)}
 
 
