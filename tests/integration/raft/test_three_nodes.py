@@ -207,10 +207,12 @@ def _check_yield_and_reelect(setup: RaftNodes) -> None:
     wait_until(lambda: len(leader.api("health")["AvailableNodes"]) == 3, 30, setup.diagnostics)
     leader.api(f"raft-yield/{setup.member(successor)}")
     wait_until(lambda: setup.current_leader is successor, 10, setup.diagnostics)
-    assert leader.get(f"raft-yield/{setup.member(leader)}")[0] == 500
     wait_until(lambda: _term(successor) > _term(leader), 10, setup.diagnostics)
-    term = _term(successor)
-    successor.api("reelect")
+    wait_until(lambda: leader.get("routed-leader-check")[0] == 200, 10, setup.diagnostics)
+    leader.api(f"raft-yield/{setup.member(leader)}")  # a follower forwards the request
+    wait_until(lambda: setup.current_leader is leader, 10, setup.diagnostics)
+    term = wait_until(lambda: _term(leader) > _term(successor) and _term(leader), 10, setup.diagnostics)
+    leader.api("reelect")
     wait_until(lambda: (now := setup.current_leader) and _term(now) > term, 10, setup.diagnostics)
     assert setup.leader().api("raft-snapshot") == "snapshot created"
 

@@ -172,9 +172,7 @@ async def test_reads_are_served_by_the_follower(pair: NodePair) -> None:
     assert pair.follower.calls == [("refresh", M)]
 
 
-@pytest.mark.parametrize(
-    "path", ["reload-configuration", "raft-snapshot", "raft-yield/a", "raft-yield-hint/a"]
-)
+@pytest.mark.parametrize("path", ["reload-configuration", "raft-snapshot"])
 async def test_requests_about_the_node_itself_are_not_forwarded(pair: NodePair, path: str) -> None:
     async with pair.client() as http:
         await http.get(f"/api/{path}")
