@@ -29,8 +29,11 @@ def lease_of(node: Node) -> tuple[str, int]:
         return connection.execute("SELECT node_id, term FROM lease").fetchone()
 
 
-def work_folders() -> set[Path]:
-    return set(Path("/tmp").glob("orchestray-*/run.lock"))
+def work_folder_of(node: Node) -> Path:
+    titles = node.tracker.processes().values()
+    folders = (lock.parent for lock in Path("/tmp").glob("orchestray-*/run.lock"))
+    (own,) = (folder for folder in folders if any(f"{folder}/" in title for title in titles))
+    return own
 
 
 class TestShutdown:
@@ -80,12 +83,12 @@ class TestShutdown:
         """No cleanup code runs, but all processes exit. The next run removes the leftover folder."""
         node = make_node().start()
         wait_until(lambda: node.leads, 10)
-        folders = work_folders()
+        folder = work_folder_of(node)
         node.signal(signal.SIGKILL)
         node.wait_exit(5)
         # Restart immediately, while the old run's processes still hold the port and the node's locks.
         node.start()
-        assert len(work_folders() & folders) == len(folders) - 1
+        assert not folder.exists()
         wait_until(lambda: node.leads, 10)
         assert lease_of(node)[1] == 2
         assert len(node.actors("leader")) == 1
@@ -217,8 +220,7 @@ def _check_startup_output(read_only_node: Node) -> None:
 def _check_no_password_is_leaked(read_only_node: Node) -> None:
     """Check command lines, output and logs, and that other users cannot read any file that has a password."""
     titles = read_only_node.tracker.processes().values()
-    runs = {run.parent for run in work_folders() if any(f"{run.parent}/" in title for title in titles)}
-    logs = [path for run in runs for path in run.rglob("*") if path.is_file()]
+    logs = [path for path in work_folder_of(read_only_node).rglob("*") if path.is_file()]
     assert len([path for path in logs if path.name.startswith("worker-")]) >= 10  # of the actors
     texts = {str(path): path.read_text(errors="replace") for path in logs}
     texts |= {"output": read_only_node.log_text, "command lines": "\n".join(titles)}
@@ -284,13 +286,13 @@ def _check_reload_on_sighup(read_only_node: Node) -> None:
 
 
 def _check_shutdown_on_sigterm(read_only_node: Node) -> None:
-    folders = work_folders()
+    folder = work_folder_of(read_only_node)
     began = time.monotonic()
     read_only_node.signal(signal.SIGTERM)
     assert read_only_node.wait_exit(GONE_SECONDS) == 0, read_only_node.log_text
     assert_nothing_left(read_only_node)
     check_speed(time.monotonic() - began, GONE_SECONDS)
-    assert len(folders - work_folders()) >= 1
+    assert not folder.exists()
     assert "stopping" in read_only_node.log_text.splitlines()
     assert "Traceback" not in read_only_node.log_text
     # The lease was released, so another node need not wait for it to expire.
