@@ -1,4 +1,4 @@
-"""One node and one topology for the tests that kill and stop the node's actors."""
+"""A node and servers for the tests that kill and stop actors. Each file has its own, as one kills masters."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.nodes.node import WatchedCluster, run_watched_cluster
 from tests.support.waiting import wait_until
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="module")
 def watched_cluster(mysqld: Mysqld) -> Iterator[WatchedCluster]:
     """Yield a node that monitors a master and three replicas."""
     with run_watched_cluster(mysqld, TopologySpec(semi_sync="lossless")) as watched_cluster:
