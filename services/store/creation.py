@@ -2,9 +2,20 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 
-from sqlalchemy import Column, Connection, MetaData, PrimaryKeyConstraint, String, Table, insert, inspect
+from sqlalchemy import (
+    Column,
+    Connection,
+    Index,
+    MetaData,
+    PrimaryKeyConstraint,
+    String,
+    Table,
+    insert,
+    inspect,
+)
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.schema import CreateIndex, CreateTable
 from sqlalchemy.sql import Executable
@@ -47,9 +58,28 @@ def create_schema(connection: Connection, progressed: Callable[[], None] = lambd
             indexes = {index["name"] for index in schema.get_indexes(table.name)}
             for key in schema.get_foreign_keys(table.name):
                 execute(text(f"ALTER TABLE {table.name} DROP FOREIGN KEY {key['name']}"))
-        else:
+        elif connection.dialect.name == "sqlite":
             execute(CreateTable(table))
-        for index in sorted(table.indexes, key=lambda index: str(index.name)):
+        else:
+            execute(_create_table_with_indexes(table, connection))
+            continue
+        for index in _indexes_of(table):
             if index.name not in indexes:
                 execute(CreateIndex(index))
     connection.execute(insert(_VERSION).values(version_num=SCHEMA_VERSION))
+
+
+def _indexes_of(table: Table) -> list[Index]:
+    return sorted(table.indexes, key=lambda index: str(index.name))
+
+
+def _create_table_with_indexes(table: Table, connection: Connection) -> Executable:
+    """Return one statement that creates the table and its indexes, and that is harmless if repeated.
+
+    Multi-primary Group Replication does not serialize DDL. If two nodes create the same table or index at
+    once, each member fails to apply the other's statement and leaves the group.
+    """
+    head, _, rest = str(CreateTable(table, if_not_exists=True).compile(connection)).partition("(")
+    statements = (str(CreateIndex(index).compile(connection)) for index in _indexes_of(table))
+    indexes = "".join(re.sub(r"^CREATE (.*?) ON \S+ (.*)", r"\1 \2, ", sql) for sql in statements)
+    return text(f"{head}({indexes}{rest}")

@@ -1,9 +1,10 @@
 """Creates or upgrades the store on a MySQL or MariaDB server, as ``migrate`` does for a SQLite file.
 
 These functions block, so call them in a thread. Nodes that start together are serialized by ``GET_LOCK``.
-Galera has no such locks, so nodes migrate concurrently, and a node retries if another changed the schema. DDL
-commits implicitly, so an interrupted migration is rerun (``migrations.resuming``). The timeout restarts
-whenever the schema grows, because DDL is slow on NDB and over high-latency links.
+That lock does not span the servers of a Galera cluster or a multi-primary group, so there nodes migrate
+concurrently, and a node retries if another changed the schema. DDL commits implicitly, so an interrupted
+migration is rerun (``migrations.resuming``). The timeout restarts whenever the schema grows, because DDL is
+slow on NDB and over high-latency links.
 """
 
 from __future__ import annotations
