@@ -143,7 +143,8 @@ def spawn(
 
     if die_with_parent:
         # The kernel sends the signal when the parent *thread* exits, so use a thread that never does.
-        return _SPAWNER.run(lambda: start(with_parent_death_signal(signal.SIGKILL, *map(str, arguments))))
+        spawner = _SPAWNERS.setdefault(Path("/proc/thread-self/ns/net").readlink(), _Spawner())
+        return spawner.run(lambda: start(with_parent_death_signal(signal.SIGKILL, *map(str, arguments))))
     return start(arguments)
 
 
@@ -177,7 +178,8 @@ class _Spawner:
             self._work.get()()
 
 
-_SPAWNER = _Spawner()
+_SPAWNERS: dict[Path, _Spawner] = {}
+"""One for each network namespace, because a child starts in the namespace of the thread that spawns it."""
 
 
 def _wait(condition: Callable[[], bool], timeout_seconds: float) -> bool:

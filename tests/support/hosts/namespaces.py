@@ -3,8 +3,8 @@
 ``namespace_pair`` creates two. ``switched_namespaces`` creates any number on one switch, and any two of those
 can be cut off from each other.
 
-A thread that is ``inside`` a namespace opens its sockets there. Threads started meanwhile would stay there,
-so start processes with ``command_prefix`` instead.
+A thread that is ``inside`` a namespace opens its sockets there. Threads and processes that it starts
+meanwhile stay there. To start a process in another namespace, use ``command_prefix``.
 """
 
 from __future__ import annotations
