@@ -42,7 +42,6 @@ from services.model.request_errors import (
     RequestUnconfirmedError,
     UnavailableError,
 )
-from services.planning.operations.kinds import Driver, kind_of
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
 from services.recovery.reason_events import NotRecovered
@@ -173,17 +172,7 @@ class LeaderActor:
         mandate = running.election_loop.mandate()
         if mandate is None:
             raise NotLeaderError("this node is no longer the leader")
-        named = {request.other} - {NO_KEY}
-
-        def view_of(others: tuple[InstanceKey, ...]) -> Awaitable[ClusterView]:
-            return running.observer.fresh_view_of(request.key, (*named, *others))
-
-        if kind_of(request.name).driver is Driver.REBUILD:
-            operation = running.healing.rebuilds.request(request, mandate, dry_run=dry_run)
-        elif await translate_store_errors(running.healing.returning.handles_request(request)):
-            operation = running.healing.returning.rejoin(request, mandate, dry_run=dry_run)
-        else:
-            operation = running.operations.run(request, mandate, view_of, dry_run=dry_run)
+        operation = running.healing.operate(request, mandate, dry_run=dry_run)
         # The operation continues even if the caller disconnects.
         work = self._operations.start(translate_store_errors(operation))
         try:

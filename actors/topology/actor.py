@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from dataclasses import replace
 
 from actors.actor_names import TOPOLOGY_LOCK
 from actors.events import EventRecord
@@ -20,15 +19,15 @@ from actors.probe import Assignment, Place
 from actors.spec import NodeSpec
 from actors.supervision import ORPHAN_SECONDS
 from actors.tasks import Periodic, retry_until_started
-from actors.topology.findings import view_of
 from actors.topology.running import RunningTopology
 from services.changes.cluster_view import ClusterView
 from services.host.process_lock import ProcessLock
 from services.host.tls_files import read_copies
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.model.request_errors import UnavailableError, UnknownInstanceError
+from services.model.request_errors import UnavailableError
 from services.monitoring.transport.report_exchange import decode_reports
+from services.node.cluster_views import view_of
 
 __all__ = ["TopologyActor"]
 
@@ -163,16 +162,10 @@ class TopologyActor:
 
     async def view_of(self, key: InstanceKey) -> ClusterView:
         """Return a server's cluster with its current findings. Raises UnknownInstanceError."""
-        view = view_of(self._running.servers.inventory, key)
-        if view is None:
-            raise UnknownInstanceError(f"Cannot read instance: {key}")
-        return view
+        return view_of(self._running.servers.inventory, key)
 
     async def fresh_view_of(self, key: InstanceKey, others: tuple[InstanceKey, ...] = ()) -> ClusterView:
-        """Poll the server, its replicas and ``others``, wait a limited time, and return the cluster view.
-
-        If one of ``others`` is in a different cluster, the view includes all servers of that cluster.
-        """
+        """Poll the server, its replicas and ``others``, wait a limited time, and return their `view_of`."""
         running, began = self._running, time.monotonic()
         topology = running.servers.now()
         known = (other for other in others if other in topology.instances)
@@ -180,12 +173,7 @@ class TopologyActor:
         await running.servers.polling.probes.poll(keys, burst=False)
         heartbeat_seconds = running.settings.InstanceHeartbeatMilliseconds / 1000
         await running.servers.polled(keys, since=began, until=began + heartbeat_seconds + _REPORT_SECONDS)
-        view = await self.view_of(key)
-        for other in others:
-            other_view = view_of(running.servers.inventory, other) if view.instance(other) is None else None
-            if other_view is not None:
-                view = replace(view, instances=(*view.instances, *other_view.instances))
-        return view
+        return view_of(running.servers.inventory, key, others)
 
     async def found_here(self) -> list[InstanceKey]:
         """Return the servers that only this node knows, for the raft leader to collect."""

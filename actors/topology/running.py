@@ -13,9 +13,9 @@ import structlog
 
 from actors.clients import LeaderClient
 from actors.events import EventRecord
+from actors.packed import packed
 from actors.spec import Configuration, NodeSpec
 from actors.tasks import Periodic
-from actors.topology.findings import Findings
 from actors.topology.gateway_set import GatewaySet
 from actors.topology.known_servers import KnownServers
 from actors.topology.masters import MasterReports
@@ -34,6 +34,7 @@ from services.monitoring.inventory import Inventory
 from services.monitoring.reinstalled_servers import untag_reinstalled
 from services.monitoring.store_sync import StoreSync
 from services.mysql.catalog import is_known_empty
+from services.node.finding_reports import Findings
 from services.node.health_warnings import collect_warnings
 from services.node.log_copies import LogForwarder
 from services.node.login_checks import LoginChecks
@@ -75,7 +76,8 @@ class RunningTopology:
         store_sync = StoreSync(store, inventory, self.event, in_raft=settings.RaftEnabled)
         self.gateways = GatewaySet(spec, run, self._gateway_state, store_sync.measured.take, periodic)
         self._recovery_totals = RecoveryTotals(store, store_sync.measured.totals)
-        self.findings = Findings(periodic.spawn, self.event)
+        leader = LeaderClient()
+        self.findings = Findings(periodic.spawn, self.event, lambda view: leader.consider(packed(view)))
         self.servers = KnownServers(
             inventory,
             store_sync,

@@ -6,7 +6,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Protocol
 
 from services.changes.cluster_locks import ClusterLock
@@ -69,7 +69,7 @@ class ChangeRun:
     env: Environment
     hooks: ChangeHooks | None = None
     is_cancellable: bool = False
-    began: float = field(default_factory=time.monotonic)
+    began: float
 
     @property
     def subject(self) -> InstanceKey:

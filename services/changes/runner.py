@@ -266,7 +266,13 @@ class ChangeRunner:
             hooks = self.hooks.of(facts, env, skipped=change is not None and change.skips_hooks)
             env = replace(env, hooks=hooks)
         active.run = ChangeRun(
-            recovery=recovery, settings=settings, lock=active.lock, journal=journal, env=env, hooks=hooks
+            recovery=recovery,
+            settings=settings,
+            lock=active.lock,
+            journal=journal,
+            env=env,
+            hooks=hooks,
+            began=time.monotonic(),
         )
         try:
             yield active.run

@@ -27,12 +27,13 @@ from tests.trials.server_settings import needs_keyring
 from tests.trials.surroundings import with_surroundings
 from tests.trials.topologies.walk import TopologyWalk, topology_walk_of
 from tests.trials.verdict import Outcome, Verdict
-from tests.trials.walks.walk import Walk, walk_of
+from tests.trials.walks.generator import walk_of
+from tests.trials.walks.tiers import PROMISED_TIERS, tier_of
+from tests.trials.walks.walk import Walk
 
 _VIOLATION, _SETUP_ERROR, _INTERRUPTED = 1, 3, 130
 _DRAW = {
     Scenario: lambda seed: with_surroundings(scenario_of(seed)),
-    Walk: walk_of,
     TopologyWalk: topology_walk_of,
 }
 Trial = Scenario | Walk | TopologyWalk
@@ -69,9 +70,13 @@ def main() -> int:
     for outcome in Outcome:
         if totals[outcome] or outcome in (Outcome.VIOLATION, Outcome.SETUP_ERROR):
             print(f"{totals[outcome]:5} {outcome.value}")
-    if totals[Outcome.VIOLATION]:
+    if any(verdicts[scenario.name].violations and _is_promised(scenario) for scenario in scenarios):
         return _VIOLATION
     return _SETUP_ERROR if totals[Outcome.SETUP_ERROR] else 0
+
+
+def _is_promised(scenario: Trial) -> bool:
+    return not isinstance(scenario, Walk) or tier_of(scenario) in PROMISED_TIERS
 
 
 def _run(args: argparse.Namespace, scenarios: list[Trial], logs: Path) -> dict[str, Verdict]:
@@ -111,14 +116,15 @@ def _report(args: argparse.Namespace, scenario: Trial, verdict: Verdict, logs: P
     replay = ["scripts/trials", scenario.name if scenario.name.isdigit() else str(logs / "scenario.json")]
     replay += ["--operations"] if args.operations else []
     replay += ["--plain"] if args.plain else []
-    replay += ["--walk"] if args.walk else []
+    replay += ["--walk", "--tiers", *map(str, args.tiers)] if args.walk else []
     replay += ["--topologies"] if args.topologies else []
     replay += ["--managed"] if args.managed else []
     replay += [f"--{name}={value}" for name in ("mysql", "mariadb") if (value := getattr(args, name))]
     replay += [f"--checkout={args.checkout}"] if args.checkout else []
     replay += [f"--set={key}={json.dumps(value)}" for key, value in args.set]
     lines = [f"{violation.rule}: {violation.text}" for violation in verdict.violations] or [verdict.why]
-    head = f"{'FAIL ' if verdict.violations else 'ERROR'} {scenario.name}: {scenario}"
+    label = "ERROR" if not verdict.violations else "FAIL " if _is_promised(scenario) else "tier 3"
+    head = f"{label} {scenario.name}: {scenario}"
     return "\n      ".join([head, *lines, f"logs: {logs}  replay: {shlex.join(replay)}"])
 
 
@@ -133,6 +139,7 @@ def _arguments() -> argparse.Namespace:
     mode(
         "--managed", action="store_true", help="under a DurabilityPolicy: lift the fault, and expect healing"
     )
+    add("--tiers", type=int, nargs="+", choices=(1, 2, 3), default=PROMISED_TIERS, help="of walks (1 2)")
     add("--plain", action="store_true", help="without the drawn server settings and binary log reader")
     add("--mysql", default="", metavar="VERSION", help="such as 5.7 or 8.0.19, for the odd seeds")
     add("--mariadb", default="", metavar="VERSION", help="10.5 or 11.8, for the even seeds")
@@ -145,7 +152,7 @@ def _arguments() -> argparse.Namespace:
     args = parser.parse_args()
     kind = TopologyWalk if args.topologies else Walk if args.walk else Scenario
     try:
-        args.trials = [scenario for word in args.trials for scenario in _scenarios(word, kind)]
+        args.trials = [scenario for word in args.trials for scenario in _scenarios(word, kind, args.tiers)]
     except argparse.ArgumentTypeError as error:
         parser.error(str(error))
     if args.plain and kind is not Scenario:
@@ -157,12 +164,12 @@ def _arguments() -> argparse.Namespace:
     return args
 
 
-def _scenarios(word: str, kind: type[Trial]) -> list[Trial]:
+def _scenarios(word: str, kind: type[Trial], tiers: list[int]) -> list[Trial]:
     if match := re.fullmatch(r"(\d+)(?:-(\d+))?", word):
         seeds = range(int(match[1]), int(match[2] or match[1]) + 1)
         if not seeds:
             raise argparse.ArgumentTypeError(f"the range {word} is empty")
-        return list(map(_DRAW[kind], seeds))
+        return [walk_of(seed, tiers) if kind is Walk else _DRAW[kind](seed) for seed in seeds]
     try:
         return [TypeAdapter(kind).validate_json(Path(word).read_bytes())]
     except (OSError, ValueError) as error:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from functools import cache
+
 from services.model.gtid_text import parse_gtids
+from services.model.transactions import TransactionSet
 
 __all__ = ["Gtids", "uuid_of"]
 
@@ -69,9 +72,16 @@ class Gtids:
 
     def parse(self, text: str) -> int:
         named = parse_gtids(text, mariadb=self.mariadb)
-        bits = (1 << at for at in range(len(self._all)))
-        return sum(bit for bit in bits if parse_gtids(self.text(bit), mariadb=self.mariadb) <= named)
+        return sum(1 << at for at, gtid in enumerate(self._all) if _single(gtid, self.mariadb) <= named)
 
 
 def _format_gtid(gtid: tuple[int, int, int]) -> str:
     return f"{gtid[0]}-{gtid[1]}-{gtid[2]}"
+
+
+@cache
+def _single(gtid: tuple[int, int, int], mariadb: bool) -> TransactionSet:
+    """Return the set of this transaction alone. A plain MariaDB GTID would include all earlier ones."""
+    _, server_id, number = gtid
+    text = f"{_format_gtid(gtid)}..{number}" if mariadb else f"{uuid_of(server_id)}:{number}"
+    return parse_gtids(text, mariadb=mariadb)

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import Callable
+from dataclasses import replace
 
-from services.model.instance import CheckOutcome
+from services.changes.errors import ChangeRefusedError
 from services.model.keys import NO_KEY
-from services.planning.lost_data import replicas_with_lost_data
-from tests.simulation.checker import BrokenPromiseError
-from tests.simulation.walks.dba import Dba, within
+from services.model.tags import INCOMPLETE_COPY, TagTerm
+from services.planning.operations.request import OperationRequest
+from services.planning.rejoin.rebuild import ACCEPTS_LOSS
+from services.registrations.recovery_switches import SwitchRecoveriesOff, SwitchRecoveriesOn
+from services.registrations.servers import BeginDowntime, BeginMaintenance, EndDowntime, EndMaintenance
+from services.registrations.tags_and_pools import RemoveTag
+from tests.simulation.walks.dba import Dba
 from tests.simulation.walks.judge import Judge
 from tests.simulation.walks.node import WalkNode
 from tests.simulation.walks.site import Host, Site
@@ -22,7 +28,13 @@ _NOT_RUN = {
     "operations", "locate-gtid-errant", "gtid-errant-inject-empty", "gtid-errant-reset-master",
 }  # fmt: skip
 """These commands are read-only, or are alternatives to a rebuild that the same message names."""
-_TURN_SECONDS = 15.0
+_PAUSES = {
+    "begin-downtime": "end-downtime",
+    "begin-maintenance": "end-maintenance",
+    "disable-recoveries": "enable-recoveries",
+    "disable-global-recoveries": "enable-global-recoveries",
+}
+_PAUSE_SECONDS = 86400
 
 
 class Commands:
@@ -30,6 +42,7 @@ class Commands:
         self, site: Site, judge: Judge, node: WalkNode, dba: Dba, log: Callable[[str], None]
     ) -> None:
         self.refused: set[str] = set()
+        self._paused_cluster = ""
         self._site, self._judge, self._node, self._dba, self._log = site, judge, node, dba, log
         self._by_name = {str(host.key): host for host in site}
 
@@ -40,7 +53,7 @@ class Commands:
         """Run the commands that findings or refusals name until one succeeds. Return whether any ran."""
         # The last command of a message restores writes, and the master's messages come first.
         named = [
-            candidate for text in self._node.findings() for candidate in reversed(_COMMAND.findall(text))
+            command for text in await self._node.findings() for command in reversed(_COMMAND.findall(text))
         ]
         named = sorted(filter(self._hosts, named), key=self._priority)
         wanted = [
@@ -92,121 +105,110 @@ class Commands:
     async def run(self, command: str) -> str:
         """Run a command, and return its error or ""."""
         self._log(f"$ orchestray -c {command}")
-        error = await self._run(command) if self._node.is_up else "the node is down"
+        error, name = "the node is down", command.split(maxsplit=1)[0]
+        if name in _PAUSES or name in _PAUSES.values():
+            await self._pause(name, next(iter(self._hosts(command)), None))
+            error = ""
+        elif self._node.is_up:
+            (task,), _ = await asyncio.wait({self._node.spawn(self._run(command))})
+            error = error if task.cancelled() else task.result()
         self._log(f"  {error or 'ok'}")
         return error
 
-    async def _run(self, command: str) -> str:
-        name, (host, *others), accepts_loss = (
-            command.split(maxsplit=1)[0],
-            self._hosts(command),
-            "--accept-loss" in command,
+    async def _pause(self, name: str, host: Host | None) -> None:
+        """Begin or end a pause. That works while the node is down, as the DBA would retry it."""
+        key, why = host.key if host is not None else NO_KEY, {"owner": "DBA", "reason": "work"}
+        known = self._node.monitor.topology.instances.get(key)
+        cluster_id = known.cluster_id if known is not None else ""
+        if name.endswith("able-recoveries") and ("enable-recoveries", None) in self._judge.pauses:
+            cluster_id = self._paused_cluster  # this server may have left it
+        elif name == "disable-recoveries":
+            self._paused_cluster = cluster_id
+        await self._node.register(
+            {
+                "begin-downtime": BeginDowntime(key=key, seconds=_PAUSE_SECONDS, **why),
+                "end-downtime": EndDowntime(key=key),
+                "begin-maintenance": BeginMaintenance(key=key, **why),
+                "end-maintenance": EndMaintenance(key=key),
+            }.get(name)
+            or (
+                SwitchRecoveriesOff(cluster_id=cluster_id, **why)
+                if name in _PAUSES
+                else SwitchRecoveriesOn(cluster_id=cluster_id)
+            )
         )
-        if name in _CHOOSE_A_MASTER - {"set-writeable"}:
-            return await self._fail_over(host, others, accepts_loss=accepts_loss)
-        if name == "follow-promotion":
-            error = await self._node.monitor.follow_promotion(host.key, others[0].key)
-            if not error and others[0].takes_writes:
-                self._judge.made_master(others[0])
-            elif not error:
-                self._judge.master = others[0]
-            return error
-        if name == "relocate-replicas" and not others:
-            return "there is no server to put in place of the placeholder"
-        if name == "relocate-replicas":
-            replicas = [other for other in self._site if other.source is host and other is not others[0]]
-            moved = [await self._dba.attach(replica, others[0]) for replica in replicas]
-            return "" if any(moved) else "no replica was moved"
-        if self._site.connect_outcome(host) is not CheckOutcome.OK:
-            return f"{host.key} is unreachable"
-        match name:
-            case "rejoin":
-                return await self._node.returning.rejoin(host.key)
-            case "rebuild":
-                self._give_up_writes_of(host)
-                return await self._node.returning.rebuild(
-                    host.key,
-                    others[0].key if others else NO_KEY,
-                    is_automatic=False,
-                    accepts_loss=accepts_loss,
-                )
-        self._change(name, host)
+        subject = None if name.endswith("recoveries") else host
+        if name in _PAUSES:
+            self._judge.pauses.setdefault((_PAUSES[name], subject), self._site.now())
+        else:
+            self._judge.pauses.pop((name, subject), None)
+
+    async def _run(self, command: str) -> str:
+        name, (host, *others) = command.split(maxsplit=1)[0], self._hosts(command)
+        other, accepts_loss = others[0].key if others else NO_KEY, "--accept-loss" in command
+        request = OperationRequest(name=name, key=host.key, other=other, force=accepts_loss, by="DBA")
+        try:
+            match name:
+                case "follow-promotion":
+                    return await self._follow_promotion(host, others[0])
+                case "recover" | "force-master-failover" | "force-master-takeover":
+                    await self._replace_master(request)
+                case "rebuild":
+                    await self._rebuild(host, request)
+                case "forget":
+                    await self._node.monitor.forget(host.key)
+                case "discover":
+                    await self._node.monitor.discover(host.key)
+                case "untag":  # the advice is to reload the empty tables first
+                    host.gaps = 0
+                    await self._node.register(RemoveTag(term=TagTerm(INCOMPLETE_COPY), key=host.key))
+                case "relocate-replicas" if not others:
+                    return "there is no server to put in place of the placeholder"
+                case _:
+                    await self._operate(host, request)
+        except ChangeRefusedError as error:
+            return str(error)
         return ""
 
-    def _give_up_writes_of(self, host: Host) -> None:
-        """Record that by rebuilding one of two former writers, the DBA chooses the other as the master."""
-        writers = [host for host in self._site if host.takes_writes]
-        if host is self._judge.master and len(writers) == 1 and writers[0] is not host:
-            self._judge.made_master(writers[0])
-
-    def _change(self, name: str, host: Host) -> None:
-        match name:
-            case "set-writeable":
-                host.read_only = False
-                self._judge.made_master(host)
-            case "start-replica" | "restart-replica":
-                host.start_receiver()
-            case "reset-replica":
-                with self._judge.destroying():
-                    host.forget_source()
-            case "end-downtime":
-                self._node.store.downtimes.pop(host.key, None)
-            case "untag":  # the advice is to reload the empty tables first
-                host.gaps = 0
-                self._node.store.incomplete.discard(host.key)
-            case "set-read-only":
-                host.set_read_only()
-            case "disable-semi-sync-master":
-                host.semi_sync = None
-            case _:
-                raise BrokenPromiseError(f"the simulation does not know the command {name}")
-        self._judge.intervened(host)
-
-    async def _fail_over(self, host: Host, designated: list[Host], *, accepts_loss: bool) -> str:
-        leader, store = self._node.leader, self._node.store
-        cluster_id = leader.monitor.view_of(host.key).cluster.id
-        candidate = designated[0].key if designated else NO_KEY
-        self._judge.is_forced, leader.forced = accepts_loss, candidate if accepts_loss else None
+    async def _operate(self, host: Host, request: OperationRequest) -> None:
+        self._judge.requested[host] = request.name
         try:
-            if not await within(_TURN_SECONDS, lambda: leader.may_change(cluster_id)):
-                return "another change is running"
-            view = leader.monitor.fresh_view_of(host.key)
-            if view.cluster.is_fragment or not store.clusters.is_master(view.cluster.id, host.key):
-                return f"{host.key} is not the master of a cluster"
-            master = view.instance(host.key)
-            is_replaced = accepts_loss and (master.read_only or replicas_with_lost_data(master.membership)[1])
-            if master.is_last_check_valid and not is_replaced:
-                return await leader.start(cluster_id, self._take_over(host, designated, cluster_id))
-            work = leader.fail_over(view, host.key, candidate, forced=accepts_loss)
-            return "" if await leader.start(cluster_id, work) else leader.last_errors
+            await self._node.healing.operate(request, self._node.mandate)
+        finally:
+            self._judge.requested.pop(host, None)
+            self._judge.intervened(host)
+
+    async def _follow_promotion(self, old: Host, new: Host) -> str:
+        error = await self._node.monitor.follow_promotion(old.key, new.key)
+        if not error and new.takes_writes:
+            self._judge.made_master(new)
+        elif not error:
+            self._judge.master = new
+        return error
+
+    async def _rebuild(self, host: Host, request: OperationRequest) -> None:
+        judge, node = self._judge, self._node
+        writers = [host for host in self._site if host.takes_writes]
+        if host is judge.master and len(writers) == 1 and writers[0] is not host:
+            judge.made_master(
+                writers[0]
+            )  # by rebuilding one of two former writers, the DBA chooses the other
+        request = replace(request, force=True, argument=ACCEPTS_LOSS * request.force)
+        reply = await node.healing.operate(request, node.mandate)
+        (judge.confirmed_losses.add if reply.plan.warning else judge.confirmed_losses.discard)(host)
+
+    async def _replace_master(self, request: OperationRequest) -> None:
+        node = self._node
+        view = await node.monitor.fresh_view_of(request.key)
+        finding = next((entry for entry in view.findings if entry.analyzed_instance_key == request.key), None)
+        self._judge.is_forced = request.force
+        try:
+            if request.name != "recover":
+                await node.healing.operate(replace(request, key=view.cluster.master_key), node.mandate)
+            elif finding is None:
+                raise ChangeRefusedError(f"nothing is wrong with {request.key}")
+            else:
+                await node.coordinator.recover_now(view, finding, request.other)
         finally:
             self._judge.check_no_row_is_lost()
-            self._judge.is_forced, leader.forced = False, None
-
-    async def _take_over(self, old: Host, designated: list[Host], cluster_id: str) -> str:
-        """Simulate only the result of a forced takeover: a replica that has caught up becomes the master."""
-        site, leader = self._site, self._node.leader
-        replicas = [
-            replica for replica in site.connected_to(old) if site.connect_outcome(replica) is CheckOutcome.OK
-        ]
-        new = next(
-            (
-                replica
-                for replica in designated or replicas
-                if replica in replicas and replica.logged == old.logged
-            ),
-            None,
-        )
-        if new is None or old is not self._judge.master or any(replica.takes_writes for replica in replicas):
-            return "no replica has caught up"
-        env = leader.environment(leader.register(cluster_id, old.key))
-        new.semi_sync = old.semi_sync
-        old.set_read_only()
-        new.forget_source()
-        new.read_only = False
-        self._judge.made_master(new)
-        for replica in replicas:
-            if replica is not new:
-                replica.point_to(new)
-        await env.cluster.depose(old.key, new.key)
-        return ""
+            self._judge.is_forced = False

@@ -10,18 +10,19 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from services.model.records.registrations import Downtime, Maintenance, RecoveriesDisabled
+from services.model.tags import INCOMPLETE_COPY
 from tests.simulation.checker import BrokenPromiseError
 from tests.simulation.recoveries.servers import NODE
 from tests.simulation.walks.commands import Commands
 from tests.simulation.walks.dba import GivenUpError, require, within
-from tests.simulation.walks.monitor import utc_at
+from tests.simulation.walks.procedures import run_procedure
 from tests.simulation.walks.site import Host
 from tests.simulation.walks.world import WalkEnvironment
 from tests.trials import scenario as scenarios
 from tests.trials.scenario import MASTER, RESTARTS, Fault
+from tests.trials.walks.procedures import PROMOTE
 from tests.trials.walks.rules import NOTICE_SECONDS
-from tests.trials.walks.walk import Kind, Step
+from tests.trials.walks.walk import Kind, Step, is_applicable
 
 __all__ = ["Events"]
 
@@ -29,7 +30,6 @@ _STALL_SECONDS = 2
 _FAILOVER_SECONDS = 8
 _SOUND_SECONDS = 7
 _REPLACEMENT_SECONDS = 30
-_PAUSE_SECONDS = 86400
 _AFTER_ALL_EVENTS = 1000
 
 
@@ -37,7 +37,7 @@ class Events:
     def __init__(self, world: WalkEnvironment, commands: Commands) -> None:
         self._world, self._commands, self._log = world, commands, world.log
         self._site, self._judge, self._node, self._dba = world.site, world.judge, world.node, world.dba
-        self._backups = {host: replace(copy.copy(host), logged_by_run={}) for host in self._site}
+        self._backups = {host: copy.copy(host) for host in self._site}
         self._number = 0
         self._pending_undos: list[tuple[int, Callable[[], Any]]] = []
 
@@ -62,6 +62,7 @@ class Events:
             Kind.FORCED_FAILOVER: self._force_failover,
             Kind.REPLICAS_LOST: lambda step: self._take_down(step, *self._others(step)),
             Kind.REBUILD: self._rebuild,
+            Kind.PROCEDURE: self._follow_procedure,
             Kind.DEATH: self._die_when_sound,
         }[step.kind]
         return await self.attempt(partial(play, step))
@@ -209,7 +210,7 @@ class Events:
         self._take_down(step, self._master())
         judge.counts["deaths in a sound cluster"] += was_sound
         if was_sound and not await within(_REPLACEMENT_SECONDS, lambda: judge.master is not master):
-            world.log_findings()
+            await world.log_findings()
             raise BrokenPromiseError(f"rule 3: {master.name} was not replaced, in a sound cluster")
 
     # Promotions
@@ -252,7 +253,7 @@ class Events:
     async def _restore(self, step: Step) -> None:
         host = self._subject(step)
         if step.lasts == 0:
-            self._pause(step, "downtime", host)
+            await self._pause(step, "downtime", host)
         self._dba.take_down(host)
         with self._judge.destroying():
             self._site.restore(host, self._backups[host], keeps_uuid=step.variant == "snapshot")
@@ -296,7 +297,7 @@ class Events:
 
     async def _untag(self, *hosts: Host) -> None:
         for host in hosts:
-            if host.key in self._node.store.incomplete and not host.gaps:
+            if host.key in await self._node.store.tags.keys_with(INCOMPLETE_COPY) and not host.gaps:
                 await self._commands.run(f"untag -i {host.key} --tag incomplete-copy")
 
     async def _return_address(self, host: Host) -> None:
@@ -328,36 +329,38 @@ class Events:
     async def _rolling_restart(self, step: Step) -> None:
         replicas = self._replicas(step)
         if step.variant.endswith("switch"):
-            self._pause(step, step.variant, self._judge.master)
+            await self._pause(step, step.variant, self._judge.master)
         for host in replicas:
             if step.variant in ("downtime", "maintenance"):
-                self._pause(step, step.variant, host)
+                await self._pause(step, step.variant, host)
             self._dba.take_down(host)
             await self._dba.boot(host)
             require(await within(2, lambda: host.replicates), f"{host.name} does not replicate")  # noqa: B023
 
-    def _pause(self, step: Step, kind: str, host: Host) -> None:
-        node, store, now = self._node, self._node.store, self._site.now()
-        if not node.is_up:
-            return
-        self._log(f"a {kind} begins for {host.name}")
-        fields = {
-            "owner": "DBA",
-            "reason": "work",
-            "begins_at": utc_at(now),
-            "ends_at": utc_at(now + _PAUSE_SECONDS),
-        }
-        if kind.endswith("switch"):
-            cluster_id = node.monitor.view_of(host.key).cluster.id * (kind == "cluster switch")
-            store.switches.append(switch := RecoveriesDisabled(cluster_id=cluster_id, **fields))
-            self._undo_later(step, store.switches.remove, switch)
-            return
-        table, pause = (
-            (store.downtimes, Downtime) if kind == "downtime" else (store.maintenances, Maintenance)
+    async def _pause(self, step: Step, kind: str, host: Host) -> None:
+        begin, end = {
+            "downtime": (f"begin-downtime -i {host.key}", f"end-downtime -i {host.key}"),
+            "maintenance": (f"begin-maintenance -i {host.key}", f"end-maintenance -i {host.key}"),
+            "cluster switch": (f"disable-recoveries -i {host.key}", f"enable-recoveries -i {host.key}"),
+            "global switch": ("disable-global-recoveries", "enable-global-recoveries"),
+        }[kind]
+        if self._node.is_up:
+            await self._commands.run(begin)
+            self._undo_later(step, self._commands.run, end)
+
+    async def _follow_procedure(self, step: Step) -> None:
+        """Follow a procedure, on a cluster that looks like the one in the manual."""
+        await self.undo(everything=True)
+        await within(_SOUND_SECONDS, self._world.is_sound)
+        master, site = self._master(), self._site
+        replicas = self._replicas(step, direct=True)
+        require(self._world.is_sound() and len(replicas) == len(site.hosts) - 1, "the cluster differs")
+        require(is_applicable(step.variant, site.walk, len(replicas)), "the procedure does not apply")
+        await run_procedure(
+            step.variant, self._world, self._commands, master, replicas, self._backups[master]
         )
-        table[host.key] = pause(key=host.key, **fields)
-        node.monitor.apply_registrations()
-        self._undo_later(step, table.pop, host.key, None)
+        if step.variant == PROMOTE:
+            self._undo_later(step, self._dba.boot, master)
 
     async def _change_setting(self, step: Step) -> None:
         if step.variant == "replica writable":

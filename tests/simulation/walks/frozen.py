@@ -2,7 +2,7 @@
 
 The files in ``frozen_walks`` use the notation of ``tests.trials.walks.notation``, with two more fields::
 
-    simulation = timing 17; RecoverNonWriteableMaster; cannot save; in a group
+    simulation = timing 17; RecoverNonWriteableMaster; cannot save; in a group; stop 3
     violation = rule 1: .* is made writable without acknowledged writes
 
 Of these, only ``timing`` is required. ``FrozenWalk`` explains them.
@@ -11,7 +11,7 @@ Of these, only ``timing`` is required. ``FrozenWalk`` explains them.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -29,12 +29,14 @@ class FrozenWalk:
     walk: Walk
     timing_seed: int
     """Seeds the delays, the order of polls and the clients' writes, but no setting."""
-    recovers_read_only_master: bool
+    recovers_read_only_master: bool = False
     """The value of ``RecoverNonWriteableMaster``."""
-    can_save: bool
+    can_save: bool = True
     """Whether the node can save a server's transactions before a rebuild."""
-    in_group: bool
+    in_group: bool = False
     """Whether the master is a member of a group whose other members keep taking writes."""
+    leader_stops_after: int = 0
+    """If set, the node is killed after this many steps in the first event, and stays down for the second."""
     violation: str = ""
     """A pattern for the judge's error, in a known limit or when a gate lacks one of its conditions."""
 
@@ -55,9 +57,9 @@ def read_frozen(pattern: str = "**/*.ini") -> list[FrozenWalk]:
     return [frozen for file in files for frozen in parse_frozen(file.read_text())]
 
 
-def find_frozen(name: str) -> FrozenWalk:
+def find_frozen(name: str, walks: Sequence[FrozenWalk] | None = None) -> FrozenWalk:
     """Return the walk with this name, or else the only one whose name contains it."""
-    found = [frozen for frozen in read_frozen() if name in frozen.name]
+    found = [frozen for frozen in walks or read_frozen() if name in frozen.name]
     found = [frozen for frozen in found if frozen.name == name] or found
     if not found:
         raise LookupError(f"no frozen walk has {name!r} in its name")
@@ -81,7 +83,7 @@ def _parse_section(name: str, fields: Mapping[str, str]) -> FrozenWalk:
     options = notation.parse_options(
         notation.split_phrases(fields["simulation"]),
         flags=(_REPAIRS, _CANNOT_SAVE, _IN_A_GROUP),
-        keys=("timing",),
+        keys=("timing", "stop"),
     )
     return FrozenWalk(
         walk=notation.parse_walk(name, fields),
@@ -89,6 +91,7 @@ def _parse_section(name: str, fields: Mapping[str, str]) -> FrozenWalk:
         recovers_read_only_master=_REPAIRS in options,
         can_save=_CANNOT_SAVE not in options,
         in_group=_IN_A_GROUP in options,
+        leader_stops_after=int(options.get("stop", 0)),
         violation=fields.get("violation", ""),
     )
 
@@ -100,6 +103,7 @@ def format_frozen(frozen: FrozenWalk) -> str:
         _REPAIRS * frozen.recovers_read_only_master,
         _CANNOT_SAVE * (not frozen.can_save),
         _IN_A_GROUP * frozen.in_group,
+        f"stop {frozen.leader_stops_after}" * bool(frozen.leader_stops_after),
     )
     if frozen.violation:
         fields["violation"] = frozen.violation

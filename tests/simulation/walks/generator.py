@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import random
+from collections.abc import Sequence
 from dataclasses import replace
 
 from tests.simulation.walks.frozen import FrozenWalk
-from tests.trials.walks.walk import Kind, Walk, walk_of
+from tests.trials.walks.generator import walk_of
+from tests.trials.walks.tiers import PROMISED_TIERS
+from tests.trials.walks.walk import Kind, Walk
 
 __all__ = ["draw_walk"]
 
 _KINDS_IN_A_GROUP = {Kind.FAULT, Kind.POWER_LOSS, Kind.NODE_DOWN, Kind.ROLLING_RESTART, Kind.REPLICAS_LOST}
 
 
-def draw_walk(seed: int) -> FrozenWalk:
-    rng, in_group = random.Random(seed), seed % 25 == 24
-    walk = _for_a_group(walk_of(seed)) if in_group else walk_of(seed)
+def draw_walk(seed: int, tiers: Sequence[int] = PROMISED_TIERS) -> FrozenWalk:
+    rng, in_group = random.Random(seed), seed % 25 == 24 and 1 in tiers
+    walk = _for_a_group(walk_of(seed, (1,))) if in_group else walk_of(seed, tiers)
     return FrozenWalk(
         walk=walk,
         timing_seed=seed,

@@ -18,6 +18,9 @@ from tests.trials.walks.rules import NOTICE_SECONDS
 
 __all__ = ["Judge"]
 
+_GATE_SECONDS = 1.0
+"""The longest time from the delete gate to the deletion."""
+
 
 class Judge:
     """``master`` is the server that was last made writable, by anyone, or named by ``follow-promotion``."""
@@ -28,6 +31,12 @@ class Judge:
         self.saved = 0
         self.is_forced = False
         """An operator's command that accepts a loss is running."""
+        self.requested: dict[Host, str] = {}
+        """The command that an operator has run for a server, while it is in progress."""
+        self.confirmed_losses: set[Host] = set()
+        """The servers whose last requested rebuild has warned of a loss."""
+        self.pauses: dict[tuple[str, Host | None], float] = {}
+        """When each pause began, by the command that ends it and its server (None for a recovery switch)."""
         self._site, self._log = site, log
         self._promised = 0
         self._copies = 0
@@ -49,7 +58,8 @@ class Judge:
 
     def check_make_writable(self, host: Host, _now: float) -> None:
         """Check that orchestray may make this server writable."""
-        if (host.read_only or host.is_avoided) and not self.is_forced:
+        is_overridden = self.is_forced or self.requested.get(host) == "set-writeable"
+        if (host.read_only or host.is_avoided) and not is_overridden:
             self._check_rivals(host)
             if lacking := self._promised & self._existing() & ~self._in_tables(host):
                 raise BrokenPromiseError(
@@ -58,6 +68,13 @@ class Judge:
                 )
         self.counts["reopenings" if host is self.master else "promotions"] += 1
         self.made_master(host)
+
+    def check_takeover(self, new: Host, old: Host) -> None:
+        """Check a takeover. If ``old`` is not the master, the operator has chosen another one."""
+        if old is self.master:
+            self.check_make_writable(new, self._site.now())
+        else:
+            self.made_master(new)
 
     def _check_rivals(self, host: Host) -> None:
         site = self._site
@@ -104,9 +121,17 @@ class Judge:
         yield
         self._copies = self._existing()
 
-    def check_wipe(self, host: Host, copied: Host, *, is_paused: bool) -> None:
-        """Check an automatic rebuild. These mistakes are violations even if the rows were saved first."""
-        if is_paused:
+    def check_wipe(self, host: Host, copied: Host, *, is_requested: bool) -> None:
+        """Check a rebuild. In an automatic one, these mistakes count even if the rows were saved first."""
+        self._log(f"{host.name} is wiped")
+        if is_requested:
+            self.counts["requested rebuilds"] += 1
+            self.saved |= host.rows * (host in self.confirmed_losses)
+            return
+        self.counts["automatic rebuilds"] += 1
+        before_gate = self._site.now() - _GATE_SECONDS
+        paused = {server for (_, server), since in self.pauses.items() if since < before_gate}
+        if host.rows and paused & {None, host, self.master}:
             raise BrokenPromiseError(f"rule 2: {host.name} is wiped during a pause")
         if host.is_stranger:
             raise BrokenPromiseError(f"rule 2: the stranger at {host.name} is wiped")

@@ -1,124 +1,180 @@
-"""The node of a simulated walk. A restart keeps only what is in its store."""
+"""The node of a simulated walk. It runs the product's coordinator, self-healing and operations.
+
+A restart keeps only what is in the store.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
 
+from services.changes.errors import ChangeRefusedError
+from services.changes.step_errors import ExecutionError
 from services.config import Settings
-from tests.simulation.walks.frozen import FrozenWalk
-from tests.simulation.walks.judge import Judge
-from tests.simulation.walks.leader import Leader
+from services.healing.self_healing import SelfHealing
+from services.host.tasks import TaskSet, cancel_and_wait
+from services.host.times import utc_now
+from services.model.records.recoveries import OPERATION
+from services.mysql.errors import MySQLError
+from services.operations.operation_change import AlreadyDoneError
+from services.operations.service import OperationService
+from services.registrations.request import Request, RequestContext
+from services.store.errors import StoreError
+from services.store.recoveries import RecoveryFilter
+from tests.simulation.recoveries.node import Mandate
 from tests.simulation.walks.monitor import Monitor
-from tests.simulation.walks.returning import ReturningServers
 from tests.simulation.walks.site import Site
-from tests.simulation.walks.steps import WalkSteps
-from tests.simulation.walks.store import Store
+from tests.simulation.walks.store import open_store
+from tests.support.changes.coordinators import build_coordinator
 
 __all__ = ["WalkNode"]
 
+T = TypeVar("T")
+
 _POLL_SECONDS = 1.0
 _IDLE_POLLS = 3
-"""While no server changes, only every third poll is made, which saves much of the CPU time."""
+"""While nothing changes, only every third poll is made, which saves much of the CPU time."""
+_SYNCHRONISE_SECONDS = 5.0
+_HANDLED = (AlreadyDoneError, ChangeRefusedError, ExecutionError, MySQLError, StoreError)
+_TASKS: contextvars.ContextVar[TaskSet | None] = contextvars.ContextVar("tasks", default=None)
+"""The tasks of the run of the node that the current task belongs to."""
 
 
 class WalkNode:
-    """``monitor``, ``leader`` and ``returning`` are created anew at each start."""
+    """``monitor``, ``coordinator`` and ``healing`` are created anew at each start."""
 
     def __init__(
-        self, frozen: FrozenWalk, site: Site, judge: Judge, rng: random.Random, log: Callable[[str], None]
+        self,
+        settings: Settings,
+        site: Site,
+        rng: random.Random,
+        *,
+        now: Callable[[], float],
+        log: Callable[[str], None],
     ) -> None:
-        policy, _, last_replica = site.walk.cluster.policy.partition(".")
-        self.settings = Settings(
-            RecoverMasterClusterFilters=("*",),
-            RecoverIntermediateMasterClusterFilters=("*",),
-            RecoverNonWriteableMaster=frozen.recovers_read_only_master,
-            InstancePollSeconds=1,
-            RecoveryRetryMaxSeconds=4,
-            AheadReplicaWaitSeconds=3,
-            RejoinPolicy=site.walk.rejoin_policy,
-            **({"DurabilityPolicy": policy, "OnLastReplicaLost": last_replica} if policy else {}),
-        )
-        self.can_save = frozen.can_save
-        self.store, self.steps = Store(), WalkSteps(site, judge, rng, site.now)
-        self._site, self._judge, self._rng, self._log = site, judge, rng, log
-        self._watching: asyncio.Task[None] | None = None
-
-    @property
-    def is_up(self) -> bool:
-        return self._watching is not None
+        self.settings, self.is_up, self.mandate = settings, False, Mandate()
+        self.store = open_store()
+        """The DBA's connection to the store, which stays open while the node is down."""
+        self._site, self._rng, self._now, self._log = site, rng, now, log
+        self._tasks = TaskSet()
+        self._failure: BaseException | None = None
 
     @property
     def is_busy(self) -> bool:
-        return self.is_up and bool(self.leader.is_busy or self.store.rebuilds)
+        return self.is_up and bool(self.coordinator.runner._active)
 
-    async def start(self) -> None:
-        if self.is_up:
-            return
-        self._log("the node starts")
-        self.monitor = Monitor(self._site, self.store, self.settings, self._rng, self._log)
-        self.leader = Leader(self.monitor, self.store, self.steps, self.settings, self._log)
-        self.returning = ReturningServers(self.leader, self._site, self._judge, can_save=self.can_save)
-        await self.monitor.load()
-        self._watching = asyncio.ensure_future(self._watch())
+    # Tasks
 
-    async def stop(self, *, cleanly: bool = False) -> None:
-        if self._watching is None:
-            return
-        self._log(f"the node is {'stopped' if cleanly else 'killed'}")
-        tasks, self._watching = [self._watching, *self.leader.tasks.values()], None
-        if cleanly:
-            await self.monitor.save()
-        for task in tasks:
-            task.cancel()
-        for result in await asyncio.gather(*tasks, return_exceptions=True):
-            if isinstance(result, Exception):
-                raise result
+    def create_task(
+        self, loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T], **options: Any
+    ) -> asyncio.Task[T]:
+        """Act as the loop's task factory, so that a kill ends every task that the product has started."""
+        task = asyncio.Task(work, loop=loop, **options)
+        if (tasks := _TASKS.get()) is not None:
+            tasks.start(task).add_done_callback(self._note_failure)
+            task.add_done_callback(lambda _: work.close())  # a task that is cancelled early never awaits it
+        return task
+
+    def _note_failure(self, task: asyncio.Task[Any]) -> None:
+        error = None if task.cancelled() else task.exception()
+        if error is not None and not isinstance(error, _HANDLED):
+            self._failure = self._failure or error
 
     def raise_failures(self) -> None:
-        if self._watching is not None:
-            for task in (self._watching, *self.leader.tasks.values()):
-                if task.done():
-                    task.result()
+        """Raise a violation or a bug, which the product's background tasks would only log."""
+        if self._failure is not None:
+            raise self._failure
+
+    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        token = _TASKS.set(self._tasks)
+        try:
+            return asyncio.ensure_future(work)
+        finally:
+            _TASKS.reset(token)
+
+    # Starting and stopping
+
+    async def start(self) -> None:
+        if not self.is_up:
+            self._log("the node starts")
+            await self.spawn(self._start())
+
+    async def _start(self) -> None:
+        mandate = self.mandate = _next_term(self.mandate)
+        store = self._own_store = open_store()
+        monitor = self.monitor = Monitor(
+            self._site, store, self.settings, self._rng, now=self._now, log=self._log
+        )
+        coordinator = self.coordinator = build_coordinator(
+            store, settings=lambda: self.settings, mandate=lambda: mandate, observer=monitor
+        )
+        healing = self.healing = SelfHealing(
+            coordinator, lambda: self.settings, OperationService(coordinator), self.spawn
+        )
+        monitor.consider = lambda view: (*coordinator.consider(view), *healing.consider(view, mandate))
+        monitor.fence_deposed = lambda server: healing.returning.answered(server, mandate)
+        await monitor.load()
+        coordinator.elected()
+        self.is_up = True
+        self.spawn(self._watch())
+
+    async def stop(self, *, cleanly: bool = False) -> None:
+        if not self.is_up:
+            return
+        self._log(f"the node is {'stopped' if cleanly else 'killed'}")
+        self.is_up = False
+        await (self.monitor.store_sync.close() if cleanly else self._own_store.close())
+        self._tasks.cancel()
+        await self.coordinator.stop()
+        await cancel_and_wait(self._tasks)
 
     async def _watch(self) -> None:
         await asyncio.sleep(self._rng.uniform(0.0, _POLL_SECONDS))
-        last, unchanged = None, 0
+        last, unchanged, synchronised_at = None, 0, self._now()
         while True:
-            await self.monitor.save()
-            state = self._site.summary(), self.store.summary()
+            state = self._site.summary(), self.is_busy
             last, unchanged = state, unchanged + 1 if state == last else 0
             if unchanged == 0 or unchanged % _IDLE_POLLS == 1:
-                await self._poll_and_act()
+                await self.coordinator.resume_open()
+                await self.monitor.tick()
+            if self._now() - synchronised_at >= _SYNCHRONISE_SECONDS:
+                synchronised_at = self._now()
+                await self.monitor.store_sync.synchronise()
             await asyncio.sleep(_POLL_SECONDS)
 
-    async def _poll_and_act(self) -> None:
-        self.monitor.poll()
-        self.returning.fence()
-        await self.monitor.follow()
-        self._direct_clients()
-        self.leader.resume_unfinished()
-        for view in self.monitor.views():
-            self.leader.consider(view)
-            self.returning.consider(view)
+    # Requests
 
-    def _direct_clients(self) -> None:
-        """Move clients to the read-only master's writable source once the node names that as the master."""
-        master = self._judge.master
-        source = master.source if master.read_only and master.replicates else None
-        is_named = source and any(
-            record.master_key == source.key for record in self.store.clusters.records.values()
-        )
-        if is_named and source.is_avoided and not source.read_only:
-            self._judge.made_master(source)
+    async def register(self, request: Request[Any]) -> None:
+        """Store a downtime or the like. If the node is down, the DBA has done that just before or after."""
+        await request.carry_out(RequestContext(self.store, self.settings))
+        if self.is_up:
+            await asyncio.wait({self.spawn(self._synchronise())})
 
-    def findings(self) -> list[str]:
+    async def _synchronise(self) -> None:
+        await self.coordinator.synchronise()
+        await self.monitor.synchronise()
+
+    async def findings(self) -> list[str]:
         """Return what an operator reads: the reasons of all findings, and the errors of the last recovery."""
+        if not self.is_up:
+            return []
+        views, reasons = self.monitor.views(), self.monitor.findings.not_acted_upon
         found = [
             f"{finding.analysis} {finding.analyzed_instance_key}: {reason}"
-            for view in self.monitor.views()
+            for view in views
             for finding in view.findings
-            for reason in finding.reasons
+            for reason in (*finding.reasons, reasons.get(finding.analyzed_instance_key))
+            if reason
         ]
-        return [*found, *filter(None, (*self.leader.reasons.values(), self.leader.last_errors))]
+        changes = await self.store.recoveries.page(RecoveryFilter(), now=utc_now())
+        last = next((change for change in changes if change.recovery_type != OPERATION), None)
+        return [*found, *filter(None, last.all_errors if last is not None else ())]
+
+
+def _next_term(last: Mandate) -> Mandate:
+    mandate = Mandate()
+    mandate.term = last.term + 1
+    return mandate

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Callable
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from operator import attrgetter
 from typing import Any
 
@@ -24,7 +24,7 @@ __all__ = ["CLIENTS", "Host", "Site", "Written"]
 CLIENTS = 3
 _DATA = (
     "number", "uuid", "logged", "executed", "retrieved", "applied", "purged", "gaps", "unlogged", "source",
-    "source_uuid", "receiver", "applier", "is_stranger", "logged_by_run",
+    "source_uuid", "receiver", "applier", "is_stranger", "earlier_logs",
 )  # fmt: skip
 _POLLED = attrgetter(
     "logged", "retrieved", "read_only", "source", "receiver", "applier", "semi_sync", "acknowledges",
@@ -47,8 +47,8 @@ class Host(Server):
     in_group: bool = False
     displaced: Host | None = None
     """The original member, while an unrelated server (a stranger) has its address."""
-    logged_by_run: dict[int, int] = field(default_factory=dict)
-    """Its binary log at the end of each earlier run, by start time."""
+    earlier_logs: tuple[int, ...] = ()
+    """Its transactions at the end of each earlier binary log. A restart begins a new one."""
 
     @property
     def rows(self) -> int:
@@ -66,7 +66,6 @@ class Host(Server):
         """Replace the server's data directory."""
         for name in _DATA:
             setattr(self, name, getattr(data, name))
-        self.logged_by_run = dict(data.logged_by_run)
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,7 +166,7 @@ class Site(Servers):
 
     def take_down(self, host: Host) -> None:
         if host.is_up:
-            host.logged_by_run[int(host.started_at)] = host.logged
+            host.earlier_logs += (host.logged,)
         host.is_up = False
         host.executed |= host.logged
         host.waiting.clear()
@@ -204,12 +203,18 @@ class Site(Servers):
         host.load(host.displaced)
         host.displaced = None
 
+    def wipe(self, host: Host) -> None:
+        for replica in self.connected_to(host):
+            replica.start_receiver()
+        host.forget_source()
+        host.logged = host.executed = host.applied = host.purged = host.unlogged = host.gaps = 0
+
     def copy_data(self, donor: Host, host: Host, *, by_clone: bool) -> None:
         """Give the host the donor's tables, and no binary logs. CLONE leaves MyISAM tables empty."""
         host.forget_source()
         host.logged = host.executed = host.applied = host.purged = donor.executed
         host.gaps = donor.gaps | donor.executed & self.myisam * by_clone
-        host.unlogged, host.is_stranger, host.logged_by_run = donor.unlogged, False, {}
+        host.unlogged, host.is_stranger, host.earlier_logs = donor.unlogged, False, ()
 
     # Polls
 
@@ -220,6 +225,8 @@ class Site(Servers):
     def facts(self, host: Host) -> dict[str, Any]:
         facts = polls.facts(self, host, self.now())
         facts |= {"server_id": host.number, "started_at": int(host.started_at) + 1000}
+        log = f"binlog.{len(host.earlier_logs) + 1:06}"
+        facts["self_coordinates"] = replace(facts["self_coordinates"], log_file=log)
         if not host.is_mariadb:
             has_connected = host.source is not None and host.source_uuid
             facts["server_uuid"] = uuid_of(host.uuid)

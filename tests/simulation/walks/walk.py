@@ -5,7 +5,9 @@ recovers.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Coroutine
 from functools import partial
+from typing import Any
 
 from tests.simulation.checker import BrokenPromiseError
 from tests.simulation.recoveries.world import TICK_SECONDS
@@ -17,7 +19,8 @@ from tests.simulation.walks.generator import draw_walk
 from tests.simulation.walks.world import WalkEnvironment
 from tests.trials.scenario import MASTER
 from tests.trials.walks.rules import NOTICE_SECONDS, STEADY_SECONDS
-from tests.trials.walks.walk import Pace
+from tests.trials.walks.tiers import is_isolated
+from tests.trials.walks.walk import Pace, Step
 
 __all__ = ["SimulatedWalk", "play", "walk"]
 
@@ -33,6 +36,7 @@ class SimulatedWalk(WalkEnvironment):
     def __init__(self, frozen: FrozenWalk, *, verbose: bool = False) -> None:
         super().__init__(frozen, verbose=verbose)
         self.site.hosts[MASTER].in_group = frozen.in_group
+        self.steps_until_stop = frozen.leader_stops_after
         self.commands = Commands(self.site, self.judge, self.node, self.dba, self.log)
         repairs = "; RecoverNonWriteableMaster" * frozen.recovers_read_only_master
         self.log(f"{frozen.walk}{'; in a group' * frozen.in_group}{repairs}")
@@ -48,23 +52,55 @@ class SimulatedWalk(WalkEnvironment):
         await self._end()
 
     async def _play(self) -> None:
-        for step in self.site.walk.steps:
-            self.begin_writes()
-            await asyncio.sleep(self.rng.choice((0, TICK_SECONDS, TICK_SECONDS)))
-            has_happened = await self._events.play(step)
-            self.begin_writes()
-            if not has_happened:
-                await self._events.undo()
+        steps = self.site.walk.steps
+        for at, step in enumerate(steps):
+            playing = self._play_step(step, is_alone=is_isolated(steps, at))
+            await (self._until_leader_stops(playing) if at == 0 and self.steps_until_stop else playing)
+
+    async def _until_leader_stops(self, playing: Coroutine[Any, Any, None]) -> None:
+        """Play an event and await its healing, but kill the node once it has run enough steps."""
+
+        async def play_and_heal() -> None:
+            await playing
+            await self._settle(is_due=True)
+
+        async def count(_step: object) -> None:
+            self.steps_until_stop = max(0, self.steps_until_stop - 1)
+            if not self.steps_until_stop:
+                task.cancel()
+                await asyncio.Future()
+
+        task, self.steps.after_step = asyncio.ensure_future(play_and_heal()), count
+        await asyncio.wait({task})
+        self.steps.after_step = None
+        await (self.node.stop() if task.cancelled() else task)
+
+    async def _play_step(self, step: Step, *, is_alone: bool) -> None:
+        await self._settle(is_alone)
+        self.begin_writes()
+        await asyncio.sleep(self.rng.choice((0, TICK_SECONDS, TICK_SECONDS)))
+        has_happened = await self._events.play(step)
+        self.begin_writes()
+        if not has_happened:
+            await self._events.undo()
+            await self._assist_between_events()
+        elif step.pace is Pace.COPYING:
+            await within(_COPY_BEGINS_SECONDS, lambda: self.copies.running)
+        else:
+            await asyncio.sleep(self.rng.uniform(0, 0.3 if step.pace is Pace.AT_ONCE else 2))
+            if step.pace is Pace.HEALED:
+                await within(_HEAL_SECONDS, self._cannot_improve)
+            await self._settle(is_alone and self._events.has_lasting_effects)
+            await self._events.undo()
+            await self._settle(is_alone)
+            if step.pace is Pace.HEALED:
                 await self._assist_between_events()
-            elif step.pace is Pace.COPYING:
-                await within(_COPY_BEGINS_SECONDS, lambda: self.node.store.rebuilds)
-            else:
-                await asyncio.sleep(self.rng.uniform(0, 0.3 if step.pace is Pace.AT_ONCE else 2))
-                if step.pace is Pace.HEALED:
-                    await within(_HEAL_SECONDS, self._cannot_improve)
-                await self._events.undo()
-                if step.pace is Pace.HEALED:
-                    await self._assist_between_events()
+
+    async def _settle(self, is_due: bool) -> None:
+        """Let the node poll what has happened and finish its work, before and after a manual change."""
+        if is_due:
+            await asyncio.sleep(NOTICE_SECONDS)
+            await within(_SILENCE_SECONDS, lambda: not self.node.is_busy)
 
     def _cannot_improve(self) -> bool:
         is_any_down = not all(host.is_responsive for host in self.site)
@@ -105,7 +141,7 @@ class SimulatedWalk(WalkEnvironment):
             if rounds < _MAX_ROUNDS and await self._intervene():
                 rounds, quiet_since = rounds + 1, self.loop.time()
             elif self.loop.time() - quiet_since > _SILENCE_SECONDS:
-                self.log_findings()
+                await self.log_findings()
                 writers = sum(map(self.site.can_commit, self.site))
                 problem = "protection is not restored" if writers == 1 else f"{writers} servers commit"
                 why = "even after the named commands" if rounds else "and no finding names a command for that"

@@ -3,26 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 import random
+import tempfile
 from collections.abc import Coroutine
-from types import SimpleNamespace
 from typing import Any
-from unittest.mock import patch
 
-from services.changes.executor import ALL_ACTIONS
-from services.changes.failover import replica_reads
-from services.host.times import seconds_between
-from services.monitoring import cluster_identities, current_registrations
-from services.recovery import preconditions
+from services.config import Settings
 from tests.simulation.recoveries.clock import START_TIME, VirtualLoop, run
 from tests.simulation.recoveries.world import TICK_SECONDS
+from tests.simulation.walks.boundary import Clock, simulated_io
+from tests.simulation.walks.copies import Copies
 from tests.simulation.walks.dba import Dba
 from tests.simulation.walks.frozen import FrozenWalk
 from tests.simulation.walks.judge import Judge
-from tests.simulation.walks.monitor import utc_at
 from tests.simulation.walks.node import WalkNode
 from tests.simulation.walks.site import CLIENTS, Host, Site
+from tests.simulation.walks.steps import WalkSteps
+from tests.simulation.walks.store import empty_store
 
 __all__ = ["WalkEnvironment"]
 
@@ -30,27 +27,40 @@ _WRITE_CHANCE = 0.03
 """The probability of a write for each writable server and tick. A client also writes around each event."""
 
 
-def _timing_stream(frozen: FrozenWalk) -> random.Random:
-    """Return the random number generator for the simulation's delays, poll order and client writes.
-
-    Changing its sequence changes how every saved walk in ``frozen_walks`` is replayed.
-    """
-    rng = random.Random(frozen.timing_seed)
-    for _ in range(1 if frozen.walk.is_managed else 2):  # keeps the timing independent of drawn settings
-        rng.random()
-    return rng
+def _settings(frozen: FrozenWalk, saved_transactions: str) -> Settings:
+    policy, _, last_replica = frozen.walk.cluster.policy.partition(".")
+    return Settings(
+        RecoverMasterClusterFilters=("*",),
+        RecoverIntermediateMasterClusterFilters=("*",),
+        RecoverNonWriteableMaster=frozen.recovers_read_only_master,
+        DetachLostReplicasAfterMasterFailover=False,
+        InstancePollSeconds=1,
+        RecoveryPeriodBlockSeconds=0,
+        RecoveryPeriodBlockMinutes=0,
+        RecoveryRetryMaxSeconds=4,
+        AheadReplicaWaitSeconds=3,
+        RejoinPolicy=frozen.walk.rejoin_policy,
+        RebuildProcesses=("copy",) * (frozen.walk.flavour == "mariadb"),
+        ReplicationCredentialsQuery="SELECT user, password FROM meta.replication",
+        SavedTransactionsDirectory=saved_transactions,
+        **({"DurabilityPolicy": policy, "OnLastReplicaLost": last_replica} if policy else {}),
+    )
 
 
 class WalkEnvironment:
     def __init__(self, frozen: FrozenWalk, *, verbose: bool) -> None:
-        self.rng, self.loop = _timing_stream(frozen), VirtualLoop()
+        self.rng, self.loop = random.Random(frozen.timing_seed), VirtualLoop()
         self.log_lines: list[str] = []
         self.outcome = ""
         self._verbose = verbose
         self.site = Site(frozen.walk, self.loop.time)
         self.judge = Judge(self.site, self.log)
         self.counts = self.judge.counts
-        self.node = WalkNode(frozen, self.site, self.judge, self.rng, self.log)
+        self._clock, self._saved = Clock(self.loop.time), tempfile.TemporaryDirectory()
+        self.steps = WalkSteps(self.site, self.judge, self.rng, self.loop.time)
+        self.copies = Copies(self.steps, self.judge, self._clock.time, can_save=frozen.can_save)
+        settings = _settings(frozen, self._saved.name)
+        self.node = WalkNode(settings, self.site, self.rng, now=self._clock.monotonic, log=self.log)
         self.dba = Dba(self.site, self.judge, self.rng, self.log)
 
     def log(self, text: str) -> None:
@@ -58,7 +68,7 @@ class WalkEnvironment:
         if self._verbose:
             print(self.log_lines[-1])
 
-    def log_findings(self) -> None:
+    async def log_findings(self) -> None:
         text = self.site.gtids.text
         for host in self.site:
             source = f"{host.source.name}, IO thread {host.receiver.name}" if host.source else "none"
@@ -66,7 +76,7 @@ class WalkEnvironment:
             self.log(
                 f"{host.name}: {state}; source {source}; lossless {host.is_lossless}; {text(host.logged)}"
             )
-        for finding in self.node.findings() if self.node.is_up else ():
+        for finding in await self.node.findings():
             self.log(f"finding: {finding}")
 
     # Clients
@@ -89,6 +99,17 @@ class WalkEnvironment:
         self.begin_writes()
         await asyncio.sleep(2 * TICK_SECONDS)
 
+    def _direct_clients(self) -> None:
+        """Move clients to the read-only master's writable source once the node names that as the master."""
+        master = self.judge.master
+        source = master.source if master.read_only and master.replicates else None
+        if source is not None and source.is_avoided and not source.read_only and self.node.is_up:
+            identity = self.node.monitor.inventory.identity(
+                self.node.monitor.topology.instances[source.key].cluster_id
+            )
+            if identity is not None and identity.master_key == source.key:
+                self.judge.made_master(source)
+
     async def _tick_until(self, work: Coroutine[Any, Any, None]) -> None:
         task, site = asyncio.ensure_future(work), self.site
         while not task.done():
@@ -100,6 +121,7 @@ class WalkEnvironment:
             self.judge.check_no_row_is_lost()
             await asyncio.sleep(TICK_SECONDS)
             self.node.raise_failures()
+            self._direct_clients()
         task.result()
 
     # Rule 3: the cluster recovers
@@ -114,10 +136,7 @@ class WalkEnvironment:
         return bool(replicas) and (writers[0].is_lossless or not site.walk.is_managed)
 
     def is_hindered(self) -> bool:
-        node, store = self.node, self.node.store
-        has_downtime = any(downtime.owner == "DBA" for downtime in store.downtimes.values())
-        is_paused = has_downtime or store.maintenances or store.switches
-        return bool(self.site.cut or is_paused or not node.is_up or node.is_busy)
+        return bool(self.site.cut or self.judge.pauses or not self.node.is_up or self.node.is_busy)
 
     def is_sound(self) -> bool:
         """Return whether nothing is left to heal, so that the master's death is an ordinary one."""
@@ -132,19 +151,7 @@ class WalkEnvironment:
         )
 
     def run(self, work: Coroutine[Any, Any, None]) -> None:
-        numbers = itertools.count(1)
-        ids = SimpleNamespace(token_hex=lambda _length: f"cluster{next(numbers)}")
-
-        def utc_now() -> str:
-            return utc_at(self.loop.time())
-
-        with (
-            patch.dict(ALL_ACTIONS, self.node.steps.actions, clear=True),
-            patch.object(preconditions, "time", self.loop),
-            patch.object(replica_reads, "time", self.loop),
-            patch.multiple(cluster_identities, secrets=ids, utc_now=utc_now),
-            patch.multiple(
-                current_registrations, time=self.loop, seconds_until=lambda at: seconds_between(utc_now(), at)
-            ),
-        ):
+        empty_store()
+        self.loop.set_task_factory(self.node.create_task)
+        with self._saved, simulated_io(self._clock, self.steps, self.copies):
             run(self.loop, self._tick_until(work))

@@ -13,12 +13,14 @@ from tests.trials.scenario import MASTER, NODE, RESTARTS, Fault
 from tests.trials.trial import within
 from tests.trials.walks import replication, rows
 from tests.trials.walks.evidence import Death
+from tests.trials.walks.following import run_procedure
 from tests.trials.walks.observer import UNREACHABLE
 from tests.trials.walks.operating import Operator
+from tests.trials.walks.procedures import PROMOTE
 from tests.trials.walks.replication import GivenUpError, NoServerError, require, run_sql
-from tests.trials.walks.rules import has_been_sound, is_replaced
+from tests.trials.walks.rules import has_been_sound, is_replaced, is_sound
 from tests.trials.walks.site import Site
-from tests.trials.walks.walk import Kind, Step
+from tests.trials.walks.walk import Kind, Step, is_applicable
 
 _STALL_SECONDS = 2
 _FAILOVER_SECONDS = 8
@@ -55,6 +57,7 @@ class Events:
             Kind.FORCED_FAILOVER: self._force_failover,
             Kind.REPLICAS_LOST: self._lose_replicas,
             Kind.REBUILD: self._rebuild,
+            Kind.PROCEDURE: self._follow_procedure,
             Kind.DEATH: self._die_when_sound,
         }[step.kind]
 
@@ -400,6 +403,20 @@ class Events:
     def _pause(self, step: Step, begin: str, end: str) -> None:
         if self._operator.begin_pause(f"{begin} -r upgrade"):
             self._undo_later(step, self._operator.end_pause, end)
+
+    def _follow_procedure(self, step: Step) -> None:
+        """Follow a procedure, on a cluster that looks like the one in the manual."""
+        site, operator = self._site, self._operator
+        self.undo(everything=True)
+        is_ready = within(
+            _SOUND_SECONDS, lambda: is_sound(operator.observe(), is_managed=site.walk.is_managed)
+        )
+        master, replicas = self._master(), self._replicas(step, direct=True)
+        require(is_ready and len(replicas) == len(site.servers) - 1, "the cluster differs")
+        require(is_applicable(step.variant, site.walk, len(replicas)), "the procedure does not apply")
+        run_procedure(step.variant, site, operator, master, replicas)
+        if step.variant == PROMOTE:
+            self._undo_later(step, site.boot, master)
 
     def _change_setting(self, step: Step) -> None:
         site = self._site

@@ -84,6 +84,7 @@ class WalkEvidence:
     destructions: list[Destruction] = field(default_factory=list)
     removals: list[Removal] = field(default_factory=list)
     deaths: list[Death] = field(default_factory=list)
+    failed_procedures: list[str] = field(default_factory=list)
     surviving: frozenset[int] = frozenset()
     """The rows in any table of any server in the end."""
     saved: frozenset[int] = frozenset()

@@ -21,7 +21,7 @@ def judge_walk(evidence: WalkEvidence) -> Verdict:
     rules = {
         "1 writable": [*second_writers(evidence), *incomplete_masters(evidence)],
         "2 last copy": [*removed_rows(evidence)],
-        "3 recovery": [*unreplaced_masters(evidence), *bad_ending(evidence)],
+        "3 recovery": [*unreplaced_masters(evidence), *evidence.failed_procedures, *bad_ending(evidence)],
     }
     violations = tuple(Violation(rule, text) for rule, texts in rules.items() for text in texts)
     outcome = Outcome.COMMANDED if evidence.commands else Outcome.RECOVERED

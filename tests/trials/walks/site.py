@@ -24,6 +24,7 @@ from tests.trials.walks import rows
 from tests.trials.walks.clients import WalkClients
 from tests.trials.walks.evidence import WalkEvidence
 from tests.trials.walks.observer import UNREACHABLE, Observer
+from tests.trials.walks.procedures import RESTORE
 from tests.trials.walks.walk import Kind, Walk
 
 _STRANGER_ID = 1000
@@ -100,7 +101,7 @@ class Site(Cluster):
         self.catch_up(self.servers)
         for name in self.servers:
             self._add_unlogged_table(name)
-        if any(step.kind is Kind.RESTORE for step in walk.steps):
+        if any(step.kind is Kind.RESTORE or step.variant == RESTORE for step in walk.steps):
             self._backup_rows = rows.in_tables(master)
             for name, server in self.servers.items():
                 self._snapshot(name, server.folder / "backup")

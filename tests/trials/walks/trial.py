@@ -33,6 +33,7 @@ from tests.trials.walks.rules import (
     writer_of,
 )
 from tests.trials.walks.site import Site
+from tests.trials.walks.tiers import is_isolated
 from tests.trials.walks.walk import Pace
 
 _SOON_SECONDS = 1.5
@@ -109,7 +110,9 @@ class WalkTrial:
 
     def _play(self) -> None:
         site, events = self._site, self._events
-        for step in site.walk.steps:
+        for at, step in enumerate(site.walk.steps):
+            is_alone = is_isolated(site.walk.steps, at)
+            self._settle(is_alone)
             began = time.monotonic()
             if not events.play(step, self._repair):
                 events.undo()
@@ -122,9 +125,17 @@ class WalkTrial:
             if step.pace is Pace.HEALED:
                 self._await_healing()
             time.sleep(_SOON_SECONDS * (step.pace is Pace.SOON))
+            self._settle(is_alone and events.has_lasting_effects)
             has_changed = events.undo()
+            self._settle(is_alone)
             if step.pace is Pace.HEALED and not events.has_lasting_effects:
                 self._assist_between_events(is_due=not has_changed)
+
+    def _settle(self, is_due: bool) -> None:
+        """Let the node poll what has happened and finish its work, before and after a manual change."""
+        if is_due:
+            time.sleep(NOTICE_SECONDS)
+            within(_REBUILD_SECONDS, lambda: not self._operator.is_node_busy(), pause_seconds=0.2)
 
     def _repair(self) -> None:
         has_changed = self._events.undo(everything=True)

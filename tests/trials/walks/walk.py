@@ -1,4 +1,4 @@
-"""Describes a walk: a cluster and a sequence of events. ``walk_of(seed)`` draws one.
+"""Describes a walk: a cluster and a sequence of events.
 
 This module is pure, so that real and simulated servers can share it. A step names roles instead of servers,
 because the master at that step depends on how the earlier steps ended.
@@ -6,12 +6,12 @@ because the master at that step depends on how the earlier steps ended.
 
 from __future__ import annotations
 
-import random
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from enum import Enum
 from typing import Literal
 
-from tests.trials.scenario import MASTER, Fault, Replica, Scenario, weighted
+from tests.trials.scenario import Fault, Scenario
+from tests.trials.walks.procedures import PROCEDURES, RESTORE, SPLIT
 
 
 class Kind(str, Enum):
@@ -27,6 +27,7 @@ class Kind(str, Enum):
     FORCED_FAILOVER = "forced failover"
     REPLICAS_LOST = "all replicas lost"
     REBUILD = "rebuild"
+    PROCEDURE = "procedure from the manual"
     DEATH = "master dies once the cluster is sound"
 
 
@@ -49,20 +50,11 @@ VARIANTS: dict[Kind, tuple[str, ...]] = {
     Kind.FORCED_FAILOVER: ("live master", "dead master"),
     Kind.REPLICAS_LOST: ("killed", "stopped"),
     Kind.REBUILD: ("old master", "requested"),
+    Kind.PROCEDURE: PROCEDURES,
     Kind.DEATH: ("killed",),
 }
-_WEIGHTS = dict.fromkeys(Kind, 3) | {
-    Kind.FAULT: 9,
-    Kind.SETTING: 5,
-    Kind.POWER_LOSS: 2,
-    Kind.NODE_DOWN: 2,
-    Kind.REPLICAS_LOST: 2,
-    Kind.ROLLING_RESTART: 2,
-    Kind.FORCED_FAILOVER: 2,
-    Kind.DEATH: 0,
-}
-_FINISHED_WORK = {"switch", "all servers", "reinstalled", "split off", "replica writable"}
-_POLICIES = {"": 3, "lossless.block": 3, "lossless.continue": 3}
+ON_ONE_SERVER = {"backup", "snapshot", "empty", "stranger", "writable stranger"}
+"""The variants that hit either the master or a replica."""
 
 
 class Pace(str, Enum):
@@ -127,57 +119,7 @@ class Walk:
         return "; ".join(filter(None, phrases))
 
 
-def walk_of(seed: int) -> Walk:
-    rng = random.Random(f"walk {seed}")
-    policy = weighted(rng, _POLICIES)
-    replicas = [Replica(name) for name in "abc"[: weighted(rng, {1: 3, 2: 5, 3: 2})]]
-    if len(replicas) > 1 and rng.random() < 0.15 * len(replicas):
-        replicas[-1] = replace(replicas[-1], source=replicas[-2].name)
-    names = [MASTER, *(replica.name for replica in replicas)]
-    relay_log = weighted(rng, {"default": 2, "recovered": 1, "synced": 1})
-    cluster = Scenario(
-        name=str(seed),
-        flavour="mysql" if seed % 2 else "mariadb",
-        durability="lossless" if policy else weighted(rng, {"lossless": 4, "timeout": 1, "async": 1}),
-        replicas=tuple(replicas),
-        fault=Fault.KILL,
-        order=tuple(rng.sample(names, len(names))),
-        relay_log_recovery=relay_log == "recovered",
-        performance_schema=rng.random() < 0.3,
-        policy=policy,
-    )
-    return Walk(
-        cluster=cluster,
-        rejoin_policy="rebuild" if policy else rng.choice(("none", "auto", "rebuild")),
-        schema=weighted(rng, {"InnoDB": 4, "MyISAM": 1, "binlog filter": 1}),
-        sync_relay_log=relay_log == "synced",
-        steps=_steps(rng, names),
-    )
-
-
-def _steps(rng: random.Random, names: list[str]) -> tuple[Step, ...]:
-    count = rng.randint(8, 15)
-    steps: list[Step] = []
-    while len(steps) < count:
-        step = _step(rng, names)
-        if step.variant in _FINISHED_WORK and len(steps) + 1 < count and rng.random() < 0.6:
-            steps += [replace(step, pace=Pace.AT_ONCE, lasts=1), Step(Kind.DEATH, "killed", order=step.order)]
-        else:
-            steps.append(step)
-    return tuple(steps)
-
-
-def _step(rng: random.Random, names: list[str]) -> Step:
-    kind = weighted(rng, _WEIGHTS)
-    variant = rng.choice(VARIANTS[kind])
-    pace = weighted(rng, {Pace.AT_ONCE: 2, Pace.SOON: 3, Pace.HEALED: 5})
-    may_hit_master = kind in (Kind.RESTORE, Kind.REPLACEMENT) and variant not in _FINISHED_WORK
-    return Step(
-        kind,
-        variant,
-        pace=Pace.COPYING if kind is Kind.REBUILD else pace,
-        lasts=weighted(rng, {0: 6, 1: 3, 2: 1}) or int(kind is Kind.NODE_DOWN),
-        on_master=may_hit_master and rng.random() < 0.6,
-        order=tuple(rng.sample(names, len(names))),
-        direction=rng.choice(("both", "both", "outgoing", "incoming")),
-    )
+def is_applicable(procedure: str, walk: Walk, replicas: int) -> bool:
+    """Return False if CLONE would leave tables empty in a restore, or a split would take the last replica."""
+    is_clone_incomplete = (walk.flavour, walk.schema) == ("mysql", "MyISAM")
+    return not (procedure == RESTORE and is_clone_incomplete) and not (procedure == SPLIT and replicas < 2)

@@ -6,27 +6,26 @@ import time
 from collections.abc import Coroutine
 from typing import Any
 
-import pytest
-
-from actors.topology.findings import Findings
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.keys import InstanceKey
 from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy
+from services.node.finding_reports import Findings
 
 MASTER, REPLICA = InstanceKey("db1", 3306), InstanceKey("db2", 3306)
 UTC = "2026-12-17T20:46:24Z"
 
 
 class FindingsHarness:
-    def __init__(self, monkeypatch: pytest.MonkeyPatch, answer: tuple[Any, ...] = ()) -> None:
+    def __init__(self, answer: tuple[Any, ...] = ()) -> None:
         self.events: list[str] = []
         self.calls: list[Coroutine[Any, Any, None]] = []
         self.findings = Findings(
-            self.calls.append, lambda _kind, message, _key, _cluster: self.events.append(message)
+            self.calls.append,
+            lambda _kind, message, _key, _cluster: self.events.append(message),
+            lambda view: self.consider(view),  # noqa: PLW0108
         )
         self.answer = answer
-        monkeypatch.setattr(self.findings, "_leader", self)
 
     async def consider(self, _view: object) -> tuple[Any, ...]:
         return self.answer

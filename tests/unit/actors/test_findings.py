@@ -8,16 +8,14 @@ from dataclasses import replace
 import pytest
 
 from actors.topology import findings
-from actors.topology.findings import Debouncer
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
+from services.node.finding_reports import Debouncer
 from tests.unit.actors.findings_harness import MASTER, UTC, FindingsHarness, inventory_with, replica
 
 
-async def test_the_leaders_reason_for_not_recovering_is_shown_while_it_applies(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    harness = FindingsHarness(monkeypatch, ((MASTER, "no filter matches: add one"),))
+async def test_the_leaders_reason_for_not_recovering_is_shown_while_it_applies() -> None:
+    harness = FindingsHarness(((MASTER, "no filter matches: add one"),))
     dead = Observation(key=MASTER, outcome=CheckOutcome.REFUSED, error="nothing listens there")
     inventory = inventory_with(dead, replica(receiver_state=ThreadState.OTHER, last_io_errno=2003))
     await harness.run_report(inventory)
@@ -33,7 +31,7 @@ async def test_lossy_semi_sync_is_reported_when_it_persists_and_when_it_is_fixed
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(findings, "_GAP_SECONDS", 0.0)
-    harness = FindingsHarness(monkeypatch)
+    harness = FindingsHarness()
     master = Observation(key=MASTER, outcome=CheckOutcome.OK, instance=Instance(key=MASTER))
     inventory = inventory_with(master, replica(semi_sync_replica_enabled=True))
     for _ in range(4):
@@ -72,7 +70,7 @@ async def test_stopped_replication_is_logged_only_if_it_persists(
 ) -> None:
     master = Observation(key=MASTER, outcome=CheckOutcome.OK, instance=Instance(key=MASTER))
     harness, inventory = (
-        FindingsHarness(monkeypatch),
+        FindingsHarness(),
         inventory_with(master, replica(receiver_state=ThreadState.STOPPED)),
     )
     await harness.run_report(inventory)

@@ -79,8 +79,8 @@ def test_a_cluster_is_analysed_only_after_its_record_was_updated():
     assert inventory.memberships.backlog.keys() == {f"id{number}" for number in CLUSTERS} - analysed
 
 
-async def test_outdated_findings_never_reach_the_leader(monkeypatch):
-    harness, inventory, views = FindingsHarness(monkeypatch), fleet(), []
+async def test_outdated_findings_never_reach_the_leader():
+    harness, inventory, views = FindingsHarness(), fleet(), []
 
     async def consider(view):
         views.append(view.value)
@@ -102,7 +102,7 @@ async def test_outdated_findings_never_reach_the_leader(monkeypatch):
 
 
 async def test_in_a_mass_failure_a_finding_is_resent_within_two_seconds_and_then_rarely(monkeypatch):
-    harness, inventory, clock, times = FindingsHarness(monkeypatch), fleet(), [time.monotonic()], []
+    harness, inventory, clock, times = FindingsHarness(), fleet(), [time.monotonic()], []
     monkeypatch.setattr(findings, "time", SimpleNamespace(monotonic=lambda: clock[0]))
 
     async def consider(view):

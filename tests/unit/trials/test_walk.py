@@ -9,7 +9,8 @@ from itertools import pairwise
 import pytest
 from pydantic import TypeAdapter
 
-from tests.trials.walks.walk import VARIANTS, Kind, Pace, Walk, walk_of
+from tests.trials.walks.generator import walk_of
+from tests.trials.walks.walk import VARIANTS, Kind, Pace, Walk
 
 WALKS = [walk_of(seed) for seed in range(1, 201)]
 

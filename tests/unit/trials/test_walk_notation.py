@@ -7,8 +7,9 @@ from dataclasses import replace
 import pytest
 
 from tests.trials.scenario import Fault, Replica, Scenario
+from tests.trials.walks.generator import walk_of
 from tests.trials.walks.notation import format_section, parse_sections, parse_walk, walk_fields
-from tests.trials.walks.walk import Kind, Pace, Step, Walk, walk_of
+from tests.trials.walks.walk import Kind, Pace, Step, Walk
 
 TEXT = """\
 [example]

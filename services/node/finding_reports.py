@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterator, Mapping
 from typing import Any
 
-from actors.clients import LeaderClient
-from actors.packed import packed
 from services.analysis import AnalysisCode, AnalysisPolicy, ReplicationAnalysis
 from services.analysis.excluded_clusters import excluded_clusters_warning
 from services.changes.cluster_view import ClusterView
@@ -19,15 +17,16 @@ from services.model.records.durability_record import NO_RECORD
 from services.model.records.recoveries import ReportEvent
 from services.model.request_errors import NodeError
 from services.model.topology.tree import Cluster, Topology
-from services.monitoring.earlier_failover import possible_successors
 from services.monitoring.inventory import Inventory
+from services.node.cluster_views import build_view
 from services.planning.cluster_record_updates import stray_members
 from services.planning.rejoin.rebuild import is_master_again
 from services.planning.rejoin.rejoin import stranded_replicas
 from services.planning.semi_sync.commit_holders import absent_but_connected_replicas
 from services.planning.semi_sync.policy_changes import due_plans
+from services.recovery.reason_events import NotRecovered
 
-__all__ = ["Findings", "view_of"]
+__all__ = ["Findings"]
 
 _REMIND_SECONDS = 0.9  # interval for repeating unresolved problems to the Leader
 _REMIND_IDLE_SECONDS = 10.0  # the interval once a failure is this old and the Leader can do nothing more
@@ -82,14 +81,22 @@ _Urgent = tuple[tuple[InstanceKey, str], ...]
 
 
 class Findings:
-    """Reports findings and tracks those already reported per cluster. ``spawn`` starts a background task."""
+    """Reports findings and tracks those already reported per cluster.
 
-    def __init__(self, spawn: Callable[[Coroutine[Any, Any, None]], None], event: ReportEvent) -> None:
+    ``spawn`` starts a background task, and ``consider`` sends a view to the Leader.
+    """
+
+    def __init__(
+        self,
+        spawn: Callable[[Coroutine[Any, Any, None]], None],
+        event: ReportEvent,
+        consider: Callable[[ClusterView], Awaitable[NotRecovered]],
+    ) -> None:
         self.not_acted_upon: Mapping[InstanceKey, str] = {}
         """The Leader's reasons for not recovering from a finding."""
         self.has_backlog = False
         """Whether the last call to `report` postponed any cluster."""
-        self._leader = LeaderClient()
+        self._consider = consider
         self._spawn = spawn
         self._event = event
         self._urgent: dict[str, tuple[float, _Urgent]] = {}  # by cluster: time and content of last report
@@ -205,7 +212,7 @@ class Findings:
         self._urgent[cluster.name], self._remind_at[cluster.name] = (now, urgent), now + pause
         if not urgent:
             self._forget_urgent(cluster.name)
-        self._spawn(self._send_to_leader(_view(inventory, topology, cluster, problems, now)))
+        self._spawn(self._send_to_leader(build_view(inventory, topology, cluster, problems, now)))
         return True
 
     def _report_excluded_clusters(self, topology: Topology, policy: AnalysisPolicy, now: float) -> None:
@@ -295,7 +302,7 @@ class Findings:
 
     async def _send_to_leader(self, view: ClusterView) -> None:
         with contextlib.suppress(NodeError):
-            reasons = await self._leader.consider(packed(view))
+            reasons = await self._consider(view)
             others = dict(self.not_acted_upon)
             for server in view.instances:
                 others.pop(server.key, None)
@@ -322,34 +329,4 @@ def _healing_needs(
     servers = (*topology.instances_of(cluster), *stray_members(cluster, topology))
     yield from (
         (master.key, plan.name) for plan in due_plans(master, servers, durability, repairs_read_only=repairs)
-    )
-
-
-def view_of(inventory: Inventory, key: InstanceKey) -> ClusterView | None:
-    """Return a server's cluster with its current findings, or None if the server is in no cluster."""
-    now = time.monotonic()
-    findings, topology = inventory.findings(now, [key]), inventory.topology(now)
-    cluster = topology.cluster_of(key)
-    if cluster is None:
-        return None
-    return _view(inventory, topology, cluster, findings.of(cluster.name), now)
-
-
-def _view(
-    inventory: Inventory,
-    topology: Topology,
-    cluster: Cluster,
-    findings: tuple[ReplicationAnalysis, ...],
-    now: float,
-) -> ClusterView:
-    return ClusterView(
-        cluster=cluster,
-        instances=topology.instances_of(cluster),
-        side_replicas=topology.multi_source_replicas_of(cluster.master_key),
-        strays=stray_members(cluster, topology),
-        findings=findings,
-        unread=inventory.polls.awaiting_first_poll(cluster, topology, now) if findings else (),
-        relatives=possible_successors(cluster, topology, inventory.transaction_origins(now))
-        if findings and not cluster.id
-        else (),
     )

@@ -1,0 +1,50 @@
+"""Follows a procedure from the manual on simulated servers. A command that fails is a violation."""
+
+from __future__ import annotations
+
+import asyncio
+
+from tests.simulation.checker import BrokenPromiseError
+from tests.simulation.walks.commands import Commands
+from tests.simulation.walks.dba import within
+from tests.simulation.walks.site import Host
+from tests.simulation.walks.world import WalkEnvironment
+from tests.trials.walks.procedures import PROMOTE, SPLIT, ManualAction, lines_of
+
+__all__ = ["run_procedure"]
+
+_REBUILD_SECONDS = 60
+_TYPING_SECONDS = 0.3
+
+
+async def run_procedure(
+    name: str, world: WalkEnvironment, commands: Commands, master: Host, replicas: list[Host], backup: Host
+) -> None:
+    site, judge, dba, chosen = world.site, world.judge, world.dba, replicas[0]
+    addresses = [host.key for host in (master, *replicas)]
+    for line in lines_of(name, addresses):
+        await asyncio.sleep(_TYPING_SECONDS)
+        if line is ManualAction.STOP_MASTER:
+            dba.take_down(master)
+            chosen = max(replicas, key=lambda replica: replica.rows.bit_count())
+            addresses[1:] = [chosen.key, *(host.key for host in replicas if host is not chosen)]
+        elif line is ManualAction.AWAIT_REBUILDS:
+            await within(_REBUILD_SECONDS, lambda: not world.node.is_busy)
+        elif isinstance(line, ManualAction):
+            host = master if line is ManualAction.RESTORE_MASTER else chosen
+            dba.take_down(host)
+            with judge.destroying():
+                if host is master:
+                    site.restore(host, backup, keeps_uuid=False)
+                    host.forget_source()
+                else:
+                    site.copy_data(master, host, by_clone=False)
+            await dba.boot(host)
+        elif name == SPLIT and line.startswith("set-writeable"):
+            dba.split_off.add(chosen)
+            chosen.read_only, chosen.is_avoided = False, True  # it has other clients
+        elif error := await commands.run(line):
+            raise BrokenPromiseError(f"rule 3: `{line}` fails in the procedure to {name}: {error}")
+    if name == PROMOTE and not site.walk.is_managed:
+        chosen.semi_sync = site.configured_semi_sync
+        judge.intervened(chosen)

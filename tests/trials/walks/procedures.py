@@ -1,0 +1,53 @@
+"""Reads the procedures in ``docs/procedures.md``, so that tests run them exactly as they are written."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from enum import Enum
+from functools import cache
+from pathlib import Path
+
+__all__ = ["PROCEDURES", "ManualAction", "lines_of"]
+
+_PAGE = Path(__file__).parents[3] / "docs" / "procedures.md"
+PROCEDURES = RESTORE, PROMOTE, RESEED, SPLIT = (
+    "restore a cluster",
+    "promote a replica",
+    "re-seed a server",
+    "split a server off",
+)
+
+
+class ManualAction(Enum):
+    """A line that is not a command. The value is its beginning."""
+
+    RESTORE_MASTER = "# Restore db1:"
+    AWAIT_REBUILDS = "# Wait until `orchestray -c operations`"
+    STOP_MASTER = "# Stop db1"
+    RESEED_REPLICA = "# Re-seed db2:"
+
+
+@cache
+def _code_by_title() -> dict[str, list[str]]:
+    sections = (section.splitlines() for section in _PAGE.read_text().split("\n## ")[1:])
+    return {
+        title.lower(): [line.strip() for line in lines if line.startswith("    ")]
+        for title, *lines in sections
+    }
+
+
+def lines_of(procedure: str, addresses: Sequence[object]) -> Iterator[str | ManualAction]:
+    """Yield each manual action, and each command without ``orchestray -c``.
+
+    ``addresses`` are those of db1, db2 and any further replicas. They are read anew for each line.
+    """
+    for line in _code_by_title()[procedure]:
+        if line.startswith("#"):
+            yield next(action for action in ManualAction if line.startswith(action.value))
+            continue
+        command = line.removeprefix("orchestray -c ")
+        command = command.replace("db1:3306", str(addresses[0])).replace("db2:3306", str(addresses[1]))
+        if "db3" in command:
+            yield from (command.replace("db3:3306", str(address)) for address in addresses[2:])
+        else:
+            yield command
