@@ -84,6 +84,16 @@ class MembershipTracker:
                 self.unsaved[cluster_id] = None
                 self._stale.add(cluster_id)
 
+    def forget(self, keys: Collection[InstanceKey]) -> None:
+        """Remove forgotten members at once, so that discovering one again makes it a server of its own."""
+        for cluster_id, record in list(self.records.items()):
+            members = tuple(
+                entry for entry in record.members if entry.key not in keys or entry.key == record.master
+            )
+            if members != record.members:
+                self._put(cluster_id, replace(record, members=members))
+                self.unsaved[cluster_id] = None
+
     def adopt(self, cluster_id: str, record: Membership) -> None:
         """Load a record that was stored by an earlier run or by another node."""
         self._put(cluster_id, record)

@@ -186,6 +186,7 @@ class Inventory(NamedInstances):
             self._remove(key)
             self._forgotten[key] = until
             self._stated_at.pop(key, None)
+        self.memberships.forget(frozenset(keys))
 
     def host_resolved(self, host: str, name: str | None, now: float) -> frozenset[InstanceKey]:
         """Apply a host name lookup (see `NameTable.resolved_name`), and return the servers that it added."""

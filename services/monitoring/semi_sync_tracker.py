@@ -48,7 +48,7 @@ class SemiSyncTracker:
                 or master.departures
                 or master.membership.semi_sync_fields.get("semi_sync_master_enabled")  # before its restart
                 or (not master.seen_at and acknowledges(after))  # its stored settings may be outdated
-                or master.durability.is_protected  # the record is stored before a poll shows the settings
+                or master.durability.may_be_protected  # the record is stored before a poll shows the settings
             ):
                 self._touched.setdefault(key, master)
                 if not may_be_out_of_order(before, after):

@@ -45,6 +45,14 @@ class DurabilityRecord:
         return self.protection is Protection.PROTECTED
 
     @property
+    def may_be_protected(self) -> bool:
+        """Return whether commits may wait for a replica, whatever the master's last poll shows.
+
+        The policy stores a replica before it enables semi-sync, and records the protection only afterwards.
+        """
+        return self.is_protected or (self.protection is Protection.PENDING and bool(self.replicas))
+
+    @property
     def is_held(self) -> bool:
         return self.started_at == HELD
 

@@ -137,7 +137,7 @@ def check_acknowledged_writes(
     if is_exposed and not _only_relayed(frozen.failed, option):
         text = f"{frozen.failed.key} was unprotected, and may have confirmed commits that no replica has"
         return Cause(RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES, text)
-    if not _may_be_lossless(frozen) and not record.is_protected:
+    if not _may_be_lossless(frozen) and not record.may_be_protected:
         return None if is_seen else _check_unpolled_master(frozen)
     failed = with_latest_departures(frozen)
     clients = clients_of(failed, (*frozen.reachable, *frozen.unreachable))

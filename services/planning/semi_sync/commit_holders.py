@@ -17,7 +17,6 @@ from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.log_prefix import LogPrefix
 from services.model.lossless import unsafe_settings
-from services.model.records.cluster_record import WriteState
 from services.model.records.departure import NO_POSITION, Departure, DepartureCause, Position
 from services.model.reported_replica import DumpThread
 from services.model.topology.binlog_readers import JUST_RESTARTED_SECONDS
@@ -322,8 +321,9 @@ def after_master_poll(master: Instance, replicas: Sequence[Instance], absent_sec
         bound = end if not entry.bound.is_known and master.seen_at > entry.since else entry.bound
         if entry.cause is DepartureCause.PROMOTED and master.seen_at > entry.since:
             bound = Position(str(_transactions_at(bound, like=executed) & executed))  # Smaller if forced.
-        elif bound.gtids and _was_restored(master, entry.since, bound, executed):
-            bound = end
+        elif bound.gtids and master.seen_at > entry.since and not master.read_only:
+            # If a restore has removed part of the bound, the replicas would never reach it.
+            bound = end if _transactions_at(bound, like=executed) - executed else bound
         if entry.cause is not DepartureCause.UNREACHABLE:
             explains_client = entry.key not in keys and entry.server_id in listed
             is_count_stale = master.seen_at <= entry.since
@@ -350,16 +350,6 @@ def after_master_poll(master: Instance, replicas: Sequence[Instance], absent_sec
         }
     is_same = all(getattr(master, name) == value for name, value in changes.items())
     return master if is_same else with_fields(master, changes)
-
-
-def _was_restored(master: Instance, since: float, bound: Position, executed: TransactionSet) -> bool:
-    """Return whether a writable master has lost part of the bound, which its replicas would never reach."""
-    record = master.membership
-    is_other_run = bool(record.semi_sync) and record.has_different_start_time(master.started_at)
-    has_restarted = is_other_run or 0 < master.uptime_seconds < master.seen_at - since
-    was_closed = record.master == master.key and record.writes is not WriteState.WRITABLE
-    is_reopened = (has_restarted or was_closed) and not master.read_only
-    return is_reopened and bool(_transactions_at(bound, like=executed) - executed)
 
 
 def _any_reached(master: Instance, replicas: Sequence[Instance], position: Position) -> bool:
